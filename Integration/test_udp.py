@@ -16,7 +16,7 @@ import pytest
 from harness.piko import Node, Piko
 from harness.ports import free_port
 from harness.process import PikoProcess
-from harness.usage import eventually
+from harness.usage import allocated, eventually, sockets
 from peer.balancer import FakeBalancer
 from peer.client import fetch
 from peer.wire import address
@@ -133,17 +133,96 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
         made.close()
 
 
-def test_without_datagrams_packets_take_the_tunnel(piko: Piko, tmp_path) -> None:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken, echo() as (service, _):
+def test_without_datagrams_packets_take_several_connections_to_their_node(piko: Piko, tmp_path) -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken, echo() as (service, _), ExitStack() as stack:
         port, upstream = free_port(), f"127.0.0.1:{free_port()}"
         taken.bind(address(upstream))
         config = with_port(tmp_path, port, "game")
-        server = piko.server("--config.path", config, "--upstream.bind-addr", upstream)
-        server.upstream = upstream
-        server.wait_line(lambda line: line["msg"] == "packets of UDP clients stay inside the tunnels")
-        piko.agent("udp", server, "game", service)
-        with udp() as client:
-            assert answer(client, port, b"hello") == b"hello"
+        one = piko.server("--config.path", config, "--upstream.bind-addr", upstream)
+        one.wait_line(lambda line: line["msg"] == "packets of UDP clients stay inside the tunnels")
+        two = piko.server("--cluster.join", one.gossip)
+        piko.until(two, lambda: one.active == two.active == 2)
+        balancer = stack.enter_context(FakeBalancer(upstream, two.upstream))
+        agent = piko.agent("udp", f"{piko.scheme}://{balancer.addr}", "game", service)
+        eventually(lambda: one.listeners("game") == two.listeners("game") == 1)
+        before = sockets(agent.pid)
+        client = stack.enter_context(udp())
+        assert answer(client, port, b"hello") == b"hello"
+        agent.wait_line(lambda line: line["msg"] == "packets take the tunnel")
+        eventually(lambda: sockets(agent.pid) == before + 1 + 4, what="one socket to the service, and four lanes")
+        client.settimeout(10)
+        for size in (1, 2, 1452, 3, 60_000, 4):
+            client.sendto(bytes(size), ("127.0.0.1", port))
+            assert len(client.recv(65536)) == size, "small packets travel twice, and arrive once"
+        assert one.listeners("game") == two.listeners("game") == 1, "a lane is no tunnel"
+
+
+def test_a_session_needs_less_than_a_kilobyte(piko: Piko, tmp_path) -> None:
+    port, count = free_port(), 2000
+    server = piko.server("--config.path", with_port(tmp_path, port, "game"), "--proxy.access-log.disable")
+    with echo() as (service, seen):
+        agent = piko.agent("udp", server, "game", service, descriptor_limit=4096)
+
+        def begin(numbers: range) -> int:
+            for number in numbers:
+                with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+                    client.bind((f"127.1.{number // 250}.{number % 250 + 1}", 0))
+                    for _ in range(2):  # the second packet proves the address
+                        answer(client, port, b"hello")
+            return allocated(server.pid) + allocated(agent.pid)
+
+        before = begin(range(500))
+        after = begin(range(500, 500 + count))
+    assert len(seen) == 500 + count
+    assert (after - before) / count < 1000
+
+
+def test_a_changed_rule_ends_the_sessions_that_it_no_longer_permits(piko: Piko, tmp_path) -> None:
+    port = free_port()
+
+    def permit(network: str) -> Path:
+        config = with_port(tmp_path, port, "game")
+        with config.open("a") as file:
+            file.write(f"access: [{{endpoints: [game], allow: [everyone], networks: [{network}]}}]\n")
+            file.write("proxy: {auth: {hmac_secret_key: a secret of thirty-two characters}}\n")
+        return config
+
+    server = piko.server("--config.path", permit("127.0.0.0/8"))
+    with udp() as service, udp() as kept, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as ended:
+        agent = piko.agent("udp", server, "game", f"127.0.0.1:{service.getsockname()[1]}")
+        ended.bind(("127.0.0.2", 0))
+        sources = []
+        for client in (ended, kept):
+            client.sendto(b"hello", ("127.0.0.1", port))
+            sources.append(service.recvfrom(100)[1])
+        permit("127.0.0.1/32")
+        server.signal(signal.SIGHUP)
+        line = server.wait_line(lambda line: line.get("protocol") == "udp" and "received" in line)
+        assert (line["client"], line["received"]) == ("127.0.0.2", 5)
+        agent.wait_line(lambda line: line.get("protocol") == "udp" and "received" in line)
+        ended.sendto(b"refused", ("127.0.0.1", port))
+        kept.sendto(b"again", ("127.0.0.1", port))
+        assert service.recvfrom(100) == (b"again", sources[1])
+
+
+@pytest.mark.namespaces
+def test_a_session_follows_a_service_whose_name_gets_another_address(piko: Piko, tmp_path) -> None:
+    port, service, hosts = free_port(), free_port(), tmp_path / "hosts"
+    server = piko.server("--config.path", with_port(tmp_path, port, "game"))
+    hosts.write_text("127.0.0.2 game.test\n")
+    own_hosts = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+    piko.agent("udp", server, "game", f"game.test:{service}", prefix=own_hosts)
+    with udp() as client:
+        for host in ("127.0.0.2", "127.0.0.3"):
+            hosts.write_text(f"{host} game.test\n")
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as moved:
+                moved.bind((host, service))
+
+                def arrives() -> bool:
+                    client.sendto(b"hello", ("127.0.0.1", port))
+                    return bool(select.select([moved], [], [], 0.2)[0])
+
+                eventually(arrives, 40, f"a packet at {host}")
 
 
 def test_the_agent_says_that_nothing_listens_and_the_session_goes_on(piko: Piko, tmp_path) -> None:

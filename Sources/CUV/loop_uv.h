@@ -20,7 +20,7 @@
 #define CUV_NO_POOL 0
 #endif
 
-enum { CUV_BUF_CLASSES = 5, CUV_OBJECT_CLASSES = 32, CUV_OBJECT_STEP = 64 };
+enum { CUV_BUF_CLASSES = 5, CUV_OBJECT_CLASSES = 128, CUV_OBJECT_STEP = 16 };
 
 /// The free lists of a loop.
 typedef struct cuv_pool {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The loop's free lists: small objects in steps of 64 bytes, and buffers of five sizes. Each list has a maximum length;
+// The loop's free lists: small objects in steps of 16 bytes, and buffers of five sizes. Each list has a maximum length;
 // memory above it is freed. Loop thread only.
 #include <stdlib.h>
 #include <string.h>

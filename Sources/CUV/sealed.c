@@ -11,7 +11,7 @@
 #include <string.h>
 #include <uv.h>
 
-#include "cuv_packets.h"
+#include "big_endian.h"
 #include "cuv_seal.h"
 #include "loop_uv.h"
 
@@ -19,7 +19,7 @@ enum {
     HEAD = 8,
     TAG = 12,
     LARGEST = 1452,            // a full packet of WireGuard; larger ones would be split
-    PLACES = 4096,             // of the table of clients
+    PLACES = 16384,            // of the table of clients
     KEY_BITS = 23,             // after as many packets, there is a new key
     KEY_MS = 3600000,          // or after an hour
     WORDS = 8,                 // of the window that refuses repeated packets, with 64 packets each
@@ -46,11 +46,10 @@ typedef struct direction {
 } direction;
 
 struct cuv_sealed {
+    cuv_sealed_client own;     // has the number of messages
     struct cuv_sealed_port *port;
-    cuv_sealed *next;          // with the same place in the table
-    cuv_on_sealed on_packet;
+    const cuv_sealed_events *events;
     void *ctx;
-    uint32_t number;
     bool is_reached;           // the other side has answered lately
     direction out, in;
     uint64_t key_since_ms;     // when sending began to use its key
@@ -70,20 +69,12 @@ enum { OWN, OTHERS };
 typedef struct cuv_sealed_port {
     cuv_loop *loop;
     uint32_t member, members;  // of the sockets that share the address
-    cuv_udp *udp;
+    cuv_udp *udp;              // NULL if there is no socket: then the port only gives out numbers
     cuv_seal *sealing, *opening;
-    uint32_t users;            // clients, and listening ports
+    uint32_t users;            // keys, and listening ports
     uint8_t text[CUV_UDP_HEADROOM + LARGEST];   // the packet that was opened last
-    cuv_sealed *places[PLACES];
+    cuv_sealed_client *places[PLACES];
 } cuv_sealed_port;
-
-static uint32_t read32(const uint8_t *bytes) {
-    return (uint32_t)bytes[0] << 24 | (uint32_t)bytes[1] << 16 | (uint32_t)bytes[2] << 8 | bytes[3];
-}
-
-static void write32(uint8_t *out, uint32_t value) {
-    for (int i = 0; i < 4; i++) out[i] = (uint8_t)(value >> (24 - 8 * i));
-}
 
 // Keys.
 
@@ -114,11 +105,11 @@ static bool count_packet(cuv_sealed *sealed) {
     return derive(out, out->key_number, out->key) == 0;
 }
 
-static void send_to(cuv_sealed *sealed, const cuv_address *to, uint32_t kind, const uint8_t *text, size_t count) {
+static void send_to(cuv_sealed *sealed, const cuv_address *to, uint32_t number, const uint8_t *text, size_t count) {
     cuv_sealed_port *port = sealed->port;
     uint8_t *out = cuv_udp_room(port->udp, HEAD + count + TAG);
     if (!out || !count_packet(sealed)) return;
-    write32(out, sealed->number | kind);
+    write32(out, number);
     write32(out + 4, (uint32_t)sealed->out.counter);
     cuv_seal_set_key(port->sealing, sealed->out.key);
     if (cuv_seal_close(port->sealing, sealed->out.counter, out, 4, text, count, out + HEAD) < 0) return;
@@ -135,14 +126,21 @@ static void ask(cuv_sealed *sealed, bool other) {
     }
     sealed->asked_ms = now;
     memcpy(text + 1, sealed->random[other], RANDOM);
-    send_to(sealed, to, MESSAGE, text, sizeof text);
+    send_to(sealed, to, sealed->own.number | MESSAGE, text, sizeof text);
 }
 
-void cuv_sealed_try(cuv_sealed *sealed) {
+static void set_reached(cuv_sealed *sealed, bool is_reached) {
+    if (sealed->is_reached == is_reached) return;
+    sealed->is_reached = is_reached;
+    if (sealed->events->on_way) sealed->events->on_way(sealed->ctx);
+}
+
+// Finds out whether the other side can be reached, at most a few times in a second.
+static void try_way(cuv_sealed *sealed) {
     if (sealed->peer.family == 0) return;
     uint64_t now = cuv_loop_now_ms(sealed->port->loop);
-    if (sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= LOST_MS) sealed->is_reached = false;
-    if (now - sealed->heard_ms >= QUIET_MS) sealed->is_reached = false;
+    if (sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= LOST_MS) set_reached(sealed, false);
+    if (now - sealed->heard_ms >= QUIET_MS) set_reached(sealed, false);
     uint64_t pause = sealed->unanswered_ms != 0 && sealed->is_reached ? TRY_AGAIN_MS : TRY_MS;
     if (sealed->asked_ms != 0 && now - sealed->asked_ms < pause) return;
     ask(sealed, false);
@@ -152,14 +150,14 @@ void cuv_sealed_try(cuv_sealed *sealed) {
 
 void cuv_sealed_doubt(cuv_sealed *sealed) {
     uint64_t now = cuv_loop_now_ms(sealed->port->loop);
-    if (sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= DOUBT_MS) sealed->is_reached = false;
-    cuv_sealed_try(sealed);
+    if (sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= DOUBT_MS) set_reached(sealed, false);
+    try_way(sealed);
 }
 
-bool cuv_sealed_send(cuv_sealed *sealed, const uint8_t *bytes, size_t count) {
-    cuv_sealed_try(sealed);
+bool cuv_sealed_send(cuv_sealed *sealed, const cuv_sealed_client *client, const uint8_t *bytes, size_t count) {
+    try_way(sealed);
     if (!sealed->is_reached || count > LARGEST) return false;
-    send_to(sealed, &sealed->peer, 0, bytes, count);
+    send_to(sealed, &sealed->peer, client ? client->number : sealed->own.number, bytes, count);
     return true;
 }
 
@@ -225,13 +223,13 @@ static void hear(cuv_sealed *sealed, const uint8_t *text, size_t count, const cu
     if (text[0] == QUESTION) {
         uint8_t answer[1 + RANDOM] = {ANSWER};
         memcpy(answer + 1, text + 1, RANDOM);
-        return send_to(sealed, from, MESSAGE, answer, sizeof answer);
+        return send_to(sealed, from, sealed->own.number | MESSAGE, answer, sizeof answer);
     }
     if (text[0] != ANSWER || sealed->unanswered_ms == 0) return;
     if (memcmp(text + 1, sealed->random[1], RANDOM) == 0) sealed->peer = sealed->candidate;
     else if (memcmp(text + 1, sealed->random[0], RANDOM) != 0) return;
-    sealed->is_reached = true;
     sealed->unanswered_ms = 0;
+    set_reached(sealed, true);
 }
 
 static void on_datagram(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
@@ -240,16 +238,18 @@ static void on_datagram(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t co
     if (count < HEAD + TAG || count > HEAD + LARGEST + TAG) return;
     uint32_t number = read32(bytes);
     bool is_newest;
-    cuv_sealed *sealed = port->places[number % PLACES];
+    cuv_sealed_client *client = port->places[number % PLACES];
     // Agents get their numbers from several nodes, so two clients can have the same.
-    while (sealed && (sealed->number != (number & ~MESSAGE) || !open_packet(sealed, bytes, count, &is_newest)))
-        sealed = sealed->next;
-    if (!sealed) return;
+    while (client && (client->number != (number & ~MESSAGE) || !open_packet(client->sealed, bytes, count, &is_newest)))
+        client = client->next;
+    if (!client) return;
+    cuv_sealed *sealed = client->sealed;
     uint8_t *text = port->text + CUV_UDP_HEADROOM;
     count -= HEAD + TAG;
     if (number & MESSAGE) hear(sealed, text, count, from);
     if (is_newest) follow(sealed, from);
-    if (!(number & MESSAGE)) sealed->on_packet(sealed->ctx, text, count);
+    if (number & MESSAGE) return;
+    sealed->events->on_packet(sealed->ctx, client == &sealed->own ? NULL : client, text, count);
 }
 
 // The socket. A node opens it, and an agent does with its first client.
@@ -271,38 +271,48 @@ static cuv_seal *new_seal(void) {
     return seal;
 }
 
-static int open_port(cuv_loop *loop, int kind, const cuv_address *at, uint32_t member, uint32_t members) {
-    int error = CUV_E_NO_MEMORY;
-    if (loop->sealed[kind]) return 0;
-    cuv_sealed_port *port = calloc(1, sizeof *port);
-    if (!port) return error;
-    port->loop = loop;
-    port->member = member;
-    port->members = members;
-    port->sealing = new_seal();
-    port->opening = new_seal();
-    if (port->sealing && port->opening) {
-        port->udp = cuv_udp_bind_shared(loop, at, members, &udp_events, port, &error);
+// Counts one more user of the loop's port. Returns NULL when out of memory.
+static cuv_sealed_port *enter(cuv_loop *loop, int kind) {
+    cuv_sealed_port *port = loop->sealed[kind];
+    if (!port) {
+        port = calloc(1, sizeof *port);
+        if (!port) return NULL;
+        port->loop = loop;
+        port->members = 1;
+        port->sealing = new_seal();
+        port->opening = new_seal();
     }
-    if (port->udp) {
-        cuv_udp_expect_much(port->udp);
-        loop->sealed[kind] = port;
-        return 0;
+    if (!port->sealing || !port->opening) {
+        on_closed(port, NULL);
+        return NULL;
     }
-    on_closed(port, NULL);
-    return error;
+    port->users++;
+    return loop->sealed[kind] = port;
 }
 
 static void leave(cuv_sealed_port *port) {
     if (--port->users > 0) return;
-    for (int kind = OWN; kind <= OTHERS; kind++)
-        if (port->loop->sealed[kind] == port) port->loop->sealed[kind] = NULL;
-    cuv_udp_close(port->udp);
+    port->loop->sealed[port->loop->sealed[OWN] == port ? OWN : OTHERS] = NULL;
+    if (port->udp) cuv_udp_close(port->udp);
+    else on_closed(port, NULL);
+}
+
+static int open_socket(cuv_sealed_port *port, const cuv_address *at, uint32_t members) {
+    int error = 0;
+    if (port->udp) return 0;
+    port->udp = cuv_udp_bind_shared(port->loop, at, members, &udp_events, port, &error);
+    if (!port->udp) return error;
+    cuv_udp_expect_much(port->udp);
+    return 0;
 }
 
 int cuv_packet_listen_sealed(cuv_loop *loop, const cuv_address *at, uint32_t member, uint32_t members) {
-    int error = open_port(loop, OWN, at, member, members);
-    if (error == 0) loop->sealed[OWN]->users++;
+    cuv_sealed_port *port = enter(loop, OWN);
+    if (!port) return CUV_E_NO_MEMORY;
+    port->member = member;
+    port->members = members;
+    int error = open_socket(port, at, members);
+    if (error < 0) leave(port);
     return error;
 }
 
@@ -312,80 +322,98 @@ void cuv_packet_close_sealed(cuv_loop *loop) {
 
 // Clients.
 
-static cuv_sealed *add(cuv_sealed_port *port, uint32_t number, cuv_on_sealed on_packet, void *ctx) {
-    cuv_sealed *sealed = cuv_object_take(port->loop, sizeof *sealed);
-    if (!sealed) return NULL;
-    *sealed = (cuv_sealed){
-        .port = port, .on_packet = on_packet, .ctx = ctx, .number = number,
-        .key_since_ms = cuv_loop_now_ms(port->loop)};
-    cuv_sealed **place = &port->places[number % PLACES];
-    sealed->next = *place;
-    *place = sealed;
-    port->users++;
-    return sealed;
+static cuv_sealed_client *find(cuv_sealed *sealed, uint32_t number) {
+    cuv_sealed_client *client = sealed->port->places[number % PLACES];
+    while (client && (client->number != number || client->sealed != sealed)) client = client->next;
+    return client;
 }
+
+cuv_sealed_client *cuv_sealed_find(cuv_sealed *sealed, uint32_t number) {
+    return number == sealed->own.number ? NULL : find(sealed, number);
+}
+
+bool cuv_sealed_add(cuv_sealed *sealed, cuv_sealed_client *client, uint32_t number) {
+    cuv_sealed_port *port = sealed->port;
+    if (number != 0 && find(sealed, number)) return false;
+    while (number == 0 || find(sealed, number)) {
+        uint8_t random[4];
+        if (RAND_bytes(random, sizeof random) != 1) return false;
+        // With this remainder, packets come to this loop's socket.
+        number = read32(random) % (MESSAGE / port->members) * port->members + port->member;
+    }
+    cuv_sealed_client **place = &port->places[number % PLACES];
+    *client = (cuv_sealed_client){.next = *place, .sealed = sealed, .number = number};
+    *place = client;
+    return true;
+}
+
+void cuv_sealed_remove(cuv_sealed_client *client) {
+    cuv_sealed_client **at = &client->sealed->port->places[client->number % PLACES];
+    while (*at != client) at = &(*at)->next;
+    *at = client->next;
+}
+
+// Offers.
+
+uint32_t cuv_sealed_number(const cuv_sealed *sealed) { return sealed->own.number; }
 
 bool cuv_sealed_is_reached(const cuv_sealed *sealed) { return sealed->is_reached; }
 
 void cuv_sealed_free(cuv_sealed *sealed) {
     cuv_sealed_port *port = sealed->port;
-    cuv_sealed **at = &port->places[sealed->number % PLACES];
-    while (*at != sealed) at = &(*at)->next;
-    *at = sealed->next;
+    if (sealed->own.sealed) cuv_sealed_remove(&sealed->own);
     OPENSSL_cleanse(&sealed->out, sizeof sealed->out);
     OPENSSL_cleanse(&sealed->in, sizeof sealed->in);
     cuv_object_give(port->loop, sealed, sizeof *sealed);
     leave(port);
 }
 
-static cuv_sealed *keyed(cuv_sealed *sealed, const uint8_t *out, const uint8_t *in) {
-    if (set_secret(&sealed->out, out) && set_secret(&sealed->in, in)) return sealed;
+// An offer: mark 2, kind 1, family 1, port 2, address 16, number 4, the secrets for packets to the node and from it.
+enum { AT_KIND = 2, AT_FAMILY = 3, AT_PORT = 4, AT_ADDRESS = 6, AT_NUMBER = 22, AT_SECRETS = 26 };
+
+static cuv_sealed *make(cuv_loop *loop, int kind, const uint8_t *offer, const cuv_sealed_events *events, void *ctx) {
+    cuv_sealed_port *port = enter(loop, kind);
+    cuv_sealed *sealed = port ? cuv_object_take(loop, sizeof *sealed) : NULL;
+    if (port && !sealed) leave(port);
+    if (!sealed) return NULL;
+    *sealed = (cuv_sealed){.port = port, .events = events, .ctx = ctx, .key_since_ms = cuv_loop_now_ms(loop)};
+    const uint8_t *to_node = offer + AT_SECRETS, *from_node = to_node + KEY_SIZE;
+    bool has_keys = set_secret(&sealed->in, kind == OWN ? to_node : from_node) &&
+                    set_secret(&sealed->out, kind == OWN ? from_node : to_node);
+    if (has_keys && cuv_sealed_add(sealed, &sealed->own, read32(offer + AT_NUMBER) & ~MESSAGE)) return sealed;
     cuv_sealed_free(sealed);
     return NULL;
 }
 
-cuv_sealed *cuv_sealed_new(cuv_loop *loop, cuv_on_sealed on_packet, void *ctx) {
-    uint8_t random[4 + 2 * KEY_SIZE];
-    cuv_sealed_port *port = loop->sealed[OWN];
-    if (!port || RAND_bytes(random, sizeof random) != 1) return NULL;
-    // With this remainder, packets come to this loop's socket.
-    uint32_t number = (read32(random) & ~MESSAGE) / port->members * port->members + port->member;
-    cuv_sealed *sealed = add(port, number & ~MESSAGE, on_packet, ctx);
-    return sealed ? keyed(sealed, random + 4, random + 4 + KEY_SIZE) : NULL;
-}
-
-// An offer: kind 1, family 1, port 2, address 16, number 4, the keys of the agent and of the node.
-enum { OFFER_ADDRESS = 4, OFFER_NUMBER = 20, OFFER_KEYS = 24 };
-
-void cuv_sealed_offer(const cuv_sealed *sealed, const cuv_address *reached, uint8_t out[CUV_SEALED_OFFER_SIZE]) {
+cuv_sealed *cuv_sealed_offer(
+    cuv_loop *loop, const cuv_address *reached, const cuv_sealed_events *events, void *ctx,
+    uint8_t out[CUV_PACKET_OFFER_SIZE]) {
+    memset(out, 0, AT_SECRETS);
+    cuv_sealed *sealed = RAND_bytes(out + AT_SECRETS, 2 * KEY_SIZE) == 1 ? make(loop, OWN, out, events, ctx) : NULL;
+    if (!sealed) return NULL;
     cuv_address own = {0};
-    if (reached->port == 0) cuv_udp_address(sealed->port->udp, &own);
-    uint16_t port = reached->port ? reached->port : own.port;
-    out[0] = OFFER_KIND;
-    out[1] = reached->family;
-    out[2] = (uint8_t)(port >> 8);
-    out[3] = (uint8_t)port;
-    memcpy(out + OFFER_ADDRESS, reached->bytes, sizeof reached->bytes);
-    write32(out + OFFER_NUMBER, sealed->number);
-    memcpy(out + OFFER_KEYS, sealed->in.secret, KEY_SIZE);
-    memcpy(out + OFFER_KEYS + KEY_SIZE, sealed->out.secret, KEY_SIZE);
+    if (sealed->port->udp && cuv_udp_address(sealed->port->udp, &own) == 0) out[AT_FAMILY] = reached->family;
+    write16(out, UINT16_MAX);
+    out[AT_KIND] = OFFER_KIND;
+    write16(out + AT_PORT, reached->port ? reached->port : own.port);
+    memcpy(out + AT_ADDRESS, reached->bytes, sizeof reached->bytes);
+    write32(out + AT_NUMBER, sealed->own.number);
+    return sealed;
 }
 
 cuv_sealed *cuv_sealed_accept(
-    cuv_loop *loop, const uint8_t offer[CUV_SEALED_OFFER_SIZE], const cuv_address *near, cuv_on_sealed on_packet,
-    void *ctx) {
+    cuv_loop *loop, const uint8_t offer[CUV_PACKET_OFFER_SIZE], const cuv_address *near,
+    const cuv_sealed_events *events, void *ctx) {
+    if (!cuv_sealed_is_offer(offer) || offer[AT_KIND] != OFFER_KIND) return NULL;
+    cuv_sealed *sealed = make(loop, OTHERS, offer, events, ctx);
+    uint8_t family = offer[AT_FAMILY];
+    if (!sealed || (family != 4 && family != 6)) return sealed;
     cuv_address both = {.family = 6}, four = {.family = 4};
-    if (offer[0] != OFFER_KIND || (offer[1] != 4 && offer[1] != 6)) return NULL;
-    if (open_port(loop, OTHERS, &both, 0, 1) < 0 && open_port(loop, OTHERS, &four, 0, 1) < 0) return NULL;
-    cuv_sealed_port *port = loop->sealed[OTHERS];
-    port->users++;   // until the client counts
-    cuv_sealed *sealed = add(port, read32(offer + OFFER_NUMBER) & ~MESSAGE, on_packet, ctx);
-    leave(port);
-    if (!sealed || !keyed(sealed, offer + OFFER_KEYS, offer + OFFER_KEYS + KEY_SIZE)) return NULL;
-    sealed->peer = (cuv_address){.family = offer[1], .port = (uint16_t)(offer[2] << 8 | offer[3])};
-    memcpy(sealed->peer.bytes, offer + OFFER_ADDRESS, sizeof sealed->peer.bytes);
+    if (open_socket(sealed->port, &both, 1) < 0 && open_socket(sealed->port, &four, 1) < 0) return sealed;
+    sealed->peer = (cuv_address){.family = family, .port = read16(offer + AT_PORT)};
+    memcpy(sealed->peer.bytes, offer + AT_ADDRESS, sizeof sealed->peer.bytes);
     sealed->candidate = *near;
     sealed->candidate.port = sealed->peer.port;
-    cuv_sealed_try(sealed);
+    try_way(sealed);
     return sealed;
 }

@@ -1,48 +1,66 @@
 // SPDX-License-Identifier: MIT
-// The packets of a UDP client as encrypted datagrams between a node and an agent, beside the stream that carries them
+// The packets of UDP clients as encrypted datagrams between two processes, beside the stream that carries them
 // otherwise. So a lost packet delays no other. docs/protocol.md has the format. Loop thread only.
 //
-// The node offers: it sends keys and its address through the stream. The agent accepts, and tries whether datagrams
-// arrive. Each side uses them as long as the other one answers, and the stream otherwise. cuv_packets.h has the rest of
-// the interface.
+// A node offers: it sends keys and its address through the stream. The other side accepts, and tries whether datagrams
+// arrive. Each side uses them as long as the other one answers, and the stream otherwise.
 #ifndef SEALED_H
 #define SEALED_H
 
-#include "cuv_udp.h"
+#include "cuv_packets.h"
 
-enum { CUV_SEALED_OFFER_SIZE = 88 };
-
-/// The packets of one client.
+/// The keys for datagrams to one other process, and their way. It has a number, and can carry one client with that
+/// number, or many with their own.
 typedef struct cuv_sealed cuv_sealed;
 
-/// Called with each packet that the other side has sent. Before it, CUV_UDP_HEADROOM bytes are free.
-typedef void (*cuv_on_sealed)(void *ctx, uint8_t *bytes, size_t count);
+/// A client with a number of its own. It is a part of its user's memory.
+typedef struct cuv_sealed_client {
+    struct cuv_sealed_client *next;   // with the same place in the table
+    cuv_sealed *sealed;
+    uint32_t number;                  // 31 bits
+} cuv_sealed_client;
 
-/// Returns new keys for a client, or NULL if this loop has no port for sealed packets.
-cuv_sealed *cuv_sealed_new(cuv_loop *loop, cuv_on_sealed on_packet, void *ctx);
+typedef struct cuv_sealed_events {
+    /// Called with each packet that the other side has sent. Before it, CUV_UDP_HEADROOM bytes are free. `client` is
+    /// NULL for the one without a number of its own.
+    void (*on_packet)(void *ctx, cuv_sealed_client *client, const uint8_t *bytes, size_t count);
+    /// Called when cuv_sealed_is_reached changes, also inside the functions below. It must not call them. May be NULL.
+    void (*on_way)(void *ctx);
+} cuv_sealed_events;
 
-/// Writes what the agent needs. reached: where agents reach this node.
-void cuv_sealed_offer(const cuv_sealed *sealed, const cuv_address *reached, uint8_t out[CUV_SEALED_OFFER_SIZE]);
+/// Returns whether two bytes are the start of an offer. No packet is that long.
+static inline bool cuv_sealed_is_offer(const uint8_t *head) { return head[0] == 255 && head[1] == 255; }
+
+/// Makes new keys, and writes what the other side needs. reached: where it reaches this node. If this loop has no port
+/// for datagrams, the offer has no address. Returns NULL when out of memory.
+cuv_sealed *cuv_sealed_offer(
+    cuv_loop *loop, const cuv_address *reached, const cuv_sealed_events *events, void *ctx,
+    uint8_t out[CUV_PACKET_OFFER_SIZE]);
 
 /// Uses the keys of an offer. near: another address where the node may be. Returns NULL if the offer has an unknown
-/// form, or if there is no socket or memory.
+/// form, or when out of memory.
 cuv_sealed *cuv_sealed_accept(
-    cuv_loop *loop, const uint8_t offer[CUV_SEALED_OFFER_SIZE], const cuv_address *near, cuv_on_sealed on_packet,
-    void *ctx);
+    cuv_loop *loop, const uint8_t offer[CUV_PACKET_OFFER_SIZE], const cuv_address *near,
+    const cuv_sealed_events *events, void *ctx);
 
-/// Sends a packet. Returns false if it has to take the stream.
-bool cuv_sealed_send(cuv_sealed *sealed, const uint8_t *bytes, size_t count);
+uint32_t cuv_sealed_number(const cuv_sealed *sealed);
 
-/// Finds out whether the other side can be reached, at most a few times in a second.
-void cuv_sealed_try(cuv_sealed *sealed);
+/// Adds a client. The side that has offered passes 0, which chooses a number. Returns false if the number is in use.
+bool cuv_sealed_add(cuv_sealed *sealed, cuv_sealed_client *client, uint32_t number);
+void cuv_sealed_remove(cuv_sealed_client *client);
+/// Returns the client that was added with this number, or NULL.
+cuv_sealed_client *cuv_sealed_find(cuv_sealed *sealed, uint32_t number);
 
-/// The same when a packet has taken the stream: the other side may not reach this one any more.
+/// Sends a packet of a client, or of NULL. Returns false if it has to take the stream.
+bool cuv_sealed_send(cuv_sealed *sealed, const cuv_sealed_client *client, const uint8_t *bytes, size_t count);
+
+/// Notes that a packet of the other side has taken the stream: it may not reach this one any more.
 void cuv_sealed_doubt(cuv_sealed *sealed);
 
 /// Returns whether datagrams arrive at the other side.
 bool cuv_sealed_is_reached(const cuv_sealed *sealed);
 
-/// Forgets the keys.
+/// Forgets the keys. Remove the clients first.
 void cuv_sealed_free(cuv_sealed *sealed);
 
 #endif

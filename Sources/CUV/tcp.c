@@ -126,6 +126,13 @@ static void widen_sending(cuv_tcp *tcp) {
     bound_unsent(cuv_tcp_fd(tcp), UNSENT);
 }
 
+void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes) {
+    cuv_tcp *tcp = open_below(stream);
+    if (!tcp) return;
+    tcp->sends_much = true;   // so that the limit stays
+    bound_unsent(cuv_tcp_fd(tcp), bytes);
+}
+
 // Does not check whether there is a limit, because the connection may have come from another loop.
 static void widen_receiving(cuv_tcp *tcp) {
     if (tcp->receives_much || tcp->stream.bytes_read < PROVEN) return;

@@ -37,8 +37,8 @@ public struct AnsweringNode: Equatable, Sendable {
     public var missingCertificate: MissingCertificate?
     /// Whether the node begins each stream with a StreamPreamble, so that connections can be resumed.
     var sendsPreambles = false
-    /// Whether the node may offer datagrams for UDP clients.
-    var offersDatagrams = false
+    /// Whether the node opens a channel for UDP clients, not a stream for each.
+    var hasChannels = false
     /// Whether the node wants to know if the service is ill (ServiceHealth).
     var takesHealth = false
     /// Whether the node checks whom the agent lets in (AllowedClients). Older nodes let in everybody.
@@ -83,7 +83,7 @@ public struct AnsweringNode: Equatable, Sendable {
         otherAgent = text("x-piko-shared")
         missingCertificate = text("x-piko-no-certificate").flatMap(MissingCertificate.init)
         sendsPreambles = text("x-piko-resume") != nil
-        offersDatagrams = text("x-piko-datagrams") != nil
+        hasChannels = text("x-piko-channel") != nil
         takesHealth = text("x-piko-health") != nil
         let allow = text("x-piko-allow")
         checksAllow = allow != nil

@@ -20,6 +20,16 @@ public struct RelayEnd: Sendable {
     public let nanoseconds: UInt64
 }
 
+extension RelayEnd {
+    /// The same for a client of a channel.
+    /// - Parameter isFromChannel: the channel counts as the first connection.
+    public init(_ client: ChannelClientEnd, isFromChannel: Bool) {
+        self.init(
+            error: client.error, leftUnread: false, sent: isFromChannel ? client.received : client.sent,
+            received: isFromChannel ? client.sent : client.received, nanoseconds: client.milliseconds * 1_000_000)
+    }
+}
+
 /// Joins two open connections of one loop. The connections keep the relay alive as their handler until both have
 /// closed.
 public final class Relay: ConnectionHandler, FlowHandler {
@@ -69,9 +79,6 @@ public final class Relay: ConnectionHandler, FlowHandler {
         flows[Self.back] = Flow.start(from: second, to: first, framing: .untilEnd, tag: Self.back, handler: self)
         if flows[Self.forth] == nil || flows[Self.back] == nil { abort() }
     }
-
-    /// Whether the packets of a UDP client take datagrams instead.
-    public var takesDatagrams: Bool { first.takesDatagrams || second.takesDatagrams }
 
     /// Aborts both connections.
     public func abort() { fail(.aborted) }

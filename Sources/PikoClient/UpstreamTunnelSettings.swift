@@ -112,7 +112,7 @@ public struct UpstreamTunnelSettings: Sendable {
         fields.append(("x-piko-protocol", service.rawValue))
         fields.append(("x-piko-lost-timeout", String(lostTimeout)))
         if service.isTCP, resumeTimeout > 0 { fields.append(("x-piko-resume", "2")) }
-        if service == .udp { fields.append(("x-piko-datagrams", "1")) }
+        if service == .udp { fields.append(("x-piko-channel", "1")) }
         if let proxyProtocol { fields.append(("x-piko-proxy-protocol", proxyProtocol.rawValue)) }
         if !connected.isEmpty { fields.append(("x-piko-connected", connected.joined(separator: ","))) }
         request.fields = fields
@@ -141,6 +141,9 @@ public struct UpstreamTrouble: Sendable {
 public protocol UpstreamTunnelsHandler: AnyObject {
     /// A client's connection arrived. Set its handler inside the call to accept it.
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection)
+    /// The node has opened a channel for UDP clients.
+    /// - Parameter node: where the tunnel has reached it.
+    func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?)
     /// A tunnel has opened. The `id` is nil for an original node, which does not report its name.
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode)
     /// Another agent has begun to serve the endpoint.
@@ -166,6 +169,7 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 }
 
 extension UpstreamTunnelsHandler {
+    public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}

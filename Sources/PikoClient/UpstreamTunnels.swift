@@ -13,7 +13,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let number: UInt32
         let session: TunnelSession
         let sendsPreambles: Bool
-        let offersDatagrams: Bool
+        let hasChannels: Bool
         let takesHealth: Bool
         let address: SocketAddress?
         var saidGoAway = false
@@ -242,6 +242,14 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             isUrgent: plan.servingCount == 0, completion: completion)
     }
 
+    /// The request for a lane of a channel. It says the same as that for a tunnel, so the node checks the same.
+    public func request(forLaneOf channel: UInt32) -> WebSocketRequest? {
+        var request = try? settings.request(
+            listener: listener, connected: plan.connectedNodes, visited: visited, timeout: settings.attemptTimeout)
+        request?.fields.append(("x-piko-lane", String(channel)))
+        return request
+    }
+
     private func dialDidEnd() {
         dialling = nil
         if let place { queue?.leave(place) }
@@ -266,8 +274,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             tunnels.append(
                 Tunnel(
                     number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
-                    offersDatagrams: node.offersDatagrams,
-                    takesHealth: node.takesHealth, address: node.address))
+                    hasChannels: node.hasChannels, takesHealth: node.takesHealth, address: node.address))
             if health != .well { tunnels.last.map(tellHealth) }
         } catch {
             socket.abort()
@@ -321,8 +328,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     public func session(_ session: TunnelSession, didAccept stream: Connection) {
         let tunnel = tunnels.first { $0.session === session }
-        if settings.service == .udp, tunnel?.offersDatagrams == true { stream.nameClient(tunnel?.address) }
-        if tunnel?.sendsPreambles == true {
+        if tunnel?.hasChannels == true {
+            handler.tunnels(self, didAcceptChannel: stream, from: tunnel?.address)
+        } else if tunnel?.sendsPreambles == true {
             resumables.take(stream)
         } else {
             handler.tunnels(self, didAccept: stream)

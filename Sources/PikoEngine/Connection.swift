@@ -31,7 +31,7 @@ extension ConnectionHandler {
 final class NamedClient: Sendable {
     /// nil if it is unknown.
     let address: SocketAddress?
-    /// For clients and services of UDP.
+    /// For UDP clients that may take datagrams to or from another process.
     let datagrams: DatagramCount?
 
     init(address: SocketAddress?, datagrams: DatagramCount? = nil) {
@@ -261,8 +261,6 @@ public final class Connection {
     /// - Parameter address: nil if it is unknown.
     public func nameClient(_ address: SocketAddress?) { named = NamedClient(address: address) }
 
-    /// Names the same client as another connection, and counts its datagrams.
-    public func nameClient(of other: Connection) { named = other.named }
     public var localAddress: SocketAddress? { address(cuv_tcp_local_address) }
 
     /// Enables keepalive probes after this many seconds without traffic. Has no effect for carriers other than TCP.

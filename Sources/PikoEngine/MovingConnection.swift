@@ -25,7 +25,7 @@ public final class MovingConnection: @unchecked Sendable {
 
     /// Attaches the connection to `loop`. Call it once, on that loop's thread. The unconsumed bytes are delivered first
     /// when reading starts.
-    public func land(on loop: EventLoop, handler: any ConnectionHandler) throws(EngineError) -> Connection {
+    public func land(on loop: EventLoop, handler: (any ConnectionHandler)? = nil) throws(EngineError) -> Connection {
         loop.assertCurrent()
         guard let moving = raw else { throw .closed }
         raw = nil

@@ -43,7 +43,7 @@ public final class PacketPort {
 
     fileprivate func accepted(_ stream: UnsafeMutablePointer<cuv_stream>, _ client: SocketAddress) {
         let connection = Connection(accepted: stream, loop: loop)
-        connection.named = NamedClient(address: client, datagrams: DatagramCount(stream))
+        connection.nameClient(client)
         onAccept(connection)
     }
 }
@@ -57,60 +57,51 @@ private func didAccept(
 
 extension Connection {
     /// Returns a connection to the UDP service at an address. It is open and has no handler.
-    /// - Parameters:
-    ///   - node: where the client's node may get datagrams, besides the address that it names; nil: it gets none.
-    ///   - onNews: called if nothing listens there, and when packets take another way.
-    public static func packets(
-        to address: SocketAddress, near node: SocketAddress?, on loop: EventLoop, onNews: @escaping (PacketNews) -> Void
-    ) throws(EngineError) -> Connection {
+    public static func packets(to address: SocketAddress, on loop: EventLoop, refusals: PacketRefusals)
+        throws(EngineError) -> Connection
+    {
         loop.assertCurrent()
         var raw = address.raw
         var error: Int32 = 0
-        let context = Unmanaged.passRetained(PacketService(onNews))
-        let stream = withUnsafePointer(to: node?.raw ?? cuv_address()) {
-            cuv_packet_dial(loop.raw, &raw, node == nil ? nil : $0, serviceTable, context.toOpaque(), &error)
-        }
-        guard let stream else {
+        let context = Unmanaged.passRetained(refusals)
+        guard let stream = cuv_packet_dial(loop.raw, &raw, serviceTable, context.toOpaque(), &error) else {
             context.release()
             throw EngineError(code: error)
         }
         let connection = Connection(accepted: stream, loop: loop)
-        connection.named = NamedClient(address: address, datagrams: DatagramCount(stream))
+        connection.nameClient(address)
         return connection
     }
 
     /// The bytes that the peer has sent and got without this connection, because they took datagrams.
     public var datagramBytes: (sent: UInt64, received: UInt64) { named?.datagrams?.bytes ?? (0, 0) }
 
-    /// Two connections that pass packets to each other. What arrives at one can leave the other as a datagram.
-    public static func packetPair(on loop: EventLoop) -> (Connection, Connection)? {
-        loop.assertCurrent()
-        var pair: [UnsafeMutablePointer<cuv_stream>?] = [nil, nil]
-        guard cuv_packet_pair(loop.raw, &pair), let one = pair[0], let other = pair[1] else { return nil }
-        let connections = (Connection(accepted: one, loop: loop), Connection(accepted: other, loop: loop))
-        connections.1.named = NamedClient(address: nil, datagrams: DatagramCount(other))
-        return connections
-    }
-
     /// Lets the node that answers this client of a `PacketPort` offer datagrams. They may reach it at this address,
     /// besides the one that it names; nil: it cannot.
     public func expectDatagrams(at node: SocketAddress?) {
-        guard let stream, var raw = node?.raw else { return }
-        cuv_packet_set_node(stream, &raw)
+        guard let stream, var raw = node?.raw, let count = countDatagrams() else { return }
+        cuv_packet_expect_offer(stream, &raw, count)
     }
 
-    /// What the other side of the stream must get before the first packet, so that packets can take datagrams instead;
-    /// nil if this loop has no port for them. For clients of a `PacketPort`, and for those of `packetPair`.
-    /// - Parameter address: where agents reach the port.
+    /// What whoever reads this client of a `PacketChannel` must get first, so that packets can take datagrams instead.
+    /// - Parameter address: where others reach the port for them.
     public func offerDatagrams(at address: SocketAddress) -> [UInt8]? {
-        guard let stream else { return nil }
+        guard let stream, let count = countDatagrams() else { return nil }
         var raw = address.raw
         var offer = [UInt8](repeating: 0, count: Int(CUV_PACKET_OFFER_SIZE))
-        return cuv_packet_offer(stream, &raw, &offer) ? offer : nil
+        return cuv_packet_offer(stream, &raw, count, &offer) ? offer : nil
+    }
+
+    /// Returns nil if the connection carries no packets of its own.
+    private func countDatagrams() -> UnsafeMutablePointer<cuv_packet_count>? {
+        guard carrier == "udp" else { return nil }
+        let count = named?.datagrams ?? DatagramCount()
+        named = NamedClient(address: named?.address, datagrams: count)
+        return count.raw
     }
 }
 
-/// The port of a loop for encrypted datagrams between this node and agents. Clients keep it open after `close`.
+/// The port of a loop for encrypted datagrams to and from other processes. Clients keep it open after `close`.
 public final class SealedPort {
     private let loop: EventLoop
     private var isOpen = true
@@ -132,53 +123,26 @@ public final class SealedPort {
     }
 }
 
-extension Connection {
-    /// Whether the peer's packets take datagrams instead of this connection.
-    public var takesDatagrams: Bool { named?.datagrams?.areTaken ?? false }
-}
-
-/// Counts the bytes of a UDP client or service that take datagrams. Any thread may read it.
+/// Counts the bytes of a UDP client that take datagrams. Only the loop of its connection uses it.
 final class DatagramCount: Sendable {
-    nonisolated(unsafe) private let raw: OpaquePointer
+    nonisolated(unsafe) let raw = UnsafeMutablePointer<cuv_packet_count>.allocate(capacity: 1)
 
-    init?(_ stream: UnsafeMutablePointer<cuv_stream>) {
-        guard let raw = cuv_packet_count_new(stream) else { return nil }
-        self.raw = raw
-    }
+    init() { raw.initialize(to: cuv_packet_count()) }
 
-    deinit { cuv_packet_count_free(raw) }
+    deinit { raw.deallocate() }
 
-    var areTaken: Bool { cuv_packet_takes_datagrams(raw) }
-
-    var bytes: (sent: UInt64, received: UInt64) {
-        var (sent, received) = (UInt64(), UInt64())
-        cuv_packet_count_read(raw, &sent, &received)
-        return (sent, received)
-    }
+    var bytes: (sent: UInt64, received: UInt64) { (raw.pointee.sent, raw.pointee.received) }
 }
 
-/// What a connection to a UDP service reports.
-public enum PacketNews {
-    /// The service's machine says that nothing listens at the address. The connection goes on.
-    case refused
-    /// Packets take encrypted datagrams instead of the connection.
-    case takesDatagrams
-    /// Packets take the connection again.
-    case takesConnection
-}
+/// Hears, once for each connection, that the machine of a UDP service says that nothing listens at the address.
+public final class PacketRefusals {
+    fileprivate let onRefusal: () -> Void
 
-private final class PacketService {
-    let onNews: (PacketNews) -> Void
-    init(_ onNews: @escaping (PacketNews) -> Void) { self.onNews = onNews }
-
-    static func tell(_ context: UnsafeMutableRawPointer?, _ news: PacketNews) {
-        Unmanaged<PacketService>.fromOpaque(context!).takeUnretainedValue().onNews(news)
-    }
+    public init(onRefusal: @escaping () -> Void) { self.onRefusal = onRefusal }
 }
 
 nonisolated(unsafe) private let serviceTable: UnsafePointer<cuv_packet_service> = permanent(
     cuv_packet_service(
-        on_refused: { PacketService.tell($0, .refused) },
-        on_way: { PacketService.tell($0, $1 ? .takesDatagrams : .takesConnection) },
-        on_closed: { Unmanaged<PacketService>.fromOpaque($0!).release() }
+        on_refused: { Unmanaged<PacketRefusals>.fromOpaque($0!).takeUnretainedValue().onRefusal() },
+        on_closed: { Unmanaged<PacketRefusals>.fromOpaque($0!).release() }
     ))

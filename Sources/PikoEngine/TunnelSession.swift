@@ -156,8 +156,9 @@ extension Connection {
         connection.adopt(stream)
         let context = connection.retainForC()
         accept(connection)
+        guard connection.stream != nil else { return }  // another layer has taken it over
         if connection.handler == nil { return connection.handOver() }
-        if let stream = connection.stream { cuv_stream_set_owner(stream, ownerTable, context) }
+        cuv_stream_set_owner(stream, ownerTable, context)
     }
 }
 

@@ -13,7 +13,7 @@ enum { OVERHEAD = 20 };
 typedef struct side {
     cuv_loop *loop;
     cuv_sealed *sealed;
-    uint8_t offer[CUV_SEALED_OFFER_SIZE];
+    uint8_t offer[CUV_PACKET_OFFER_SIZE];
     const uint8_t *text;
     size_t count;
     bool is_sent, is_reached;
@@ -24,34 +24,35 @@ typedef struct side {
 
 static side node, agent;
 
-static void on_packet(void *ctx, uint8_t *bytes, size_t count) {
+static void on_packet(void *ctx, cuv_sealed_client *client, const uint8_t *bytes, size_t count) {
     side *s = ctx;
+    CHECK(client == NULL);
     s->received++;
     s->last_count = count;
     memcpy(s->last, bytes, count);
 }
 
+static const cuv_sealed_events events = {.on_packet = on_packet};
+
 static void open_node(void *ctx) {
     cuv_address any;
     (void)ctx;
     CHECK_EQUAL(cuv_address_parse(&any, "127.0.0.1", 0), 0);
-    CHECK(cuv_sealed_new(node.loop, on_packet, &node) == NULL);
     CHECK_EQUAL(cuv_packet_listen_sealed(node.loop, &any, 0, 1), 0);
-    node.sealed = cuv_sealed_new(node.loop, on_packet, &node);
+    node.sealed = cuv_sealed_offer(node.loop, &any, &events, &node, node.offer);
     CHECK(node.sealed != NULL);
-    cuv_sealed_offer(node.sealed, &any, node.offer);
 }
 
 static void accept_offer(void *ctx) {
     cuv_address nowhere = {0};
     (void)ctx;
-    agent.sealed = cuv_sealed_accept(agent.loop, agent.offer, &nowhere, on_packet, &agent);
+    agent.sealed = cuv_sealed_accept(agent.loop, agent.offer, &nowhere, &events, &agent);
     CHECK(agent.sealed != NULL);
 }
 
 static void run_send(void *ctx) {
     side *s = ctx;
-    s->is_sent = cuv_sealed_send(s->sealed, s->text, s->count);
+    s->is_sent = cuv_sealed_send(s->sealed, NULL, s->text, s->count);
 }
 
 static bool send_text(side *s, const char *text) {
@@ -126,12 +127,12 @@ static void meet(void) {
     net.inside = new_socket();
     net.outside = new_socket();
     net.node_at = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
-    memcpy(&net.node_at.sin_port, node.offer + 2, 2);
+    memcpy(&net.node_at.sin_port, node.offer + 4, 2);
     // The agent learns the address of the network instead of the node's.
     struct sockaddr_in inside;
     getsockname(net.inside, (struct sockaddr *)&inside, &length);
     memcpy(agent.offer, node.offer, sizeof agent.offer);
-    memcpy(agent.offer + 2, &inside.sin_port, 2);
+    memcpy(agent.offer + 4, &inside.sin_port, 2);
     CHECK(!send_text(&node, "too early"));
     on_loop(agent.loop, accept_offer, NULL);
     carry_until(are_reached);

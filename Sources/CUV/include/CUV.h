@@ -20,6 +20,7 @@
 #include "cuv_handover.h"
 #include "cuv_udp.h"
 #include "cuv_packets.h"
+#include "cuv_channel.h"
 #include "cuv_resolve.h"
 #include "cuv_signal.h"
 #include "cuv_flow.h"

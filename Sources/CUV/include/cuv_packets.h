@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
-// UDP clients and services as streams, so that flows, tunnels and WebSockets carry them like everything else. In such a
-// stream, two bytes with its length precede each packet. What cannot be passed on at once is dropped: old packets are
-// worth less than no packets. Loop thread only.
+// UDP clients and services as streams, so that policies, flows and WebSockets treat them like everything else. In such
+// a packet stream, two bytes with its length precede each packet. What cannot be passed on at once is dropped. Loop
+// thread only.
 #ifndef CUV_PACKETS_H
 #define CUV_PACKETS_H
 
@@ -22,45 +22,25 @@ cuv_packet_port *cuv_packet_listen(
 /// Writes the address of the port to *out. Returns 0 or an error. Loop thread only.
 int cuv_packet_port_address(const cuv_packet_port *port, cuv_address *out);
 
-/// Accepts no more clients, and aborts the streams of the others. on_client is not called any more. Loop thread only.
+/// Aborts all clients. on_client is not called any more. Loop thread only.
 void cuv_packet_port_close(cuv_packet_port *port);
 
-/// What a UDP service says of itself.
+/// What the socket to a UDP service reports.
 typedef struct cuv_packet_service {
     /// Called once, when the service's machine says that nothing listens at the address. The stream goes on.
     void (*on_refused)(void *ctx);
-    /// Called when packets begin to take datagrams, and when they take the stream again.
-    void (*on_way)(void *ctx, bool takes_datagrams);
     /// Called as the last call.
     void (*on_closed)(void *ctx);
 } cuv_packet_service;
 
 /// Creates a stream to the service at an address. It is open and has no owner yet: set one before the loop continues.
-/// near: where datagrams may reach the client's node, besides the address that it offers; NULL: it cannot offer any.
-/// `service` must outlive the stream (static). Returns NULL with *error set on failure: ctx then gets no call. Loop
+/// `events` must outlive the socket (static). Returns NULL with *error set on failure: ctx then gets no call. Loop
 /// thread only.
 cuv_stream *cuv_packet_dial(
-    cuv_loop *loop, const cuv_address *to, const cuv_address *near, const cuv_packet_service *service, void *ctx,
-    int *error);
+    cuv_loop *loop, const cuv_address *to, const cuv_packet_service *events, void *ctx, int *error);
 
-/// Counts the bytes that have not taken the stream, but datagrams.
-typedef struct cuv_packet_count cuv_packet_count;
-
-/// Counts for a stream of this file from now on. Returns NULL only when out of memory. The caller frees it, after the
-/// stream has closed. Loop thread only.
-cuv_packet_count *cuv_packet_count_new(cuv_stream *stream);
-
-/// Writes how many bytes the client or service has sent and received. Any thread.
-void cuv_packet_count_read(const cuv_packet_count *count, uint64_t *sent, uint64_t *received);
-
-/// Returns whether packets take datagrams now. Any thread.
-bool cuv_packet_takes_datagrams(const cuv_packet_count *count);
-
-/// Any thread.
-void cuv_packet_count_free(cuv_packet_count *count);
-
-// Packets need not take the stream: node and agent can also send them to each other as encrypted datagrams. The node
-// offers that with some bytes at the start of the stream.
+// Packets need not take a stream: two processes can also send them to each other as encrypted datagrams. A node offers
+// that with some bytes at the start of the stream.
 
 enum { CUV_PACKET_OFFER_SIZE = 90 };
 
@@ -71,16 +51,19 @@ int cuv_packet_listen_sealed(cuv_loop *loop, const cuv_address *at, uint32_t mem
 /// Takes the call of cuv_packet_listen_sealed back. Clients that use the port keep it open. Loop thread only.
 void cuv_packet_close_sealed(cuv_loop *loop);
 
-/// Creates two streams that pass packets to each other. What arrives at one can leave the other as a datagram. Both are
-/// open and have no owner yet: set one before the loop continues. Returns false when out of memory. Loop thread only.
-bool cuv_packet_pair(cuv_loop *loop, cuv_stream *pair[2]);
+/// The bytes that have not taken a stream, but datagrams. It has to stay valid until the stream has closed.
+typedef struct cuv_packet_count {
+    uint64_t sent;       ///< instead of being read
+    uint64_t received;   ///< instead of being written
+} cuv_packet_count;
 
-/// Lets the node that answers this client offer datagrams, and names another address where they may reach it. No effect
-/// on streams of other kinds. Loop thread only.
-void cuv_packet_set_node(cuv_stream *stream, const cuv_address *node);
+/// Writes an offer, which whoever reads the stream must get first. reached: where others reach the port for datagrams.
+/// Returns false if the stream is of another kind. Loop thread only.
+bool cuv_packet_offer(
+    cuv_stream *stream, const cuv_address *reached, cuv_packet_count *count, uint8_t out[CUV_PACKET_OFFER_SIZE]);
 
-/// Writes the offer for a client's stream, which the stream to the service must begin with. reached: where agents reach
-/// the port for datagrams. Returns false if there is no such port. Loop thread only.
-bool cuv_packet_offer(cuv_stream *stream, const cuv_address *reached, uint8_t out[CUV_PACKET_OFFER_SIZE]);
+/// Accepts an offer as the first bytes that are written to the stream. node: where datagrams may reach the node,
+/// besides the address in its offer. No effect on streams of other kinds. Loop thread only.
+void cuv_packet_expect_offer(cuv_stream *stream, const cuv_address *node, cuv_packet_count *count);
 
 #endif

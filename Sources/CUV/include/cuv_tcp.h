@@ -81,6 +81,8 @@ void cuv_tcp_set_reset_if_killed(cuv_stream *stream);
 /// path, the first MiB would take longer. Linux only. No effect on other systems, or if the stream does not run on TCP.
 /// Loop thread only.
 void cuv_tcp_bound_receiving(cuv_stream *stream);
+/// Sets how many unsent bytes the system keeps. No effect if the stream does not run on TCP. Loop thread only.
+void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes);
 /// Sets after how many seconds of silence the system sends keep-alive probes: 1 to 32,767 instead of 60. No effect if
 /// the stream does not run on TCP. Loop thread only.
 void cuv_tcp_set_probe_idle(cuv_stream *stream, uint32_t seconds);

@@ -112,7 +112,8 @@ final class AdminPages {
     /// - Parameter endpoint: nil for the agents of all endpoints.
     private func agents(of endpoint: String? = nil, _ completion: @escaping ([AgentRow]) -> Void) {
         LoopQuery.start(from: node.loops, to: loop) { server in
-            server.tunnels.values.filter { endpoint == nil || $0.endpoint == endpoint }.map(server.row)
+            server.tunnels.values.filter { endpoint == nil || $0.endpoint == endpoint }
+                .map { AgentRow($0, node: server.node.id) }
         } completion: {
             completion($0.flatMap { $0 })
         }

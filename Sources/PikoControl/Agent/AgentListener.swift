@@ -41,7 +41,8 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
         return switch configuration.protocol {
         case .http: HTTPService(configuration, url: url, tls: owner.tls.service(of: configuration), owner: owner)
-        case .tcp, .tls, .udp: TCPService(configuration, url: url, owner: owner)
+        case .tcp, .tls: TCPService(configuration, url: url, owner: owner)
+        case .udp: UDPService(configuration, url: url, owner: owner)
         }
     }
 
@@ -142,6 +143,12 @@ final class AgentListener: UpstreamTunnelsHandler {
     func cut() { tunnels?.abort() }
 
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) { service.serve(stream) }
+
+    func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {
+        (service as? UDPService)?.serve(channel: stream, from: node) { [weak tunnels] in
+            tunnels?.request(forLaneOf: $0)
+        }
+    }
 
     /// Sends a request to the service if this is the listener of the endpoint. Returns the id of its record.
     func sendAgain(_ request: [UInt8], to endpoint: Int) -> UInt64? {

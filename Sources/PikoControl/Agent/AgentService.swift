@@ -17,3 +17,18 @@ protocol AgentService: AnyObject {
     /// The number of streams that have not closed yet.
     var count: Int { get }
 }
+
+extension ListenerConfiguration {
+    /// The level of the lines about TCP connections and UDP clients; nil if there are none.
+    var accessLevel: LogLevel? { accessLog.disable ? nil : accessLog.level }
+}
+
+extension Log {
+    func serviceNotReached(_ endpoint: String, at url: ConfiguredURL, _ error: EngineError) {
+        peer(.warn, .serviceNotReached) {
+            $0.add("endpoint_id", endpoint)
+            $0.add("addr", url.hostPort.description)
+            $0.add("error", error.description)
+        }
+    }
+}

@@ -2,7 +2,6 @@
 // The service of a TCP listener: joins each stream to its own connection to the service. Loop-confined. The payload is
 // copied by flows in C.
 
-import Glibc
 import PikoClient
 import PikoCore
 import PikoEngine
@@ -10,12 +9,7 @@ import PikoEngine
 /// Dials the service for every stream.
 final class TCPService: AgentService {
     private let url: ConfiguredURL
-    private let isUDP: Bool
-    /// Whether the packets of the newest client take datagrams to the server, not the tunnel.
-    private var takesDatagrams = false
-    /// The streams of a UDP service.
-    private let sessions = OpenConnections()
-    fileprivate let endpoint: String
+    private let endpoint: String
     private var policies: [any Policy]
     private var timeout: UInt64
     private let log: Log
@@ -26,40 +20,30 @@ final class TCPService: AgentService {
 
     init(_ configuration: ListenerConfiguration, url: ConfiguredURL, owner: AgentLoop) {
         self.url = url
-        isUDP = configuration.protocol == .udp
         self.owner = owner
         endpoint = configuration.endpointID
         policies = configuration.policies
         timeout = configuration.dialTimeout
-        accessLevel = Self.accessLevel(configuration)
+        accessLevel = configuration.accessLevel
         log = owner.log.named("agent.tcp")
         accessLog = owner.log.named("agent.tcp.access")
-    }
-
-    private static func accessLevel(_ configuration: ListenerConfiguration) -> LogLevel? {
-        configuration.accessLog.disable ? nil : configuration.accessLog.level
     }
 
     func configure(_ configuration: ListenerConfiguration) {
         policies = configuration.policies
         timeout = configuration.dialTimeout
-        accessLevel = Self.accessLevel(configuration)
+        accessLevel = configuration.accessLevel
     }
 
     func serve(_ stream: Connection) {
         let served = ServedStream(stream, service: self)
-        guard case .pass = policies.decide(about: served, canWait: false) else { return served.refuse() }
+        let facts = ConnectionFacts(endpoint: endpoint)
+        guard case .pass = policies.decide(about: facts, canWait: false) else { return served.refuse() }
         owner.openConnections.add(served) { served.abort() }
-        if isUDP { sessions.add(served) { served.abort() } }
-        if isUDP {
-            served.dialUDP(url.hostPort, on: owner.loop)
-        } else {
-            served.dial(host: url.host, port: url.port, timeout: timeout, on: owner.loop)
-        }
+        served.dial(host: url.host, port: url.port, timeout: timeout, on: owner.loop)
     }
 
-    /// A session of packets has no end. Its next packet finds another agent.
-    func drain() { sessions.abortAll() }
+    func drain() {}
     func end() {}
     /// The open streams are counted by the loop's `openConnections`.
     var count: Int { 0 }
@@ -69,43 +53,13 @@ final class TCPService: AgentService {
         didFail(served, error)
     }
 
-    fileprivate func hear(_ news: PacketNews) {
-        switch news {
-        case .refused:
-            // Sessions go on, because the service may come back.
-            owner.faults.countService(of: endpoint)
-            logFailure(EngineError(code: -ECONNREFUSED))
-        case .takesDatagrams, .takesConnection:
-            let takesDatagrams = news == .takesDatagrams
-            guard self.takesDatagrams != takesDatagrams else { return }
-            self.takesDatagrams = takesDatagrams
-            log.write(.info, takesDatagrams ? "packets take UDP to the server" : "packets take the tunnel") {
-                $0.add("endpoint_id", endpoint)
-                if takesDatagrams, owner.configuration.connect.url.isReadable {
-                    $0.add("hint", "use https in \(owner.names["connect.url"]): others can read these packets")
-                }
-            }
-        }
-    }
-
     fileprivate func didFail(_ served: ServedStream, _ error: EngineError) {
         owner.openConnections.remove(served)
-        sessions.remove(served)
-        logFailure(error)
-    }
-
-    private func logFailure(_ error: EngineError) {
-        log.peer(.warn, .serviceNotReached) {
-            $0.add("endpoint_id", endpoint)
-            $0.add("addr", url.hostPort.description)
-            $0.add("error", error.description)
-        }
+        log.serviceNotReached(endpoint, at: url, error)
     }
 
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
         owner.openConnections.remove(served)
-        sessions.remove(served)
-        if sessions.count == 0 { takesDatagrams = false }
         accessLog.connection(accessLevel, to: endpoint, end)
     }
 }
@@ -114,7 +68,6 @@ final class TCPService: AgentService {
 private final class ServedStream: ConnectionHandler {
     private let stream: Connection
     private let service: TCPService
-    var findings: [PolicyFinding] = []
     /// Ends the dial; nil: it is over.
     private var cancelDial: (() -> Void)?
     private var relay: Relay?
@@ -147,23 +100,6 @@ private final class ServedStream: ConnectionHandler {
         cancelDial = { dialer.cancel() }
     }
 
-    /// Looks up the service. Nobody knows whether it is there before it has answered.
-    func dialUDP(_ service: HostPort, on loop: EventLoop) {
-        stream.holdAcceptance()
-        let resolver = Resolver.resolve(host: service.host, port: service.port, on: loop) { [self] in
-            cancelDial = nil
-            do throws(EngineError) {
-                guard let address = try $0.get().first else { throw .closed }
-                let node = stream.peerAddress
-                join(try Connection.packets(to: address, near: node, on: loop) { [self] in self.service.hear($0) })
-            } catch {
-                stream.abort()
-                self.service.didNotReach(self, error)
-            }
-        }
-        cancelDial = { resolver.cancel() }
-    }
-
     private func join(_ connection: Connection) {
         guard !stream.isClosing else {
             connection.abort()
@@ -193,47 +129,5 @@ private final class ServedStream: ConnectionHandler {
         cancelDial()
         self.cancelDial = nil
         service.didFail(self, error ?? .closed)
-    }
-}
-
-/// The policies of a TCP listener know only the endpoint: nodes forward no head, and everything else is theirs.
-extension ServedStream: RequestFacts {
-    var head: RequestHead { RequestHead() }
-    var site: Site { Site(endpoint: service.endpoint) }
-    var isTCP: Bool { true }
-    var isForwarded: Bool { true }
-    var lacksTLS: Bool { false }
-    var network: UInt64? { nil }
-    var clientAddress: NumericAddress? { nil }
-    var isRepeated: Bool { false }
-
-    var checked: CheckedToken? {
-        get { nil }
-        set {}
-    }
-
-    var user: String {
-        get { "" }
-        set {}
-    }
-
-    var isPreflight: Bool {
-        get { false }
-        set {}
-    }
-
-    var openPath: PlainPath? {
-        get { nil }
-        set {}
-    }
-
-    var filter: TunnelFilter {
-        get { .http }
-        set {}
-    }
-
-    var edits: RequestRewrite {
-        get { RequestRewrite() }
-        set {}
     }
 }

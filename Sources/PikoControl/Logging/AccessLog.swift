@@ -172,8 +172,9 @@ final class AccessLog {
 
     /// Writes the line of a TCP connection that has ended.
     /// - Parameter client: its address; nil if unknown.
-    func end(connectionTo endpoint: String, by user: String, from client: NumericAddress?, _ end: RelayEnd) {
-        log.connection(isDisabled ? nil : level, to: endpoint, by: user, from: client, end)
+    func end(connectionTo endpoint: String, by user: String, from client: NumericAddress?, isUDP: Bool, _ end: RelayEnd)
+    {
+        log.connection(isDisabled ? nil : level, to: endpoint, by: user, from: client, isUDP: isUDP, end)
     }
 
     // MARK: Header fields

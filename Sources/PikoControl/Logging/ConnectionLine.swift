@@ -12,11 +12,12 @@ extension Log {
     ///   - client: where it is; nil if unknown.
     func connection(
         _ level: LogLevel?, to endpoint: String, by user: String = "", from client: NumericAddress? = nil,
-        _ end: RelayEnd
+        isUDP: Bool = false, _ end: RelayEnd
     ) {
         if let level {
             write(level, .connection) {
                 $0.add("endpoint_id", endpoint)
+                if isUDP { $0.add("protocol", "udp") }
                 if let client { $0.add("client", "\(client)") }
                 if !user.isEmpty { $0.add("user", user) }
                 $0.add("received", end.sent)

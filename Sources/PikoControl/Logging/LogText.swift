@@ -109,7 +109,8 @@ struct LogText: Sendable {
     private func connection(_ name: String, _ fields: LogFields) -> String {
         let bytes = "\(Self.size(fields["received"])) received, \(Self.size(fields["sent"])) sent"
         let duration = fields["duration"].map { " " + Self.brief($0) } ?? ""
-        return "TCP \(name)\(duration), \(bytes)" + (fields["error"].map { " (\($0))" } ?? "")
+        let kind = fields["protocol"] == "udp" ? "UDP" : "TCP"
+        return "\(kind) \(name)\(duration), \(bytes)" + (fields["error"].map { " (\($0))" } ?? "")
             + (fields["user"].map { " \(dim($0))" } ?? "")
     }
 

@@ -65,7 +65,7 @@ extension ClientConnection {
             owner.clientDidEnd()
             return nil
         }
-        far.nameClient(of: downstream)
+        far.nameClient(peerAddress)
         guard let moving = try? far.detach(extra: unread) else {
             near.abort()
             far.abort()

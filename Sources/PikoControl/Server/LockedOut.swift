@@ -28,6 +28,7 @@ extension ServerLoop {
                 open.relay.abort()
             }
         }
+        for tunnel in tunnels.values { tunnel.channel?.endRefused() }
         proxy.forEachConnection { client in
             let purpose = Purpose.use(client.endpoint, path: client.openPath)
             guard client.isServed, let objection = access.objection(to: client.asker, purpose) else { return }

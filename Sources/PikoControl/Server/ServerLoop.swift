@@ -248,7 +248,7 @@ final class ServerLoop: EndingLoop {
             counters?.connectionEnded(received: end.sent, sent: end.received)
             if end.error == .protocolViolation { node.refusals.brokenClients.add() }
             if end.error == .noMemory { proxy.noteShortage() }
-            proxy.accessLog?.end(connectionTo: endpoint, by: user, from: client.address, end)
+            proxy.accessLog?.end(connectionTo: endpoint, by: user, from: client.address, isUDP: isUDP, end)
             if let relay {
                 openConnections.remove(relay)
                 resumables?.remove(relay)
@@ -393,6 +393,7 @@ final class ServerLoop: EndingLoop {
     /// A session of packets has no end. Its next packet finds another node.
     private func endPackets() {
         for open in Array(relays.values) where open.isUDP { open.relay.abort() }
+        for tunnel in tunnels.values { tunnel.channel?.abort() }
     }
 
     /// Closes the ports. The system refuses new connections from now on, so resumable connections, which end here,

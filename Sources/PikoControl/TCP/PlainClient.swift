@@ -13,8 +13,6 @@ struct PlainArrival {
     var carries = ServiceProtocol.tcp
     /// The name that a TLS client wants.
     var host = ""
-    /// Lets the agent of a UDP service use datagrams.
-    var offer: [UInt8] = []
     /// Counts the clients that no agent has accepted.
     let refusals: Counter
 }
@@ -37,7 +35,7 @@ extension ClientConnection {
         request.hasHead = false
         request.carries = arrival.carries
         request.filter = arrival.carries.filter(mustBeDeclared: proxy.settings.tcpMustBeDeclared)
-        request.tcp = TCPClient(self, offer: arrival.offer, refusals: arrival.refusals)
+        request.tcp = TCPClient(self, refusals: arrival.refusals)
         _ = clientAddress  // a changed rule may be for other networks
         let destination = admit(to: .site, canWait: false)
         headDidEnd()

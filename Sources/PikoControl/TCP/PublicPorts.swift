@@ -12,14 +12,14 @@ final class PublicPorts {
     var open: [PublicPort.Place: (port: PublicPort, close: [() -> Void])] = [:]
     private var sealed: SealedPort?
     /// Where the others reach it.
-    private var address: SocketAddress?
+    private(set) var sealedAddress: SocketAddress?
 
     /// - Parameter count: the number of loops that share the port.
     func listenSealed(at address: SocketAddress, reachedAt: SocketAddress, on server: ServerLoop, of count: Int)
         throws(EngineError)
     {
         sealed = try SealedPort(at: address, on: server.loop, index: server.index, of: count)
-        self.address = reachedAt
+        sealedAddress = reachedAt
     }
 
     /// Clients keep the port open.
@@ -27,9 +27,6 @@ final class PublicPorts {
         sealed?.close()
         sealed = nil
     }
-
-    /// What the other side must get before the first packet; empty without a port.
-    func offer(for client: Connection) -> [UInt8] { address.flatMap(client.offerDatagrams) ?? [] }
 }
 
 extension ServerLoop {
@@ -56,17 +53,15 @@ extension ServerLoop {
     }
 
     private func listenForPackets(at address: SocketAddress, _ place: PublicPort.Place) throws(EngineError) {
-        let port = try PacketPort.listen(at: address, on: loop) { [unowned self] in
-            accept($0, at: place, offer: publicPorts.offer(for: $0))
-        }
+        let port = try PacketPort.listen(at: address, on: loop) { [unowned self] in accept($0, at: place) }
         publicPorts.open[place]?.close.append { port.close() }
     }
 
-    private func accept(_ connection: Connection, at place: PublicPort.Place, offer: [UInt8] = []) {
+    private func accept(_ connection: Connection, at place: PublicPort.Place) {
         // A reload may have changed the port.
         let port = publicPorts.open[place]?.port
         guard let port, refusal(of: connection) == nil else { return connection.abort() }
-        serve(connection, at: port, offer)
+        serve(connection, at: port)
     }
 
     /// Applies the ports of a new configuration, and closes all others. Open connections go on.
@@ -80,9 +75,8 @@ extension ServerLoop {
         }
     }
 
-    private func serve(_ connection: Connection, at port: PublicPort, _ offer: [UInt8]) {
-        let arrival = PlainArrival(
-            endpoint: port.endpointID, carries: port.protocol, offer: offer, refusals: node.refusals.tcp)
+    private func serve(_ connection: Connection, at port: PublicPort) {
+        let arrival = PlainArrival(endpoint: port.endpointID, carries: port.protocol, refusals: node.refusals.tcp)
         guard port.proxyProtocol else { return proxy.connect(connection, arrival) }
         let balancer = BalancerConnection(connection, at: port, on: self) { [unowned self] in
             proxy.connect($0, arrival)

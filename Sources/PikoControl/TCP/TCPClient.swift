@@ -20,10 +20,8 @@ final class TCPClient: Sendable {
     private let ticket: ResumptionTicket?
     /// The public name of the agent's listener that holds the connection to resume; nil for a new connection.
     let holder: ListenerName?
-    /// For clients of a public UDP port: lets the agent use datagrams; empty: it cannot.
-    private let offer: [UInt8]
     /// Whether a forward, or the node of a UDP client, can use datagrams.
-    private let takesDatagrams: Bool
+    fileprivate let takesDatagrams: Bool
     /// Counts the clients that no agent has accepted.
     let refusals: Counter
 
@@ -39,13 +37,11 @@ final class TCPClient: Sendable {
         ticket = ResumptionTicket(head.fields.value(named: ResumptionTicket.field))
         holder = ListenerName.held(by: head.fields.value(named: "x-piko-listener"), endpoint: request.endpoint)
         takesDatagrams = head.fields.value(named: "x-piko-datagrams") != nil
-        offer = []
     }
 
     /// A client that speaks no HTTP. It gets no answer, and cannot resume its connection.
-    init(_ client: ClientConnection, offer: [UInt8], refusals: Counter) {
+    init(_ client: ClientConnection, refusals: Counter) {
         self.refusals = refusals
-        self.offer = offer
         takesDatagrams = false
         (key, offersHalfClose, ticket, holder) = ("", true, nil, nil)
         address = client.peerAddress.flatMap { ProxyProtocol.End($0) }
@@ -54,8 +50,8 @@ final class TCPClient: Sendable {
 
     /// What an agent's tunnel expects before the bytes of the client.
     func firstBytes(for tunnel: ServerTunnel) -> [UInt8] {
-        if tunnel.service.speaks == .udp { return [] }  // see beginPackets
         let header = header(for: tunnel)
+        if tunnel.service.speaks == .udp { return header.isEmpty ? [] : [0, UInt8(header.count)] + header }
         guard tunnel.resumes != nil else { return header }
         guard let ticket else { return StreamPreamble.plain.bytes + header }
         return holder == nil
@@ -80,21 +76,6 @@ final class TCPClient: Sendable {
             $0.header(
                 from: address, to: localAddress.flatMap { ProxyProtocol.End($0) }, isUDP: tunnel.service.speaks == .udp)
         } ?? []
-    }
-
-    /// Sends what the agent of a UDP service expects before the first packet. Returns the connection to join with its
-    /// stream. The keys of an offer may reach one agent only, so this waits until one has accepted the stream.
-    fileprivate func beginPackets(
-        _ socket: Connection, _ stream: Connection, _ tunnel: ServerTunnel, on server: ServerLoop
-    ) -> Connection {
-        let isWebSocket = !key.isEmpty
-        let (side, offer) =
-            isWebSocket ? server.passPackets(of: socket, takesDatagrams: takesDatagrams) : (socket, self.offer)
-        let header = header(for: tunnel)
-        var first = tunnel.service.takesDatagrams ? offer : []
-        if !header.isEmpty { first += [0, UInt8(header.count)] + header }
-        if !first.isEmpty { first.withUnsafeBytes { _ = stream.write($0) } }
-        return side
     }
 }
 
@@ -125,10 +106,12 @@ extension ServerPhases {
         client.countClosed()
         client.request.use(.none)
         client.leaveUpgraded()
-        var side = socket
-        if let tunnel, tunnel.service.speaks == .udp { side = tcp.beginPackets(socket, stream, tunnel, on: server) }
+        if isPlain, tunnel?.channel?.join(socket, stream) == true { return }
+        if tcp.takesDatagrams, let offer = server.publicPorts.sealedAddress.flatMap(stream.offerDatagrams) {
+            offer.withUnsafeBytes { _ = socket.write($0) }
+        }
         server.join(
-            side, stream, endpoint: request.endpoint, client: asker,
+            socket, stream, endpoint: request.endpoint, client: asker,
             isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user,
             resumables: listener == nil ? nil : tunnel?.resumables)
     }

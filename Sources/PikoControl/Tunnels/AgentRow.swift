@@ -46,7 +46,8 @@ struct AgentRow: Decodable, Sendable {
         version = tunnel.agent.version
         since = Self.text(tunnel.connectedAt)
         requests = tunnel.requests
-        open = UInt64(clamping: tunnel.streamCount)
+        open = UInt64(clamping: max(tunnel.streamCount, tunnel.channel?.clientCount ?? 0))
+        packets = tunnel.channel?.way
         let nanoseconds = tunnel.session?.roundTrip ?? 0
         roundTrip = nanoseconds == 0 ? nil : Double(nanoseconds / 1000) / 1000
         self.node = node

@@ -14,8 +14,8 @@ struct AnnouncedService {
     /// The version of the PROXY protocol header, with the client's address, that the agent wants at the start of each
     /// TCP stream; nil for no header.
     var proxyProtocol: ProxyProtocol?
-    /// Whether UDP packets can take datagrams instead of the tunnel.
-    var takesDatagrams = false
+    /// Carries the clients of a UDP service; nil if each has a stream of its own.
+    var channel: ServerChannel?
     /// A load balancer stands between the agent and this node, so a closed connection says nothing of the agent.
     var isBehindProxy = false
     /// Names the agent if clients return to it.
@@ -128,11 +128,12 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Opens a stream for a request or a TCP connection.
     func open(handler: any ConnectionHandler) throws(EngineError) -> Connection {
         guard let session else { throw .closed }
-        let stream = try session.open(handler: handler)
         requests += 1
-        return stream
+        if let channel { return try channel.open(in: session, handler: handler) }
+        return try session.open(handler: handler)
     }
 
+    var channel: ServerChannel? { service.channel }
     /// Whether the tunnel is serving and the agent was not told to move.
     var isSettled: Bool { stage == .serving }
     /// Whether the agent was asked if it is still there, and has not answered yet.

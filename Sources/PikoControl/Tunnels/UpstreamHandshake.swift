@@ -113,6 +113,9 @@ final class UpstreamHandshake: ConnectionHandler {
             }
             return refuse(connection, refusal.status, refusal.text, bytes.count, reason: refusal.reason)
         case .success(let endpoint):
+            if let lane = head.fields.value(named: "x-piko-lane") {
+                return addLane(connection, to: endpoint, UInt32(String(decoding: lane, as: UTF8.self)), bytes.count)
+            }
             return isConnectedHere(endpoint)
                 ? sendElsewhere(connection, bytes.count) : settle(connection, endpoint, bytes, count)
         }
@@ -294,11 +297,29 @@ final class UpstreamHandshake: ConnectionHandler {
         head.fields.value(named: "x-piko-protocol").map { String(decoding: $0.prefix(16), as: UTF8.self) }
     }
 
+    private var wantsChannel: Bool { announced == "udp" && head.fields.value(named: "x-piko-channel") != nil }
+    private static let channelLine = "x-piko-channel: 1\r\n"
+
+    /// Gives the connection to the channel of the listener's tunnel, if that is on this node.
+    private func addLane(_ connection: Connection, to endpoint: String?, _ number: UInt32?, _ count: Int) -> Int {
+        guard let number, let id = listener(endpoint).flatMap(server.node.agents.tunnel(of:)),
+            let moving = try? connection.detach(extra: UnsafeRawBufferPointer(start: nil, count: 0))
+        else { return sendElsewhere(connection, count) }
+        let answer = WebSocketUpgrade.answer(
+            to: WebSocketUpgrade.key(of: head), halfClose: false, node: server.node.id, notes: Self.channelLine)
+        finish()
+        tell(id) { $0.channel?.add(lane: moving, ofChannel: number, answer: answer) }
+        return count
+    }
+
     private func settle(_ connection: Connection, _ endpoint: String?, _ bytes: UnsafeRawBufferPointer, _ count: Int)
         -> Int
     {
         // The streams of a shared connection cannot leave its loop.
-        let loop = shared == nil ? nil : server.index
+        var loop = shared == nil ? nil : server.index
+        // Public UDP ports are on the first loop. Their packets need no copy to reach a tunnel there.
+        let ports = wantsChannel ? server.node.configuration.ports : []
+        if loop == nil, ports.contains(where: { $0.protocol == .udp && $0.endpointID == endpoint }) { loop = 0 }
         tunnelID = tunnelID ?? server.node.registry.reserve(on: loop, isShared: endpoint == nil)
         guard let tunnelID else {
             server.node.refusals.sessions.add(1, ordering: .relaxed)
@@ -371,7 +392,7 @@ final class UpstreamHandshake: ConnectionHandler {
         let answer = WebSocketUpgrade.answer(
             to: WebSocketUpgrade.key(of: head), halfClose: false, node: server.node.id, nodes: activeNodes,
             notes: server.node.notes(for: agent, endpoint) + (resumes == nil ? "" : "x-piko-resume: 1\r\n")
-                + (head.fields.value(named: "x-piko-datagrams") == nil ? "" : "x-piko-datagrams: 1\r\n")
+                + (isOurs && wantsChannel ? Self.channelLine : "")
                 + (allowed.map { "x-piko-allow: \($0.answer(by: server.access.permissions.access))\r\n" } ?? ""))
         // Sent at the end of this event loop iteration, when the tunnel is already registered. So once the agent has
         // the answer, its endpoint can be requested.
@@ -434,7 +455,7 @@ final class UpstreamHandshake: ConnectionHandler {
         tunnel.service.returnsSoon = head.fields.value(named: "x-piko-resume")?.elementsEqual("2".utf8) ?? false
         tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
         tunnel.service.speaks = announced.flatMap(ServiceProtocol.init)
-        tunnel.service.takesDatagrams = head.fields.value(named: "x-piko-datagrams") != nil
+        if wantsChannel { tunnel.service.channel = ServerChannel(of: tunnel.endpoint, on: server) }
         if head.fields.value(named: "x-piko-sticky") != nil { tunnel.service.mark = listener(tunnel.endpoint)?.mark }
         if let version = head.fields.value(named: "x-piko-proxy-protocol") {
             tunnel.service.proxyProtocol = ProxyProtocol(rawValue: String(decoding: version.prefix(8), as: UTF8.self))

@@ -1,0 +1,420 @@
+// SPDX-License-Identifier: MIT
+// The clients of a channel, and the way of their packets. Loop thread only.
+//
+// Everything on one TCP connection waits for a lost segment. So the clients are spread over the lanes, and small
+// packets travel in two: the first copy counts.
+#include "cuv_channel.h"
+
+#include <string.h>
+
+#include "big_endian.h"
+#include "packet_end.h"
+#include "sealed.h"
+#include "stream_core.h"
+
+enum {
+    HEAD = 10,                // of a record: length (2), number of the client (4), sequence number or kind (4)
+    LARGEST = 65507,          // packet
+    SMALL = 300,              // packets up to this size travel twice
+    BATCH = 16 * 1024,        // records leave together at the end of the loop iteration, or when they fill this
+    UNSENT = 16 * 1024,       // that the system keeps for a lane; behind that, clients have their shares
+    MOST_QUEUED = 1 << 20,    // of all clients of a lane
+    LOST_MS = 5000,           // a lane that gets no acknowledgement for so long is replaced
+    PROBE_IDLE_S = 25,        // a NAT must not forget an idle lane
+    OPEN = 1,                 // kinds of messages
+    ACCEPT = 2,
+    END = 3,
+};
+
+// The highest bit of a client's number marks a message about the client.
+static const uint32_t MESSAGE = 1u << 31;
+
+// A connection for records: a lane, or the stream in the tunnel.
+typedef struct lane {
+    cuv_channel *channel;
+    cuv_stream *stream;       // NULL: there is none
+    cuv_buf *batch;           // NULL: nothing waits for the end of the iteration
+    uint32_t written;         // bytes of all records so far; wraps around
+} lane;
+
+// The bytes of a client that may still wait in the queue of its lane.
+typedef struct share {
+    uint32_t older, newer;
+    uint32_t older_until;     // lane.written behind the older ones
+} share;
+
+typedef struct channel_client {
+    packet_end end;
+    cuv_sealed_client sealed;
+    cuv_channel *channel;
+    cuv_link all;
+    cuv_channel_client record;
+    share share;
+    uint32_t sequence;        // of the last packet that was sent twice
+    uint64_t seen;            // which of the 64 packets up to `newest` have arrived
+    uint32_t newest;
+    uint16_t turn;            // chooses its lanes
+    bool is_accepted, is_joined;
+} channel_client;
+
+struct cuv_channel {
+    cuv_loop *loop;
+    const cuv_channel_events *events;
+    void *ctx;
+    cuv_sealed *sealed;       // NULL until the agent has the offer
+    cuv_address address;
+    bool is_node, is_over;
+    uint16_t turn;
+    cuv_link clients;
+    uint32_t client_count, lane_count;
+    lane tunnel;
+    lane lanes[CUV_CHANNEL_LANES];
+    lane *open[CUV_CHANNEL_LANES];   // the first `lane_count` of them
+    cuv_hook flush;
+    cuv_hook finish;          // ends a channel without clients, and frees one that has ended
+};
+
+// Sending.
+
+static void flush_lane(lane *way) {
+    cuv_buf *batch = way->batch;
+    way->batch = NULL;
+    if (batch && cuv_stream_write(way->stream, batch->bytes, batch->end, false) < 0) cuv_stream_abort(way->stream);
+    cuv_buf_give(way->channel->loop, batch);
+}
+
+static void on_flush(cuv_hook *hook) {
+    cuv_channel *channel = CUV_CONTAINER(hook, cuv_channel, flush);
+    flush_lane(&channel->tunnel);
+    for (uint32_t i = 0; i < channel->lane_count; i++) flush_lane(channel->open[i]);
+}
+
+static void put(lane *way, uint32_t number, uint32_t word, const uint8_t *bytes, size_t count) {
+    cuv_channel *channel = way->channel;
+    size_t whole = HEAD + count;
+    if (way->batch && way->batch->capacity - way->batch->end < whole) flush_lane(way);
+    if (!way->batch) way->batch = cuv_buf_take(channel->loop, whole > BATCH ? whole : BATCH);
+    if (!way->batch) return cuv_stream_abort(way->stream);
+    uint8_t *out = way->batch->bytes + way->batch->end;
+    write16(out, (uint16_t)count);
+    write32(out + 2, number);
+    write32(out + 6, word);
+    if (count > 0) memcpy(out + HEAD, bytes, count);
+    way->batch->end += (uint32_t)whole;
+    way->written += (uint32_t)whole;
+    cuv_loop_flush(channel->loop, &channel->flush);
+}
+
+static void tell(cuv_channel *channel, uint32_t number, uint32_t kind) {
+    if (!channel->is_over) put(&channel->tunnel, number | MESSAGE, kind, NULL, 0);
+}
+
+// Counts a packet of a client, unless the client has its share in the lane's queue already.
+static bool has_room(const lane *way, share *own, size_t count) {
+    size_t queued = cuv_stream_queued(way->stream);
+    uint32_t waiting = (uint32_t)queued + (way->batch ? way->batch->end : 0);
+    if (queued == 0) *own = (share){.older_until = way->written};
+    if (way->written - own->older_until >= waiting) *own = (share){.older = own->newer, .older_until = way->written};
+    uint32_t sum = own->older + own->newer;
+    if (queued > MOST_QUEUED || (sum > 0 && sum + count > PACKET_QUEUE)) return false;
+    own->newer += (uint32_t)(HEAD + count);
+    return true;
+}
+
+static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
+    channel_client *client = (channel_client *)end;
+    cuv_channel *channel = client->channel;
+    uint32_t number = client->sealed.number, lanes = channel->lane_count;
+    if (count > LARGEST) return;
+    client->record.sent += count;
+    client->record.sent_ms = cuv_loop_now_ms(channel->loop);
+    // The other side may not know the number yet.
+    if (!client->is_accepted) return put(&channel->tunnel, number, 0, bytes, count);
+    if (cuv_sealed_send(channel->sealed, &client->sealed, bytes, count)) return;
+    lane *first = lanes > 0 ? channel->open[client->turn % lanes] : &channel->tunnel;
+    if (!has_room(first, &client->share, count)) return;
+    uint32_t step = lanes > 1 && count <= SMALL ? 1 + client->turn / lanes % (lanes - 1) : 0;
+    lane *second = step > 0 ? channel->open[(client->turn + step) % lanes] : NULL;
+    if (!second || cuv_stream_queued(second->stream) > 0) return put(first, number, 0, bytes, count);
+    if (++client->sequence == 0) client->sequence = 1;
+    put(first, number, client->sequence, bytes, count);
+    put(second, number, client->sequence, bytes, count);
+}
+
+// Clients.
+
+static void remove_client(channel_client *client, int error) {
+    cuv_channel *channel = client->channel;
+    cuv_sealed_remove(&client->sealed);
+    cuv_link_remove(&client->all);
+    channel->client_count--;
+    packet_leave(&client->end, error);
+    if (client->is_joined) channel->events->on_client_end(channel->ctx, &client->record, error);
+    cuv_object_give(channel->loop, client, sizeof *client);
+    if (channel->is_node && channel->client_count == 0) cuv_loop_soon(channel->loop, &channel->finish);
+}
+
+static void end_client(packet_end *end, int error) {
+    channel_client *client = (channel_client *)end;
+    tell(client->channel, client->sealed.number, END);
+    remove_client(client, error);
+}
+
+static const packet_end_ops client_ops = {.send = send_packet, .close = end_client};
+
+// Returns the stream of a new client, or NULL if the number is in use or when out of memory.
+static cuv_stream *add_client(cuv_channel *channel, uint32_t number) {
+    channel_client *client = cuv_object_take(channel->loop, sizeof *client);
+    if (!client) return NULL;
+    *client = (channel_client){.end.ops = &client_ops, .channel = channel, .turn = channel->turn++};
+    if (!cuv_sealed_add(channel->sealed, &client->sealed, number)) {
+        cuv_object_give(channel->loop, client, sizeof *client);
+        return NULL;
+    }
+    cuv_list_add(&channel->clients, &client->all);
+    channel->client_count++;
+    cuv_stream *stream = packet_stream_new(channel->loop, &client->end);
+    if (!stream) remove_client(client, CUV_E_NO_MEMORY);
+    return stream;
+}
+
+static channel_client *client_of(const cuv_stream *stream) {
+    packet_end *end = packet_stream_other(stream);
+    return end && end->ops == &client_ops ? (channel_client *)end : NULL;
+}
+
+cuv_stream *cuv_channel_open(cuv_channel *channel, const cuv_owner *owner, void *ctx, int *error) {
+    *error = channel->is_over ? CUV_E_CLOSED : CUV_E_LIMIT;
+    if (channel->is_over || cuv_stream_queued(channel->tunnel.stream) > MOST_QUEUED) return NULL;
+    cuv_stream *stream = add_client(channel, 0);
+    *error = stream ? 0 : CUV_E_NO_MEMORY;
+    if (!stream) return NULL;
+    cuv_stream_set_owner(stream, owner, ctx);
+    tell(channel, client_of(stream)->sealed.number, OPEN);
+    return stream;
+}
+
+bool cuv_channel_join(cuv_stream *stream, cuv_stream *other, const cuv_address *address, void *attachment) {
+    channel_client *client = client_of(stream);
+    if (!client || !packet_stream_other(other)) return false;
+    if (!client->channel->is_node) tell(client->channel, client->sealed.number, ACCEPT);
+    client->is_accepted = client->is_joined = true;
+    client->record.address = *address;
+    client->record.attachment = attachment;
+    client->record.since_ms = client->record.sent_ms = cuv_loop_now_ms(stream->loop);
+    packet_streams_join(stream, other);
+    return true;
+}
+
+void cuv_channel_abort_clients(
+    cuv_channel *channel, bool (*is_unwanted)(void *ctx, const cuv_channel_client *client), void *ctx) {
+    for (cuv_link *at = channel->clients.next, *next; at != &channel->clients; at = next) {
+        channel_client *client = CUV_CONTAINER(at, channel_client, all);
+        next = at->next;
+        if (client->is_joined && is_unwanted(ctx, &client->record)) end_client(&client->end, CUV_E_ABORTED);
+    }
+}
+
+// The end.
+
+// The stream closes by itself from now on.
+static void let_go(lane *way, int error) {
+    cuv_buf_give(way->channel->loop, way->batch);
+    way->batch = NULL;
+    cuv_stream_take_over(way->stream, NULL, NULL, NULL, NULL);
+    if (!cuv_stream_is_closing(way->stream)) (error < 0 ? cuv_stream_abort : cuv_stream_close)(way->stream);
+    way->stream = NULL;
+}
+
+static void close_lane(lane *way, int error) {
+    cuv_channel *channel = way->channel;
+    uint32_t index = 0;
+    while (channel->open[index] != way) index++;
+    channel->open[index] = channel->open[--channel->lane_count];
+    let_go(way, error);
+}
+
+void cuv_channel_close_lanes(cuv_channel *channel) {
+    while (channel->lane_count > 0) close_lane(channel->open[0], 0);
+}
+
+static void end_channel(cuv_channel *channel, int error) {
+    if (channel->is_over) return;
+    channel->is_over = true;
+    cuv_channel_close_lanes(channel);
+    let_go(&channel->tunnel, error);
+    while (!cuv_list_is_empty(&channel->clients)) {
+        channel_client *client = CUV_CONTAINER(channel->clients.next, channel_client, all);
+        remove_client(client, error == 0 && !client->is_accepted ? CUV_E_REFUSED : error);
+    }
+    cuv_loop_soon(channel->loop, &channel->finish);
+}
+
+void cuv_channel_abort(cuv_channel *channel) { end_channel(channel, CUV_E_ABORTED); }
+
+static void on_finish(cuv_hook *hook) {
+    cuv_channel *channel = CUV_CONTAINER(hook, cuv_channel, finish);
+    if (channel->client_count > 0) return;
+    end_channel(channel, 0);
+    cuv_hook_cancel(&channel->finish);
+    cuv_hook_cancel(&channel->flush);
+    if (channel->sealed) cuv_sealed_free(channel->sealed);
+    channel->events->on_closed(channel->ctx);
+    cuv_object_give(channel->loop, channel, sizeof *channel);
+}
+
+static void lose(lane *way, int error) {
+    cuv_channel *channel = way->channel;
+    if (way == &channel->tunnel) return end_channel(channel, error);
+    close_lane(way, error);
+    channel->events->on_way(channel->ctx);
+}
+
+// Receiving.
+
+static void receive(channel_client *client, const uint8_t *bytes, size_t count) {
+    client->record.received += count;
+    packet_pass(&client->end, bytes, count);
+}
+
+static void on_datagram(void *ctx, cuv_sealed_client *client, const uint8_t *bytes, size_t count) {
+    (void)ctx;
+    if (client) receive(CUV_CONTAINER(client, channel_client, sealed), bytes, count);
+}
+
+static void on_way(void *ctx) {
+    cuv_channel *channel = ctx;
+    channel->events->on_way(channel->ctx);
+}
+
+static const cuv_sealed_events sealed_events = {.on_packet = on_datagram, .on_way = on_way};
+
+// Whether no other copy of the packet has arrived. Those with the sequence number 0 have none.
+static bool is_first(channel_client *client, uint32_t sequence) {
+    uint32_t behind = client->newest - sequence, ahead = sequence - client->newest;
+    if (sequence == 0) return true;
+    if (behind > INT32_MAX) {
+        client->seen = ahead < 64 ? client->seen << ahead : 0;
+        client->newest = sequence;
+        behind = 0;
+    }
+    if (behind >= 64 || client->seen >> behind & 1) return false;
+    client->seen |= 1ull << behind;
+    return true;
+}
+
+// Unknown kinds are skipped, and so are messages about clients that have ended on this side.
+static void hear(cuv_channel *channel, channel_client *client, uint32_t number, uint32_t kind) {
+    if (kind == OPEN && !client && !channel->is_node) {
+        cuv_stream *stream = number != 0 ? add_client(channel, number) : NULL;
+        if (!stream) return tell(channel, number, END);
+        cuv_stream_mark_open(stream);
+        channel->events->on_client(channel->ctx, stream);
+    } else if (kind == ACCEPT && client && channel->is_node && !client->is_accepted) {
+        client->is_accepted = true;
+        cuv_stream *stream = packet_stream_of(client->end.other);
+        if (stream) cuv_stream_opened(stream);
+    } else if (kind == END && client) {
+        remove_client(client, client->is_accepted ? 0 : CUV_E_REFUSED);
+    }
+}
+
+static void take_record(lane *way, const uint8_t *record) {
+    cuv_channel *channel = way->channel;
+    uint32_t number = read32(record + 2), word = read32(record + 6);
+    cuv_sealed_client *found = cuv_sealed_find(channel->sealed, number & ~MESSAGE);
+    channel_client *client = found ? CUV_CONTAINER(found, channel_client, sealed) : NULL;
+    size_t count = read16(record);
+    if (number & MESSAGE) {
+        if (way == &channel->tunnel) hear(channel, client, number & ~MESSAGE, word);
+    } else if (client && count <= LARGEST && is_first(client, word)) {
+        cuv_sealed_doubt(channel->sealed);
+        receive(client, record + HEAD, count);
+    }
+}
+
+static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_t count) {
+    lane *way = ctx;
+    cuv_channel *channel = way->channel;
+    if (!channel->sealed) {
+        if (count < CUV_PACKET_OFFER_SIZE) return 0;
+        channel->sealed = cuv_sealed_accept(channel->loop, bytes, &channel->address, &sealed_events, channel);
+        if (!channel->sealed) end_channel(channel, CUV_E_PROTOCOL);
+        return CUV_PACKET_OFFER_SIZE;
+    }
+    size_t taken = 0;
+    while (way->stream == stream && count - taken >= HEAD) {
+        size_t whole = HEAD + (size_t)read16(bytes + taken);
+        if (count - taken < whole) break;
+        take_record(way, bytes + taken);
+        taken += whole;
+    }
+    return taken;
+}
+
+static void on_end(void *ctx, cuv_stream *stream) {
+    (void)stream;
+    lose(ctx, 0);
+}
+
+static void on_broken(void *ctx, cuv_stream *stream, int error) {
+    (void)stream;
+    lose(ctx, error);
+}
+
+static const cuv_reader reader = {.on_read = on_read, .on_end = on_end, .on_broken = on_broken};
+static const cuv_writer writer = {.on_broken = on_broken};
+static const cuv_owner owner = {.on_closed = on_broken};
+
+// Opening.
+
+static void take_over(cuv_channel *channel, lane *way, cuv_stream *stream) {
+    way->channel = channel;
+    way->stream = stream;
+    cuv_stream_take_over(stream, &owner, &writer, &reader, way);
+    cuv_stream_set_kept_limit(stream, HEAD + UINT16_MAX);
+    cuv_stream_read_start(stream);
+}
+
+cuv_channel *cuv_channel_new(
+    cuv_stream *stream, bool is_node, const cuv_address *address, const cuv_channel_events *events, void *ctx) {
+    cuv_loop *loop = stream->loop;
+    cuv_channel *channel = cuv_object_take(loop, sizeof *channel);
+    if (!channel) return NULL;
+    *channel = (cuv_channel){
+        .loop = loop, .events = events, .ctx = ctx, .address = *address, .is_node = is_node, .flush.run = on_flush,
+        .finish.run = on_finish};
+    cuv_list_init(&channel->clients);
+    if (is_node) {
+        uint8_t offer[CUV_PACKET_OFFER_SIZE];
+        channel->sealed = cuv_sealed_offer(loop, address, &sealed_events, channel, offer);
+        if (!channel->sealed) {
+            cuv_object_give(loop, channel, sizeof *channel);
+            return NULL;
+        }
+        if (cuv_stream_write(stream, offer, sizeof offer, true) < 0) cuv_stream_abort(stream);
+        cuv_loop_soon(loop, &channel->finish);
+    }
+    take_over(channel, &channel->tunnel, stream);
+    return channel;
+}
+
+bool cuv_channel_add_lane(cuv_channel *channel, cuv_stream *stream) {
+    if (channel->is_over || !channel->sealed || channel->lane_count == CUV_CHANNEL_LANES) return false;
+    lane *way = channel->lanes;
+    while (way->stream) way++;
+    channel->open[channel->lane_count++] = way;
+    cuv_tcp_bound_unsent(stream, UNSENT);
+    cuv_tcp_set_lost_timeout(stream, LOST_MS);
+    cuv_tcp_set_probe_idle(stream, PROBE_IDLE_S);
+    take_over(channel, way, stream);
+    return true;
+}
+
+cuv_channel_state cuv_channel_look(const cuv_channel *channel) {
+    const cuv_sealed *sealed = channel->sealed;
+    return (cuv_channel_state){
+        .number = sealed ? cuv_sealed_number(sealed) : 0, .clients = channel->client_count,
+        .lanes = channel->lane_count, .takes_datagrams = sealed && cuv_sealed_is_reached(sealed),
+        .is_open = !channel->is_over};
+}

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: MIT
+// A channel carries all UDP clients of a tunnel, with one pair of keys. Their packets take sealed datagrams if those
+// arrive. Otherwise they take the lanes, which are further connections between agent and node, or the channel's stream
+// in the tunnel. docs/protocol.md has the format. Loop thread only.
+#ifndef CUV_CHANNEL_H
+#define CUV_CHANNEL_H
+
+#include "cuv_packets.h"
+
+/// It is freed after on_closed.
+typedef struct cuv_channel cuv_channel;
+
+enum { CUV_CHANNEL_LANES = 4 };
+
+/// A client that cuv_channel_join has taken over.
+typedef struct cuv_channel_client {
+    cuv_address address;
+    void *attachment;
+    uint64_t since_ms;   ///< by the loop's clock
+    uint64_t sent_ms;    ///< when the last packet went into the channel
+    uint64_t sent;       ///< bytes of packets into the channel
+    uint64_t received;   ///< and out of it
+} cuv_channel_client;
+
+typedef struct cuv_channel_events {
+    /// The node has a new client. Its packet stream is open and has no owner yet: set one before this call returns.
+    /// cuv_channel_join accepts the client, and the end of the stream refuses it.
+    void (*on_client)(void *ctx, cuv_stream *stream);
+    /// A joined client has ended, with an error or with 0. May run inside any call: only look at the channel.
+    void (*on_client_end)(void *ctx, const cuv_channel_client *client, int error);
+    /// Datagrams begin or cease to arrive, or a lane has closed. May run inside any call: only look at the channel.
+    void (*on_way)(void *ctx);
+    /// Called exactly once, as the last call.
+    void (*on_closed)(void *ctx);
+} cuv_channel_events;
+
+/// Starts a channel on a new stream of a tunnel, and takes the stream over. The node's side ends after its last client.
+/// address: on a node, where agents reach its port for datagrams; on an agent, where they may reach the node, besides
+/// the address that it names; family 0 if unknown. `events` must outlive the channel (static). Returns NULL when out of
+/// memory; the caller then keeps the stream.
+cuv_channel *cuv_channel_new(
+    cuv_stream *stream, bool is_node, const cuv_address *address, const cuv_channel_events *events, void *ctx);
+
+/// Asks the agent to serve a client, and returns its packet stream. What is written to it before on_open arrives for
+/// sure. It closes with CUV_E_REFUSED if the agent refuses. Returns NULL with *error set on failure.
+cuv_stream *cuv_channel_open(cuv_channel *channel, const cuv_owner *owner, void *ctx, int *error);
+
+/// Joins a client of the channel with a packet stream of a port or a service. Both streams close, and the packets go on
+/// without them, which saves most of a client's memory. Returns false, and changes nothing, if a stream is of another
+/// kind or has ended.
+bool cuv_channel_join(cuv_stream *stream, cuv_stream *other, const cuv_address *address, void *attachment);
+
+/// Ends the joined clients for which `is_unwanted` returns true, with CUV_E_ABORTED.
+void cuv_channel_abort_clients(
+    cuv_channel *channel, bool (*is_unwanted)(void *ctx, const cuv_channel_client *client), void *ctx);
+
+/// Takes over an open connection to the same peer. Returns false if there are enough; the caller then keeps it.
+bool cuv_channel_add_lane(cuv_channel *channel, cuv_stream *lane);
+void cuv_channel_close_lanes(cuv_channel *channel);
+
+typedef struct cuv_channel_state {
+    uint32_t number;   ///< names the channel on both sides; 0 until the agent has the node's offer
+    uint32_t clients, lanes;
+    bool takes_datagrams;
+    bool is_open;
+} cuv_channel_state;
+
+cuv_channel_state cuv_channel_look(const cuv_channel *channel);
+
+/// Ends the channel and its clients. on_closed follows. Further calls have no effect.
+void cuv_channel_abort(cuv_channel *channel);
+
+#endif

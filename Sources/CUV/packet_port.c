@@ -1,0 +1,286 @@
+// SPDX-License-Identifier: MIT
+// The sockets of UDP clients and services. All clients of a port share its socket, and are told apart by their
+// addresses. A service gets a socket for each client. Loop thread only.
+#include <stdlib.h>
+
+#include "cuv_timer.h"
+#include "packet_end.h"
+#include "stream_core.h"
+
+enum {
+    PLACES = 4096,              // of the table of clients
+    MOST = 20000,               // clients of a port
+    MOST_UNPROVEN = 1000,       // those of them that may have a forged address
+    UNPROVEN_PACKETS = 4,       // to a client that may have a forged address
+    UNPROVEN_BYTES = 1 << 16,   // to all such clients of a network in a second
+    NETWORKS = 1024,            // places for their sums; networks can share one
+    FREE_BYTES = 2000000,       // that any client can get in a second
+    BYTES_FOR_ONE = 50,         // and that many more for each byte that it sent in the second before
+    IDLE_MS = 300000,
+    UNPROVEN_IDLE_MS = 15000,
+    LOOK_MS = 10000,
+};
+
+typedef struct port_client {
+    packet_end end;
+    cuv_packet_port *port;
+    struct port_client *next;     // with the same place in the table
+    uint64_t moved_ms;            // when the last packet came or went
+    cuv_address peer;
+    uint32_t second, sent, left;  // bytes that the client has sent in this second, and that it can still get
+    uint8_t answers;              // packets to a client that is not proven
+    bool proven;                  // it has sent again after an answer, so the address is its own
+} port_client;
+
+// What unproven clients of a network got in a second.
+typedef struct network {
+    uint32_t second, bytes;
+} network;
+
+struct cuv_packet_port {
+    cuv_udp *udp;
+    cuv_loop *loop;
+    cuv_on_packet_client on_client;
+    void *ctx;
+    cuv_timer *timer;
+    uint32_t count, unproven;
+    uint32_t next_place;          // where to look for a client that has to leave
+    network networks[NETWORKS];
+    port_client *places[PLACES];
+};
+
+static port_client **place_of(cuv_packet_port *port, const cuv_address *peer) {
+    uint32_t hash = 2166136261u ^ peer->port;
+    for (size_t i = 0; i < sizeof peer->bytes; i++) hash = (hash ^ peer->bytes[i]) * 16777619u;
+    return &port->places[(hash ^ hash >> 15) % PLACES];
+}
+
+static port_client *find(cuv_packet_port *port, const cuv_address *peer) {
+    port_client *client = *place_of(port, peer);
+    while (client && !cuv_address_is_same(&client->peer, peer)) client = client->next;
+    return client;
+}
+
+static void end_client(packet_end *end, int error) {
+    port_client *client = (port_client *)end;
+    cuv_packet_port *port = client->port;
+    port_client **at = place_of(port, &client->peer);
+    while (*at != client) at = &(*at)->next;
+    *at = client->next;
+    port->count--;
+    if (!client->proven) port->unproven--;
+    packet_leave(end, error);
+    cuv_object_give(port->loop, client, sizeof *client);
+}
+
+// Sending to clients.
+
+// An IPv4 network has 3 bytes here, and one of IPv6 has 7: what one customer of a provider has.
+static uint32_t network_of(const cuv_address *address) {
+    uint32_t hash = 2166136261u;
+    for (int i = 0; i < (address->family == 4 ? 3 : 7); i++) hash = (hash ^ address->bytes[i]) * 16777619u;
+    return (hash ^ hash >> 15) % NETWORKS;
+}
+
+// Limits what a client gets, as nobody knows whether it still wants it. The more it sends, the more it can get.
+static bool has_credit(port_client *client, uint32_t second, size_t count) {
+    if (client->second != second) {
+        uint32_t sent = client->sent < FREE_BYTES ? client->sent : FREE_BYTES;
+        client->left = FREE_BYTES + BYTES_FOR_ONE * sent;
+        client->second = second;
+        client->sent = 0;
+    }
+    if (count > client->left) return false;
+    client->left -= (uint32_t)count;
+    return true;
+}
+
+// Whether a client that may have a forged address can get this packet. Otherwise, whoever forges addresses could make
+// the service flood others.
+static bool may_answer(port_client *client, uint32_t second, size_t count) {
+    network *sum = &client->port->networks[network_of(&client->peer)];
+    if (sum->second != second) *sum = (network){.second = second};
+    if (client->answers == UNPROVEN_PACKETS || sum->bytes + count > UNPROVEN_BYTES) return false;
+    sum->bytes += (uint32_t)count;
+    client->answers++;
+    return true;
+}
+
+static void send_to_client(packet_end *end, const uint8_t *bytes, size_t count) {
+    port_client *client = (port_client *)end;
+    uint64_t now = cuv_loop_now_ms(client->port->loop);
+    uint32_t second = (uint32_t)(now / 1000);
+    if ((!client->proven && !may_answer(client, second, count)) || !has_credit(client, second, count)) return;
+    client->moved_ms = now;
+    cuv_udp_send(client->port->udp, &client->peer, bytes, count);
+}
+
+static const packet_end_ops client_ops = {.send = send_to_client, .close = end_client};
+
+// Receiving from clients.
+
+// If there are too many clients, one that is not proven has to leave.
+static bool make_room(cuv_packet_port *port) {
+    if (port->count < MOST && port->unproven < MOST_UNPROVEN) return true;
+    while (port->unproven > 0) {
+        port->next_place = (port->next_place + 1) % PLACES;
+        for (port_client *client = port->places[port->next_place]; client; client = client->next)
+            if (!client->proven) {
+                end_client(&client->end, CUV_E_ABORTED);
+                return true;
+            }
+    }
+    return false;
+}
+
+// Returns NULL if there is no room, or if the owner has refused the client.
+static port_client *welcome(cuv_packet_port *port, const cuv_address *from) {
+    port_client *client = make_room(port) ? cuv_object_take(port->loop, sizeof *client) : NULL;
+    if (!client) return NULL;
+    port_client **place = place_of(port, from);
+    *client = (port_client){.end.ops = &client_ops, .port = port, .peer = *from, .next = *place};
+    *place = client;
+    port->count++;
+    port->unproven++;
+    cuv_stream *stream = packet_stream_new(port->loop, &client->end);
+    if (stream) {
+        cuv_stream_mark_open(stream);
+        port->on_client(port->ctx, stream, from);
+    } else {
+        end_client(&client->end, CUV_E_NO_MEMORY);
+    }
+    return find(port, from);
+}
+
+static void on_client_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
+    cuv_packet_port *port = ctx;
+    (void)udp;
+    port_client *client = find(port, from);
+    if (!client) client = welcome(port, from);
+    if (!client) return;
+    if (client->answers > 0 && !client->proven) {
+        client->proven = true;
+        port->unproven--;
+    }
+    client->moved_ms = cuv_loop_now_ms(port->loop);
+    if (client->sent < FREE_BYTES) client->sent += (uint32_t)count;
+    packet_pass(&client->end, bytes, count);
+}
+
+// The port.
+
+static void look(void *ctx) {
+    cuv_packet_port *port = ctx;
+    uint64_t now = cuv_loop_now_ms(port->loop);
+    for (uint32_t i = 0; i < PLACES; i++)
+        for (port_client *client = port->places[i], *next; client; client = next) {
+            next = client->next;
+            if (now - client->moved_ms >= (client->proven ? IDLE_MS : UNPROVEN_IDLE_MS)) end_client(&client->end, 0);
+        }
+    cuv_timer_arm(port->timer, LOOK_MS);
+}
+
+static void on_port_closed(void *ctx, cuv_udp *udp) {
+    cuv_packet_port *port = ctx;
+    (void)udp;
+    cuv_timer_free(port->timer);
+    free(port);
+}
+
+static const cuv_udp_events port_events = {.on_packet = on_client_packet, .on_closed = on_port_closed};
+
+cuv_packet_port *cuv_packet_listen(
+    cuv_loop *loop, const cuv_address *at, cuv_on_packet_client on_client, void *ctx, int *error) {
+    cuv_packet_port *port = calloc(1, sizeof *port);
+    *error = CUV_E_NO_MEMORY;
+    if (!port) return NULL;
+    port->loop = loop;
+    port->on_client = on_client;
+    port->ctx = ctx;
+    port->timer = cuv_timer_new(loop, look, port);
+    if (port->timer) port->udp = cuv_udp_bind(loop, at, &port_events, port, error);
+    if (!port->udp) {
+        on_port_closed(port, NULL);
+        return NULL;
+    }
+    cuv_udp_expect_much(port->udp);
+    cuv_timer_arm(port->timer, LOOK_MS);
+    return port;
+}
+
+int cuv_packet_port_address(const cuv_packet_port *port, cuv_address *out) { return cuv_udp_address(port->udp, out); }
+
+void cuv_packet_port_close(cuv_packet_port *port) {
+    for (uint32_t i = 0; i < PLACES; i++)
+        while (port->places[i]) end_client(&port->places[i]->end, CUV_E_ABORTED);
+    cuv_udp_close(port->udp);
+}
+
+// Services.
+
+typedef struct service_socket {
+    packet_end end;
+    cuv_loop *loop;
+    cuv_udp *udp;
+    const cuv_packet_service *events;   // NULL until the socket is ready
+    void *ctx;
+    bool is_refused;
+} service_socket;
+
+static void send_to_service(packet_end *end, const uint8_t *bytes, size_t count) {
+    cuv_udp_send(((service_socket *)end)->udp, NULL, bytes, count);
+}
+
+static void close_service(packet_end *end, int error) {
+    (void)error;
+    cuv_udp_close(((service_socket *)end)->udp);
+}
+
+static const packet_end_ops service_ops = {.send = send_to_service, .close = close_service};
+
+static void on_service_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
+    (void)udp;
+    (void)from;
+    packet_pass(ctx, bytes, count);
+}
+
+static void on_refused(void *ctx, cuv_udp *udp) {
+    service_socket *service = ctx;
+    (void)udp;
+    if (!service->is_refused) service->events->on_refused(service->ctx);
+    service->is_refused = true;
+}
+
+static void on_service_closed(void *ctx, cuv_udp *udp) {
+    service_socket *service = ctx;
+    (void)udp;
+    if (service->events) service->events->on_closed(service->ctx);
+    cuv_object_give(service->loop, service, sizeof *service);
+}
+
+static const cuv_udp_events service_events = {
+    .on_packet = on_service_packet, .on_closed = on_service_closed, .on_refused = on_refused};
+
+cuv_stream *cuv_packet_dial(
+    cuv_loop *loop, const cuv_address *to, const cuv_packet_service *events, void *ctx, int *error) {
+    service_socket *service = cuv_object_take(loop, sizeof *service);
+    *error = CUV_E_NO_MEMORY;
+    if (!service) return NULL;
+    *service = (service_socket){.end.ops = &service_ops, .loop = loop, .ctx = ctx};
+    service->udp = cuv_udp_bind(loop, &(cuv_address){.family = to->family}, &service_events, service, error);
+    if (!service->udp) {
+        on_service_closed(service, NULL);
+        return NULL;
+    }
+    *error = cuv_udp_connect(service->udp, to);
+    cuv_stream *stream = *error == 0 ? packet_stream_new(loop, &service->end) : NULL;
+    if (!stream) {
+        if (*error == 0) *error = CUV_E_NO_MEMORY;
+        cuv_udp_close(service->udp);
+        return NULL;
+    }
+    service->events = events;
+    cuv_udp_expect_much(service->udp);
+    cuv_stream_mark_open(stream);
+    return stream;
+}

@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: MIT
+// The packets of one UDP client as a stream, each behind its length. If the stream leads to a forward or to another
+// node, its packets can take sealed datagrams instead. Loop thread only.
+#include <stdlib.h>
+#include <string.h>
+
+#include "packet_end.h"
+#include "sealed.h"
+#include "stream_core.h"
+
+typedef struct packet_stream {
+    cuv_stream base;
+    packet_end end;
+    uint8_t head_count;           // how much of a packet's length was written
+    uint8_t head[CUV_UDP_HEADROOM];
+    uint8_t *rest;                // a packet that was written in parts, behind room for its length; or NULL
+    uint32_t rest_count;
+    cuv_sealed *sealed;           // exchanges datagrams instead of using the stream, or NULL
+    cuv_address node;             // where the node may be that can still offer datagrams; family 0: none can
+    cuv_packet_count *count;      // of the bytes in datagrams; NULL without `sealed` and `node`
+    cuv_hook ending;
+} packet_stream;
+
+static packet_stream *of(packet_end *end) { return CUV_CONTAINER(end, packet_stream, end); }
+
+// From the other end to the reader.
+
+static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
+    packet_stream *stream = of(end);
+    if (stream->sealed && cuv_sealed_send(stream->sealed, NULL, bytes, count)) {
+        stream->count->sent += count;
+        return;
+    }
+    size_t waiting = cuv_stream_kept(&stream->base).count;
+    if (!cuv_stream_wants(&stream->base) && waiting > 0 && waiting + count > PACKET_QUEUE) return;
+    uint8_t *packet = (uint8_t *)(uintptr_t)bytes - CUV_UDP_HEADROOM;
+    packet[0] = (uint8_t)(count >> 8);
+    packet[1] = (uint8_t)count;
+    if (cuv_stream_deliver(&stream->base, packet, count + CUV_UDP_HEADROOM) < 0) cuv_stream_abort(&stream->base);
+}
+
+// From the writer to the other end.
+
+static void on_sealed(void *ctx, cuv_sealed_client *client, const uint8_t *bytes, size_t count) {
+    packet_stream *stream = ctx;
+    (void)client;
+    stream->count->received += count;
+    packet_pass(&stream->end, bytes, count);
+}
+
+static const cuv_sealed_events sealed_events = {.on_packet = on_sealed};
+
+static size_t length_in(const uint8_t *head) {
+    return cuv_sealed_is_offer(head) ? CUV_PACKET_OFFER_SIZE - CUV_UDP_HEADROOM : (size_t)head[0] << 8 | head[1];
+}
+
+// Takes a packet with its length, or an offer, which has to come first.
+static void take(packet_stream *stream, const uint8_t *head) {
+    cuv_address node = stream->node;
+    stream->node.family = 0;
+    if (!cuv_sealed_is_offer(head)) {
+        if (stream->sealed) cuv_sealed_doubt(stream->sealed);
+        packet_pass(&stream->end, head + CUV_UDP_HEADROOM, length_in(head));
+    } else if (node.family != 0 && !stream->sealed && stream->end.other) {
+        stream->sealed = cuv_sealed_accept(stream->base.loop, head, &node, &sealed_events, stream);
+    }
+}
+
+// Takes a part of a packet. Returns how many bytes, or 0 when out of memory.
+static size_t collect(packet_stream *stream, const uint8_t *bytes, size_t count) {
+    if (stream->head_count < CUV_UDP_HEADROOM) {
+        stream->head[stream->head_count++] = *bytes;
+        if (stream->head_count < CUV_UDP_HEADROOM) return 1;
+        stream->rest = malloc(CUV_UDP_HEADROOM + length_in(stream->head));
+        if (!stream->rest) return 0;
+        memcpy(stream->rest, stream->head, CUV_UDP_HEADROOM);
+        return 1;
+    }
+    size_t taken = cuv_smaller(count, length_in(stream->head) - stream->rest_count);
+    memcpy(stream->rest + CUV_UDP_HEADROOM + stream->rest_count, bytes, taken);
+    stream->rest_count += (uint32_t)taken;
+    return taken;
+}
+
+static void take_collected(packet_stream *stream) {
+    if (!stream->rest || stream->rest_count < length_in(stream->head)) return;
+    take(stream, stream->rest);
+    free(stream->rest);
+    stream->rest = NULL;
+    stream->rest_count = stream->head_count = 0;
+}
+
+static bool take_all(packet_stream *stream, const uint8_t *bytes, size_t count) {
+    while (count > 0) {
+        size_t taken = count < CUV_UDP_HEADROOM ? SIZE_MAX : CUV_UDP_HEADROOM + length_in(bytes);
+        if (stream->head_count > 0 || taken > count) {
+            taken = collect(stream, bytes, count);
+            if (taken == 0) return false;
+            take_collected(stream);
+        } else {
+            take(stream, bytes);
+        }
+        bytes += taken;
+        count -= taken;
+    }
+    return true;
+}
+
+static int write_spans(cuv_stream *base, const cuv_span *spans, int count, bool more) {
+    (void)more;
+    for (int i = 0; i < count; i++) {
+        if (take_all((packet_stream *)base, spans[i].bytes, spans[i].count)) continue;
+        cuv_stream_abort(base);
+        return CUV_E_NO_MEMORY;
+    }
+    return 0;
+}
+
+// The end. UDP has none, so a stream ends as soon as its user has sent everything.
+
+static void on_ending(cuv_hook *hook) { cuv_stream_deliver_end(&CUV_CONTAINER(hook, packet_stream, ending)->base); }
+
+static void leave(packet_stream *stream, int error) {
+    if (stream->sealed) cuv_sealed_free(stream->sealed);
+    stream->sealed = NULL;
+    packet_leave(&stream->end, error);
+}
+
+static int shut(cuv_stream *base) {
+    packet_stream *stream = (packet_stream *)base;
+    leave(stream, 0);
+    cuv_loop_soon(base->loop, &stream->ending);
+    return 0;
+}
+
+static void abort_stream(cuv_stream *base, int error) {
+    leave((packet_stream *)base, error);
+    cuv_stream_finish_soon(base, error);
+}
+
+static void close_stream(cuv_stream *base) { abort_stream(base, base->flags & CUV_S_INCOMPLETE ? CUV_E_RESET : 0); }
+
+static void on_other_gone(packet_end *end, int error) {
+    cuv_stream *base = &of(end)->base;
+    if (error == 0) return (void)shut(base);
+    cuv_stream_break(base, error);
+    abort_stream(base, error);
+}
+
+static void release(cuv_stream *base) {
+    packet_stream *stream = (packet_stream *)base;
+    cuv_hook_cancel(&stream->ending);
+    free(stream->rest);
+    cuv_object_give(base->loop, stream, sizeof *stream);
+}
+
+static const cuv_stream_ops stream_ops = {
+    .name = "udp",
+    .write = write_spans,
+    .shut = shut,
+    .close = close_stream,
+    .abort = abort_stream,
+    .release = release,
+};
+
+static const packet_end_ops end_ops = {.send = deliver, .close = on_other_gone};
+
+cuv_stream *packet_stream_new(cuv_loop *loop, packet_end *end) {
+    packet_stream *stream = cuv_object_take(loop, sizeof *stream);
+    if (!stream) return NULL;
+    cuv_stream_init(&stream->base, loop, &stream_ops, NULL, NULL);
+    stream->ending.run = on_ending;
+    stream->end = (packet_end){.ops = &end_ops, .other = end};
+    end->other = &stream->end;
+    return &stream->base;
+}
+
+packet_end *packet_stream_other(const cuv_stream *stream) {
+    return stream->ops == &stream_ops ? ((const packet_stream *)stream)->end.other : NULL;
+}
+
+cuv_stream *packet_stream_of(packet_end *end) { return end && end->ops == &end_ops ? &of(end)->base : NULL; }
+
+void packet_streams_join(cuv_stream *one, cuv_stream *two) {
+    packet_stream *streams[2] = {(packet_stream *)one, (packet_stream *)two};
+    packet_end *ends[2] = {streams[0]->end.other, streams[1]->end.other};
+    for (int i = 0; i < 2; i++) {
+        ends[i]->other = ends[1 - i];
+        streams[i]->end.other = NULL;
+    }
+    for (int i = 0; i < 2; i++) {
+        cuv_span kept = cuv_stream_kept(&streams[i]->base);
+        for (size_t at = 0, count; at < kept.count; at += CUV_UDP_HEADROOM + count) {
+            count = length_in(kept.bytes + at);
+            packet_pass(ends[i], kept.bytes + at + CUV_UDP_HEADROOM, count);
+        }
+        cuv_stream_close(&streams[i]->base);
+    }
+}
+
+// Datagrams.
+
+void cuv_packet_expect_offer(cuv_stream *base, const cuv_address *node, cuv_packet_count *count) {
+    packet_stream *stream = (packet_stream *)base;
+    if (!packet_stream_other(base)) return;
+    stream->node = *node;
+    stream->count = count;
+}
+
+bool cuv_packet_offer(
+    cuv_stream *base, const cuv_address *reached, cuv_packet_count *count, uint8_t out[CUV_PACKET_OFFER_SIZE]) {
+    packet_stream *stream = (packet_stream *)base;
+    if (!packet_stream_other(base) || stream->sealed) return false;
+    stream->count = count;
+    stream->sealed = cuv_sealed_offer(base->loop, reached, &sealed_events, stream, out);
+    return stream->sealed != NULL;
+}

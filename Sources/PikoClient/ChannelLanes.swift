@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: MIT
+// Gives an agent's channel further connections to its node while datagrams do not arrive, so that a lost segment
+// delays few packets. Lives on the channel's loop.
+
+import PikoEngine
+
+/// The lanes of one channel. Loop-confined.
+public final class ChannelLanes {
+    /// Builds the request for a lane of the channel with this number; nil if there is none now.
+    public typealias Request = (UInt32) -> WebSocketRequest?
+
+    /// Milliseconds for which datagrams have to be missing before lanes open, and be back before they close.
+    private static let (missing, back): (UInt64, UInt64) = (500, 2000)
+    /// A load balancer leads most dials to other nodes, so this many in a row may be refused before there is a pause.
+    private static let quickDials = 30
+
+    private let channel: PacketChannel
+    private let loop: EventLoop
+    private let request: Request
+    private let onWay: (_ takesDatagrams: Bool) -> Void
+    private lazy var timer = Timer(on: loop) { [unowned self] in settle() }
+    private var dial: WebSocketDial?
+    private var backoff = Backoff()
+    /// Where the last dials have reached other nodes.
+    private var others: [SocketAddress] = []
+    private var refusals = 0
+
+    /// - Parameter onWay: called with the way that packets take, when it has changed and sometimes again.
+    public init(
+        of channel: PacketChannel, on loop: EventLoop, request: @escaping Request, onWay: @escaping (Bool) -> Void
+    ) {
+        self.channel = channel
+        self.loop = loop
+        self.request = request
+        self.onWay = onWay
+        wayDidChange()
+    }
+
+    /// Call it for `channelDidChangeWay`.
+    public func wayDidChange() {
+        if channel.takesDatagrams { onWay(true) }
+        timer.arm(channel.takesDatagrams ? Self.back : Self.missing)
+    }
+
+    deinit { dial?.cancel() }
+
+    private func settle() {
+        guard !channel.takesDatagrams else { return channel.closeLanes() }
+        onWay(false)
+        guard dial == nil, channel.laneCount < PacketChannel.mostLanes else { return }
+        guard channel.number != 0, var request = request(channel.number) else { return pause() }
+        request.last = others
+        dial = WebSocketDial.dial(request, on: loop) { [unowned self] in
+            let node = dial?.node ?? AnsweringNode()
+            dial = nil
+            didDial($0, node)
+        }
+    }
+
+    private func didDial(_ result: Result<Connection, DialFailure>, _ node: AnsweringNode) {
+        switch result {
+        case .success(let socket) where node.hasChannels:
+            channel.add(lane: socket)
+            refusals = 0
+            backoff.reset()
+            timer.arm(0)
+        case .success(let socket):
+            socket.abort()  // an older node has taken it for a tunnel
+            pause()
+        case .failure(.refused(status: 409, _)) where refusals < Self.quickDials:
+            refusals += 1
+            if let address = node.address { others = others.suffix(15) + [address] }
+            timer.arm(50)
+        case .failure: pause()
+        }
+    }
+
+    private func pause() { timer.arm(backoff.next(.random(in: 0...1), atLeast: 1000, atMost: Backoff.ceiling)) }
+}

@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: MIT
+// What the policies of a TCP or UDP listener know about a client.
+
+import PikoCore
+
+/// Only the endpoint: nodes forward no head, and everything else is theirs.
+final class ConnectionFacts: RequestFacts {
+    let site: Site
+    var findings: [PolicyFinding] = []
+    var checked: CheckedToken?
+    var user = ""
+    var isPreflight = false
+    var openPath: PlainPath?
+    var filter = TunnelFilter.http
+    var edits = RequestRewrite()
+
+    init(endpoint: String) { site = Site(endpoint: endpoint) }
+
+    var head: RequestHead { RequestHead() }
+    var isTCP: Bool { true }
+    var isForwarded: Bool { true }
+    var lacksTLS: Bool { false }
+    var network: UInt64? { nil }
+    var clientAddress: NumericAddress? { nil }
+    var isRepeated: Bool { false }
+}

@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: MIT
+// The service of a UDP listener: gives each client a socket of its own to the service. Loop-confined. The packets stay
+// in C.
+
+import Glibc
+import PikoClient
+import PikoCore
+import PikoEngine
+
+/// Serves the clients of all channels of a listener.
+final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
+    /// Milliseconds between two looks whether the service's name still has the addresses of the clients' sockets.
+    private static let lookInterval: UInt64 = 10_000
+
+    private var configuration: ListenerConfiguration
+    private let url: ConfiguredURL
+    private var policies: [any Policy]
+    private let log: Log
+    private let accessLog: Log
+    private unowned let owner: AgentLoop
+    private var channels: [ObjectIdentifier: (channel: PacketChannel, lanes: ChannelLanes)] = [:]
+    /// The clients of older nodes, which open a stream for each.
+    private let relays = OpenConnections()
+    /// The clients that wait for the address of the service.
+    private var waiting: [Connection] = []
+    private var resolver: Resolver?
+    private var nextLook: Timer?
+    private var look: Resolver?
+    private var isDraining = false
+    /// What the log has said last about the way of packets.
+    private var takesDatagrams: Bool?
+    /// Clients go on, because the service may come back.
+    private lazy var refusals = PacketRefusals { [weak self] in self?.didNotReach(EngineError(code: -ECONNREFUSED)) }
+
+    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, owner: AgentLoop) {
+        self.configuration = configuration
+        self.url = url
+        self.owner = owner
+        policies = configuration.policies
+        log = owner.log.named("agent.tcp")
+        accessLog = owner.log.named("agent.tcp.access")
+    }
+
+    func configure(_ configuration: ListenerConfiguration) {
+        self.configuration = configuration
+        policies = configuration.policies
+    }
+
+    /// Clients of UDP have no end. Their next packets find another agent.
+    func drain() {
+        isDraining = true
+        resolver?.cancel()
+        resolver = nil
+        stopLooking()
+        refuseWaiting()
+        relays.abortAll()
+        for (channel, _) in channels.values { channel.abort() }
+    }
+
+    func end() { drain() }
+    /// The tunnels count their streams.
+    var count: Int { 0 }
+
+    // MARK: Channels
+
+    /// - Parameter node: where the tunnel has reached the node.
+    func serve(channel stream: Connection, from node: SocketAddress?, lanes request: @escaping ChannelLanes.Request) {
+        guard !isDraining, let channel = try? PacketChannel(on: stream, isNode: false, at: node, handler: self) else {
+            return stream.abort()
+        }
+        let lanes = ChannelLanes(of: channel, on: stream.loop, request: request) { [unowned self] in tellWay($0) }
+        channels[ObjectIdentifier(channel)] = (channel, lanes)
+        if nextLook == nil { lookLater() }
+    }
+
+    func channel(_ channel: PacketChannel, didAccept client: Connection) { serve(client) }
+
+    func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
+        record(RelayEnd(client, isFromChannel: true))
+    }
+
+    func channelDidChangeWay(_ channel: PacketChannel) { channels[ObjectIdentifier(channel)]?.lanes.wayDidChange() }
+
+    func channelDidClose(_ channel: PacketChannel) {
+        channels[ObjectIdentifier(channel)] = nil
+        if channels.isEmpty { stopLooking() }
+    }
+
+    private func tellWay(_ takesDatagrams: Bool) {
+        guard self.takesDatagrams != takesDatagrams else { return }
+        self.takesDatagrams = takesDatagrams
+        log.write(.info, takesDatagrams ? "packets take UDP to the server" : "packets take the tunnel") {
+            $0.add("endpoint_id", configuration.endpointID)
+            if !takesDatagrams {
+                $0.add("hint", "for less delay, let UDP reach the server's port for agents")
+            } else if owner.configuration.connect.url.isReadable {
+                $0.add("hint", "use https in \(owner.names["connect.url"]): others can read these packets")
+            }
+        }
+    }
+
+    // MARK: A service that moves
+
+    private func lookLater() {
+        nextLook = Timer(on: owner.loop) { [unowned self] in
+            look = resolve { [self] in
+                if case .success(let addresses) = $0 { endClients(notAt: addresses) }
+                lookLater()
+            }
+        }
+        nextLook?.arm(Self.lookInterval)
+    }
+
+    private func stopLooking() {
+        look?.cancel()
+        (look, nextLook) = (nil, nil)
+    }
+
+    /// The next packet of such a client gets a socket to the new address. A name server may name only some addresses,
+    /// so a service that answers keeps its clients.
+    private func endClients(notAt addresses: [SocketAddress]) {
+        let now = owner.loop.now
+        for (channel, _) in channels.values {
+            channel.abortClients { now &- $1 >= Self.lookInterval / 2 && !addresses.contains($0) }
+        }
+    }
+
+    // MARK: Clients
+
+    func serve(_ client: Connection) {
+        client.holdAcceptance()
+        let facts = ConnectionFacts(endpoint: configuration.endpointID)
+        // The node tries another agent, or refuses the client.
+        guard !isDraining, case .pass = policies.decide(about: facts, canWait: false) else { return client.abort() }
+        client.handler = self
+        waiting.append(client)
+        resolver = resolver ?? resolve { [self] in didResolve($0) }
+    }
+
+    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { 0 }
+    func connectionDidClose(_ connection: Connection, error: EngineError?) {}
+
+    private func resolve(_ completion: @escaping Resolver.Completion) -> Resolver {
+        Resolver.resolve(host: url.hostPort.host, port: url.hostPort.port, on: owner.loop, completion: completion)
+    }
+
+    private func didResolve(_ result: Result<[SocketAddress], EngineError>) {
+        resolver = nil
+        switch result {
+        case .success(let addresses):
+            for client in waiting where !client.isClosing { join(client, to: addresses[0]) }
+            waiting = []
+        case .failure(let error):
+            didNotReach(error)
+            refuseWaiting()
+        }
+    }
+
+    private func refuseWaiting() {
+        for client in waiting { client.abort() }
+        waiting = []
+    }
+
+    /// Nobody knows whether the service is there before it has answered.
+    private func join(_ client: Connection, to address: SocketAddress) {
+        do throws(EngineError) {
+            let service = try Connection.packets(to: address, on: owner.loop, refusals: refusals)
+            if PacketChannel.join(client, service) { return }
+            client.accept()
+            let relay = Relay.join(client, service) { [self] in
+                relays.remove(client)
+                record($0)
+            }
+            relays.add(client) { [weak relay] in relay?.abort() }
+        } catch {
+            client.abort()
+            didNotReach(error)
+        }
+    }
+
+    private func record(_ end: RelayEnd) {
+        accessLog.connection(configuration.accessLevel, to: configuration.endpointID, isUDP: true, end)
+    }
+
+    private func didNotReach(_ error: EngineError) {
+        owner.faults.countService(of: configuration.endpointID)
+        log.serviceNotReached(configuration.endpointID, at: url, error)
+    }
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: MIT
+// The node's side of the channel that carries the UDP clients of a tunnel, and the port for its datagrams.
+// Loop-confined.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+
+/// The UDP clients of a tunnel. Its channel is open only while there are some, because an idle tunnel needs few pings.
+final class ServerChannel: PacketChannelHandler {
+    private unowned let server: ServerLoop
+    private let endpoint: String
+    private var channel: PacketChannel?
+    private lazy var counters = server.metrics.endpoints?.counters(of: endpoint, exists: true)
+
+    init(of endpoint: String, on server: ServerLoop) {
+        self.endpoint = endpoint
+        self.server = server
+    }
+
+    var clientCount: Int { channel?.clientCount ?? 0 }
+
+    /// Which way the packets take, for the status pages; nil: there are no clients.
+    var way: String? { channel.map { $0.takesDatagrams ? "udp" : "tunnel" } }
+
+    /// Asks the agent to serve a client.
+    func open(in session: TunnelSession, handler: any ConnectionHandler) throws(EngineError) -> Connection {
+        if let channel, channel.isOpen {
+            let most = server.node.tunnelSettings.maxStreams
+            guard most == 0 || channel.clientCount < most else { throw .limit }
+            return try channel.open(handler: handler)
+        }
+        let stream = try session.open(handler: handler)
+        do throws(EngineError) {
+            let new = try PacketChannel(on: stream, isNode: true, at: server.publicPorts.sealedAddress, handler: self)
+            channel = new
+            return try new.open(handler: handler)
+        } catch {
+            stream.abort()
+            throw error
+        }
+    }
+
+    /// Leaves a client of a public port to the engine. Returns false for other clients, which need a relay.
+    func join(_ client: Connection, _ accepted: Connection) -> Bool {
+        guard !server.isDraining, PacketChannel.join(accepted, client) else { return false }
+        counters?.open += 1
+        return true
+    }
+
+    /// Ends the clients of public ports that may no longer use the endpoint.
+    func endRefused() {
+        channel?.abortClients { address, _ in
+            let isBalancer = server.proxy.settings.trustedProxies.contains(address)
+            let client = Asker(nil, from: isBalancer ? nil : NumericAddress(address), isConnected: true)
+            return server.access.objection(to: client, .use(endpoint)) != nil
+        }
+    }
+
+    func abort() { channel?.abort() }
+
+    /// Answers an agent that has dialled a lane.
+    /// - Parameter answer: upgrades the connection.
+    func add(lane moving: MovingConnection, ofChannel number: UInt32, answer: String) {
+        guard let lane = try? moving.land(on: server.loop) else { return }
+        guard let channel, channel.number == number else {
+            // The agent means its channel to another node.
+            lane.write(ErrorResponse(409, "already connected"))
+            return lane.close()
+        }
+        lane.write(answer)
+        guard let socket = try? lane.upgradeToWebSocket(client: false, halfClose: false) else { return lane.abort() }
+        channel.add(lane: socket)
+    }
+
+    func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
+        let end = RelayEnd(client, isFromChannel: false)
+        counters?.connectionEnded(received: end.sent, sent: end.received)
+        server.proxy.accessLog?.end(
+            connectionTo: endpoint, by: "", from: NumericAddress(client.address), isUDP: true, end)
+        server.clientDidEnd()
+    }
+
+    func channelDidClose(_ channel: PacketChannel) { if self.channel === channel { self.channel = nil } }
+}
+
+extension ServerProcess {
+    /// Opens the port for datagrams. Its address is that of agents.
+    func openDatagrams(on node: ServerNode) {
+        let (upstream, key) = (node.configuration.upstream, "upstream.bind_addr")
+        // Each loop would get another port.
+        let members = upstream.bindAddr.port == 0 ? node.loops.members.prefix(1) : node.loops.members[...]
+        do throws(BindFailure) {
+            let bound = try Binding.candidates(upstream.bindAddr, key: key, on: members[0].loop)
+            let own = HostPort(AdvertisedAddress.of(upstream.advertiseAddr, bound: bound[0])) ?? upstream.bindAddr
+            let reached = try Binding.candidates(own, key: "upstream.advertise_addr", on: members[0].loop)
+            for member in members {
+                try Binding.listenOnce(at: upstream.bindAddr, key: key, on: member) {
+                    [count = members.count] server, address throws(EngineError) in
+                    try server.publicPorts.listenSealed(at: address, reachedAt: reached[0], on: server, of: count)
+                }
+            }
+        } catch {
+            node.log.named("upstream").write(.info, "packets of UDP clients stay inside the tunnels") {
+                $0.add("error", error.description)
+            }
+        }
+    }
+}

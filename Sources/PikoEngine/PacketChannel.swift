@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: MIT
+// The Swift wrapper of a channel, which carries all UDP clients of a tunnel. Lives on the tunnel's loop; C holds one
+// reference until it has closed. Swift decides about a client when it begins, and hears when it has ended. In between,
+// the client exists in C only.
+
+internal import CUV
+
+/// A client of a channel that has ended.
+public struct ChannelClientEnd {
+    /// The peer of the connection that it was joined with.
+    public let address: SocketAddress
+    /// Bytes of packets into the channel, and out of it.
+    public let sent: UInt64
+    public let received: UInt64
+    public let milliseconds: UInt64
+    public let error: EngineError?
+}
+
+/// Receives the events of a channel. All calls are made on its loop.
+public protocol PacketChannelHandler: AnyObject {
+    /// The node has a new client. `PacketChannel.join` accepts it, and aborting the connection refuses it.
+    func channel(_ channel: PacketChannel, didAccept client: Connection)
+    /// A joined client has ended. Do not change the channel from here.
+    func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd)
+    /// Datagrams begin or cease to arrive, or a lane has closed. Do not change the channel from here.
+    func channelDidChangeWay(_ channel: PacketChannel)
+    /// The last call.
+    func channelDidClose(_ channel: PacketChannel)
+}
+
+extension PacketChannelHandler {
+    public func channel(_ channel: PacketChannel, didAccept client: Connection) { client.abort() }
+    public func channelDidChangeWay(_ channel: PacketChannel) {}
+}
+
+/// The UDP clients of a tunnel. Loop-confined.
+public final class PacketChannel {
+    public static let mostLanes = Int(CUV_CHANNEL_LANES)
+
+    fileprivate let loop: EventLoop
+    fileprivate var handler: (any PacketChannelHandler)?
+    fileprivate var raw: OpaquePointer?
+
+    /// Takes over a new stream of a tunnel. The node's side ends after its last client.
+    /// - Parameter address: on a node, where agents reach its port for datagrams. On an agent, where they may reach
+    ///   the node, besides the address that it names.
+    public init(on carrier: Connection, isNode: Bool, at address: SocketAddress?, handler: any PacketChannelHandler)
+        throws(EngineError)
+    {
+        guard let stream = carrier.stream, !carrier.isClosing else { throw .closed }
+        loop = carrier.loop
+        self.handler = handler
+        var address = address?.raw ?? cuv_address()
+        let context = Unmanaged.passRetained(self)
+        raw = cuv_channel_new(stream, isNode, &address, eventTable, context.toOpaque())
+        guard raw != nil else {
+            context.release()
+            throw .noMemory
+        }
+        carrier.handOver()
+    }
+
+    private var state: cuv_channel_state { raw.map { cuv_channel_look($0) } ?? cuv_channel_state() }
+    /// Names the channel on both sides; 0 until the agent has heard it.
+    public var number: UInt32 { state.number }
+    public var clientCount: Int { Int(state.clients) }
+    public var laneCount: Int { Int(state.lanes) }
+    public var takesDatagrams: Bool { state.takes_datagrams }
+    public var isOpen: Bool { state.is_open }
+
+    /// Asks the agent to serve a client. The handler receives connectionDidOpen, or connectionDidClose (with
+    /// `EngineError.refused` if the agent has refused).
+    public func open(handler: any ConnectionHandler) throws(EngineError) -> Connection {
+        guard let raw else { throw .closed }
+        return try Connection(on: loop, handler: handler) { cuv_channel_open(raw, ownerTable, $0, &$1) }
+    }
+
+    /// Joins a client of a channel with a client of a `PacketPort`, or with a UDP service. Both connections close
+    /// without telling their handlers. The attachment of `other` stays until the client has ended.
+    /// - Returns: false, without any change, if a connection is of another kind or has ended.
+    public static func join(_ client: Connection, _ other: Connection) -> Bool {
+        guard let one = client.stream, let two = other.stream, var address = other.peerAddress?.raw else {
+            return false
+        }
+        let attachment = other.attachment.map { Unmanaged<AnyObject>.passRetained($0) }
+        guard cuv_channel_join(one, two, &address, attachment?.toOpaque()) else {
+            attachment?.release()
+            return false
+        }
+        (client.handler, other.handler) = (nil, nil)
+        return true
+    }
+
+    /// Aborts some of the joined clients.
+    /// - Parameter isUnwanted: gets `ChannelClientEnd.address`, and the loop's time of its last packet.
+    public func abortClients(where isUnwanted: (SocketAddress, UInt64) -> Bool) {
+        guard let raw else { return }
+        typealias Test = (SocketAddress, UInt64) -> Bool
+        withoutActuallyEscaping(isUnwanted) { (test: @escaping Test) in
+            var test = test
+            withUnsafeMutablePointer(to: &test) {
+                cuv_channel_abort_clients(
+                    raw,
+                    { test, client in
+                        let client = client!.pointee
+                        return test!.assumingMemoryBound(to: Test.self)
+                            .pointee(SocketAddress(client.address), client.sent_ms)
+                    }, $0)
+            }
+        }
+    }
+
+    /// Takes over another connection to the same peer, or aborts it if there are enough.
+    public func add(lane: Connection) {
+        guard let raw, let stream = lane.stream, !lane.isClosing, cuv_channel_add_lane(raw, stream) else {
+            return lane.abort()
+        }
+        lane.handOver()
+    }
+
+    public func closeLanes() { if let raw { cuv_channel_close_lanes(raw) } }
+
+    /// Ends the channel and its clients.
+    public func abort() { if let raw { cuv_channel_abort(raw) } }
+
+    fileprivate static func of(_ context: UnsafeMutableRawPointer?) -> PacketChannel {
+        Unmanaged<PacketChannel>.fromOpaque(context!).takeUnretainedValue()
+    }
+
+    fileprivate func didEnd(_ client: cuv_channel_client, _ status: Int32) {
+        if let attachment = client.attachment { Unmanaged<AnyObject>.fromOpaque(attachment).release() }
+        let end = ChannelClientEnd(
+            address: SocketAddress(client.address), sent: client.sent, received: client.received,
+            milliseconds: loop.now &- client.since_ms, error: EngineError.unlessZero(status))
+        handler?.channel(self, didEnd: end)
+    }
+}
+
+nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_channel_events> = permanent(
+    cuv_channel_events(
+        on_client: {
+            let channel = PacketChannel.of($0)
+            channel.handler?.channel(channel, didAccept: Connection(accepted: $1!, loop: channel.loop))
+        },
+        on_client_end: { PacketChannel.of($0).didEnd($1!.pointee, $2) },
+        on_way: {
+            let channel = PacketChannel.of($0)
+            channel.handler?.channelDidChangeWay(channel)
+        },
+        on_closed: {
+            let channel = Unmanaged<PacketChannel>.fromOpaque($0!).takeRetainedValue()
+            let handler = channel.handler
+            (channel.raw, channel.handler) = (nil, nil)
+            handler?.channelDidClose(channel)
+        }
+    ))
