@@ -117,9 +117,13 @@ def cpu_seconds(processes):
 
 
 def rss_kib(process):
+    return status_kib(process, "VmRSS")
+
+
+def status_kib(process: subprocess.Popen, name: str) -> int:
     with open(f"/proc/{process.pid}/status", encoding="ascii") as file:
         for line in file:
-            if line.startswith("VmRSS:"):
+            if line.startswith(name + ":"):
                 return int(line.split()[1])
     raise BenchError(f"pid {process.pid} has exited")
 

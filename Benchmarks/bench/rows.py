@@ -11,7 +11,7 @@ import time
 import urllib.error
 import urllib.request
 
-from . import load, sdk_rows, storm_rows, tls_rows, udp_rows
+from . import load, loss_rows, sdk_rows, storm_rows, tls_rows, udp_rows
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, haproxy_chain, http_service, nginx_chain,
@@ -488,6 +488,8 @@ ROWS = {
     "loops": loops,
     "start": start,
     "udp": udp,
+    "udp-sessions": udp_rows.sessions,
+    "udp-loss": loss_rows.udp_loss,
     "tls-small": tls_small,
     "tls-big": tls_big,
     "handshakes": handshakes,

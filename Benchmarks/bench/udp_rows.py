@@ -3,12 +3,15 @@
 """The rows with packets."""
 
 import os
+import socket
 import subprocess
+import time
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from .figure import Figure
-from .process import BenchError, Stage, free_ports
+from .process import BenchError, Stage, free_ports, status_kib
 from .subjects import ENDPOINT, REPOSITORY, Chain, piko_agent, piko_server
 
 NGINX = """daemon off; master_process off; pid {dir}/{name}.pid; error_log {dir}/{name}.err;
@@ -30,6 +33,8 @@ LOADS = [
     ("UDP, 10 clients, 1,000 packets a second there and back", 10, 200, 1_000, True,
      [("p50", "µs", 1.2, True), ("p99", "µs", 1.5, True)]),
 ]
+
+SESSIONS, BURST = 10_000, 1_000
 
 QUANTITIES: dict[str, tuple[str, Callable[[dict[str, float]], float]]] = {
     "packets": ("delivered", lambda one: one["requests"] / one["seconds"]),
@@ -82,3 +87,64 @@ def udp(plan: Any, alternate: Callable, fill: Callable) -> list[Figure]:
             name, read = QUANTITIES[quantity]
             figures.append(fill(Figure("udp", f"{work}: {name}", unit, limit, is_highest), samples, read, "nginx"))
     return figures
+
+
+def udp_socket(stack: ExitStack, host: str = "127.0.0.1", port: int = 0) -> socket.socket:
+    made = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
+    made.bind((host, port))
+    made.settimeout(1)
+    return made
+
+
+def greet(client: socket.socket, port: int, service: socket.socket) -> tuple[str, int]:
+    """Begins a session, whose client proves its address. Returns the address that the service sees."""
+    for _ in range(20):
+        with suppress(TimeoutError):
+            client.sendto(b"hello", ("127.0.0.1", port))
+            _, source = service.recvfrom(100)
+            service.sendto(b"welcome", source)
+            client.recv(100)
+            client.sendto(b"thanks", ("127.0.0.1", port))
+            service.recv(100)
+            return source
+    raise BenchError("no packets through piko")
+
+
+def lost_of_burst(sender: socket.socket, to: tuple[str, int], receiver: socket.socket) -> int:
+    for _ in range(BURST):
+        sender.sendto(bytes(1200), to)
+    lost = BURST
+    with suppress(TimeoutError):
+        while receiver.recv(2000):
+            lost -= 1
+    return lost
+
+
+def sessions(plan: Any) -> list[Figure]:
+    if plan.yardsticks_only:
+        return []
+    with Stage() as stage, ExitStack() as stack:
+        service = udp_socket(stack)
+        chain = piko_chain(stage, service.getsockname()[1])
+        client = udp_socket(stack)
+        source = greet(client, chain.port, service)
+        time.sleep(0.5)
+        lost = [
+            lost_of_burst(client, ("127.0.0.1", chain.port), service) + lost_of_burst(service, source, client)
+            for _ in range(plan.rounds)
+        ]
+        # Without the pages of the program, which the system reads in large pieces when they are first used.
+        before = [status_kib(hop, "RssAnon") for hop in chain.hops]
+        for number in range(SESSIONS):
+            with ExitStack() as own:  # the session outlives the socket
+                greet(udp_socket(own, f"127.1.{number // 250}.{number % 250 + 1}"), chain.port, service)
+        after = [status_kib(hop, "RssAnon") for hop in chain.hops]
+        sizes = [(end - start) * 1024 / SESSIONS for start, end in zip(before, after, strict=True)]
+        print(f"    lost of bursts: {lost}; bytes of a session: server {sizes[0]:.0f}, agent {sizes[1]:.0f}")
+    return [
+        Figure("udp-sessions", f"UDP, bursts of {BURST:,} packets both ways: lost", "packets", 0, True, sum(lost),
+               compares=False),
+        Figure("udp-sessions", f"UDP session, one of {SESSIONS:,}: memory of server and agent", "bytes", 1000, True,
+               sum(sizes), compares=False),
+    ]
