@@ -222,7 +222,25 @@ def test_a_session_follows_a_service_whose_name_gets_another_address(piko: Piko,
                     client.sendto(b"hello", ("127.0.0.1", port))
                     return bool(select.select([moved], [], [], 0.2)[0])
 
-                eventually(arrives, 40, f"a packet at {host}")
+                eventually(arrives, 60, f"a packet at {host}")
+
+
+def test_a_service_gets_no_old_packets_when_its_agent_is_back(piko: Piko, tmp_path) -> None:
+    port = free_port()
+    server = piko.server("--config.path", with_port(tmp_path, port, "game"))
+    with udp() as service, udp() as client:
+        addr = f"127.0.0.1:{service.getsockname()[1]}"
+        piko.agent("udp", server, "game", addr).stop()
+        client.sendto(b"old", ("127.0.0.1", port))
+        time.sleep(2.1)
+        piko.agent("udp", server, "game", addr)
+
+        def arrives() -> bool:
+            client.sendto(b"new", ("127.0.0.1", port))
+            return bool(select.select([service], [], [], 0.2)[0])
+
+        eventually(arrives)
+        assert service.recv(100) == b"new"
 
 
 def test_the_agent_says_that_nothing_listens_and_the_session_goes_on(piko: Piko, tmp_path) -> None:

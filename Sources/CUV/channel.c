@@ -19,6 +19,7 @@ enum {
     BATCH = 16 * 1024,        // records leave together at the end of the loop iteration, or when they fill this
     UNSENT = 16 * 1024,       // that the system keeps for a lane; behind that, clients have their shares
     MOST_QUEUED = 1 << 20,    // of all clients of a lane
+    MOST_CLIENTS = 65536,     // that an agent accepts
     LOST_MS = 5000,           // a lane that gets no acknowledgement for so long is replaced
     PROBE_IDLE_S = 25,        // a NAT must not forget an idle lane
     OPEN = 1,                 // kinds of messages
@@ -40,7 +41,7 @@ typedef struct lane {
 // The bytes of a client that may still wait in the queue of its lane.
 typedef struct share {
     uint32_t older, newer;
-    uint32_t older_until;     // lane.written behind the older ones
+    uint32_t older_until, newer_until;   // lane.written behind them
 } share;
 
 typedef struct channel_client {
@@ -113,11 +114,13 @@ static void tell(cuv_channel *channel, uint32_t number, uint32_t kind) {
 static bool has_room(const lane *way, share *own, size_t count) {
     size_t queued = cuv_stream_queued(way->stream);
     uint32_t waiting = (uint32_t)queued + (way->batch ? way->batch->end : 0);
-    if (queued == 0) *own = (share){.older_until = way->written};
-    if (way->written - own->older_until >= waiting) *own = (share){.older = own->newer, .older_until = way->written};
+    if (queued == 0 || way->written - own->newer_until >= waiting) *own = (share){.older_until = way->written};
+    else if (way->written - own->older_until >= waiting)
+        *own = (share){.older = own->newer, .older_until = own->newer_until, .newer_until = own->newer_until};
     uint32_t sum = own->older + own->newer;
     if (queued > MOST_QUEUED || (sum > 0 && sum + count > PACKET_QUEUE)) return false;
     own->newer += (uint32_t)(HEAD + count);
+    own->newer_until = way->written + (uint32_t)(HEAD + count);
     return true;
 }
 
@@ -128,14 +131,15 @@ static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
     if (count > LARGEST) return;
     client->record.sent += count;
     client->record.sent_ms = cuv_loop_now_ms(channel->loop);
-    // The other side may not know the number yet.
-    if (!client->is_accepted) return put(&channel->tunnel, number, 0, bytes, count);
+    client->record.awaits_answer = false;
     if (cuv_sealed_send(channel->sealed, &client->sealed, bytes, count)) return;
     lane *first = lanes > 0 ? channel->open[client->turn % lanes] : &channel->tunnel;
-    if (!has_room(first, &client->share, count)) return;
     uint32_t step = lanes > 1 && count <= SMALL ? 1 + client->turn / lanes % (lanes - 1) : 0;
     lane *second = step > 0 ? channel->open[(client->turn + step) % lanes] : NULL;
-    if (!second || cuv_stream_queued(second->stream) > 0) return put(first, number, 0, bytes, count);
+    if (second && cuv_stream_queued(second->stream) > 0) second = NULL;
+    if (!has_room(first, &client->share, count)) first = NULL;
+    if (!first && !second) return;
+    if (!first || !second) return put(first ? first : second, number, 0, bytes, count);
     if (++client->sequence == 0) client->sequence = 1;
     put(first, number, client->sequence, bytes, count);
     put(second, number, client->sequence, bytes, count);
@@ -183,14 +187,14 @@ static channel_client *client_of(const cuv_stream *stream) {
     return end && end->ops == &client_ops ? (channel_client *)end : NULL;
 }
 
-cuv_stream *cuv_channel_open(cuv_channel *channel, const cuv_owner *owner, void *ctx, int *error) {
+cuv_stream *cuv_channel_open(cuv_channel *channel, cuv_span first, const cuv_owner *owner, void *ctx, int *error) {
     *error = channel->is_over ? CUV_E_CLOSED : CUV_E_LIMIT;
     if (channel->is_over || cuv_stream_queued(channel->tunnel.stream) > MOST_QUEUED) return NULL;
     cuv_stream *stream = add_client(channel, 0);
     *error = stream ? 0 : CUV_E_NO_MEMORY;
     if (!stream) return NULL;
     cuv_stream_set_owner(stream, owner, ctx);
-    tell(channel, client_of(stream)->sealed.number, OPEN);
+    put(&channel->tunnel, client_of(stream)->sealed.number | MESSAGE, OPEN, first.bytes, first.count);
     return stream;
 }
 
@@ -219,6 +223,7 @@ void cuv_channel_abort_clients(
 
 // The stream closes by itself from now on.
 static void let_go(lane *way, int error) {
+    if (error == 0) flush_lane(way);
     cuv_buf_give(way->channel->loop, way->batch);
     way->batch = NULL;
     cuv_stream_take_over(way->stream, NULL, NULL, NULL, NULL);
@@ -274,6 +279,7 @@ static void lose(lane *way, int error) {
 
 static void receive(channel_client *client, const uint8_t *bytes, size_t count) {
     client->record.received += count;
+    client->record.awaits_answer = true;
     packet_pass(&client->end, bytes, count);
 }
 
@@ -304,11 +310,12 @@ static bool is_first(channel_client *client, uint32_t sequence) {
 }
 
 // Unknown kinds are skipped, and so are messages about clients that have ended on this side.
-static void hear(cuv_channel *channel, channel_client *client, uint32_t number, uint32_t kind) {
+static void hear(cuv_channel *channel, channel_client *client, uint32_t number, uint32_t kind, cuv_span first) {
     if (kind == OPEN && !client && !channel->is_node) {
-        cuv_stream *stream = number != 0 ? add_client(channel, number) : NULL;
+        cuv_stream *stream = number != 0 && channel->client_count < MOST_CLIENTS ? add_client(channel, number) : NULL;
         if (!stream) return tell(channel, number, END);
         cuv_stream_mark_open(stream);
+        if (first.count > 0) packet_pass(&client_of(stream)->end, first.bytes, first.count);
         channel->events->on_client(channel->ctx, stream);
     } else if (kind == ACCEPT && client && channel->is_node && !client->is_accepted) {
         client->is_accepted = true;
@@ -324,12 +331,13 @@ static void take_record(lane *way, const uint8_t *record) {
     uint32_t number = read32(record + 2), word = read32(record + 6);
     cuv_sealed_client *found = cuv_sealed_find(channel->sealed, number & ~MESSAGE);
     channel_client *client = found ? CUV_CONTAINER(found, channel_client, sealed) : NULL;
-    size_t count = read16(record);
+    cuv_span packet = {record + HEAD, read16(record)};
+    if (packet.count > LARGEST) return;
     if (number & MESSAGE) {
-        if (way == &channel->tunnel) hear(channel, client, number & ~MESSAGE, word);
-    } else if (client && count <= LARGEST && is_first(client, word)) {
+        if (way == &channel->tunnel) hear(channel, client, number & ~MESSAGE, word, packet);
+    } else if (client && is_first(client, word)) {
         cuv_sealed_doubt(channel->sealed);
-        receive(client, record + HEAD, count);
+        receive(client, packet.bytes, packet.count);
     }
 }
 

@@ -39,6 +39,9 @@ static inline void packet_leave(packet_end *end, int error) {
 /// Returns a stream that is the other end of `end`. It is not open and has no owner. Returns NULL when out of memory.
 cuv_stream *packet_stream_new(cuv_loop *loop, packet_end *end);
 
+/// Lets the packets expire that wait until the stream is read for the first time, or joined.
+void packet_stream_expire(cuv_stream *stream);
+
 /// Returns the other end of a stream; NULL if it has gone, or if the stream is of another kind.
 packet_end *packet_stream_other(const cuv_stream *stream);
 

@@ -145,6 +145,7 @@ static port_client *welcome(cuv_packet_port *port, const cuv_address *from) {
     cuv_stream *stream = packet_stream_new(port->loop, &client->end);
     if (stream) {
         cuv_stream_mark_open(stream);
+        packet_stream_expire(stream);
         port->on_client(port->ctx, stream, from);
     } else {
         end_client(&client->end, CUV_E_NO_MEMORY);

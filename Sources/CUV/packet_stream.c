@@ -8,6 +8,9 @@
 #include "sealed.h"
 #include "stream_core.h"
 
+// A client may wait for its agent for seconds. Its service must not get such old packets.
+enum { STALE_MS = 2000 };
+
 typedef struct packet_stream {
     cuv_stream base;
     packet_end end;
@@ -19,11 +22,27 @@ typedef struct packet_stream {
     cuv_address node;             // where the node may be that can still offer datagrams; family 0: none can
     cuv_packet_count *count;      // of the bytes in datagrams; NULL without `sealed` and `node`
     cuv_hook ending;
+    uint64_t stale_ms;            // when the waiting packets expire; 0: never
 } packet_stream;
 
 static packet_stream *of(packet_end *end) { return CUV_CONTAINER(end, packet_stream, end); }
 
 // From the other end to the reader.
+
+void packet_stream_expire(cuv_stream *base) {
+    ((packet_stream *)base)->stale_ms = cuv_loop_now_ms(base->loop) + STALE_MS;
+}
+
+static void drop_stale(packet_stream *stream) {
+    if (stream->stale_ms == 0 || cuv_loop_now_ms(stream->base.loop) < stream->stale_ms) return;
+    cuv_stream_drop_kept(&stream->base);
+    packet_stream_expire(&stream->base);
+}
+
+static void read_start(cuv_stream *base) {
+    drop_stale((packet_stream *)base);
+    ((packet_stream *)base)->stale_ms = 0;
+}
 
 static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
     packet_stream *stream = of(end);
@@ -31,6 +50,7 @@ static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
         stream->count->sent += count;
         return;
     }
+    drop_stale(stream);
     size_t waiting = cuv_stream_kept(&stream->base).count;
     if (!cuv_stream_wants(&stream->base) && waiting > 0 && waiting + count > PACKET_QUEUE) return;
     uint8_t *packet = (uint8_t *)(uintptr_t)bytes - CUV_UDP_HEADROOM;
@@ -156,6 +176,7 @@ static void release(cuv_stream *base) {
 
 static const cuv_stream_ops stream_ops = {
     .name = "udp",
+    .read_start = read_start,
     .write = write_spans,
     .shut = shut,
     .close = close_stream,
@@ -189,6 +210,7 @@ void packet_streams_join(cuv_stream *one, cuv_stream *two) {
         streams[i]->end.other = NULL;
     }
     for (int i = 0; i < 2; i++) {
+        drop_stale(streams[i]);
         cuv_span kept = cuv_stream_kept(&streams[i]->base);
         for (size_t at = 0, count; at < kept.count; at += CUV_UDP_HEADROOM + count) {
             count = length_in(kept.bytes + at);

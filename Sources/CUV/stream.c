@@ -37,7 +37,7 @@ static void due(cuv_stream *stream, uint32_t what) {
     cuv_loop_soon(stream->loop, &stream->hook);
 }
 
-static void drop_kept(cuv_stream *stream) {
+void cuv_stream_drop_kept(cuv_stream *stream) {
     cuv_buf_give(stream->loop, stream->kept);
     stream->kept = NULL;
 }
@@ -210,7 +210,7 @@ void cuv_stream_close(cuv_stream *stream) {
     if (stream->flags & CUV_S_CLOSING) return;
     stream->flags |= CUV_S_CLOSING;
     stream->flags &= ~(uint32_t)(CUV_S_READING | CUV_S_OFFER_DUE | CUV_S_DRAIN_DUE | CUV_S_TELL_WRITER);
-    drop_kept(stream);
+    cuv_stream_drop_kept(stream);
     let_go(stream);
     steer(stream);
     stream->ops->close(stream);
@@ -228,7 +228,7 @@ void cuv_stream_break(cuv_stream *stream, int error) {
     stream->flags |= CUV_S_BROKEN | CUV_S_CLOSING;
     stream->flags &= ~(uint32_t)(CUV_S_READING | CUV_S_OFFER_DUE | CUV_S_DRAIN_DUE | CUV_S_TELL_WRITER);
     stream->status = error;
-    drop_kept(stream);
+    cuv_stream_drop_kept(stream);
     steer(stream);
     if (!silent) due(stream, CUV_S_TELL_BREAK);
 }
@@ -474,7 +474,7 @@ void cuv_stream_finish(cuv_stream *stream, int status) {
     let_go(stream);
     cuv_hook_cancel(&stream->hook);
     cuv_link_remove(&stream->slow);
-    drop_kept(stream);
+    cuv_stream_drop_kept(stream);
     if (stream->flags & CUV_S_BROKEN) status = stream->status;
     if (stream->owner && stream->owner->on_closed) stream->owner->on_closed(stream->owner_ctx, stream, status);
     stream->ops->release(stream);

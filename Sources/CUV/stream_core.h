@@ -51,6 +51,9 @@ void cuv_stream_mark_open(cuv_stream *stream);
 /// ops->grant.
 int cuv_stream_deliver(cuv_stream *stream, const uint8_t *bytes, size_t count);
 
+/// Discards the buffered bytes.
+void cuv_stream_drop_kept(cuv_stream *stream);
+
 /// Reports that the peer has half-closed the stream (EOF). Calls on_end now, or later, when reading is on and on_read
 /// was called with all bytes. When both directions have ended and no bytes are buffered, the core calls ops->close.
 /// Further calls have no effect.

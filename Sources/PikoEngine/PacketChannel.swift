@@ -70,9 +70,14 @@ public final class PacketChannel {
 
     /// Asks the agent to serve a client. The handler receives connectionDidOpen, or connectionDidClose (with
     /// `EngineError.refused` if the agent has refused).
-    public func open(handler: any ConnectionHandler) throws(EngineError) -> Connection {
+    /// - Parameter first: a short packet that the service gets before all others; empty: none.
+    public func open(with first: [UInt8], handler: any ConnectionHandler) throws(EngineError) -> Connection {
         guard let raw else { throw .closed }
-        return try Connection(on: loop, handler: handler) { cuv_channel_open(raw, ownerTable, $0, &$1) }
+        return try Connection(on: loop, handler: handler) { context, error in
+            first.withUnsafeBufferPointer {
+                cuv_channel_open(raw, cuv_span(bytes: $0.baseAddress, count: $0.count), ownerTable, context, &error)
+            }
+        }
     }
 
     /// Joins a client of a channel with a client of a `PacketPort`, or with a UDP service. Both connections close
@@ -92,10 +97,10 @@ public final class PacketChannel {
     }
 
     /// Aborts some of the joined clients.
-    /// - Parameter isUnwanted: gets `ChannelClientEnd.address`, and the loop's time of its last packet.
-    public func abortClients(where isUnwanted: (SocketAddress, UInt64) -> Bool) {
+    /// - Parameter isUnwanted: gets `ChannelClientEnd.address`, and since when packets to there have had no answer.
+    public func abortClients(where isUnwanted: (SocketAddress, UInt64?) -> Bool) {
         guard let raw else { return }
-        typealias Test = (SocketAddress, UInt64) -> Bool
+        typealias Test = (SocketAddress, UInt64?) -> Bool
         withoutActuallyEscaping(isUnwanted) { (test: @escaping Test) in
             var test = test
             withUnsafeMutablePointer(to: &test) {
@@ -104,7 +109,7 @@ public final class PacketChannel {
                     { test, client in
                         let client = client!.pointee
                         return test!.assumingMemoryBound(to: Test.self)
-                            .pointee(SocketAddress(client.address), client.sent_ms)
+                            .pointee(SocketAddress(client.address), client.awaits_answer ? client.sent_ms : nil)
                     }, $0)
             }
         }

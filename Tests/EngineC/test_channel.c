@@ -4,7 +4,7 @@
 #include "check.h"
 #include "packet_end.h"
 
-enum { NODE, AGENT, CLIENTS = 8, SMALL = 100, LARGE = 1200 };
+enum { NODE, AGENT, CLIENTS = 8, FIRST = 20, SMALL = 100, LARGE = 1200 };
 
 // A client of a port, or a service.
 typedef struct far_end {
@@ -51,7 +51,8 @@ static void on_client(void *ctx, cuv_stream *stream) {
 
 static void on_client_end(void *ctx, const cuv_channel_client *client, int error) {
     (void)error;
-    CHECK_EQUAL(client->received, ((far_end *)client->attachment)->bytes);
+    size_t own = ctx == &reported[AGENT] ? FIRST : 0;
+    CHECK_EQUAL(client->received + own, ((far_end *)client->attachment)->bytes);
     ++*(int *)ctx;
 }
 
@@ -65,6 +66,10 @@ static void on_closed(void *ctx) {
 static const cuv_channel_events events = {on_client, on_client_end, on_way, on_closed};
 
 static void on_open(void *ctx, cuv_stream *stream) {
+    // Two packets, of 3 and 0 bytes, in pieces.
+    uint8_t bytes[7] = {0, 3};
+    pattern(bytes + 2, 0, 3);
+    for (size_t at = 0; at < sizeof bytes; at++) CHECK_EQUAL(cuv_stream_write(stream, bytes + at, 1, false), 0);
     join(stream, ctx);
     opened++;
 }
@@ -83,20 +88,17 @@ static void open_clients(void *ctx) {
     pair(tunnel);
     for (int side = NODE; side <= AGENT; side++)
         CHECK((channels[side] = cuv_channel_new(tunnel[side], side == NODE, &nowhere, &events, &reported[side])));
-    for (int i = 0; i < CLIENTS; i++) {
-        cuv_stream *stream = cuv_channel_open(channels[NODE], &client_owner, &clients[i], &error);
-        // Two packets, of 3 and 0 bytes, in pieces.
-        uint8_t bytes[7] = {0, 3};
-        pattern(bytes + 2, 0, 3);
-        for (size_t at = 0; at < sizeof bytes; at++) CHECK_EQUAL(cuv_stream_write(stream, bytes + at, 1, false), 0);
-    }
+    uint8_t first[FIRST];
+    pattern(first, 0, sizeof first);
+    for (int i = 0; i < CLIENTS; i++)
+        CHECK(cuv_channel_open(channels[NODE], (cuv_span){first, sizeof first}, &client_owner, &clients[i], &error));
 }
 
 static void open_refused(void *ctx) {
     int error;
     (void)ctx;
     refuses = true;
-    CHECK(cuv_channel_open(channels[NODE], &ears_owner, &refused, &error) != NULL);
+    CHECK(cuv_channel_open(channels[NODE], (cuv_span){0}, &ears_owner, &refused, &error) != NULL);
 }
 
 static void add_lanes(void *ctx) {
@@ -126,8 +128,14 @@ static void flood(void *ctx) {
 
 static void read_first_lane(void *reads) { (reads ? cuv_stream_read_start : cuv_stream_read_stop)(lanes[0]); }
 
+static void close_lanes(void *ctx) {
+    (void)ctx;
+    cuv_channel_close_lanes(channels[NODE]);
+}
+
 static void all_leave(void *ctx) {
     (void)ctx;
+    all_send((void *)SMALL);
     for (int i = 0; i < CLIENTS; i++) packet_leave(&clients[i].end, 0);
 }
 
@@ -156,7 +164,7 @@ int main(void) {
     latch gone = LATCH(1);
     loop = loop_up("channel");
     on_loop(loop, open_clients, NULL);
-    expect(0, 2);
+    expect(0, 3);
     refused.closed = &gone;
     on_loop(loop, open_refused, NULL);
     latch_wait(&gone);
@@ -165,20 +173,23 @@ int main(void) {
     on_loop(loop, add_lanes, NULL);
     on_loop(loop, read_first_lane, NULL);
     for (int i = 0; i < 100; i++) on_loop(loop, all_send, (void *)SMALL);
-    expect(0, 102);
+    expect(0, 103);
     // The late copies come before these packets.
     on_loop(loop, read_first_lane, loop);
     on_loop(loop, all_send, (void *)LARGE);
-    expect(0, 103);
+    expect(0, 104);
 
     on_loop(loop, read_first_lane, NULL);
     on_loop(loop, flood, NULL);
     on_loop(loop, all_send, (void *)LARGE);
     on_loop(loop, read_first_lane, loop);
-    expect(1, 104);
+    expect(1, 105);
 
+    // The channel ends with its last client, but not before that one's packets.
+    on_loop(loop, close_lanes, NULL);
     on_loop(loop, all_leave, NULL);
     latch_wait(&closed);
+    CHECK_EQUAL(services[CLIENTS - 1].packets, 106);
     CHECK(services[0].packets < 1000);
     CHECK(reported[NODE] == CLIENTS && reported[AGENT] == CLIENTS);
     for (int i = 0; i < CLIENTS; i++) CHECK_EQUAL(services[i].ends, 1);

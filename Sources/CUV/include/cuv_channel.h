@@ -15,6 +15,7 @@ enum { CUV_CHANNEL_LANES = 4 };
 /// A client that cuv_channel_join has taken over.
 typedef struct cuv_channel_client {
     cuv_address address;
+    bool awaits_answer;  ///< the last packet came out of the channel
     void *attachment;
     uint64_t since_ms;   ///< by the loop's clock
     uint64_t sent_ms;    ///< when the last packet went into the channel
@@ -41,9 +42,10 @@ typedef struct cuv_channel_events {
 cuv_channel *cuv_channel_new(
     cuv_stream *stream, bool is_node, const cuv_address *address, const cuv_channel_events *events, void *ctx);
 
-/// Asks the agent to serve a client, and returns its packet stream. What is written to it before on_open arrives for
-/// sure. It closes with CUV_E_REFUSED if the agent refuses. Returns NULL with *error set on failure.
-cuv_stream *cuv_channel_open(cuv_channel *channel, const cuv_owner *owner, void *ctx, int *error);
+/// Asks the agent to serve a client, and returns its packet stream. `first`: a short packet that the service gets
+/// before all others, or nothing. The stream carries packets after on_open, or closes with CUV_E_REFUSED. Returns
+/// NULL with *error set on failure.
+cuv_stream *cuv_channel_open(cuv_channel *channel, cuv_span first, const cuv_owner *owner, void *ctx, int *error);
 
 /// Joins a client of the channel with a packet stream of a port or a service. Both streams close, and the packets go on
 /// without them, which saves most of a client's memory. Returns false, and changes nothing, if a stream is of another

@@ -22,10 +22,12 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// The clients of older nodes, which open a stream for each.
     private let relays = OpenConnections()
     /// The clients that wait for the address of the service.
-    private var waiting: [Connection] = []
+    private var waiting: [ObjectIdentifier: Connection] = [:]
     private var resolver: Resolver?
     private var nextLook: Timer?
     private var look: Resolver?
+    /// What the last look has found; nil before the first one.
+    private var found: [SocketAddress]?
     private var isDraining = false
     /// What the log has said last about the way of packets.
     private var takesDatagrams: Bool?
@@ -113,15 +115,19 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     private func stopLooking() {
         look?.cancel()
-        (look, nextLook) = (nil, nil)
+        (look, nextLook, found) = (nil, nil, nil)
     }
 
     /// The next packet of such a client gets a socket to the new address. A name server may name only some addresses,
-    /// so a service that answers keeps its clients.
+    /// so a client ends only if two looks in a row have missed its address, and the service does not answer it.
     private func endClients(notAt addresses: [SocketAddress]) {
+        defer { found = addresses }
+        guard let known = found.map({ $0 + addresses }) else { return }
         let now = owner.loop.now
         for (channel, _) in channels.values {
-            channel.abortClients { now &- $1 >= Self.lookInterval / 2 && !addresses.contains($0) }
+            channel.abortClients { address, silentSince in
+                now &- (silentSince ?? now) >= Self.lookInterval / 2 && !known.contains(address)
+            }
         }
     }
 
@@ -133,12 +139,12 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         // The node tries another agent, or refuses the client.
         guard !isDraining, case .pass = policies.decide(about: facts, canWait: false) else { return client.abort() }
         client.handler = self
-        waiting.append(client)
+        waiting[ObjectIdentifier(client)] = client
         resolver = resolver ?? resolve { [self] in didResolve($0) }
     }
 
     func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { 0 }
-    func connectionDidClose(_ connection: Connection, error: EngineError?) {}
+    func connectionDidClose(_ connection: Connection, error: EngineError?) { waiting[ObjectIdentifier(connection)] = nil }
 
     private func resolve(_ completion: @escaping Resolver.Completion) -> Resolver {
         Resolver.resolve(host: url.hostPort.host, port: url.hostPort.port, on: owner.loop, completion: completion)
@@ -148,8 +154,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         resolver = nil
         switch result {
         case .success(let addresses):
-            for client in waiting where !client.isClosing { join(client, to: addresses[0]) }
-            waiting = []
+            for client in waiting.values where !client.isClosing { join(client, to: addresses[0]) }
+            waiting = [:]
         case .failure(let error):
             didNotReach(error)
             refuseWaiting()
@@ -157,8 +163,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     private func refuseWaiting() {
-        for client in waiting { client.abort() }
-        waiting = []
+        for client in waiting.values { client.abort() }
+        waiting = [:]
     }
 
     /// Nobody knows whether the service is there before it has answered.

@@ -159,7 +159,7 @@ final class ForwardLoop: EndingLoop {
             packetClients.remove(forwarded)
             self.forwarded[ObjectIdentifier(forwarded)] = nil
             guard isStandard, case .closed(let end) = $0, end.error == nil else {
-                log($0, of: endpoint)
+                log($0, of: endpoint, service)
                 return isStandard ? mainThread.fail() : ()
             }
             mainThread.signalled()
@@ -176,13 +176,14 @@ final class ForwardLoop: EndingLoop {
         return settings
     }
 
-    private func log(_ end: ForwardedConnection.End, of endpoint: String) {
+    private func log(_ end: ForwardedConnection.End, of endpoint: String, _ service: ServiceProtocol = .tcp) {
         switch end {
         case .closed(let end):
             status.note([])
             let isLost = end.error?.isOfInterruption ?? false
             log.write(isLost ? .warn : log.isForPeople ? .info : .debug, .connectionEnded) {
                 $0.add("endpoint_id", endpoint)
+                if service == .udp { $0.add("protocol", "udp") }
                 $0.add("sent", end.sent)
                 $0.add("received", end.received)
                 $0.add("duration", nanoseconds: end.nanoseconds)

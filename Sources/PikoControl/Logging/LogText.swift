@@ -125,7 +125,9 @@ struct LogText: Sendable {
             let hint = "\n         clients send this header to the server: x-piko-endpoint: \(name)"
             return "\(link(name)) at \(fields["url"] ?? "") → \(service)\(fields["protocol"] == "tls" ? "" : hint)"
         }
-        let address = fields["ports"].map(link) ?? url.map { Self.forward(to: name, $0, service, isUDP) }
+        let address =
+            fields["ports"].map { link($0) + (isUDP ? " (UDP)" : "") }
+            ?? url.map { Self.forward(to: name, $0, service, isUDP) }
         let hint = address.map { "\n         clients use: \($0)" } ?? ""
         return "\(link(name)) at \(fields["url"] ?? "") → \(service)\(hint)"
     }

@@ -24,17 +24,19 @@ final class ServerChannel: PacketChannelHandler {
     var way: String? { channel.map { $0.takesDatagrams ? "udp" : "tunnel" } }
 
     /// Asks the agent to serve a client.
-    func open(in session: TunnelSession, handler: any ConnectionHandler) throws(EngineError) -> Connection {
+    func open(in session: TunnelSession, with first: [UInt8], handler: any ConnectionHandler) throws(EngineError)
+        -> Connection
+    {
         if let channel, channel.isOpen {
             let most = server.node.tunnelSettings.maxStreams
             guard most == 0 || channel.clientCount < most else { throw .limit }
-            return try channel.open(handler: handler)
+            return try channel.open(with: first, handler: handler)
         }
         let stream = try session.open(handler: handler)
         do throws(EngineError) {
             let new = try PacketChannel(on: stream, isNode: true, at: server.publicPorts.sealedAddress, handler: self)
             channel = new
-            return try new.open(handler: handler)
+            return try new.open(with: first, handler: handler)
         } catch {
             stream.abort()
             throw error
@@ -66,6 +68,11 @@ final class ServerChannel: PacketChannelHandler {
         guard let channel, channel.number == number else {
             // The agent means its channel to another node.
             lane.write(ErrorResponse(409, "already connected"))
+            return lane.close()
+        }
+        // After an outage, this node may not know yet that the agent has given up some.
+        guard channel.isOpen, channel.laneCount < PacketChannel.mostLanes else {
+            lane.write(ErrorResponse(503, "enough lanes"))
             return lane.close()
         }
         lane.write(answer)
@@ -101,8 +108,10 @@ extension ServerProcess {
                 }
             }
         } catch {
-            node.log.named("upstream").write(.info, "packets of UDP clients stay inside the tunnels") {
+            let level = node.configuration.ports.contains { $0.protocol == .udp } ? LogLevel.warn : .info
+            node.log.named("upstream").write(level, "packets of UDP clients stay inside the tunnels") {
                 $0.add("error", error.description)
+                $0.add("hint", "for less delay, restart this node when its port for agents is free for UDP")
             }
         }
     }

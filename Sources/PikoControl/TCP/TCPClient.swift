@@ -71,7 +71,8 @@ final class TCPClient: Sendable {
         try connection.upgradeToWebSocket(client: false, halfClose: offersHalfClose)
     }
 
-    private func header(for tunnel: ServerTunnel) -> [UInt8] {
+    /// That of the PROXY protocol; empty if the service wants none.
+    func header(for tunnel: ServerTunnel) -> [UInt8] {
         tunnel.service.proxyProtocol.map {
             $0.header(
                 from: address, to: localAddress.flatMap { ProxyProtocol.End($0) }, isUDP: tunnel.service.speaks == .udp)

@@ -126,11 +126,22 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     /// Opens a stream for a request or a TCP connection.
-    func open(handler: any ConnectionHandler) throws(EngineError) -> Connection {
+    /// - Parameter tcp: nil for an HTTP request.
+    func open(for tcp: TCPClient? = nil, handler: any ConnectionHandler) throws(EngineError) -> Connection {
         guard let session else { throw .closed }
+        let stream: Connection
+        if let channel {
+            stream = try channel.open(in: session, with: tcp?.header(for: self) ?? [], handler: handler)
+        } else {
+            stream = try session.open(handler: handler)
+            if let tcp {
+                tcp.firstBytes(for: self).withUnsafeBytes { _ = stream.write($0) }
+            } else if resumes != nil {
+                StreamPreamble.plain.bytes.withUnsafeBytes { _ = stream.write($0, more: true) }
+            }
+        }
         requests += 1
-        if let channel { return try channel.open(in: session, handler: handler) }
-        return try session.open(handler: handler)
+        return stream
     }
 
     var channel: ServerChannel? { service.channel }

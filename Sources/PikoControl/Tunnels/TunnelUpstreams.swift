@@ -142,12 +142,7 @@ final class TunnelUpstreams: UpstreamProvider {
         }
         if request.attempts.waitsUntil != nil, !node.agents.isBack(tunnel) { return .failure(.noUpstreams) }
         do throws(EngineError) {
-            let stream = try tunnel.open(handler: request.handler)
-            if let tcp = request.tcp {
-                tcp.firstBytes(for: tunnel).withUnsafeBytes { _ = stream.write($0) }
-            } else if tunnel.resumes != nil {
-                StreamPreamble.plain.bytes.withUnsafeBytes { _ = stream.write($0, more: true) }
-            }
+            let stream = try tunnel.open(for: request.tcp, handler: request.handler)
             node.upstreamRequests.add(1, ordering: .relaxed)
             return .success(OpenedUpstream(stream, of: tunnel))
         } catch {
