@@ -82,8 +82,10 @@ private final class MemberSession: TunnelSessionHandler {
     private let peer: SocketAddress
     private unowned let owner: MemberSessions
     private var session: TunnelSession?
-    /// The proof that admitted the member. Checked again for each stream, because keys may have been replaced.
+    /// The proof that admitted the member. Checked again after each change, because keys may have been replaced.
     private let proof: [UInt8]
+    /// The cluster's generation in which the proof was accepted last.
+    private var acceptedIn: UInt64?
 
     init(of peer: SocketAddress, proof: [UInt8], owner: MemberSessions) {
         self.peer = peer
@@ -110,18 +112,22 @@ private final class MemberSession: TunnelSessionHandler {
 
     /// Serves the stream. Refuses it if the peer is no longer a member or the connection limit is reached.
     func session(_ session: TunnelSession, didAccept stream: Connection) {
-        guard isStillMember() else { return refusals.nodeFaults.count(.stranger) }
-        guard owner.server.node.places.enter() else {
+        let server = owner.server
+        guard isStillMember(of: server) else { return refusals.nodeFaults.count(.stranger) }
+        guard server.node.places.enter() else {
             refusals.connections.add("connections")
             return
         }
-        owner.server.proxy.serveStream(ofMember: stream)
+        server.proxy.serveStream(ofMember: stream)
     }
 
     private var refusals: Refusals { owner.server.node.refusals }
 
-    private func isStillMember() -> Bool {
-        proof.withUnsafeBytes { owner.server.membership.isMember(peer, proof: $0) }
+    private func isStillMember(of server: ServerLoop) -> Bool {
+        let generation = server.node.cluster.generation
+        if acceptedIn == generation { return true }
+        acceptedIn = proof.withUnsafeBytes { server.membership.isMember(peer, proof: $0) } ? generation : nil
+        return acceptedIn != nil
     }
 
     func sessionDidMeetFault(_ session: TunnelSession) { refusals.nodeFaults.count(.frame) }

@@ -87,7 +87,7 @@ final class NodePool {
     }
 
     /// The pool for a node; nil if its address is invalid.
-    func pool(to node: ClusterNode) -> ConnectionPool? {
+    func pool(to node: NodeChoice) -> ConnectionPool? {
         if let entry = entries[node.id], entry.address == node.proxyAddress { return entry.pool }
         close(node.id)
         let pool = makePool(node)
@@ -95,7 +95,7 @@ final class NodePool {
         return pool
     }
 
-    private func makePool(_ node: ClusterNode) -> ConnectionPool? {
+    private func makePool(_ node: NodeChoice) -> ConnectionPool? {
         guard let address = HostPort(node.proxyAddress), !address.host.isEmpty, address.port != 0 else {
             log.peer(.warn, "node without a usable address") {
                 $0.add("node_id", node.id)

@@ -31,7 +31,7 @@ struct WheelPosition {
 /// Calls holders within one tick after their deadlines. Retains a holder until `remove`, or until it is checked and has
 /// no deadline.
 final class DeadlineWheel<Holder: DeadlineHolder> {
-    private let tickLength = WheelPosition.tickLength
+    private var tickLength: UInt64 { WheelPosition.tickLength }
     private let loop: EventLoop
     private var slots: [[Holder]]
     private var visiting: [Holder] = []
@@ -43,7 +43,7 @@ final class DeadlineWheel<Holder: DeadlineHolder> {
     init(loop: EventLoop, slots: Int = 256) {
         self.loop = loop
         self.slots = Array(repeating: [], count: slots)
-        visited = loop.now / tickLength
+        visited = loop.now / WheelPosition.tickLength
         timer = Timer(on: loop) { [unowned self] in visit() }
     }
 

@@ -507,7 +507,7 @@ extension ClientConnection {
         let response = upstream.response
         let view = viewForClient(of: response)
         releaseMessage()
-        request.record.answeredAt = EventLoop.nanoseconds
+        if request.record.line != nil { request.record.answeredAt = EventLoop.nanoseconds }
         let writer = proxy.writer
         writer.clear()
         var rewrite = ResponseRewrite()
@@ -523,7 +523,7 @@ extension ClientConnection {
             let date = proxy.date.text(at: Int64(TimeOfDay.seconds))
             rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"
         }
-        if tellsLoops { rewrite.loops = proxy.phases.loops(of: request) }
+        if tellsLoops { rewrite.loops = proxy.phases.loops(of: request.endpoint) }
         // The client's node has it in its log and in the list of what is wrong.
         if request.isForwarded, let cause = upstream.cause(in: proxy.responseHead) {
             rewrite.lines += "x-piko-cause: \(cause.text)\r\n"
@@ -687,7 +687,7 @@ extension ClientConnection {
         if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
         if response.isRefusal, isTunnelStream {
             // The session may have sent the request to the wrong loop.
-            response.loops = proxy.phases.loops(of: request).filter { $0 != proxy.index }
+            response.loops = proxy.phases.loops(of: request.endpoint).filter { $0 != proxy.index }
         }
         request.record.status = response.status
         request.record.failure = response.status >= 400 ? response.text : nil

@@ -53,8 +53,8 @@ protocol RequestPhases: AnyObject {
     /// Writes the part of the head that only another node gets: `x-piko-...` fields.
     func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter)
 
-    /// Returns the loops of this process that have tunnels of the request's endpoint, for a node that asks.
-    func loops(of request: ProxyRequest) -> [Int]
+    /// Returns the loops of this process that have tunnels of the endpoint, for a node that asks.
+    func loops(of endpoint: String) -> [Int]
 
     /// Returns the loop that should serve an HTTP/2 connection, of which these are the first bytes. nil if any can.
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int?
@@ -109,7 +109,7 @@ final class AgentPhases: RequestPhases {
     }
 
     func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter) {}
-    func loops(of request: ProxyRequest) -> [Int] { [] }
+    func loops(of endpoint: String) -> [Int] { [] }
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? { nil }
     func text(of error: ProxyError) -> StaticString { error.textOfAgent }
     func wasServed(_ endpoint: String) -> Bool { false }

@@ -10,6 +10,8 @@ import PikoEngine
 final class ServerPhases: RequestPhases {
     /// nil in tests that have none.
     unowned let server: ServerLoop?
+    /// The server's. Each use of an unowned reference would cost a request two atomic operations.
+    private let node: ServerNode?
     /// The last sites of this loop, because streams of HTTP/2 and requests of nodes often have one that another
     /// connection has asked for.
     private var recent: [Site] = []
@@ -25,7 +27,10 @@ final class ServerPhases: RequestPhases {
 
     private var lastVisit: Visit?
 
-    init(of server: ServerLoop? = nil) { self.server = server }
+    init(of server: ServerLoop? = nil) {
+        self.server = server
+        node = server?.node
+    }
 
     var servesNodes: Bool { false }
 
@@ -42,19 +47,18 @@ final class ServerPhases: RequestPhases {
         if opensTunnel(head, client) { return .tunnel }
         if head.traits.method == .connect { return .nowhere(.unsupportedMethod) }
         if site.endpoint.isEmpty { return .nowhere(site.isNamed ? .noUpstreams : .missingEndpoint) }
-        if let server, server.node.sites.passesTLS(to: site.endpoint, isServed: server.isServed) {
-            return .nowhere(.passesTLS)
-        }
-        if isOfAgent(head), server?.isServed(site.endpoint) != true { return .nowhere(.portForClients) }
+        if node?.sites.passesTLS(to: site.endpoint, isServed: isServed) == true { return .nowhere(.passesTLS) }
+        if isOfAgent(head), !isServed(site.endpoint) { return .nowhere(.portForClients) }
         return .site
     }
 
+    private func isServed(_ endpoint: String) -> Bool { server?.isServed(endpoint) ?? false }
+
     private func site(of names: RequestNames, last: Site) -> Site {
-        guard let server else { return SiteTable().site(of: names).exact }
-        let sites = server.node.sites
+        guard let sites = node?.sites else { return SiteTable().site(of: names).exact }
         if sites.isCurrent(last, for: names) { return last }
         if let known = recent.first(where: { sites.isCurrent($0, for: names) }) { return known }
-        let site = sites.site(of: names, isServed: server.isServed)
+        let site = sites.site(of: names, isServed: isServed)
         if recent.count < 16 { recent.append(site) } else { recent[oldest] = site }
         oldest = (oldest + 1) % 16
         return site
@@ -116,7 +120,7 @@ final class ServerPhases: RequestPhases {
 
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {
         noteVisit(of: client)
-        if let server, server.node.cluster.hasStickyAgents { readAgents(client, &rewrite) }
+        if node?.cluster.hasStickyAgents == true { readAgents(client, &rewrite) }
         // The node that forwarded the request has already added these.
         if !client.request.isForwarded {
             rewrite.clientAddress = client.address.text
@@ -142,16 +146,14 @@ final class ServerPhases: RequestPhases {
 
     /// Notes who uses which endpoint. Most requests are those of the last visitor.
     private func noteVisit(of client: ClientConnection) {
-        let request = client.request
-        guard !request.isForwarded, !client.isTCP, let server else { return }
+        guard !client.isForwarded, !client.isTCP else { return }
         // A token without a subject has an id.
-        let user = request.user.isEmpty ? request.checked?.grant?.bearer.name ?? "" : request.user
+        let user = client.user.isEmpty ? client.checked?.grant?.bearer.name ?? "" : client.user
         guard !user.isEmpty else { return }
-        let visit = Visit(user: user, endpoint: request.endpoint, address: client.clientAddress)
+        let visit = Visit(user: user, endpoint: client.endpoint, address: client.clientAddress)
         guard visit != lastVisit else { return }
         lastVisit = visit
-        server.node.audit.note(
-            "uses", name: visit.user, at: visit.endpoint, from: visit.address.map { "\($0)" } ?? "")
+        node?.audit.note("uses", name: visit.user, at: visit.endpoint, from: visit.address.map { "\($0)" } ?? "")
     }
 
     func serviceDidFail(_ client: ClientConnection) {
@@ -168,7 +170,7 @@ final class ServerPhases: RequestPhases {
             from: client.peerAddress?.host ?? "")
     }
 
-    func loops(of request: ProxyRequest) -> [Int] { server?.node.registry.loops(of: request.endpoint) ?? [] }
+    func loops(of endpoint: String) -> [Int] { node?.registry.loops(of: endpoint) ?? [] }
 
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? {
         guard let server, let first = HTTP2Session.firstRequest(in: bytes, field: "x-piko-endpoint") else { return nil }

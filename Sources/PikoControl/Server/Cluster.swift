@@ -90,7 +90,7 @@ final class Cluster: Sendable {
     func select(
         endpoint: String, preferring agents: [AgentMark] = [], excluding tried: [String],
         using random: inout some RandomNumberGenerator
-    ) -> ClusterNode? {
+    ) -> NodeChoice? {
         view.withLock { $0.select(endpoint: endpoint, preferring: agents, excluding: tried, using: &random) }
     }
 

@@ -10,6 +10,7 @@ import PikoEngine
 final class TunnelUpstreams: UpstreamProvider {
     private unowned let server: ServerLoop
     private let node: ServerNode
+    private let otherNodes: NodePool
     /// Index of the loop within the process.
     private let loop: Int
     /// Whether requests are balanced over all tunnels of the cluster, instead of preferring those of this node.
@@ -20,6 +21,7 @@ final class TunnelUpstreams: UpstreamProvider {
     init(server: ServerLoop) {
         self.server = server
         node = server.node
+        otherNodes = server.otherNodes
         loop = server.index
         spreads = server.node.configuration.proxy.loadBalancing == .cluster
     }
@@ -45,7 +47,7 @@ final class TunnelUpstreams: UpstreamProvider {
 
     /// Whether an agent is connected to a node whose certificate, or ours, is not trusted. Waiting does not help then.
     private func isOnUnfitNode(_ endpoint: String) -> Bool {
-        let unfit = server.otherNodes.unfitNodes
+        let unfit = otherNodes.unfitNodes
         return !unfit.isEmpty
             && node.cluster.remoteListeners(endpoint, excluding: unfit) < node.cluster.remoteListeners(endpoint)
     }
@@ -60,8 +62,9 @@ final class TunnelUpstreams: UpstreamProvider {
             if case .none = answer {} else { return answer }
         }
         let answer = acquireHere(request)
-        guard case .none(let error) = answer, !request.localOnly else { return answer }
-        return forward(request, for: receiver, otherwise: error)
+        guard case .none(let error) = answer else { return answer }
+        if request.localOnly { return .none(misfit(request) ?? error) }
+        return forward(request, for: receiver, otherwise: misfit(request) ?? error)
     }
 
     // MARK: Tunnels of this node
@@ -86,7 +89,7 @@ final class TunnelUpstreams: UpstreamProvider {
             }
             tried.append(choice)
         }
-        return .none(misfit(request) ?? failure)
+        return .none(failure)
     }
 
     /// Opens a stream to the agent that holds the TCP connection to resume.
@@ -117,7 +120,7 @@ final class TunnelUpstreams: UpstreamProvider {
 
     /// The reason if the endpoint has tunnels, but none that the request may use.
     private func misfit(_ request: UpstreamRequest) -> ProxyError? {
-        request.attempts.tunnels.isEmpty ? misfit(request.filter, request.endpoint) : nil
+        request.attempts.tunnels.isEmpty && request.tcp?.holder == nil ? misfit(request.filter, request.endpoint) : nil
     }
 
     private func misfit(_ filter: TunnelFilter, _ endpoint: String) -> ProxyError? {
@@ -156,20 +159,21 @@ final class TunnelUpstreams: UpstreamProvider {
 
     /// Opens a stream or a connection to a node that has the endpoint. Returns `failure` if there is none.
     private func forward(
-        _ request: UpstreamRequest, for receiver: any UpstreamReceiver, otherwise failure: ProxyError
+        _ request: UpstreamRequest, for receiver: any UpstreamReceiver, otherwise failure: @autoclosure () -> ProxyError
     ) -> UpstreamAnswer {
-        let unfit = server.otherNodes.unfitNodes
-        var tried = request.attempts.nodes + unfit
+        let unfit = otherNodes.unfitNodes
+        var tried = unfit.isEmpty ? request.attempts.nodes : request.attempts.nodes + unfit
         for _ in 0..<Self.attempts {
             let choice = node.cluster.select(
                 endpoint: request.endpoint, preferring: request.attempts.agents, excluding: tried, using: &random)
             guard let choice else { break }
-            if let pool = server.otherNodes.pool(to: choice) {
+            if let pool = otherNodes.pool(to: choice) {
                 if request.mayShare, let opened = pool.sessions?.open(request, beside: pool) { return .opened(opened) }
                 return pool.acquire(request.handler, for: receiver)
             }
             tried.append(choice.id)
         }
+        let failure = failure()
         guard failure == .noUpstreams else { return .none(failure) }
         let asked = request.attempts.nodes.filter { !unfit.contains($0) }
         if node.cluster.remoteListeners(request.endpoint, excluding: asked) > 0 { return .none(.noNode) }
@@ -190,8 +194,7 @@ final class TunnelUpstreams: UpstreamProvider {
     private func returnsElsewhere(_ request: UpstreamRequest) -> Bool {
         let agents = request.attempts.agents
         guard !agents.isEmpty, !request.localOnly, request.attempts.selected == nil else { return false }
-        return node.cluster.has(
-            agents, of: request.endpoint, excluding: request.attempts.nodes + server.otherNodes.unfitNodes)
+        return node.cluster.has(agents, of: request.endpoint, excluding: request.attempts.nodes + otherNodes.unfitNodes)
     }
 
     /// Whether the endpoint's services behind this node are ill, but not those behind others.
@@ -200,7 +203,7 @@ final class TunnelUpstreams: UpstreamProvider {
             node.registry.hasOnlyIll(request.endpoint, filter: request.filter, excluding: request.attempts.tunnels)
         else { return false }
         return node.cluster.hasWell(
-            request.endpoint, excluding: request.attempts.nodes + server.otherNodes.unfitNodes)
+            request.endpoint, excluding: request.attempts.nodes + otherNodes.unfitNodes)
     }
 
     /// With cluster-wide balancing: whether this request goes to another node. Chosen at random, weighted by the number
@@ -209,7 +212,7 @@ final class TunnelUpstreams: UpstreamProvider {
         let isFree = request.attempts.selected == nil && request.tcp?.holder == nil
         guard spreads, !request.localOnly, isFree else { return false }
         let others = node.cluster.remoteListeners(
-            request.endpoint, excluding: request.attempts.nodes + server.otherNodes.unfitNodes)
+            request.endpoint, excluding: request.attempts.nodes + otherNodes.unfitNodes)
         guard others > 0 else { return false }
         let here = node.registry.count(endpoint: request.endpoint, excluding: request.attempts.tunnels)
         return Int.random(in: 0..<(here + others), using: &random) < others

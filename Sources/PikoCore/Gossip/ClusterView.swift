@@ -52,6 +52,12 @@ public struct ClusterNode: Equatable, Sendable {
     public var isComplete: Bool { !proxyAddress.isEmpty && !adminAddress.isEmpty }
 }
 
+/// Where a request is forwarded to.
+public struct NodeChoice: Equatable, Sendable {
+    public let id: String
+    public let proxyAddress: String
+}
+
 /// The nodes of the cluster and the endpoints that they serve.
 public struct ClusterView: Sendable {
     public let localID: String
@@ -178,20 +184,21 @@ public struct ClusterView: Sendable {
     public func select(
         endpoint: String, preferring agents: [AgentMark] = [], excluding tried: [String] = [],
         using random: inout some RandomNumberGenerator
-    ) -> ClusterNode? {
+    ) -> NodeChoice? {
         guard var ids = holders[endpoint] else { return nil }
         if illCount > 0, hasWell(endpoint, excluding: tried) { ids.removeAll { has($0, endpoint, .ill) } }
         if has(agents, of: endpoint, excluding: tried) {
             ids.removeAll { id in !agents.contains { has(id, endpoint, .agent($0)) } }
         }
-        var choice: ClusterNode?
+        var choice: NodeChoice?
         var total = 0
         for id in ids where !tried.contains(id) {
             guard let node = known[id] else { continue }
             let weight = weight(node, endpoint)
             total &+= weight
             // Weighted reservoir sampling: each node replaces the choice with a probability equal to its share so far.
-            if weight > 0, Int.random(in: 0..<total, using: &random) < weight { choice = node }
+            guard weight > 0, weight == total || Int.random(in: 0..<total, using: &random) < weight else { continue }
+            choice = NodeChoice(id: id, proxyAddress: node.proxyAddress)
         }
         return choice
     }

@@ -89,12 +89,8 @@ extension HeadWriter {
 
     /// Appends a number in decimal.
     public func append(number: UInt64) {
-        var scale: UInt64 = 1
-        while number / scale >= 10 { scale *= 10 }
-        while scale > 0 {
-            append(byte: UInt8(0x30 + number / scale % 10))
-            scale /= 10
-        }
+        if number >= 10 { append(number: number / 10) }
+        append(byte: UInt8(0x30 + number % 10))
     }
 
     /// Appends a field line. The value must not contain control bytes: use constants, or values from a parsed head.

@@ -4,7 +4,6 @@
 /// Reads and creates request ids.
 public enum RequestID {
     private static let longest = 128
-    private static let letters = Array("abcdefghijklmnopqrstuvwxyz234567".utf8)
 
     /// Returns the id that a request carries. nil if it has none, or one that is not 1 to 128 letters, digits and
     /// `-_.:/+=@`. Such ids need no escaping in logs, JSON and HTML.
@@ -16,7 +15,8 @@ public enum RequestID {
 
     /// Creates an id of 15 letters and digits, which a String stores without an allocation.
     public static func new(_ random: UInt64, _ more: UInt64) -> String {
-        String(unsafeUninitializedCapacity: 15) {
+        let letters = ("abcdefghijklmnopqrstuvwxyz234567" as StaticString).utf8Start
+        return String(unsafeUninitializedCapacity: 15) {
             for index in 0..<12 { $0[index] = letters[Int(random &>> UInt64(5 * index) & 31)] }
             for index in 12..<15 { $0[index] = letters[Int(more &>> UInt64(5 * index) & 31)] }
             return 15
