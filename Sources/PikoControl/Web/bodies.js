@@ -130,7 +130,8 @@ export async function messagesOf({head, request, response, readable}) {
     const read = async (bytes, side) => withTime(
       await webSocketMessages(bytes, !extensions.includes(`${side === 'request' ? 'client' : 'server'}_no_context_takeover`)), side);
     const all = [...await read(request, 'request'), ...await read(response, 'response')];
-    return all.sort((one, other) => one.time - other.time);
+    // Bytes are fetched after the head, which has no times for the newest ones.
+    return all.filter(({side, end}) => end <= head[side].size).sort((one, other) => one.time - other.time);
   }
   if (!head.response || typeOf(head.response) !== 'text/event-stream') return null;
   const isPacked = readable.response !== response;
