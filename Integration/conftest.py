@@ -14,6 +14,7 @@ import pytest
 sys.path.insert(0, os.path.dirname(__file__))
 
 from cluster.place import Namespaces  # noqa: E402
+from harness.browser import Browsers  # noqa: E402
 from harness.certificates import Armour, Authority  # noqa: E402
 from harness.piko import Piko  # noqa: E402
 from harness.real import Nginx  # noqa: E402
@@ -233,23 +234,17 @@ def browser_flags():
     return []
 
 
+@pytest.fixture(scope="module")
+def browsers(tmp_path_factory):
+    """The browsers of a module, by their flags. Starting one costs more than most tests with it."""
+    started = Browsers(tmp_path_factory)
+    yield started
+    started.close()
+
+
 @pytest.fixture
-def browser(tmp_path, browser_flags):
-    """Chromium, for which every name below example.com is this machine.
+def browser(browsers, tmp_path, browser_flags):
+    """Chromium with an empty tab, for which every name below example.com is this machine.
 
     It saves files in the folder `downloads`."""
-    from selenium import webdriver
-
-    options = webdriver.ChromeOptions()
-    options.binary_location = "/usr/bin/chromium"
-    flags = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu", "--window-size=1200,900",
-             f"--user-data-dir={tmp_path / 'chromium'}", "--host-resolver-rules=MAP *.example.com 127.0.0.1"]
-    for flag in [*flags, *browser_flags]:
-        options.add_argument(flag)
-    options.add_experimental_option("prefs", {"download.default_directory": str(tmp_path / "downloads")})
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    options.accept_insecure_certs = True  # tests make their own
-    browser = webdriver.Chrome(options, webdriver.ChromeService("/usr/bin/chromedriver"))
-    browser.set_page_load_timeout(120)
-    yield browser
-    browser.quit()
+    return browsers.fresh(browser_flags, tmp_path / "downloads")

@@ -333,20 +333,24 @@ def test_a_client_that_half_closes_after_its_request_gets_its_response(piko):
 
 
 def test_a_client_that_half_closes_after_the_response_head_gets_the_body(piko):
-    closed = threading.Event()
+    closed = threading.Semaphore(0)
 
     def handler(conn, head):
         conn.send(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n")
-        assert closed.wait(10)
+        assert closed.acquire(timeout=10)
         time.sleep(0.3)  # the node has seen the end of the client's bytes
         conn.send(b"late")
 
-    with Service(handler) as service:
-        node = piko.server()
-        piko.agent("http", node, "web", service.addr)
+    def gets_body():
         with Client(node.proxy) as client:
             client.request("web")
             client.head()
             client.wire.shut()
-            closed.set()
-            assert client.wire.read_exact(4) == b"late"
+            closed.release()
+            return client.wire.read_to_end() == b"late"
+
+    with Service(handler) as service:
+        node = piko.server()
+        piko.agent("http", node, "web", service.addr)
+        # An end that comes over 100 ms after the request counts as a disconnect, and a busy machine can take that long.
+        eventually(gets_body, what="the body")

@@ -43,22 +43,15 @@ class Page:
 
     def find(self, selector, text=""):
         """The first visible element that has the text."""
-        from selenium.common.exceptions import StaleElementReferenceException
-
-        def found():
-            elements = self.browser.find_elements(self.css, selector)
-            try:
-                return next((one for one in elements if one.is_displayed() and text in one.text), None)
-            except StaleElementReferenceException:
-                return None  # The page has changed meanwhile.
-
-        return eventually(found, 20, f"{selector} with {text!r}")
+        script = """return [...document.querySelectorAll(arguments[0])].find(
+            (one) => one.checkVisibility({visibilityProperty: true}) && one.innerText.includes(arguments[1]))"""
+        return eventually(lambda: self.browser.execute_script(script, selector, text), what=f"{selector} with {text!r}")
 
     def press(self, text):
         self.find("button", text).click()
 
     def shows(self, text):
-        return eventually(lambda: text in self.text, 20, f"{text!r} on the page")
+        return eventually(lambda: text in self.text, what=f"{text!r} on the page")
 
     @property
     def text(self):

@@ -136,8 +136,9 @@ def test_a_forward_continues_its_connections_with_a_new_token(bare, service, tmp
     node = bare.server(*PROXY)
     bare.agent("tcp", node, "db", service.addr)
     file = tmp_path / "token"
-    file.write_text(token(exp=soon(2)))
+    file.write_text(token())
     forward = bare.forward(node, "db", "--connect.token-file", file)
+    file.write_text(token(exp=soon(2)))  # only now: a start can take longer than that
     with Wire(connect(forward.addr)) as wire:
         wire.send(b"ping")
         number = wire.read_exact(4)

@@ -15,7 +15,7 @@ from peer.wire import Ended, address, spell
 
 from .ports import free_port
 from .process import PikoProcess
-from .usage import eventually
+from .usage import PATIENCE, eventually
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
@@ -239,7 +239,7 @@ class Piko:
         process.wait(timeout)
         return process
 
-    def until(self, process, condition, timeout=10.0):
+    def until(self, process, condition, timeout=PATIENCE):
         def ready():
             assert process.running, f"{process.command}\nended with {process.child.returncode}: {process.log[-2000:]}"
             return condition()

@@ -10,7 +10,7 @@ import resource
 import signal
 import subprocess
 
-from .usage import eventually
+from .usage import PATIENCE, eventually
 
 LIBC = ctypes.CDLL(None)
 TRAPS = (
@@ -87,7 +87,7 @@ class Process:
                 raise AssertionError(f"{self.name}: a log line that is not JSON: {line!r}")
         return out
 
-    def wait_line(self, condition, timeout=10.0):
+    def wait_line(self, condition, timeout=PATIENCE):
         """Waits for a log line (a dict) that satisfies the condition, and returns it."""
         return eventually(lambda: next(filter(condition, self.lines()), None), timeout, f"a log line of {self.name}")
 

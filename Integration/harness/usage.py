@@ -70,12 +70,18 @@ def threads(pid):
     return len(os.listdir(f"/proc/{pid}/task"))
 
 
-def eventually(condition, timeout=10.0, what="the condition"):
+# Seconds to wait for something that takes a moment. Only a failing test or a very busy machine needs them.
+PATIENCE = 30.0
+
+
+def eventually(condition, timeout=PATIENCE, what="the condition"):
     """Polls until the condition returns a true value, and returns it. Raises an AssertionError after the timeout."""
-    end = time.monotonic() + timeout
+    begin = time.monotonic()
+    end = begin + timeout
     while True:
         if result := condition():
             return result
         if time.monotonic() > end:
             raise AssertionError(f"{what}: not within {timeout} s")
-        time.sleep(0.01)
+        # Each look costs processor time, which the awaited processes need.
+        time.sleep(min(0.01 + (time.monotonic() - begin) / 8, 0.1))

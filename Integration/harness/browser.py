@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: MIT
+# Chromium for the tests of pages.
+# Tests share the program, but no cookie or cache, and each has ports of its own.
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+WINDOW = (1200, 900)
+FLAGS = [
+    "--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu",
+    "--host-resolver-rules=MAP *.example.com 127.0.0.1",
+    # Animations, further processes and the browser's own pages would take most of its processor time.
+    "--force-prefers-reduced-motion",
+    "--disable-site-isolation-trials", "--renderer-process-limit=1", "--in-process-gpu",
+    "--enable-features=NetworkServiceInProcess2", "--disable-extensions", "--disable-component-update",
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,BackForwardCache,SpareRendererForSitePerProcess",
+]
+
+
+class Browsers:
+    def __init__(self, folders: pytest.TempPathFactory) -> None:
+        self.folders = folders
+        self.started: dict[tuple[str, ...], Any] = {}
+
+    def start(self, flags: list[str]) -> Any:
+        from selenium import webdriver
+
+        options = webdriver.ChromeOptions()
+        options.binary_location = "/usr/bin/chromium"
+        for flag in [*FLAGS, f"--user-data-dir={self.folders.mktemp('chromium')}", *flags]:
+            options.add_argument(flag)
+        options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+        options.accept_insecure_certs = True  # tests make their own
+        browser = webdriver.Chrome(options, webdriver.ChromeService("/usr/bin/chromedriver"))
+        browser.set_page_load_timeout(120)
+        return browser
+
+    def fresh(self, flags: list[str], downloads: Path) -> Any:
+        """A browser with one empty tab."""
+        if tuple(flags) not in self.started:
+            self.started[tuple(flags)] = self.start(flags)
+        browser = self.started[tuple(flags)]
+        first, *others = browser.window_handles
+        for tab in others:
+            browser.switch_to.window(tab)
+            browser.close()
+        browser.switch_to.window(first)
+        browser.get("about:blank")
+        browser.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
+        browser.set_window_size(*WINDOW)
+        browser.execute_cdp_cmd("Network.clearBrowserCookies", {})
+        browser.execute_cdp_cmd("Network.clearBrowserCache", {})
+        browser.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(downloads)})
+        browser.get_log("browser")  # that of the last test
+        return browser
+
+    def close(self) -> None:
+        for browser in self.started.values():
+            browser.quit()
