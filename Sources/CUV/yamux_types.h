@@ -21,7 +21,8 @@ enum {
     YAMUX_CARRIER_ROOM = 16 * 1024,   // ... until it has queued no more than this
     YAMUX_CARRIER_MAX = 2 << 20,      // bytes queued for a peer that does not read; above this, the session ends
     YAMUX_LAZY_MAX = 32,              // with this many deferred frames, the batch is sent at the end of the iteration
-    YAMUX_LAZY_MS = 2,                // deferred frames are sent after this time at the latest
+    // Deferred frames are sent after this time at the latest. A timer before the system's next tick costs more.
+    YAMUX_LAZY_MS = 20,
     // After a close: time for the peer to send FIN, or to return window credit. A peer that passes a response to a slow
     // client ends late. An RST would destroy what the original Piko has buffered.
     YAMUX_LINGER_MS = 300000,
