@@ -227,6 +227,10 @@ yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner 
     return stream;
 }
 
+size_t cuv_yamux_room(const cuv_stream *stream) {
+    return stream->ops == &yamux_ops ? sendable((const yamux_stream *)stream, SIZE_MAX) : SIZE_MAX;
+}
+
 cuv_yamux *cuv_yamux_session(const cuv_stream *stream) {
     return stream->ops == &yamux_ops ? ((const yamux_stream *)stream)->session : NULL;
 }

@@ -119,6 +119,9 @@ cuv_stream *cuv_yamux_carrier(const cuv_yamux *session);
 /// Default: 512 MiB. Call it before the first session is created. Any thread.
 void cuv_yamux_limit_windows(uint64_t bytes);
 
+/// Returns how many bytes the stream's window takes now, without a copy into its queue; SIZE_MAX for other streams.
+/// Loop thread only.
+size_t cuv_yamux_room(const cuv_stream *stream);
 /// Returns the session of a yamux stream, or NULL for other streams. Loop thread only.
 cuv_yamux *cuv_yamux_session(const cuv_stream *stream);
 /// Returns the id of a yamux stream, or 0 for other streams. Loop thread only.
