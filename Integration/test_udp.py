@@ -129,6 +129,18 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
     for _ in range(50):
         service.sendto(b"x" * 1000, source)
     assert received() > 20
+
+    # A forged second packet must not turn the service against the address either.
+    client.setblocking(False)
+    start, size = time.monotonic(), 0
+    for _ in range(500):
+        for _ in range(20):
+            service.sendto(b"x" * 1400, source)
+        time.sleep(0.001)
+        with suppress(BlockingIOError):
+            while True:
+                size += len(client.recv(2000))
+    assert 0 < size <= (int(time.monotonic() - start) + 2) * 2_000_000 + 1000
     for made in (client, service):
         made.close()
 

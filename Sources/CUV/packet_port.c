@@ -209,8 +209,6 @@ cuv_packet_port *cuv_packet_listen(
     return port;
 }
 
-int cuv_packet_port_address(const cuv_packet_port *port, cuv_address *out) { return cuv_udp_address(port->udp, out); }
-
 void cuv_packet_port_close(cuv_packet_port *port) {
     for (uint32_t i = 0; i < PLACES; i++)
         while (port->places[i]) end_client(&port->places[i]->end, CUV_E_ABORTED);

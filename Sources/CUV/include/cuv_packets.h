@@ -19,9 +19,6 @@ typedef void (*cuv_on_packet_client)(void *ctx, cuv_stream *stream, const cuv_ad
 cuv_packet_port *cuv_packet_listen(
     cuv_loop *loop, const cuv_address *at, cuv_on_packet_client on_client, void *ctx, int *error);
 
-/// Writes the address of the port to *out. Returns 0 or an error. Loop thread only.
-int cuv_packet_port_address(const cuv_packet_port *port, cuv_address *out);
-
 /// Aborts all clients. on_client is not called any more. Loop thread only.
 void cuv_packet_port_close(cuv_packet_port *port);
 

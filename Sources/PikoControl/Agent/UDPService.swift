@@ -144,7 +144,9 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { 0 }
-    func connectionDidClose(_ connection: Connection, error: EngineError?) { waiting[ObjectIdentifier(connection)] = nil }
+    func connectionDidClose(_ connection: Connection, error: EngineError?) {
+        waiting[ObjectIdentifier(connection)] = nil
+    }
 
     private func resolve(_ completion: @escaping Resolver.Completion) -> Resolver {
         Resolver.resolve(host: url.hostPort.host, port: url.hostPort.port, on: owner.loop, completion: completion)
