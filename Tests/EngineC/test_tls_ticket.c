@@ -76,8 +76,10 @@ static void an_expired_certificate_opens_nothing(bool old) {
     CHECK(!resumes(ours, theirs));
     CHECK(resumes(ours, theirs));
     meeting last;
-    do last = meet(ours, theirs);
-    while (last.opened && cuv_now_ns() < deadline);
+    do {
+        uv_sleep(100);
+        last = meet(ours, theirs);
+    } while (last.opened && cuv_now_ns() < deadline);
     CHECK(!last.opened);
     CHECK_EQUAL(last.status, CUV_E_CERTIFICATE - X509_V_ERR_CERT_HAS_EXPIRED);
     cuv_tls_context_free(ours);

@@ -22,6 +22,7 @@ static void waiting_turn(cuv_loop *loop) {
         nudge, on_nudge, 1, 1);   // repeated: a late first one fires before the poll, which would then wait without it
     uv_run(&loop->uv, UV_RUN_ONCE);
     uv_close((uv_handle_t *)nudge, (uv_close_cb)free);
+    turn(loop);   // The next turn would not wait while the timer closes.
 }
 
 void turn_until(cuv_loop *loop, bool (*done)(void *), void *ctx, double seconds) {
