@@ -66,9 +66,10 @@ final class Overview {
     func requests(_ completion: @escaping (_ all: Traffic, _ failing: [NodeFacts.Requests]) -> Void) {
         counters { [self] counters in
             let traffic = lastMinute.traffic(until: counters)
-            gone = node.agents.lost(besides: Set(listeners.keys), now: TokenClock.now)
-            let names = Set(listeners.keys).union(gone.keys).union([""])
-            let failing = Self.worst(traffic.filter { names.contains($0.key) }).map {
+            // This runs every second, so it does not go through all endpoints of the cluster.
+            gone = node.agents.lost.filter { !node.cluster.isServed($0.key) }
+            let known = traffic.filter { $0.key.isEmpty || gone[$0.key] != nil || node.cluster.isServed($0.key) }
+            let failing = Self.worst(known).map {
                 NodeFacts.Requests(
                     endpoint: $0.key, count: $0.value.requests, failed: $0.value.errors, cause: $0.value.cause)
             }

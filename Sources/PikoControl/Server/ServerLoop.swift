@@ -284,10 +284,14 @@ final class ServerLoop: EndingLoop {
         node.registry.count(endpoint: endpoint) > 0 || upstreams.hasOtherNode(for: endpoint)
     }
 
+    private func tunnels(of endpoint: String) -> [ServerTunnel] {
+        node.agents.tunnels(of: endpoint).compactMap { tunnels[$0.session] }
+    }
+
     /// Asks the agents of an endpoint whether they are still there. A tunnel whose agent does not answer is no longer
     /// selected.
     func askAgents(of endpoint: String) {
-        for tunnel in tunnels.values where tunnel.endpoint == endpoint {
+        for tunnel in tunnels(of: endpoint) {
             node.agents.answered(endpoint, tunnel.id, isThere: tunnel.awaitsAnswer ? nil : true)
         }
     }
@@ -341,8 +345,8 @@ final class ServerLoop: EndingLoop {
     /// Another process has opened a tunnel from the same address. Silent ones of its predecessor will not answer any
     /// more, unless they do so soon.
     func endPredecessors(of agent: AgentIdentity, at endpoint: String) {
-        for tunnel in tunnels.values
-        where tunnel.endpoint == endpoint && tunnel.isSilent && tunnel.agent.process != agent.process
+        for tunnel in tunnels(of: endpoint)
+        where tunnel.isSilent && tunnel.agent.process != agent.process
             && tunnel.agent.address?.host == agent.address?.host
         {
             tunnel.awaitSuccessor(on: loop)

@@ -32,13 +32,6 @@ final class AgentMemory: Sendable {
         var isExclusive = false
     }
 
-    private struct Cut {
-        let listener: ListenerName
-        let process: UInt64?
-        let host: String?
-        let time: UInt64
-    }
-
     private struct State {
         /// The tunnels of each endpoint, and the shared connections by their own names.
         var tunnels: [ListenerName: [Tunnel]] = [:]
@@ -46,8 +39,7 @@ final class AgentMemory: Sendable {
         /// The endpoints that had agents at the last look, and when the others lost theirs, in seconds since 1970.
         var served: Set<String> = []
         var gone: [String: Double] = [:]
-        /// The connections that have ended a moment ago, without a farewell.
-        var cuts: [Cut] = []
+        var cuts = ConnectionCuts()
         /// Whose agent was the last one on this node.
         var last: [String: String] = [:]
     }
@@ -93,6 +85,11 @@ final class AgentMemory: Sendable {
             state.tunnels[place] = nil
             if !name.endpoint.isEmpty { state.last[name.endpoint] = bearer?.name }
         }
+    }
+
+    /// The tunnels of an endpoint on all loops, even those that are no longer selected.
+    func tunnels(of endpoint: String) -> [TunnelID] {
+        state.withLock { $0.tunnels[ListenerName(endpoint: endpoint)]?.map(\.id) ?? [] }
     }
 
     /// The newest tunnel of a listener on this node, even if it is no longer selected.
@@ -194,6 +191,7 @@ final class AgentMemory: Sendable {
     /// Returns what this node must publish or take back by gossip. Called several times a second.
     func updateSearch(now: UInt64) -> [(note: AgentNote, isSet: Bool)] {
         state.withLock { state in
+            state.cuts.tidy(now: now)
             let tunnels = state.tunnels
             return state.search.update(now: now) { name in
                 tunnels[name.place]?.contains { $0.resumes == name } ?? false
@@ -201,21 +199,13 @@ final class AgentMemory: Sendable {
         }
     }
 
-    /// Milliseconds between the ends of connections through the same load balancer.
-    private static let moment: UInt64 = 1_000
-
     /// The connection of an agent has ended. So has its process, unless other agents behind the same address lose
     /// theirs in the same moment: then there is a load balancer between them.
     func noteCut(_ listener: ListenerName, of agent: AgentIdentity, now: UInt64) {
-        let cut = Cut(listener: listener, process: agent.process, host: agent.address?.host, time: now)
+        let host = agent.address?.host
         state.withLock { state in
-            state.cuts.removeAll { now &- $0.time > Self.moment }
-            state.cuts.append(cut)
-            let together = state.cuts.filter { $0.host == cut.host }
-            let isBalancer = together.contains { $0.process != cut.process }
-            for one in isBalancer ? together : [cut] {
-                state.search.noteEnd(of: one.listener, !isBalancer, now: now)
-            }
+            let (hasEnded, listeners) = state.cuts.note(listener, of: agent.process, at: host, now: now)
+            for one in listeners { state.search.noteEnd(of: one, hasEnded, now: now) }
         }
     }
 
@@ -250,6 +240,9 @@ final class AgentMemory: Sendable {
     /// Seconds for which an endpoint without an agent is remembered, and the maximum number of them.
     private static let endpointMemory = 3600.0
     private static let mostEndpoints = 10_000
+
+    /// Since when endpoints have no agent.
+    var lost: [String: Double] { state.withLock { $0.gone } }
 
     /// Takes the endpoints that have agents now, on any node. Returns since when others have none.
     func lost(besides names: Set<String>, now: Double) -> [String: Double] {

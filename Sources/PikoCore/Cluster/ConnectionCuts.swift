@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: MIT
+// Tells an agent that has ended from a load balancer that has restarted. Both cut a connection, but the balancer cuts
+// those of other agents at its address in the same moment. A plain value; times are milliseconds of one clock.
+
+/// The connections of agents that have ended a moment ago, without a farewell.
+public struct ConnectionCuts: Sendable {
+    /// Between the ends of connections through the same load balancer, at most.
+    private static let moment: UInt64 = 1_000
+
+    private struct Host {
+        /// Of the last cut.
+        var process: UInt64?
+        var time: UInt64
+        /// When the last connection of another process was cut.
+        var otherTime: UInt64?
+        /// The listeners that count as ended, and since when.
+        var ended: [ListenerName: UInt64] = [:]
+    }
+
+    private var hosts: [String?: Host] = [:]
+
+    public init() {}
+
+    /// Notes a cut. Returns whether the process has ended, and the listeners for which that holds. If it has not, these
+    /// include the ones that counted as ended a moment ago.
+    public mutating func note(_ listener: ListenerName, of process: UInt64?, at address: String?, now: UInt64)
+        -> (hasEnded: Bool, listeners: [ListenerName])
+    {
+        var host = hosts.removeValue(forKey: address) ?? Host(process: process, time: now)
+        defer { hosts[address] = host }
+        if host.process != process { host.otherTime = host.time }
+        (host.process, host.time) = (process, now)
+        guard let other = host.otherTime, Self.isRecent(other, now) else {
+            host.ended[listener] = now
+            return (true, [listener])
+        }
+        let mistaken = host.ended.filter { Self.isRecent($0.value, now) }.keys
+        host.ended = [:]
+        return (false, mistaken + [listener])
+    }
+
+    /// Forgets old cuts. Call it now and then.
+    public mutating func tidy(now: UInt64) {
+        if !hosts.isEmpty { hosts = hosts.filter { Self.isRecent($0.value.time, now) } }
+    }
+
+    /// The clocks of loops can differ a little.
+    private static func isRecent(_ time: UInt64, _ now: UInt64) -> Bool { now <= time &+ moment }
+}
