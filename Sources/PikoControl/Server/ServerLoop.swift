@@ -333,7 +333,9 @@ final class ServerLoop: EndingLoop {
             }
         }
         node.note(tunnel.service.speaks, of: tunnel.endpoint)
-        if tunnel.service.speaks == .tls, let reason = node.configuration.objectionToStrangers(at: tunnel.endpoint) {
+        if tunnel.service.speaks == .tls,
+            let reason = node.configuration.objectionToStrangers(at: tunnel.endpoint, by: access.permissions.access)
+        {
             upstreamLog.peer(.warn, "nobody can open this endpoint") {
                 $0.add("endpoint_id", tunnel.endpoint)
                 $0.add("error", reason)

@@ -64,7 +64,7 @@ public struct AccessRules: Sendable {
         public func admits(_ address: NumericAddress) -> Bool { networks?.contains(address) ?? true }
     }
 
-    private let rules: [Rule]
+    private let rules: PatternIndex<Rule>
     /// Whether a rule opens parts of endpoints, and whether it does so for certain networks.
     public let openParts: Bool
     public let openPartsToNetworks: Bool
@@ -77,8 +77,8 @@ public struct AccessRules: Sendable {
 
     /// - Parameter others: rules for something else, whose groups matter, too.
     public init(_ rules: [AccessRule], besides others: [AccessRule] = []) {
-        self.rules = rules.map { Rule($0) }
-        let openings = self.rules.filter { $0.scopes.contains { !$0.part.isEmpty } }
+        self.rules = PatternIndex(rules.map { Rule($0) }) { $0.scopes.map(\.endpoints) }
+        let openings = self.rules.all.filter { $0.scopes.contains { !$0.part.isEmpty } }
         openParts = !openings.isEmpty
         openPartsToNetworks = openings.contains { !$0.admitsEveryNetwork }
         id = rules.hashValue
@@ -100,12 +100,12 @@ public struct AccessRules: Sendable {
     /// host name of an endpoint has none.
     public func rule(for endpoint: String) -> Rule? {
         let (name, part) = (EndpointName.whole(endpoint).lowercased(), EndpointName.part(endpoint))
-        return rules.first { rule in rule.scopes.contains { $0.endpoints.matches(name) && $0.has(part) } }
+        return rules.candidates(for: name).first { $0.scopes.contains { $0.endpoints.matches(name) && $0.has(part) } }
     }
 
     /// The endpoints of the rules that admit somebody. An earlier rule can refuse some of them.
     func names(for grant: TokenGrant) -> [String] {
-        rules.filter { $0.admits(grant) }.flatMap { $0.scopes.filter(\.part.isEmpty).map(\.endpoints.text) }
+        rules.all.filter { $0.admits(grant) }.flatMap { $0.scopes.filter(\.part.isEmpty).map(\.endpoints.text) }
     }
 
     /// Whether the rules name all groups of a list.
@@ -115,7 +115,7 @@ public struct AccessRules: Sendable {
     /// - Parameter address: nil if unknown.
     public func opens(_ path: PlainPath, of endpoint: String, to address: NumericAddress?) -> Bool {
         let (name, part) = (EndpointName.whole(endpoint).lowercased(), EndpointName.part(endpoint))
-        for rule in rules {
+        for rule in rules.candidates(for: name) {
             let scopes = rule.scopes.filter { $0.endpoints.matches(name) }
             let isHere = rule.admitsEveryNetwork || address.map(rule.admits) ?? false
             if rule.admitsEveryone, isHere, scopes.contains(where: { !$0.part.isEmpty && path.isWithin($0.part) }) {

@@ -60,8 +60,10 @@ extension ServerConfiguration {
                     "upstream.tenants: agents of \(names) can serve every endpoint; add such as "
                         + "endpoints: [\"acme-*\"], or [\"*\"] for all"))
         }
+        let rules = AccessRules(access)
         let closed = ports.enumerated().compactMap { index, port in
-            objection(to: port).map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
+            let objection = objectionToStrangers(at: port.endpointID, by: rules)
+            return objection.map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
         }
         return warnings + warningsOfAccess + closed + warningsOfHosts
     }

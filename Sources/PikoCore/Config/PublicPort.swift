@@ -57,12 +57,13 @@ extension ServerConfiguration {
     public func objection(to port: PublicPort) -> String? { objectionToStrangers(at: port.endpointID) }
 
     /// Why nobody can use an endpoint whose clients have no way to log in or to send a token; nil if somebody can.
-    public func objectionToStrangers(at endpoint: String) -> String? {
+    /// - Parameter rules: those of `access`, if the caller has them already.
+    public func objectionToStrangers(at endpoint: String, by rules: AccessRules? = nil) -> String? {
         let advice = "let a rule in access allow everyone to use \(endpoint), with networks if you like"
         guard !access.isEmpty else {
             return proxy.auth.isEnabled ? "clients cannot send the token that proxy.auth asks for; \(advice)" : nil
         }
-        guard let rule = AccessRules(access).rule(for: endpoint) else {
+        guard let rule = (rules ?? AccessRules(access)).rule(for: endpoint) else {
             return "no rule in access is for this endpoint; \(advice)"
         }
         return rule.admitsEveryone ? nil : "nobody can log in there; \(advice)"

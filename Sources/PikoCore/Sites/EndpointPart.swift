@@ -65,7 +65,7 @@ struct PartNames: Sendable {
     /// Who knows each name, by the endpoint.
     private var names: [String: [String: Set<Source>]] = [:]
     /// Parts with a rule that does not let everybody in. They belong to nobody else, even without an agent.
-    private var closed: [RuleScope] = []
+    private var closed = PatternIndex<RuleScope>([]) { _ in [] }
 
     /// Returns whether anything changed.
     mutating func set(_ name: String, _ source: Source, _ isKnown: Bool) -> Bool {
@@ -86,9 +86,8 @@ struct PartNames: Sendable {
     }
 
     mutating func configure(_ rules: [AccessRule]) {
-        closed = rules.filter { !$0.opens }.flatMap { $0.endpoints.compactMap { RuleScope($0) } }.filter {
-            !$0.part.isEmpty
-        }
+        let scopes = rules.filter { !$0.opens }.flatMap { $0.endpoints.compactMap { RuleScope($0) } }
+        closed = PatternIndex(scopes.filter { !$0.part.isEmpty }) { [$0.endpoints] }
     }
 
     /// Whether agents serve any.
@@ -97,10 +96,10 @@ struct PartNames: Sendable {
     /// The parts of an endpoint, the longest names first. For a part, those below it.
     /// - Parameter host: the label of the host name that means the endpoint; its parts have no case either.
     func parts(of endpoint: String, host: String? = nil) -> [String] {
-        if names.isEmpty, closed.isEmpty { return [] }
+        if names.isEmpty, closed.all.isEmpty { return [] }
         let (whole, part) = (EndpointName.whole(endpoint), EndpointName.part(endpoint))
         let lower = whole.lowercased()
-        let ruled = closed.filter { $0.endpoints.matches(lower) }.map { "\(whole)/\($0.part)" }
+        let ruled = closed.candidates(for: lower).filter { $0.endpoints.matches(lower) }.map { "\(whole)/\($0.part)" }
         let served = [whole, host ?? whole].flatMap { (names[$0] ?? [:]).keys }
         return Set(ruled + served).filter {
             part.isEmpty || $0 != endpoint && EndpointName.isPart(EndpointName.part($0), within: part)

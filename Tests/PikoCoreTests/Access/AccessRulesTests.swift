@@ -17,6 +17,19 @@ struct AccessRulesTests {
             subject: "1", account: account, hasAddress: isVerified, groups: groups, mark: 0, start: 0, end: 1)!
     }
 
+    @Test("a long list is searched by its patterns, and the first rule that fits still decides")
+    func longLists() {
+        let texts = ["ab", "a*", "", "b", "abc*", "ä*", "*", "ab*", "abc", "b*"] + (0..<5000).map { "x\($0)*" }
+        let patterns = texts.compactMap { EndpointPattern($0) }
+        let index = PatternIndex(patterns) { [$0] }
+        for name in ["", "a", "ab", "abcd", "äb", "b", "x", "x4999-db", "a*"] {
+            #expect(index.candidates(for: name) == patterns.filter { $0.matches(name) }, "\(name)")
+        }
+        let others = (0..<20).map { rule(["x\($0)"], ["token"]) }
+        let rules = AccessRules(others + [rule(["db-*"], ["token"]), rule(["db-1", "web"], ["everyone"])])
+        #expect(rules.rule(for: "DB-1")?.admitsEveryone == false && rules.rule(for: "web")?.admitsEveryone == true)
+    }
+
     @Test("the first rule whose endpoints fit decides, in any case; an endpoint that no rule fits is closed")
     func order() throws {
         let rules = AccessRules([
