@@ -25,14 +25,17 @@ ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan
 # -static-pie keeps its addresses random, and RELR saves 1.7 MB of what that needs. glibc before 2.36, such as that of
 # Ubuntu 22.04, cannot read RELR, so the program would crash.
 # The unit tests check exclusive access to memory; doing it here, too, would cost 8 % of the instructions of a request.
+# The functions of a request lie side by side (order.txt), which needs a section for each function.
 # Debug information would cost 15 s.
 RELR = $(shell getconf GNU_LIBC_VERSION | awk -F. '$$2 >= 36 {print "--pack-dyn-relocs=relr"}')
 LINK = --gc-sections --icf=all $(RELR) --no-export-dynamic --wrap=getaddrinfo \
-	--wrap=_swift_stdlib_getScalarName \
+	--wrap=_swift_stdlib_getScalarName --symbol-ordering-file=$(CURDIR)/scripts/static/order.txt \
+	--no-warn-symbol-ordering \
 	-T$(CURDIR)/scripts/static/sections.ld \
 	$(CURDIR)/$(STATIC)/program.o
 RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdlib --disable-local-rpath \
 	--pkg-config-path $(CURDIR)/$(STATIC) -Xswiftc -enforce-exclusivity=unchecked -Xswiftc -use-ld=lld \
+	-Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections \
 	-Xswiftc -Xclang-linker -Xswiftc -static-pie $(foreach option,$(LINK),-Xlinker $(option))
 
 section = @printf '\n==== %s\n' "$(1)"
