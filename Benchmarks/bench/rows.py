@@ -16,7 +16,7 @@ from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, haproxy_chain, http_service, nginx_chain,
                        nginx_grpc_chain, nginx_http2_chain, piko, piko_grpc_chain, piko_guarded_chain, piko_http_chain,
-                       piko_server, piko_tcp_chain, server_ports, tcp_service, token)
+                       piko_server, piko_tcp_chain, piko_two_node_chain, server_ports, tcp_service, token)
 
 HOST = ENDPOINT + ".test"
 GIBIBYTE = 1 << 30
@@ -83,10 +83,10 @@ def fill(figure, samples, quantity, yardstick):
     return figure
 
 
-def http_row(plan, path, connections):
-    """Measures two hops of nginx and of Piko with wrk. Returns the samples of all rounds."""
+def http_row(plan, path, connections, yardstick=nginx_chain, ours=piko_http_chain):
+    """Measures two chains with wrk. Returns the samples of all rounds."""
     with Stage() as stage:
-        chains = plan.chains(stage, http_service(stage), nginx_chain, piko_http_chain)
+        chains = plan.chains(stage, http_service(stage), yardstick, ours)
         for chain in chains:
             wait_answer(stage, chain.port)
             load.wrk(f"http://127.0.0.1:{chain.port}{path}", connections, 1, HOST)
@@ -118,7 +118,7 @@ def small(plan):
     work = "12-byte responses, 32 connections: "
     return [
         fill(
-            Figure("small", work + "CPU a request", "µs", 1.3, True, original="12 to 13 ×"),
+            Figure("small", work + "CPU a request", "µs", 0.55, True, original="12 to 13 ×"),
             samples,
             cpu_per_request,
             "nginx",
@@ -130,7 +130,7 @@ def small(plan):
             "nginx",
         ),
         fill(
-            Figure("small", work + "p99", "µs", 1.5, True, original="9 ×"),
+            Figure("small", work + "p99", "µs", 1, True, original="9 ×"),
             samples,
             lambda one: one["p99"] * 1e6,
             "nginx",
@@ -163,9 +163,18 @@ def tokens(plan):
         return [fill(figure, alternate(plan, stage, chains, measure), cpu_per_request, "piko")]
 
 
+def nodes(plan):
+    work = "12-byte responses, 32 connections, two nodes instead of one: CPU a request"
+    figure = Figure("nodes", work, "µs", 1.5, True)
+    if plan.yardsticks_only:
+        return [figure]
+    samples = http_row(plan, "/", 32, piko_http_chain, piko_two_node_chain)
+    return [fill(figure, samples, cpu_per_request, "piko")]
+
+
 def latency(plan):
     samples = http_row(plan, "/", 1)
-    figure = Figure("latency", "12-byte responses, 1 connection: p50", "µs", 1.5, True, original="4 ×")
+    figure = Figure("latency", "12-byte responses, 1 connection: p50", "µs", 1, True, original="4 ×")
     cost = Figure("latency", "12-byte responses, 1 connection: CPU a request", "µs", 1, True)
     return [fill(figure, samples, lambda one: one["p50"] * 1e6, "nginx"), fill(cost, samples, cpu_per_request, "nginx")]
 
@@ -218,7 +227,8 @@ def tcp(plan):
             for chain in chains:
                 wait_stream(stage, chain.port, reverse)
             samples = alternate(plan, stage, chains, lambda chain, r=reverse: load.iperf3(chain.port, plan.seconds, r))
-            figure = Figure("tcp", f"TCP through three hops, {direction}: CPU s/GiB", "s", 1.3, True, original=original)
+            figure = Figure("tcp", f"TCP through three hops, {direction}: CPU s/GiB", "s", 0.85, True,
+                            original=original)
             figures.append(fill(figure, samples, cpu_per_gib, "haproxy"))
     return figures
 
@@ -266,8 +276,8 @@ def resume(plan):
     if plan.yardsticks_only:
         return figures
     for relay, quantity, unit, limit, work in (
-        (None, cpu_per_gib, "s", 1.1, "CPU s/GiB"),
-        (delay_relay, lambda one: one["bytes"] / one["seconds"] / 1e6, "MB/s", 0.95, "50 ms round trip"),
+        (None, cpu_per_gib, "s", 1.05, "CPU s/GiB"),
+        (delay_relay, lambda one: one["bytes"] / one["seconds"] / 1e6, "MB/s", 0.97, "50 ms round trip"),
     ):
         with Stage() as stage:
             service = tcp_service(stage)
@@ -477,6 +487,7 @@ def udp(plan):
 ROWS = {
     "small": small,
     "tokens": tokens,
+    "nodes": nodes,
     "latency": latency,
     "large": large,
     "http2": http2,

@@ -202,6 +202,16 @@ def piko_http_chain(stage, service, loops=1, flags=()):
     return Chain("piko", proxy, [server, agent])
 
 
+def piko_two_node_chain(stage, service):
+    """server → server ← agent → service: the client's node passes each request on."""
+    _, upstream, binds = server_ports()
+    holder = piko(stage, "piko-holder", "server", *binds, "--proxy.access-log.disable", "--engine.loops", "1")
+    stage.wait_port(upstream)
+    front, proxy, _ = piko_server(stage, name="piko-front", flags=["--cluster.join", binds[-1]])
+    agent = piko_agent(stage, "http", service, upstream, name="piko-agent-far")
+    return Chain("two nodes", proxy, [front, holder, agent])
+
+
 def piko_grpc_chain(stage, service):
     """The same, with HTTP/2 to the service."""
     return piko_http_chain(stage, service, flags=["--upstream-protocol", "h2c"])
