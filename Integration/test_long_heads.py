@@ -222,14 +222,16 @@ class Ends:
                 return None
             if kind == "the tunnel is lost":
                 self.agent.session.ws.wire.reset()
+                # The request waits for the agent to come back.
+                eventually(lambda: not self.node.listeners("bad"))
+                self.dial()
+                self.reset(self.opened())
             elif kind == "answered before it was read":
                 self.agent.session.send_frame(DATA, ACK | FIN, stream, body=ANSWER)
             else:
                 self.reset(stream)
             status = client.response().status
-            if kind == "the tunnel is lost":
-                self.dial()
-            elif kind == "answered before it was read":
+            if kind == "answered before it was read":
                 self.reset(stream)
             return status
 
