@@ -11,11 +11,15 @@ final class ClientAddress {
     let text: UnsafeRawBufferPointer
     /// SocketAddress.network
     let network: UInt64?
+    private let socket: SocketAddress?
+    /// Only rules and the audit log ask for it, but they do so for each request.
+    private(set) lazy var numeric = socket.flatMap { NumericAddress($0) }
 
     init(_ address: SocketAddress?) {
         let memory = UnsafeMutableRawBufferPointer.allocate(byteCount: 64, alignment: 1)
         text = UnsafeRawBufferPointer(rebasing: memory[..<(address?.writeHost(into: memory) ?? 0)])
         network = address?.network
+        socket = address
     }
 
     deinit { text.deallocate() }

@@ -35,7 +35,7 @@ extension ClientConnection: RequestFacts {
         let (proxies, fields) = (proxy.settings.trustedProxies, head.fields)
         // The node that forwarded the request has appended the address that it saw.
         if isForwarded { return proxies.client(of: nil, fields) }
-        guard let peer = peerAddress.flatMap({ NumericAddress($0) }) else { return nil }
+        guard let peer = address.numeric else { return nil }
         if proxies.contains(peer) {
             // A load balancer that does not name its client speaks for anybody.
             let client = proxies.client(of: peer, fields)
