@@ -22,6 +22,12 @@ from peer.client import fetch
 from peer.wire import address
 
 
+@pytest.fixture(autouse=True)
+def without_tokens(piko: Piko) -> None:
+    """The clients of a public port cannot send any."""
+    piko.tokens = None
+
+
 def udp() -> socket.socket:
     made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     made.bind(("127.0.0.1", 0))
