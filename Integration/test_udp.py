@@ -42,6 +42,13 @@ def with_port(directory: Path, port: int, endpoint: str) -> Path:
     return config
 
 
+def start_forward(piko: Piko, port: int, url: str, *flags: str) -> PikoProcess:
+    command = piko.looped("forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", url, *piko.dialling, *flags)
+    forward = piko.start(PikoProcess, "forward", command)
+    forward.wait_line(lambda line: line["msg"] == "forwarding")
+    return forward
+
+
 @contextmanager
 def echo() -> Iterator[tuple[str, set[int]]]:
     """A service that sends each packet back. Yields its address and the ports from which packets came."""
@@ -92,10 +99,7 @@ def test_packets_reach_a_service_and_come_back_whole(piko: Piko, tmp_path, way: 
         agent = piko.agent("udp", two, "game", service, "--connect.tunnels", "1")
         eventually(lambda: sum(node["endpoints"] for node in one.nodes) == 1)
         if way == "forward":
-            forward = piko.start(
-                type(one), "forward",
-                piko.looped("forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", one.proxy_url))
-            forward.wait_line(lambda line: line["msg"] == "forwarding")
+            start_forward(piko, port, one.proxy_url)
         clients = [udp() for _ in range(3)]
         for client in clients:
             for size in (0, 1, 1452, 9000):
@@ -422,15 +426,13 @@ def test_packets_go_on_when_a_node_is_killed(piko: Piko, tmp_path, way: str) -> 
     piko.until(nodes[1], lambda: nodes[0].active == nodes[1].active == 2)
     agents, clients = FakeBalancer(*(node.upstream for node in nodes)), FakeBalancer(*(node.proxy for node in nodes))
     with echo() as (service, _), agents, clients:
-        piko.agent("udp", f"http://{agents.addr}", "game", service, "--connect.tunnels", "2", wait=False)
+        url = nodes[0].upstream_url.replace(nodes[0].upstream, agents.addr)
+        piko.agent("udp", url, "game", service, "--connect.tunnels", "2", wait=False)
         eventually(lambda: all(node.listeners("game") == 1 for node in nodes))
         port = ports[0]
         if way == "forward":
             port = free_port()
-            forward = piko.start(
-                PikoProcess, "forward",
-                piko.looped("forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", f"http://{clients.addr}"))
-            forward.wait_line(lambda line: line["msg"] == "forwarding")
+            start_forward(piko, port, nodes[0].proxy_url.replace(nodes[0].proxy, clients.addr))
         game = Game(port)
         game.play(0.5)
         nodes[0].kill()
@@ -445,11 +447,7 @@ def test_a_forward_hears_that_the_agent_has_gone(piko: Piko) -> None:
     server, port = piko.server(), free_port()
     with echo() as (service, _), ExitStack() as stack:
         agent = piko.agent("udp", server, "game", service)
-        forward = piko.start(
-            PikoProcess, "forward",
-            piko.looped("forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", server.proxy_url,
-                        "--log.level", "debug"))
-        forward.wait_line(lambda line: line["msg"] == "forwarding")
+        forward = start_forward(piko, port, server.proxy_url, "--log.level", "debug")
         for _ in range(5):
             answer(stack.enter_context(udp()), port, b"hello")
         agent.kill()
