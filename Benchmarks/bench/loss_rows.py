@@ -172,7 +172,7 @@ def udp_loss(plan: Any) -> list[Figure]:
         ("a game, 5 % loss, 50 ms: lost or over 20 ms late", 5.5, late_share(plan, 0.02, loss=5)),
         ("a game inside the tunnel, 1 % loss, 50 ms: lost or over 50 ms late", 0.5,
          late_share(plan, 0.05, loss=1, blocks_udp=True)),
-        ("a game inside the tunnel, 20 Mbit/s, while another client sends 29: lost", 0,
+        ("a game inside the tunnel, 20 Mbit/s, while another client sends 29 Mbit/s: lost", 0,
          late_share(plan, float("inf"), 3000, loss=0, mbit=20, blocks_udp=True)),
     ]
     shares = [Figure("udp-loss", work, "%", limit, True, ours, compares=False) for work, limit, ours in rows]
