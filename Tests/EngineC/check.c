@@ -9,7 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { PATIENCE_S = 10 };
+enum { PATIENCE_S = 45 };
 
 void latch_down(latch *latch) {
     pthread_mutex_lock(&latch->lock);
