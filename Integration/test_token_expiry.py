@@ -111,7 +111,7 @@ def test_a_tcp_connection_ends_with_its_token(bare, service):
     service.raw, service.handler = True, echo
     node = bare.server(*PROXY)
     bare.agent("tcp", node, "db", service.addr)
-    end = soon(2)
+    end = soon(6)  # on a busy machine, the forward needs seconds to start
     forward = bare.forward(node, "db", "--connect.token", token(exp=end))
     with WebSocket.dial(node.proxy, "/_piko/v1/tcp/db", [bearer(token(exp=end))]) as socket, \
             Wire(connect(forward.addr)) as wire:
