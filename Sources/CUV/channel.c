@@ -14,12 +14,12 @@
 
 enum {
     HEAD = 10,                // of a record: length (2), number of the client (4), sequence number or kind (4)
-    LARGEST = 65507,          // packet
+    LARGEST = 65507,          // bytes of the largest packet
     SMALL = 300,              // packets up to this size travel twice
     BATCH = 16 * 1024,        // records leave together at the end of the loop iteration, or when they fill this
-    UNSENT = 16 * 1024,       // that the system keeps for a lane; behind that, clients have their shares
-    MOST_QUEUED = 1 << 20,    // of all clients of a lane
-    MOST_CLIENTS = 65536,     // that an agent accepts
+    UNSENT = 16 * 1024,       // unsent bytes that the kernel keeps for a lane; the rest waits in our queue
+    MOST_QUEUED = 1 << 20,    // bytes in the queue of a lane, for all its clients
+    MOST_CLIENTS = 65536,     // clients that an agent accepts on one channel
     LOST_MS = 5000,           // a lane that gets no acknowledgement for so long is replaced
     PROBE_IDLE_S = 25,        // a NAT must not forget an idle lane
     OPEN = 1,                 // kinds of messages
@@ -33,7 +33,7 @@ static const uint32_t MESSAGE = 1u << 31;
 // A connection for records: a lane, or the stream in the tunnel.
 typedef struct lane {
     cuv_channel *channel;
-    cuv_stream *stream;       // NULL: there is none
+    cuv_stream *stream;       // NULL if the lane is not open
     cuv_buf *batch;           // NULL: nothing waits for the end of the iteration
     uint32_t written;         // bytes of all records so far; wraps around
 } lane;
@@ -41,7 +41,7 @@ typedef struct lane {
 // The bytes of a client that may still wait in the queue of its lane.
 typedef struct share {
     uint32_t older, newer;
-    uint32_t older_until, newer_until;   // lane.written behind them
+    uint32_t older_until, newer_until;   // values of lane.written after those bytes
 } share;
 
 typedef struct channel_client {
@@ -54,7 +54,7 @@ typedef struct channel_client {
     uint32_t sequence;        // of the last packet that was sent twice
     uint64_t seen;            // which of the 64 packets up to `newest` have arrived
     uint32_t newest;
-    uint16_t turn;            // chooses its lanes
+    uint16_t turn;            // selects the client's lanes
     bool is_accepted, is_joined;
 } channel_client;
 
@@ -295,7 +295,7 @@ static void on_way(void *ctx) {
 
 static const cuv_sealed_events sealed_events = {.on_packet = on_datagram, .on_way = on_way};
 
-// Whether no other copy of the packet has arrived. Those with the sequence number 0 have none.
+// Whether this is the first copy of the packet. Packets with sequence number 0 are sent only once.
 static bool is_first(channel_client *client, uint32_t sequence) {
     uint32_t behind = client->newest - sequence, ahead = sequence - client->newest;
     if (sequence == 0) return true;

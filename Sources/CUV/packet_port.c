@@ -8,13 +8,13 @@
 #include "stream_core.h"
 
 enum {
-    PLACES = 4096,              // of the table of clients
+    PLACES = 4096,              // slots in the table of clients
     MOST = 20000,               // clients of a port
     MOST_UNPROVEN = 1000,       // those of them that may have a forged address
     UNPROVEN_PACKETS = 4,       // to a client that may have a forged address
     UNPROVEN_BYTES = 1 << 16,   // to all such clients of a network in a second
     NETWORKS = 1024,            // places for their sums; networks can share one
-    FREE_BYTES = 2000000,       // that any client can get in a second
+    FREE_BYTES = 2000000,       // bytes that any client can get in a second
     BYTES_FOR_ONE = 50,         // and that many more for each byte that it sent in the second before
     IDLE_MS = 300000,
     UNPROVEN_IDLE_MS = 15000,
@@ -95,8 +95,8 @@ static bool has_credit(port_client *client, uint32_t second, size_t count) {
     return true;
 }
 
-// Whether a client that may have a forged address can get this packet. Otherwise, whoever forges addresses could make
-// the service flood others.
+// Whether an unproven client may get this packet. Its address could be forged, and without a limit an attacker could
+// make the service flood that address.
 static bool may_answer(port_client *client, uint32_t second, size_t count) {
     network *sum = &client->port->networks[network_of(&client->peer)];
     if (sum->second != second) *sum = (network){.second = second};

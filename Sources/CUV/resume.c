@@ -126,7 +126,7 @@ static size_t sendable(const resumable *r) {
     uint64_t count = cw_resume_sendable(&r->end), unacked = r->end.sent - r->end.acked;
     uint64_t room = r->room > unacked ? r->room - unacked : 0;
     if (count > room) count = room;
-    // The bytes are kept here anyway, so a tunnel's stream need not queue them. One byte there brings an on_drain.
+    // We keep the bytes anyway, so the tunnel need not queue them. One queued byte makes it call on_drain.
     size_t fits = cuv_yamux_room(r->base.carrier);
     if (count > fits) count = cuv_stream_queued(r->base.carrier) > 0 ? 0 : fits + 1;
     return count < CUV_QUEUE_HIGH ? (size_t)count : CUV_QUEUE_HIGH;

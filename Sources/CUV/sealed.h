@@ -9,7 +9,7 @@
 
 #include "cuv_packets.h"
 
-/// The keys for datagrams to one other process, and their way. It has a number, and can carry one client with that
+/// The keys and the address for datagrams to one other process. It has a number, and can carry one client with that
 /// number, or many with their own.
 typedef struct cuv_sealed cuv_sealed;
 
@@ -51,7 +51,7 @@ void cuv_sealed_remove(cuv_sealed_client *client);
 /// Returns the client that was added with this number, or NULL.
 cuv_sealed_client *cuv_sealed_find(cuv_sealed *sealed, uint32_t number);
 
-/// Sends a packet of a client, or of NULL. Returns false if it has to take the stream.
+/// Sends a packet; `client` is NULL for the one without a number. Returns false if it has to take the stream.
 bool cuv_sealed_send(cuv_sealed *sealed, const cuv_sealed_client *client, const uint8_t *bytes, size_t count);
 
 /// Notes that a packet of the other side has taken the stream: it may not reach this one any more.

@@ -6,7 +6,7 @@ import PikoEngine
 
 /// The lanes of one channel. Loop-confined.
 public final class ChannelLanes {
-    /// Builds the request for a lane of the channel with this number; nil if there is none now.
+    /// Builds the request that opens a lane of the given channel. Returns nil if no request can be made now.
     public typealias Request = (UInt32) -> WebSocketRequest?
 
     /// Milliseconds for which datagrams have to be missing before lanes open, and be back before they close.
@@ -25,7 +25,7 @@ public final class ChannelLanes {
     private var others: [SocketAddress] = []
     private var refusals = 0
 
-    /// - Parameter onWay: called with the way that packets take, when it has changed and sometimes again.
+    /// - Parameter onWay: called when packets change between UDP and the tunnel. It may repeat a value.
     public init(
         of channel: PacketChannel, on loop: EventLoop, request: @escaping Request, onWay: @escaping (Bool) -> Void
     ) {

@@ -83,8 +83,8 @@ extension Connection {
         cuv_packet_expect_offer(stream, &raw, count)
     }
 
-    /// What whoever reads this client of a `PacketChannel` must get first, so that packets can take datagrams instead.
-    /// - Parameter address: where others reach the port for them.
+    /// Returns an offer of datagrams for this client of a `PacketChannel`. Send it to the peer before any packet.
+    /// - Parameter address: where the peer reaches this node's port for datagrams.
     public func offerDatagrams(at address: SocketAddress) -> [UInt8]? {
         guard let stream, let count = countDatagrams() else { return nil }
         var raw = address.raw

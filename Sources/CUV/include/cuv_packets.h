@@ -48,13 +48,14 @@ int cuv_packet_listen_sealed(cuv_loop *loop, const cuv_address *at, uint32_t mem
 /// Takes the call of cuv_packet_listen_sealed back. Clients that use the port keep it open. Loop thread only.
 void cuv_packet_close_sealed(cuv_loop *loop);
 
-/// The bytes that have not taken a stream, but datagrams. It has to stay valid until the stream has closed.
+/// Counts the bytes that travel as datagrams instead of in the stream. It must stay valid until the stream has closed.
 typedef struct cuv_packet_count {
     uint64_t sent;       ///< instead of being read
     uint64_t received;   ///< instead of being written
 } cuv_packet_count;
 
-/// Writes an offer, which whoever reads the stream must get first. reached: where others reach the port for datagrams.
+/// Writes an offer of datagrams to `out`. The caller must send it to the peer before the stream's packets.
+/// reached: the address at which the peer reaches this node's port for datagrams.
 /// Returns false if the stream is of another kind. Loop thread only.
 bool cuv_packet_offer(
     cuv_stream *stream, const cuv_address *reached, cuv_packet_count *count, uint8_t out[CUV_PACKET_OFFER_SIZE]);

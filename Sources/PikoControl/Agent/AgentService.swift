@@ -19,7 +19,7 @@ protocol AgentService: AnyObject {
 }
 
 extension ListenerConfiguration {
-    /// The level of the lines about TCP connections and UDP clients; nil if there are none.
+    /// The log level of the lines about TCP connections and UDP clients; nil if they are not logged.
     var accessLevel: LogLevel? { accessLog.disable ? nil : accessLog.level }
 }
 

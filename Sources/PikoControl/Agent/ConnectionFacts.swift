@@ -3,7 +3,7 @@
 
 import PikoCore
 
-/// Only the endpoint: nodes forward no head, and everything else is theirs.
+/// The agent knows only the endpoint, because nodes send no head for these clients.
 final class ConnectionFacts: RequestFacts {
     let site: Site
     var findings: [PolicyFinding] = []

@@ -9,7 +9,7 @@ import PikoEngine
 
 /// Serves the clients of all channels of a listener.
 final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
-    /// Milliseconds between two looks whether the service's name still has the addresses of the clients' sockets.
+    /// Milliseconds between two lookups of the service's name, which may have got other addresses.
     private static let lookInterval: UInt64 = 10_000
 
     private var configuration: ListenerConfiguration
@@ -26,7 +26,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private var resolver: Resolver?
     private var nextLook: Timer?
     private var look: Resolver?
-    /// What the last look has found; nil before the first one.
+    /// The addresses of the last lookup; nil before the first one.
     private var found: [SocketAddress]?
     private var isDraining = false
     /// What the log has said last about the way of packets.
@@ -48,7 +48,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         policies = configuration.policies
     }
 
-    /// Clients of UDP have no end. Their next packets find another agent.
+    /// UDP clients never finish, so nothing waits for them. Their next packets find another agent.
     func drain() {
         isDraining = true
         resolver?.cancel()
@@ -119,7 +119,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     /// The next packet of such a client gets a socket to the new address. A name server may name only some addresses,
-    /// so a client ends only if two looks in a row have missed its address, and the service does not answer it.
+    /// so a client ends only if two lookups in a row have missed its address, and the service does not answer it.
     private func endClients(notAt addresses: [SocketAddress]) {
         defer { found = addresses }
         guard let known = found.map({ $0 + addresses }) else { return }

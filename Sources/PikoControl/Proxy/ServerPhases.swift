@@ -10,7 +10,7 @@ import PikoEngine
 final class ServerPhases: RequestPhases {
     /// nil in tests that have none.
     unowned let server: ServerLoop?
-    /// The server's. Each use of an unowned reference would cost a request two atomic operations.
+    /// A strong reference, because each use of an unowned one would cost two atomic operations.
     private let node: ServerNode?
     /// The last sites of this loop, because streams of HTTP/2 and requests of nodes often have one that another
     /// connection has asked for.

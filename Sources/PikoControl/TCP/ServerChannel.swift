@@ -66,11 +66,11 @@ final class ServerChannel: PacketChannelHandler {
     func add(lane moving: MovingConnection, ofChannel number: UInt32, answer: String) {
         guard let lane = try? moving.land(on: server.loop) else { return }
         guard let channel, channel.number == number else {
-            // The agent means its channel to another node.
+            // The lane belongs to the agent's channel to another node.
             lane.write(ErrorResponse(409, "already connected"))
             return lane.close()
         }
-        // After an outage, this node may not know yet that the agent has given up some.
+        // After an outage, this node may not know yet that the agent has closed some lanes.
         guard channel.isOpen, channel.laneCount < PacketChannel.mostLanes else {
             lane.write(ErrorResponse(503, "enough lanes"))
             return lane.close()
@@ -92,7 +92,7 @@ final class ServerChannel: PacketChannelHandler {
 }
 
 extension ServerProcess {
-    /// Opens the port for datagrams. Its address is that of agents.
+    /// Opens the port for datagrams. It has the same address as the port for agents.
     func openDatagrams(on node: ServerNode) {
         let (upstream, key) = (node.configuration.upstream, "upstream.bind_addr")
         // Each loop would get another port.

@@ -71,7 +71,7 @@ final class TCPClient: Sendable {
         try connection.upgradeToWebSocket(client: false, halfClose: offersHalfClose)
     }
 
-    /// That of the PROXY protocol; empty if the service wants none.
+    /// The header of the PROXY protocol; empty if the service wants none.
     func header(for tunnel: ServerTunnel) -> [UInt8] {
         tunnel.service.proxyProtocol.map {
             $0.header(

@@ -2,9 +2,9 @@
 // Tells an agent that has ended from a load balancer that has restarted. Both cut a connection, but the balancer cuts
 // those of other agents at its address in the same moment. A plain value; times are milliseconds of one clock.
 
-/// The connections of agents that have ended a moment ago, without a farewell.
+/// The connections of agents that were cut a moment ago, without a clean close.
 public struct ConnectionCuts: Sendable {
-    /// Between the ends of connections through the same load balancer, at most.
+    /// Cuts within this time can come from the restart of one load balancer.
     private static let moment: UInt64 = 1_000
 
     private struct Host {
