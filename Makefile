@@ -20,6 +20,7 @@ TEST := $(SWIFT) test --quiet --disable-xctest $(DEBUG)
 # UBSan reaches the C targets only, through -Xcc; its runtime is part of ASan's.
 UBSAN := -Xcc -fsanitize=undefined -Xcc -fno-sanitize-recover=undefined
 ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan
+TSAN := --sanitize=thread --scratch-path .build-tsan
 
 # The program contains every library, also the C library, so that it runs on every Linux. scripts/static says how.
 # -static-pie keeps its addresses random, and RELR saves 1.7 MB of what that needs. glibc before 2.36, such as that of
@@ -103,7 +104,8 @@ check:
 
 # `swift test` would also build the tools that the packages bring. The tests of the SDK run alone: others occupy all
 # threads of the concurrency runtime for seconds. A run beside `processes` gets a second try, for the reason below.
-SUITE := $(TEST) $(TESTS) --skip-build --filter PikoTests && $(TEST) $(TESTS) --skip-build --skip PikoTests
+suite = $(TEST) $(1) --skip-build --filter PikoTests && $(TEST) $(1) --skip-build --skip PikoTests
+SUITE := $(call suite,$(TESTS))
 unit:
 	$(call section,unit tests)
 	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)
@@ -147,9 +149,11 @@ test-all:
 
 sanitizers:
 	$(call section,unit tests under AddressSanitizer and UndefinedBehaviorSanitizer)
-	UBSAN_OPTIONS=print_stacktrace=1 $(TEST) $(ASAN)
+	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(ASAN)
+	export UBSAN_OPTIONS=print_stacktrace=1; $(call suite,$(ASAN))
 	$(call section,the engine under ThreadSanitizer)
-	$(TEST) --sanitize=thread --filter PikoEngineTests --scratch-path .build-tsan
+	PIKO_TEST_TARGET=PikoEngineTests $(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TSAN)
+	PIKO_TEST_TARGET=PikoEngineTests $(TEST) $(TSAN) --skip-build
 	Tests/EngineC/run tsan
 
 # Ordinary disturbances at random moments, each time others (Integration/player). The seed of a run that failed plays it

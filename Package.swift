@@ -77,3 +77,6 @@ let package = Package(
     swiftLanguageModes: [.v6],
     cLanguageStandard: .gnu11
 )
+
+// SwiftPM compiles all tests, also for a run with a filter. `make sanitizers` needs a build of one test target.
+if let only = Context.environment["PIKO_TEST_TARGET"] { package.targets.removeAll { $0.isTest && $0.name != only } }

@@ -17,7 +17,7 @@ typedef struct side {
     const uint8_t *text;
     size_t count;
     bool is_sent, is_reached;
-    int received;
+    _Atomic int received;   // grows after `last` is written
     uint8_t last[2000];
     size_t last_count;
 } side;
@@ -27,9 +27,9 @@ static side node, agent;
 static void on_packet(void *ctx, cuv_sealed_client *client, const uint8_t *bytes, size_t count) {
     side *s = ctx;
     CHECK(client == NULL);
-    s->received++;
     s->last_count = count;
     memcpy(s->last, bytes, count);
+    s->received++;
 }
 
 static const cuv_sealed_events events = {.on_packet = on_packet};

@@ -24,7 +24,8 @@ struct AgentSecretTests {
             try content.write(to: file)
             #expect(throws: ConfigurationError.self) { try AgentSecret.keep(in: folder.path(), last: secret) }
             #expect(throws: ConfigurationError.self) { try AgentSecret.read(in: folder.path()) }
-            #expect(try Data(contentsOf: file) == content)
+            // Data(contentsOf:) leaks memory if the file is empty.
+            #expect(try FileHandle(forReadingFrom: file).readToEnd() ?? Data() == content)
         }
         try FileManager.default.removeItem(at: file)
         #expect(try AgentSecret.keep(in: folder.path(), last: secret) == secret)
