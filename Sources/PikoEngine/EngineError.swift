@@ -21,7 +21,6 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
     public static let goingAway = EngineError(code: Int32(CUV_E_GOING_AWAY))
     public static let closed = EngineError(code: Int32(CUV_E_CLOSED))
     public static let refused = EngineError(code: Int32(CUV_E_REFUSED))
-    public static let sessionLost = EngineError(code: Int32(CUV_E_SESSION_LOST))
     /// A resumable connection was lost, and not continued in time.
     public static let interrupted = EngineError(code: Int32(CUV_E_INTERRUPTED))
     public static let noMemory = EngineError(code: Int32(CUV_E_NO_MEMORY))

@@ -110,9 +110,6 @@ public final class Listener {
     /// The number of connections that were closed without an answer because no descriptor was left.
     public var refused: UInt64 { raw.map { cuv_listener_refused($0) } ?? 0 }
 
-    /// The number of connections that wait in the line.
-    public var waitingCount: Int { raw.map { cuv_listener_waiting($0) } ?? 0 }
-
     /// Stops accepting. Connections that are already pending are passed to `onAccept` first, inside this call. Further
     /// calls have no effect.
     public func close(_ onClosed: (() -> Void)? = nil) {

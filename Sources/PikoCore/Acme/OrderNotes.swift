@@ -92,9 +92,4 @@ public struct OrderNotes: Equatable, Sendable {
         if question > now + 2 * 86_400 { notes.question = now }
         return notes
     }
-
-    /// How many names have asked for their first certificate within a week.
-    public static func begunThisWeek(_ all: some Sequence<OrderNotes>, now: UInt64) -> Int {
-        all.count { $0.begun > 0 && $0.begun + 7 * 86_400 > now }
-    }
 }

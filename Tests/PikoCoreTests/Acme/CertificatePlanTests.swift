@@ -105,12 +105,6 @@ struct CertificatePlanTests {
         (notes.reason, notes.refused, notes.issued) = ("port 80: closed = bad ü", [9, 10], [11])
         #expect(OrderNotes(notes.text) == notes && OrderNotes("new=1 " + notes.text + " x") == notes)
         #expect(!OrderNotes().text.isEmpty, "an empty value would take the entry back")
-        let begun = [0, 1, 8].map { (days: UInt64) in
-            var notes = OrderNotes()
-            notes.begun = days == 0 ? 0 : Self.start - days * Self.day
-            return notes
-        }
-        #expect(OrderNotes.begunThisWeek(begun, now: Self.start) == 1)
     }
 
     @Test("each endpoint has a certificate of its own, or a wildcard; names that piko made up have none")
