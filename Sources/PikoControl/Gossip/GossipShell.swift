@@ -27,8 +27,8 @@ final class GossipShell {
     private let routes: GossipRoutes
     private var gossip: Gossip
     /// nil without keys.
-    private var sealing: GossipSealing?
-    private var packets: SealedPackets?
+    private var encryption: (sealing: GossipSealing, packets: SealedPackets)?
+    private var sealing: GossipSealing? { encryption?.sealing }
     private var tables: TableExchange?
     private let table: NodeTable?
     /// When to look again for entries of the table that have ended.
@@ -101,8 +101,8 @@ final class GossipShell {
         table = start.table
         routes = GossipRoutes(loop: loop, lookups: view.lookups)
         acceptsUnsealed = start.cluster.gossip.acceptUnsealed
-        sealing = GossipSealing(start.cluster.gossip.keys)
-        packets = sealing?.packets(now: loop.now)
+        let sealing = GossipSealing(start.cluster.gossip.keys)
+        encryption = sealing.map { ($0, $0.packets(now: loop.now)) }
         var settings = GossipSettings(
             peer: GossipPeer(id: start.id, address: start.gossipAddress), proxyAddress: start.proxyAddress,
             adminAddress: start.adminAddress, interval: start.cluster.gossip.interval.wholeMilliseconds,
@@ -180,10 +180,10 @@ final class GossipShell {
     }
 
     private func received(_ bytes: UnsafeRawBufferPointer, from source: SocketAddress) {
-        if packets == nil || acceptsUnsealed && bytes.first != GossipEnvelope.mark {
+        if encryption == nil || acceptsUnsealed && bytes.first != GossipEnvelope.mark {
             return handleLate(.packet(Array(bytes)[...], from: source.description))
         }
-        switch packets?.open(Array(bytes)[...], now: loop.now) {
+        switch encryption?.packets.open(Array(bytes)[...], now: loop.now) {
         case .message(let message):
             if acceptsUnsealed { sealingNodes.insert(source.description) }
             handleLate(.message(message, from: source.description))
@@ -202,7 +202,7 @@ final class GossipShell {
         guard let address = routes.address(of: target) else { return }
         let bytes = message.bytes
         if isPlain(address.description) { return port.send(bytes, to: address) }
-        port.send(packets?.seal(bytes, to: target, now: loop.now) ?? bytes, to: address)
+        port.send(encryption?.packets.seal(bytes, to: target, now: loop.now) ?? bytes, to: address)
     }
 
     /// Whether messages to this address are sent unencrypted.
@@ -211,9 +211,9 @@ final class GossipShell {
     /// Applies new keys: the first one encrypts, any of them decrypts. Encryption cannot be turned on or off this way.
     func use(_ configuration: GossipConfiguration) {
         guard sealing != nil, let sealing = GossipSealing(configuration.keys) else { return }
-        self.sealing = sealing
+        encryption?.sealing = sealing
         acceptsUnsealed = configuration.acceptUnsealed
-        packets?.use(sealing.keys)
+        encryption?.packets.use(sealing.keys)
         settleProofs(configuration.keys)
     }
 

@@ -53,6 +53,13 @@ public struct Gossip: Sendable {
         var proofs = TokenBucket(perSecond: Limit.proofsPerSecond, most: 20)
     }
 
+    /// When each kind of warning may be logged again.
+    struct NextLines {
+        var twin: UInt64 = 0
+        var bound: UInt64 = 0
+        var rejection: [GossipRejection: UInt64] = [:]
+    }
+
     public let settings: GossipSettings
     public internal(set) var counters = GossipCounters()
     /// When the next `.tick` is due.
@@ -84,9 +91,7 @@ public struct Gossip: Sendable {
     /// The addresses of pending joins, with their deadlines.
     var dialing: [String: UInt64] = [:]
     var nextRise: UInt64 = 0
-    var nextTwinLine: UInt64 = 0
-    var nextBoundLine: UInt64 = 0
-    var nextRejectionLine: [GossipRejection: UInt64] = [:]
+    var nextLine = NextLines()
     /// The size of the state of all other nodes: as of the last tick, plus what was received since.
     var weight = 0
 
@@ -245,8 +250,8 @@ public struct Gossip: Sendable {
     /// Counts a rejected message. `source` is empty if it is unknown.
     mutating func reject(_ reason: GossipRejection, _ source: String) {
         counters.rejected[reason, default: 0] += 1
-        guard now >= nextRejectionLine[reason] ?? 0 else { return }
-        nextRejectionLine[reason] = now + 10_000
+        guard now >= nextLine.rejection[reason] ?? 0 else { return }
+        nextLine.rejection[reason] = now + 10_000
         out.append(.log(.rejected(reason, from: source)))
     }
 

@@ -64,8 +64,8 @@ extension Gossip {
     /// Counts that a limit was reached, and logs it from time to time.
     mutating func meetBound(_ fact: GossipFact) {
         counters.rejected[.bound, default: 0] += 1
-        guard now >= nextBoundLine else { return }
-        nextBoundLine = now + 10_000
+        guard now >= nextLine.bound else { return }
+        nextLine.bound = now + 10_000
         out.append(.log(fact))
     }
 

@@ -32,8 +32,8 @@ extension Gossip {
     private mutating func isAnother(_ peer: GossipPeer, _ source: String) -> Bool {
         guard peer.id == settings.peer.id else { return hasName(peer, source) }
         counters.rejected[.ownID, default: 0] += 1
-        if peer.address != settings.peer.address, now >= nextTwinLine {
-            nextTwinLine = now + 10_000
+        if peer.address != settings.peer.address, now >= nextLine.twin {
+            nextLine.twin = now + 10_000
             out.append(.log(.sameID(address: source)))
         }
         return false
