@@ -53,11 +53,10 @@ extension ServerConfiguration {
         }
         let open = upstream.tenants.filter(\.endpoints.isEmpty).map(\.id)
         if !open.isEmpty {
-            let names = open.prefix(8).joined(separator: ", ") + (open.count > 8 ? ", …" : "")
             warnings.append(
                 ConfigurationWarning(
                     .openTenant,
-                    "upstream.tenants: agents of \(names) can serve every endpoint; add such as "
+                    "upstream.tenants: agents of \(Self.first(of: open)) can serve every endpoint; add such as "
                         + "endpoints: [\"acme-*\"], or [\"*\"] for all"))
         }
         let rules = AccessRules(access)
@@ -66,6 +65,11 @@ extension ServerConfiguration {
             return objection.map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
         }
         return warnings + warningsOfAccess + closed + warningsOfHosts
+    }
+
+    /// The beginning of a list, so that a line of the log stays short.
+    private static func first(of names: [String]) -> String {
+        names.prefix(8).joined(separator: ", ") + (names.count > 8 ? " and \(names.count - 8) more" : "")
     }
 
     /// Names in `hosts` that never get a certificate, or never a request.
@@ -106,13 +110,14 @@ extension ServerConfiguration {
 
     private var warningsOfAccess: [ConfigurationWarning] {
         var warnings: [ConfigurationWarning] = []
-        let unreached =
-            AccessRules.unreached(access).map { "access[\($0)]" } + AccessRules.unreached(serve).map { "serve[\($0)]" }
+        let unreached = [("access", access), ("serve", serve)].flatMap { key, rules in
+            AccessRules.unreached(rules).map { "\(key)[\($0)] (\(Self.first(of: rules[$0].endpoints)))" }
+        }
         if !unreached.isEmpty {
             warnings.append(
                 ConfigurationWarning(
                     .unreachedRule,
-                    "\(unreached.joined(separator: ", ")): never reached, because earlier rules fit all of its "
+                    "\(Self.first(of: unreached)): never reached, because earlier rules fit all of their "
                         + "endpoints; the first rule that fits decides"))
         }
         if login.isEnabled,

@@ -193,7 +193,9 @@ struct AccessRulesTests {
         #expect(AccessRules.unreached(rules) == [1, 4])
         let warnings = server(rules).warnings.filter { $0.kind == .unreachedRule }
         #expect(warnings.count == 1 && warnings[0].kind.isMistake)
-        #expect(warnings.first?.error.hasPrefix("access[1], access[4]: never reached") == true)
+        #expect(warnings.first?.error.hasPrefix("access[1] (A, b-1), access[4] (c): never reached") == true)
+        let many = server(Array(repeating: rules[4], count: 401)).warnings
+        #expect(many.first?.error.contains("access[8] (c) and 392 more: never reached") == true)
         #expect(server([rules[0], rules[2]]).warnings.isEmpty)
     }
 
