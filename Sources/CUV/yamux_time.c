@@ -21,7 +21,7 @@ void yamux_need_timer(cuv_yamux *session, uint64_t at_ms) {
     cuv_timer_arm(session->timer, at_ms > now ? at_ms - now : 0);
 }
 
-// Reads how many bytes the peer's system has acknowledged, on the connection below all sessions.
+// Reads how much the peer's system has acknowledged, on the connection below all sessions.
 static bool read_acknowledged(cuv_yamux *session) {
     cuv_yamux *lowest = session;
     while (lowest->below && lowest->below->carrier) lowest = lowest->below;

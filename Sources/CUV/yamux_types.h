@@ -129,7 +129,7 @@ struct cuv_yamux {
     uint64_t idle_interval_ms;    // like ping_interval_ms, while the session has no streams
     uint64_t lost_timeout_ms;     // idle time until the session is lost; 0: when a ping times out
     uint64_t progress_ms;         // when the peer's system last acknowledged bytes while the peer was quiet
-    uint64_t acknowledged;        // bytes of the carrier that the peer's system had acknowledged at the last look
+    uint64_t acknowledged;        // cuv_tcp_acknowledged of the carrier at the last look
     uint64_t ping_sent_ns;
     uint64_t round_trip_ns;       // the last measurement
     uint32_t ping_id;             // id of the last ping

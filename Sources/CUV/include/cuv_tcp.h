@@ -53,9 +53,9 @@ bool cuv_tcp_is_reset(const cuv_stream *stream);
 /// Call it if more of a message must follow. No effect if the stream does not run on TCP. Loop thread only.
 void cuv_tcp_acknowledge(cuv_stream *stream);
 
-/// Writes to *acknowledged how many bytes the peer's system has acknowledged since the connection opened. Returns
-/// whether the system still holds bytes that were not acknowledged. Writes 0 and returns false on systems other than
-/// Linux, and if the stream does not run on TCP. Loop thread only.
+/// Writes to *acknowledged a number that grows whenever the peer's system acknowledges new bytes, also out of order.
+/// Returns whether the system still holds bytes that were not acknowledged. Writes 0 and returns false on systems other
+/// than Linux, and if the stream does not run on TCP. Loop thread only.
 bool cuv_tcp_acknowledged(const cuv_stream *stream, uint64_t *acknowledged);
 
 /// Returns for how many milliseconds the peer's system has sent nothing, although bytes wait for its acknowledgement.
