@@ -16,10 +16,12 @@ import pytest
 from harness.piko import Node, Piko
 from harness.ports import free_port
 from harness.process import PikoProcess
+from harness.tokens import SECRET, token
 from harness.usage import allocated, eventually, sockets
 from peer.balancer import FakeBalancer
 from peer.client import fetch
 from peer.wire import address
+from test_revoke import GUARDS, revoke
 
 
 @pytest.fixture(autouse=True)
@@ -74,6 +76,10 @@ def echo() -> Iterator[tuple[str, set[int]]]:
         service.sendto(b"end", service.getsockname())
         thread.join()
         service.close()
+
+
+def dropped(server: Node, reason: str) -> int:
+    return server.metric(f'piko_udp_packets_dropped_total{{reason="{reason}"}}')
 
 
 def answer(client: socket.socket, port: int, packet: bytes) -> bytes:
@@ -133,7 +139,8 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
 
     for _ in range(50):
         service.sendto(b"x" * 1000, source)
-    assert 1 <= received() <= 4
+    assert 1 <= (count := received()) <= 4
+    eventually(lambda: dropped(server, "unproven") == 50 - count)
     client.sendto(b"thanks", ("127.0.0.1", port))
     assert service.recv(100) == b"thanks"
     for _ in range(50):
@@ -225,6 +232,46 @@ def test_a_changed_rule_ends_the_sessions_that_it_no_longer_permits(piko: Piko, 
         ended.sendto(b"refused", ("127.0.0.1", port))
         kept.sendto(b"again", ("127.0.0.1", port))
         assert service.recvfrom(100) == (b"again", sources[1])
+        assert dropped(server, "refused") == 1
+        kept.sendto(bytes(100), address(server.upstream))
+        eventually(lambda: dropped(server, "invalid") >= 1)
+
+
+@pytest.mark.usefixtures("own_tokens")
+def test_a_lock_out_ends_the_sessions_of_a_forward(piko: Piko) -> None:
+    server, port = piko.server(*GUARDS, "--proxy.auth.hmac-secret-key", SECRET), free_port()
+    with echo() as (service, _), udp() as client:
+        agent = piko.agent("udp", server, "game", service, "--connect.token", token({"sub": "host"}), wait=False)
+        agent.wait_line(lambda line: line["msg"] == "connected to server")
+        start_forward(piko, port, server.proxy_url, "--connect.token", token({"sub": "ann"}))
+        assert answer(client, port, b"hello") == b"hello"
+        assert revoke(piko, server, "ann").child.returncode == 0
+        agent.wait_line(lambda line: line.get("protocol") == "udp" and "received" in line)
+        client.sendto(b"again", ("127.0.0.1", port))
+        with pytest.raises(TimeoutError):
+            client.recv(100)
+
+
+def test_a_game_like_bedrock_connects_before_its_address_is_proven(piko: Piko, tmp_path) -> None:
+    """RakNet asks for the server's name, and then from another port tries sizes of packets until one gets an answer."""
+    port = free_port()
+    server = piko.server("--config.path", with_port(tmp_path, port, "bedrock"))
+    with udp() as service, udp() as browser, udp() as player:
+        piko.agent("udp", server, "bedrock", f"127.0.0.1:{service.getsockname()[1]}")
+
+        def exchange(client: socket.socket, sent: int, *answers: int) -> None:
+            client.sendto(bytes(sent), ("127.0.0.1", port))
+            packet, source = service.recvfrom(2000)
+            assert len(packet) == sent
+            for size in answers:
+                service.sendto(bytes(size), source)
+            assert [len(client.recv(2000)) for _ in answers] == list(answers)
+
+        exchange(browser, 33, 150)
+        exchange(player, 1464)
+        exchange(player, 1172, 28)
+        exchange(player, 34, 35)
+        exchange(player, 28, *[1172] * 50)
 
 
 @pytest.mark.namespaces
@@ -263,6 +310,7 @@ def test_a_service_gets_no_old_packets_when_its_agent_is_back(piko: Piko, tmp_pa
 
         eventually(arrives)
         assert service.recv(100) == b"new"
+        assert dropped(server, "stale") + dropped(server, "refused") >= 1
 
 
 def test_the_agent_says_that_nothing_listens_and_the_session_goes_on(piko: Piko, tmp_path) -> None:

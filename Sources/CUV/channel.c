@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The clients of a channel, and the way of their packets. Loop thread only.
+// The clients of a channel, and the choice of a connection for each of their packets. Loop thread only.
 //
 // Everything on one TCP connection waits for a lost segment. So the clients are spread over the lanes, and small
 // packets travel in two: the first copy counts.
@@ -38,7 +38,8 @@ typedef struct lane {
     uint32_t written;         // bytes of all records so far; wraps around
 } lane;
 
-// The bytes of a client that may still wait in the queue of its lane.
+// The bytes of a client that may still wait in the queue of its lane. They are counted in two groups, and a group is
+// forgotten when the lane has sent its last byte.
 typedef struct share {
     uint32_t older, newer;
     uint32_t older_until, newer_until;   // values of lane.written after those bytes
@@ -110,7 +111,7 @@ static void tell(cuv_channel *channel, uint32_t number, uint32_t kind) {
     if (!channel->is_over) put(&channel->tunnel, number | MESSAGE, kind, NULL, 0);
 }
 
-// Counts a packet of a client, unless the client has its share in the lane's queue already.
+// Returns whether the client may add a packet to the lane's queue, and counts the packet if so.
 static bool has_room(const lane *way, share *own, size_t count) {
     size_t queued = cuv_stream_queued(way->stream);
     uint32_t waiting = (uint32_t)queued + (way->batch ? way->batch->end : 0);
@@ -128,7 +129,7 @@ static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
     channel_client *client = (channel_client *)end;
     cuv_channel *channel = client->channel;
     uint32_t number = client->sealed.number, lanes = channel->lane_count;
-    if (count > LARGEST) return;
+    if (count > LARGEST) return cuv_udp_drop(CUV_DROP_SYSTEM, 1);
     client->record.sent += count;
     client->record.sent_ms = cuv_loop_now_ms(channel->loop);
     client->record.awaits_answer = false;
@@ -138,7 +139,7 @@ static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
     lane *second = step > 0 ? channel->open[(client->turn + step) % lanes] : NULL;
     if (second && cuv_stream_queued(second->stream) > 0) second = NULL;
     if (!has_room(first, &client->share, count)) first = NULL;
-    if (!first && !second) return;
+    if (!first && !second) return cuv_udp_drop(CUV_DROP_QUEUE, 1);
     if (!first || !second) return put(first ? first : second, number, 0, bytes, count);
     if (++client->sequence == 0) client->sequence = 1;
     put(first, number, client->sequence, bytes, count);
@@ -332,10 +333,12 @@ static void take_record(lane *way, const uint8_t *record) {
     cuv_sealed_client *found = cuv_sealed_find(channel->sealed, number & ~MESSAGE);
     channel_client *client = found ? CUV_CONTAINER(found, channel_client, sealed) : NULL;
     cuv_span packet = {record + HEAD, read16(record)};
-    if (packet.count > LARGEST) return;
+    if (packet.count > LARGEST) return cuv_udp_drop(CUV_DROP_INVALID, 1);
     if (number & MESSAGE) {
         if (way == &channel->tunnel) hear(channel, client, number & ~MESSAGE, word, packet);
-    } else if (client && is_first(client, word)) {
+    } else if (!client) {
+        cuv_udp_drop(CUV_DROP_INVALID, 1);
+    } else if (is_first(client, word)) {
         cuv_sealed_doubt(channel->sealed);
         receive(client, packet.bytes, packet.count);
     }

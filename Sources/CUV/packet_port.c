@@ -13,7 +13,7 @@ enum {
     MOST_UNPROVEN = 1000,       // those of them that may have a forged address
     UNPROVEN_PACKETS = 4,       // to a client that may have a forged address
     UNPROVEN_BYTES = 1 << 16,   // to all such clients of a network in a second
-    NETWORKS = 1024,            // places for their sums; networks can share one
+    NETWORKS = 1024,            // slots for those sums; networks with the same hash share one
     FREE_BYTES = 2000000,       // bytes that any client can get in a second
     BYTES_FOR_ONE = 50,         // and that many more for each byte that it sent in the second before
     IDLE_MS = 300000,
@@ -24,7 +24,7 @@ enum {
 typedef struct port_client {
     packet_end end;
     cuv_packet_port *port;
-    struct port_client *next;     // with the same place in the table
+    struct port_client *next;     // in the same slot of the table
     uint64_t moved_ms;            // when the last packet came or went
     cuv_address peer;
     uint32_t second, sent, left;  // bytes that the client has sent in this second, and that it can still get
@@ -44,7 +44,7 @@ struct cuv_packet_port {
     void *ctx;
     cuv_timer *timer;
     uint32_t count, unproven;
-    uint32_t next_place;          // where to look for a client that has to leave
+    uint32_t next_place;          // the slot where the search for an unproven client to end goes on
     network networks[NETWORKS];
     port_client *places[PLACES];
 };
@@ -110,7 +110,8 @@ static void send_to_client(packet_end *end, const uint8_t *bytes, size_t count) 
     port_client *client = (port_client *)end;
     uint64_t now = cuv_loop_now_ms(client->port->loop);
     uint32_t second = (uint32_t)(now / 1000);
-    if ((!client->proven && !may_answer(client, second, count)) || !has_credit(client, second, count)) return;
+    if (!client->proven && !may_answer(client, second, count)) return cuv_udp_drop(CUV_DROP_UNPROVEN, 1);
+    if (!has_credit(client, second, count)) return cuv_udp_drop(CUV_DROP_RATE, 1);
     client->moved_ms = now;
     cuv_udp_send(client->port->udp, &client->peer, bytes, count);
 }
@@ -119,7 +120,7 @@ static const packet_end_ops client_ops = {.send = send_to_client, .close = end_c
 
 // Receiving from clients.
 
-// If there are too many clients, one that is not proven has to leave.
+// Ends an unproven client if the port is full. Returns whether a new client fits.
 static bool make_room(cuv_packet_port *port) {
     if (port->count < MOST && port->unproven < MOST_UNPROVEN) return true;
     while (port->unproven > 0) {
@@ -158,7 +159,7 @@ static void on_client_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size
     (void)udp;
     port_client *client = find(port, from);
     if (!client) client = welcome(port, from);
-    if (!client) return;
+    if (!client) return cuv_udp_drop(CUV_DROP_REFUSED, 1);
     if (client->answers > 0 && !client->proven) {
         client->proven = true;
         port->unproven--;

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "big_endian.h"
 #include "packet_end.h"
 #include "sealed.h"
 #include "stream_core.h"
@@ -16,6 +17,7 @@ typedef struct packet_stream {
     packet_end end;
     uint8_t head_count;           // how much of a packet's length was written
     uint8_t head[CUV_UDP_HEADROOM];
+    uint32_t expiring;            // packets that wait for the first reader
     uint8_t *rest;                // a packet that was written in parts, behind room for its length; or NULL
     uint32_t rest_count;
     cuv_sealed *sealed;           // exchanges datagrams instead of using the stream, or NULL
@@ -35,13 +37,16 @@ void packet_stream_expire(cuv_stream *base) {
 
 static void drop_stale(packet_stream *stream) {
     if (stream->stale_ms == 0 || cuv_loop_now_ms(stream->base.loop) < stream->stale_ms) return;
+    cuv_udp_drop(CUV_DROP_STALE, stream->expiring);
+    stream->expiring = 0;
     cuv_stream_drop_kept(&stream->base);
     packet_stream_expire(&stream->base);
 }
 
 static void read_start(cuv_stream *base) {
-    drop_stale((packet_stream *)base);
-    ((packet_stream *)base)->stale_ms = 0;
+    packet_stream *stream = (packet_stream *)base;
+    drop_stale(stream);
+    stream->stale_ms = stream->expiring = 0;
 }
 
 static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
@@ -52,10 +57,11 @@ static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
     }
     drop_stale(stream);
     size_t waiting = cuv_stream_kept(&stream->base).count;
-    if (!cuv_stream_wants(&stream->base) && waiting > 0 && waiting + count > PACKET_QUEUE) return;
+    if (!cuv_stream_wants(&stream->base) && waiting > 0 && waiting + count > PACKET_QUEUE)
+        return cuv_udp_drop(CUV_DROP_QUEUE, 1);
     uint8_t *packet = (uint8_t *)(uintptr_t)bytes - CUV_UDP_HEADROOM;
-    packet[0] = (uint8_t)(count >> 8);
-    packet[1] = (uint8_t)count;
+    write16(packet, (uint16_t)count);
+    if (stream->stale_ms != 0) stream->expiring++;
     if (cuv_stream_deliver(&stream->base, packet, count + CUV_UDP_HEADROOM) < 0) cuv_stream_abort(&stream->base);
 }
 
@@ -71,7 +77,7 @@ static void on_sealed(void *ctx, cuv_sealed_client *client, const uint8_t *bytes
 static const cuv_sealed_events sealed_events = {.on_packet = on_sealed};
 
 static size_t length_in(const uint8_t *head) {
-    return cuv_sealed_is_offer(head) ? CUV_PACKET_OFFER_SIZE - CUV_UDP_HEADROOM : (size_t)head[0] << 8 | head[1];
+    return cuv_sealed_is_offer(head) ? CUV_PACKET_OFFER_SIZE - CUV_UDP_HEADROOM : read16(head);
 }
 
 // Takes a packet with its length, or an offer, which has to come first.
@@ -170,6 +176,7 @@ static void on_other_gone(packet_end *end, int error) {
 static void release(cuv_stream *base) {
     packet_stream *stream = (packet_stream *)base;
     cuv_hook_cancel(&stream->ending);
+    cuv_udp_drop(CUV_DROP_REFUSED, stream->expiring);
     free(stream->rest);
     cuv_object_give(base->loop, stream, sizeof *stream);
 }
@@ -210,7 +217,7 @@ void packet_streams_join(cuv_stream *one, cuv_stream *two) {
         streams[i]->end.other = NULL;
     }
     for (int i = 0; i < 2; i++) {
-        drop_stale(streams[i]);
+        read_start(&streams[i]->base);
         cuv_span kept = cuv_stream_kept(&streams[i]->base);
         for (size_t at = 0, count; at < kept.count; at += CUV_UDP_HEADROOM + count) {
             count = length_in(kept.bytes + at);

@@ -235,14 +235,14 @@ static void hear(cuv_sealed *sealed, const uint8_t *text, size_t count, const cu
 static void on_datagram(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
     cuv_sealed_port *port = ctx;
     (void)udp;
-    if (count < HEAD + TAG || count > HEAD + LARGEST + TAG) return;
+    if (count < HEAD + TAG || count > HEAD + LARGEST + TAG) return cuv_udp_drop(CUV_DROP_INVALID, 1);
     uint32_t number = read32(bytes);
     bool is_newest;
     cuv_sealed_client *client = port->places[number % PLACES];
     // Agents get their numbers from several nodes, so two clients can have the same.
     while (client && (client->number != (number & ~MESSAGE) || !open_packet(client->sealed, bytes, count, &is_newest)))
         client = client->next;
-    if (!client) return;
+    if (!client) return cuv_udp_drop(CUV_DROP_INVALID, 1);
     cuv_sealed *sealed = client->sealed;
     uint8_t *text = port->text + CUV_UDP_HEADROOM;
     count -= HEAD + TAG;

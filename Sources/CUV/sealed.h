@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT
-// The packets of UDP clients as encrypted datagrams between two processes, beside the stream that carries them
-// otherwise. So a lost packet delays no other. docs/protocol.md has the format. Loop thread only.
+// Sends the packets of UDP clients as encrypted datagrams between two processes, so that a lost packet delays no other.
+// docs/protocol.md has the format. Loop thread only.
 //
-// A node offers: it sends keys and its address through the stream. The other side accepts, and tries whether datagrams
-// arrive. Each side uses them as long as the other one answers, and the stream otherwise.
+// A node sends an offer through the stream: keys and its address. The other side accepts it and tests whether datagrams
+// arrive. Each side sends datagrams as long as the other one answers its probes, and uses the stream otherwise.
 #ifndef SEALED_H
 #define SEALED_H
 
@@ -15,7 +15,7 @@ typedef struct cuv_sealed cuv_sealed;
 
 /// A client with a number of its own. It is a part of its user's memory.
 typedef struct cuv_sealed_client {
-    struct cuv_sealed_client *next;   // with the same place in the table
+    struct cuv_sealed_client *next;   // in the same slot of the table
     cuv_sealed *sealed;
     uint32_t number;                  // 31 bits
 } cuv_sealed_client;

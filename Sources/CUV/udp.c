@@ -10,6 +10,7 @@
 #include <linux/filter.h>
 #include <netinet/in.h>
 #include <netinet/udp.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -80,6 +81,21 @@ typedef struct cuv_udp_batch {
     uint8_t received[BATCH][CUV_UDP_HEADROOM + SLOT];
 } cuv_udp_batch;
 
+// Counting.
+
+static _Atomic uint64_t dropped[CUV_DROP_REASONS];
+
+void cuv_udp_drop(cuv_drop reason, uint32_t packets) {
+    atomic_fetch_add_explicit(&dropped[reason], packets, memory_order_relaxed);
+}
+
+uint64_t cuv_udp_dropped(cuv_drop reason) { return atomic_load_explicit(&dropped[reason], memory_order_relaxed); }
+
+static void lose(cuv_udp *udp, uint32_t packets) {
+    udp->lost += packets;
+    cuv_udp_drop(CUV_DROP_SYSTEM, packets);
+}
+
 // Sending.
 
 // Counts the packets from `first` on that the system can send as one message: all have the same size, but the last may
@@ -139,7 +155,7 @@ static uint32_t give_up(cuv_udp *udp, uint32_t packets, int error) {
         udp->singly_until_ms = cuv_loop_now_ms(udp->loop) + SINGLY_MS;
         return 0;
     }
-    udp->lost += packets;
+    lose(udp, packets);
     return packets;
 }
 
@@ -188,7 +204,7 @@ bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *to, size_t count) {
     cuv_address target = {0};
     if (!udp->is_connected) target = in_family(udp, to);
     if (!udp->is_connected && target.family != udp->family) {
-        udp->lost++;
+        lose(udp, 1);
         return false;
     }
     batch->packets[batch->queued++] = (packet){udp, target, batch->queued_bytes, (uint32_t)count};
@@ -200,7 +216,7 @@ bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *to, size_t count) {
 bool cuv_udp_send(cuv_udp *udp, const cuv_address *to, const uint8_t *bytes, size_t count) {
     uint8_t *room = cuv_udp_room(udp, count);
     if (!room) {
-        udp->lost++;
+        lose(udp, 1);
         return false;
     }
     if (count > 0) memcpy(room, bytes, count);
@@ -233,7 +249,7 @@ static void deliver(cuv_udp *udp, struct mmsghdr *message) {
     struct msghdr *head = &message->msg_hdr;
     cuv_address from;
     if (head->msg_flags & MSG_TRUNC || sender_of(head, &from) < 0) {
-        udp->lost++;
+        lose(udp, 1);
         return;
     }
     const uint8_t *bytes = head->msg_iov->iov_base;

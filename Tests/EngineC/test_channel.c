@@ -109,6 +109,12 @@ static void add_lanes(void *ctx) {
         for (int side = NODE; side <= AGENT; side++) CHECK(cuv_channel_add_lane(channels[side], lane[side]));
         lanes[i] = lane[AGENT];
     }
+    cuv_stream *extra[2];
+    pair(extra);
+    for (int side = NODE; side <= AGENT; side++) {
+        CHECK(!cuv_channel_add_lane(channels[side], extra[side]));
+        cuv_stream_close(extra[side]);
+    }
 }
 
 static void send_from(far_end *far, size_t count) {
@@ -191,6 +197,7 @@ int main(void) {
     latch_wait(&closed);
     CHECK_EQUAL(services[CLIENTS - 1].packets, 106);
     CHECK(services[0].packets < 1000);
+    CHECK_EQUAL(services[0].packets + cuv_udp_dropped(CUV_DROP_QUEUE), 10106);
     CHECK(reported[NODE] == CLIENTS && reported[AGENT] == CLIENTS);
     for (int i = 0; i < CLIENTS; i++) CHECK_EQUAL(services[i].ends, 1);
     loop_quiet(loop);

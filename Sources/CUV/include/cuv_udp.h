@@ -59,6 +59,24 @@ void cuv_udp_expect_much(cuv_udp *udp);
 /// Returns how many packets could not be sent, or could not be received completely. Loop thread only.
 uint64_t cuv_udp_lost(const cuv_udp *udp);
 
+/// Why the process has dropped a packet.
+typedef enum cuv_drop {
+    CUV_DROP_QUEUE,      ///< its queue was full
+    CUV_DROP_STALE,      ///< it waited too long for an agent
+    CUV_DROP_UNPROVEN,   ///< its receiver's address may be forged
+    CUV_DROP_RATE,       ///< its receiver got too many bytes in this second
+    CUV_DROP_REFUSED,    ///< its sender got no session
+    CUV_DROP_INVALID,    ///< it came from a node or an agent, but did not decrypt, came twice or has no session
+    CUV_DROP_SYSTEM,     ///< the system did not send it, or did not receive it whole
+    CUV_DROP_REASONS,
+} cuv_drop;
+
+/// Counts dropped packets for the whole process. Any thread.
+void cuv_udp_drop(cuv_drop reason, uint32_t packets);
+
+/// Returns how many packets the process has dropped for this reason. Any thread.
+uint64_t cuv_udp_dropped(cuv_drop reason);
+
 /// Stops receiving and sending. on_closed follows in a later loop iteration. Further calls have no effect.
 /// Loop thread only.
 void cuv_udp_close(cuv_udp *udp);

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: MIT
-// The metrics that every Prometheus client has about its own process, with their usual names. Reads /proc; any thread.
+// The metrics of the whole process: those that every Prometheus client has, with their usual names, and the engine's.
+// Reads /proc; any thread.
 
 import Glibc
+import PikoEngine
 
 extension PrometheusText {
-    /// Adds processor time, memory, file descriptors and the start of this process.
+    /// Adds processor time, memory, file descriptors, the start and the dropped packets of this process.
     mutating func addProcess() {
         begin("process_cpu_seconds_total", .counter, "Total user and system CPU time in seconds.")
         sample(Self.seconds(CLOCK_PROCESS_CPUTIME_ID))
@@ -16,6 +18,8 @@ extension PrometheusText {
         sample(SystemLimits.descriptors)
         begin("process_start_time_seconds", .gauge, "Start time of the process, as a Unix time in seconds.")
         sample(Self.startTime)
+        begin("piko_udp_packets_dropped_total", .counter, "UDP packets that this process has dropped, by reason.")
+        for (reason, packets) in PacketDrop.counts { sample([("reason", reason.rawValue)], packets) }
     }
 
     private static func seconds(_ clock: clockid_t) -> Double {
