@@ -96,6 +96,13 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         downstream.startReading()
     }
 
+    /// Goes on with a connection that has replaced the client's, such as TLS on top of it.
+    func read(from connection: Connection) {
+        downstream = connection
+        connection.handler = self
+        connection.startReading()
+    }
+
     /// Takes over a connection that arrived from another loop.
     func land(_ connection: Connection, _ arrival: ClientArrival) {
         downstream = connection

@@ -51,6 +51,7 @@ public final class Sites: Sendable {
     /// The endpoint for a TLS client that wants this host, if the service has its own certificate, or may have one: for
     /// a name of `hosts` without any certificate, only an agent can say that the node may read the requests.
     func passedEndpoint(of host: String, isServed: (String) -> Bool, hasCertificate: (String) -> Bool) -> String? {
+        guard !table.withLock({ $0.isDomain(host) }) else { return nil }
         let (passed, named) = table.withLock { ($0.passedEndpoint(of: host), $0.endpoint(ofConfigured: host)) }
         if let passed { return passed }
         guard let named, !isServed(named) else { return nil }

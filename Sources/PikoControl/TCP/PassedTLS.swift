@@ -13,22 +13,17 @@ extension ServerPhases {
             switch ServerName.read(bytes) {
             case .needsMore: return 0
             case .name(let host):
-                // The bare name belongs to piko.
                 let endpoint = sites.passedEndpoint(
                     of: host, isServed: server.isServed, hasCertificate: tls.hasCertificate(for:))
-                guard let endpoint, host.lowercased() != server.node.configuration.domain.lowercased() else { break }
-                client.downstream.onHandshake = nil
-                client.downstream.stopReading()
+                guard let endpoint else { break }
                 let refusals = server.node.refusals.tcp
-                client.begin(PlainArrival(endpoint: endpoint, carries: .tls, host: host, refusals: refusals), bytes)
-                return client.hasMoved ? bytes.count : 0
+                return client.passTLS(
+                    PlainArrival(endpoint: endpoint, carries: .tls, host: host, refusals: refusals), bytes)
             case .none: break
             }
         }
         guard let secure = server.startTLS(on: client.downstream) else { return nil }
-        client.downstream = secure
-        secure.handler = client
-        secure.startReading()
+        client.read(from: secure)
         return 0
     }
 }

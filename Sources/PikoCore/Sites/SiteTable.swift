@@ -21,6 +21,8 @@ public struct SiteTable: Sendable {
     private var domains: ServedHosts?
     /// Where people log in, and endpoints have their names.
     private var homes: [LoginNames] = []
+    /// `domain` in lower case.
+    private var domain = ""
     /// Changes whenever a name can mean something else.
     public private(set) var version: UInt64 = 0
 
@@ -67,6 +69,7 @@ public struct SiteTable: Sendable {
         self.hosts = HostNames(hosts, domains: domains)
         self.domains = domains.isEmpty ? nil : ServedHosts(domains)
         parts.configure(configuration.access)
+        domain = configuration.domain.lowercased()
         let home = configuration.domain.isEmpty ? nil : LoginNames(domain: configuration.domain)
         homes = [home, configuration.proxy.publicURL.map(LoginNames.init)].compactMap(\.self)
         version += 1
@@ -123,6 +126,11 @@ public struct SiteTable: Sendable {
 
     /// Whether the service had its own certificate when an agent connected last.
     public func passedLast(to endpoint: String) -> Bool { passedLast.contains(endpoint) }
+
+    /// Whether the host is `domain` itself. piko answers there, so no service gets its TLS connections.
+    public func isDomain(_ host: String) -> Bool {
+        Array(host.utf8).withUnsafeBytes { HostValue($0)?.foldedName == domain }
+    }
 
     /// The endpoint that a name of `hosts` stands for; nil if it is none of these names.
     public func endpoint(ofConfigured host: String) -> String? {

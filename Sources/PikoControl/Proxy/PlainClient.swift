@@ -49,6 +49,14 @@ extension ClientConnection {
         behindHead.unread = UnsafeRawBufferPointer(start: nil, count: 0)
     }
 
+    /// Connects a TLS client whose first message is in `bytes`. Returns how many of them it has taken.
+    func passTLS(_ arrival: PlainArrival, _ bytes: UnsafeRawBufferPointer) -> Int {
+        downstream.onHandshake = nil
+        downstream.stopReading()
+        begin(arrival, bytes)
+        return hasMoved ? bytes.count : 0
+    }
+
     private func beginRecord(_ arrival: PlainArrival) {
         guard startRecord(), let log = proxy.accessLog, log.isEnabled else { return }
         var (target, host, endpoint) = (
