@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The secret that a server makes for the tokens of its agents: what a damaged file means.
 
-import FoundationEssentials
+import Foundation
 import PikoCore
 import Testing
 
