@@ -10,9 +10,9 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
     if let entry = try? TableEntry(file: bytes) {
         guard let again = try? TableEntry(file: entry.file), again == entry else { fatalError("a file that changes") }
     }
-    if let question = TableQuestion(bytes[...]) {
-        precondition(TableQuestion(question.bytes[...]) == question, "a question that changes")
-        compare(question.entries)
+    if let query = TableQuery(bytes[...]) {
+        precondition(TableQuery(query.bytes[...]) == query, "a query that changes")
+        compare(query.entries)
     }
     if let part = TablePart(bytes[...]) {
         precondition(TablePart(part.bytes[...]) == part, "an answer that changes")

@@ -24,14 +24,14 @@ enum {
     KEY_MS = 3600000,          // or after an hour
     WORDS = 8,                 // of the window that refuses repeated packets, with 64 packets each
     TRY_MS = 400,              // how often each side asks the other one
-    TRY_AGAIN_MS = 200,        // after a question without an answer
+    TRY_AGAIN_MS = 200,        // after a probe without an answer
     QUIET_MS = 15000,          // a NAT may forget the way after 30 s
     LOST_MS = 800,             // without an answer for so long, packets take the stream
     DOUBT_MS = 400,            // the same while packets of the other side take the stream
     OFFER_KIND = 1,
     KEY_SIZE = CUV_SEAL_SECRET_SIZE,
     RANDOM = 8,
-    QUESTION = 1,              // kinds of messages between the two sides
+    PROBE = 1,                 // kinds of messages between the two sides
     ANSWER = 2,
 };
 
@@ -59,7 +59,7 @@ struct cuv_sealed {
     uint8_t random[2][RANDOM]; // what the answers from both addresses have to return
     uint64_t heard_ms;         // when the last packet came
     uint64_t asked_ms;
-    uint64_t unanswered_ms;    // when the first question without an answer was asked, or 0
+    uint64_t unanswered_ms;    // when the first probe without an answer was sent, or 0
 };
 
 // A loop has two sockets: one with a known address for the clients whose keys it makes, and one for those whose keys
@@ -118,7 +118,7 @@ static void send_to(cuv_sealed *sealed, const cuv_address *to, uint32_t number, 
 
 static void ask(cuv_sealed *sealed, bool other) {
     const cuv_address *to = other ? &sealed->candidate : &sealed->peer;
-    uint8_t text[1 + RANDOM] = {QUESTION};
+    uint8_t text[1 + RANDOM] = {PROBE};
     uint64_t now = cuv_loop_now_ms(sealed->port->loop);
     if (sealed->unanswered_ms == 0) {
         if (RAND_bytes(sealed->random[0], 2 * RANDOM) != 1) return;
@@ -220,7 +220,7 @@ static void follow(cuv_sealed *sealed, const cuv_address *from) {
 
 static void hear(cuv_sealed *sealed, const uint8_t *text, size_t count, const cuv_address *from) {
     if (count != 1 + RANDOM) return;
-    if (text[0] == QUESTION) {
+    if (text[0] == PROBE) {
         uint8_t answer[1 + RANDOM] = {ANSWER};
         memcpy(answer + 1, text + 1, RANDOM);
         return send_to(sealed, from, sealed->own.number | MESSAGE, answer, sizeof answer);

@@ -28,7 +28,7 @@ public struct EndpointDial: Sendable {
         request.isUpgrade = false
         return WebSocketDial.dial(request, on: loop) {
             switch $0 {
-            // Servers that do not know the question, and those of Piko 0.9, ask for the upgrade too.
+            // Servers that do not know the probe, and those of Piko 0.9, ask for the upgrade too.
             case .success, .failure(.refused(426, _)), .failure(.refused(400, "")): completion(nil)
             case .failure(let failure): completion(failure)
             }

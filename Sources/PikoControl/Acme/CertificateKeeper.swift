@@ -41,7 +41,7 @@ final class CertificateKeeper {
     /// Whether the node has joined its cluster, so that it knows what others have ordered.
     private var hasJoined = false
     private var orders: [String: AcmeDialogue] = [:]
-    private var questions: [String: RenewalQuery] = [:]
+    private var queries: [String: RenewalQuery] = [:]
     /// Handshakes that wait for a certificate, by its name.
     private var waiting: [String: [Answer]] = [:]
     /// What is on the shelf, with its version in the table.
@@ -79,8 +79,8 @@ final class CertificateKeeper {
     func end() {
         timer = nil
         for order in orders.values { order.cancel() }
-        for question in questions.values { question.cancel() }
-        (orders, questions) = ([:], [:])
+        for query in queries.values { query.cancel() }
+        (orders, queries) = ([:], [:])
         carryOut(care.end(records))
         for answer in waiting.values.joined() { answer(nil) }
         waiting = [:]
@@ -283,15 +283,15 @@ final class CertificateKeeper {
 
     /// Asks the authority when to renew.
     private func ask(_ name: String, _ id: String) {
-        let question = RenewalQuery()
-        questions[name] = question
-        question.onTime = { [weak self] in
+        let query = RenewalQuery()
+        queries[name] = query
+        query.onTime = { [weak self] in
             guard let self else { return }
             carryOut(care.hear($0, at: moment))
         }
-        question.ask(care.settings.directory, id, on: loop) { [weak self] answer in
+        query.ask(care.settings.directory, id, on: loop) { [weak self] answer in
             guard let self else { return }
-            questions[name] = nil
+            queries[name] = nil
             guard !name.isEmpty else { return lookSoon() }
             let share = Double.random(in: 0...1)
             carryOut(care.advised(name, record(name, table[Self.kind, name]), answer, share: share, at: moment))

@@ -156,8 +156,8 @@ final class AdminConnection: ConnectionHandler {
         switch gate.admit(head) {
         case .granted(let token): then(bearer(of: token))
         case .refused(let fault): then(.failure(AdminRefusal(fault)))
-        case .unverified(let question):
-            ticket = gate.ask(question) { [self] verdict in
+        case .unverified(let token):
+            ticket = gate.ask(token) { [self] verdict in
                 ticket = nil
                 then(verdict.mapError { AdminRefusal($0) }.flatMap(bearer(of:)))
             }

@@ -141,9 +141,9 @@ final class AdminOrders {
 
     /// Asks all nodes what they know about the name. Those that know of the order have ended its connections by now.
     private func follow(_ order: Order, _ outcome: Outcome, _ completion: @escaping (Visitors.Traces) -> Void) {
-        var question = AdminRequest(
-            Visitors.question(about: order.name, order.revokes ? outcome.versions : []))
-        question.credentials = order.credentials
+        var lookup = AdminRequest(
+            Visitors.lookup(about: order.name, order.revokes ? outcome.versions : []))
+        lookup.credentials = order.credentials
         let others = node.otherNodes
         var sum = Visitors.Traces()
         var missing = others.count + 1
@@ -153,20 +153,20 @@ final class AdminOrders {
             if missing == 0 { completion(sum) }
         }
         for other in others {
-            forwards.ask(other.adminAddress, question, timeout: Self.timeout) {
+            forwards.ask(other.adminAddress, lookup, timeout: Self.timeout) {
                 take($0.status == 200 ? Visitors.Traces(json: $0.body) : nil)
             }
         }
-        traces(question) { take($0) }
+        traces(lookup) { take($0) }
     }
 
     /// What this node knows about a name, after its loops have obeyed the last order.
-    func traces(_ question: AdminRequest, _ completion: @escaping (Visitors.Traces) -> Void) {
-        let lockOuts = (question.query["orders"] ?? "").split(separator: ",").compactMap { UInt64($0) }
+    func traces(_ lookup: AdminRequest, _ completion: @escaping (Visitors.Traces) -> Void) {
+        let lockOuts = (lookup.query["orders"] ?? "").split(separator: ",").compactMap { UInt64($0) }
         LoopQuery.start(from: node.loops, to: loop) { _ in
             true
         } completion: { [visitors = node.visitors] _ in
-            completion(visitors.traces(of: question.query["name"] ?? "", lockOuts))
+            completion(visitors.traces(of: lookup.query["name"] ?? "", lockOuts))
         }
     }
 

@@ -133,9 +133,9 @@ final class AdminPages {
             answer(.json(rows.page))
         }
         for other in others {
-            var question = AdminRequest("/status/upstream/agents")
-            question.credentials = request.credentials
-            forwards.ask(other.adminAddress, question) {
+            var lookup = AdminRequest("/status/upstream/agents")
+            lookup.credentials = request.credentials
+            forwards.ask(other.adminAddress, lookup) {
                 // A row of its own, so that nobody takes the node's agents for missing.
                 var silent = AgentRow(endpoint: "?")
                 silent.node = "\(other.id) (no answer)"

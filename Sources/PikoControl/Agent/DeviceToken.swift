@@ -96,7 +96,7 @@ final class DeviceToken {
     private var renewedAt: UInt64?
     private var pause: UInt64 = 1_000
     /// When the device may ask again because of a refused tunnel, in milliseconds of the loop's clock.
-    private var nextQuestion: UInt64 = 0
+    private var nextRequest: UInt64 = 0
     private var reported: Set<String> = []
 
     private var file: String { configuration.connect.tokenFile }
@@ -165,11 +165,11 @@ final class DeviceToken {
     func wasRefused(_ endpoint: String) {
         guard exchange == nil, own != nil else { return }
         refused = endpoint
-        if loop.now < nextQuestion { timer?.arm(nextQuestion - loop.now) } else { look() }
+        if loop.now < nextRequest { timer?.arm(nextRequest - loop.now) } else { look() }
     }
 
     private func doubtToken() {
-        nextQuestion = loop.now + 1_000
+        nextRequest = loop.now + 1_000
         let last = own
         // Another agent of this machine may have a newer token already.
         readOwnFile()

@@ -162,30 +162,30 @@ extension DeviceNaming {
     }
 
     /// - Parameter awaits: asks others whether they are still there. Returns false if they are.
-    func answer(_ question: TokenRequest, _ auth: AuthConfiguration, awaits: (Rivals) -> Bool) -> Reply {
-        let host = question.agent.address?.host ?? ""
+    func answer(_ request: TokenRequest, _ auth: AuthConfiguration, awaits: (Rivals) -> Bool) -> Reply {
+        let host = request.agent.address?.host ?? ""
         let tokens = DeviceTokens(
             auth: auth, now: TimeOfDay.seconds, changes: changes(of:),
             lastHost: { node.agents.newest(of: $0).map { Self.host($0.address) } })
         var answer: DeviceTokens.Answer
-        switch tokens.answer(to: question.agent.grant, secret: question.secret, machine: question.machine, host: host) {
+        switch tokens.answer(to: request.agent.grant, secret: request.secret, machine: request.machine, host: host) {
         case .failure(let refusal): return .refused(refusal)
         case .success(let first): answer = first
         }
         guard !isLockedOut(answer.name) else { return .lockedOut }
-        var agent = question.agent
+        var agent = request.agent
         agent.device = answer.name
         // A device that renews its token has its tunnels, unless a node has refused one.
-        let asksForName = answer.isFirst || question.refused != nil
-        let others = asksForName ? rivals(of: agent, at: question.refused ?? answer.name) : nil
+        let asksForName = answer.isFirst || request.refused != nil
+        let others = asksForName ? rivals(of: agent, at: request.refused ?? answer.name) : nil
         if let others {
             if awaits(others) { return .wait }
             answer = tokens.answer(insteadOf: answer, place: agent.place ?? TokenID.random())
             guard !isLockedOut(answer.name) else { return .lockedOut }
         }
         if let ownName = answer.ownName, let time = try? swap(answer.name, ownName) { answer.since = time }
-        if let bearer = question.agent.bearer, !answer.isFirst { noteRenewal(of: present(bearer), question) }
-        record(answer, question, copyOf: others)
+        if let bearer = request.agent.bearer, !answer.isFirst { noteRenewal(of: present(bearer), request) }
+        record(answer, request, copyOf: others)
         return .token(name: answer.name, tokens.token(for: answer))
     }
 
@@ -196,10 +196,10 @@ extension DeviceNaming {
     private func isLockedOut(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
 
     /// Whether a device may exchange a token that has expired.
-    func admitsExpired(_ question: TokenRequest) -> Bool {
-        guard let bearer = question.agent.bearer.map(present) else { return false }
+    func admitsExpired(_ request: TokenRequest) -> Bool {
+        guard let bearer = request.agent.bearer.map(present) else { return false }
         if isStillUsed(bearer) { return true }
-        if renewal(of: bearer, question.agent).isCopy { reportOldToken(of: bearer, from: question.agent.address) }
+        if renewal(of: bearer, request.agent).isCopy { reportOldToken(of: bearer, from: request.agent.address) }
         return false
     }
 
@@ -220,13 +220,13 @@ extension DeviceNaming {
     }
 
     /// Notices a copy of a token that its device has replaced, and remembers a device that cannot write.
-    private func noteRenewal(of bearer: TokenBearer, _ question: TokenRequest) {
-        var renewal = renewal(of: bearer, question.agent)
-        renewal.cannotWrite = question.cannotWrite
+    private func noteRenewal(of bearer: TokenBearer, _ request: TokenRequest) {
+        var renewal = renewal(of: bearer, request.agent)
+        renewal.cannotWrite = request.cannotWrite
         let last = machine(of: bearer.name)
         if renewal.staysInUse { node.agents.noteUse(of: bearer) }
         if renewal.isCopy {
-            reportOldToken(of: bearer, from: question.agent.address)
+            reportOldToken(of: bearer, from: request.agent.address)
         } else if renewal.madeAt > last?.renewed ?? 0 {
             var machine = last ?? DeviceMachine(place: "", address: "", endpoint: bearer.name)
             machine.renewed = renewal.madeAt
@@ -244,8 +244,8 @@ extension DeviceNaming {
         }
     }
 
-    private func record(_ answer: DeviceTokens.Answer, _ question: TokenRequest, copyOf others: Rivals?) {
-        let address = question.agent.address?.description ?? ""
+    private func record(_ answer: DeviceTokens.Answer, _ request: TokenRequest, copyOf others: Rivals?) {
+        let address = request.agent.address?.description ?? ""
         node.audit.device(answer.name, .info, answer.isFirst ? "device enrolled" : "token renewed") {
             $0.add("name", answer.name)
             $0.add("key", answer.key)

@@ -5,7 +5,7 @@
 
 import PikoCore
 
-/// A device's question for a token.
+/// A device's request for a token.
 struct DeviceTokens {
     static let path = "/piko/v1/token"
     /// The field with a text that only this device knows. Its name follows from it.

@@ -29,7 +29,7 @@ final class TokenAuthority: Sendable {
         var source: LoopBound<KeySetSource>?
         /// The number of key sets received so far.
         var taken = 0
-        var questions: VerificationQueue<Waiting>
+        var jobs: VerificationQueue<Waiting>
         /// Whether the queue is currently verifying tokens.
         var isJudging = false
 
@@ -40,10 +40,10 @@ final class TokenAuthority: Sendable {
         mutating func hold(_ number: UInt64, judgedBy keySet: Int) -> Hold {
             guard let source else { return .refused(faultOfUnknownKey) }
             guard taken == keySet else {
-                questions.putBack(number)
+                jobs.putBack(number)
                 return .again
             }
-            return questions.hold(number) ? .waits(source) : .refused(.overloaded)
+            return jobs.hold(number) ? .waits(source) : .refused(.overloaded)
         }
     }
 
@@ -81,9 +81,9 @@ final class TokenAuthority: Sendable {
         let keys =
             configuration.jwks.endpoint.isEmpty
             ? try SignatureKeys(configuration, name: name) : old?.keys(of: configuration.jwks.endpoint)
-        let questions = VerificationQueue<Waiting>(maxInLine: maxInLine, maxWaiting: Self.most)
+        let jobs = VerificationQueue<Waiting>(maxInLine: maxInLine, maxWaiting: Self.most)
         state = Mutex(
-            State(verifier: TokenVerifier(rules: TokenRules(configuration), keys: keys), questions: questions))
+            State(verifier: TokenVerifier(rules: TokenRules(configuration), keys: keys), jobs: jobs))
     }
 
     /// The keys read from this key set; nil if nothing was read yet or if it is another set.
@@ -94,11 +94,11 @@ final class TokenAuthority: Sendable {
     /// False until the key set was read once.
     var hasKeys: Bool { state.withLock { $0.verifier.keys != nil } }
 
-    /// Verifies a token. `answer` runs once, on any thread, unless the question is withdrawn before. It runs inside
+    /// Verifies a token. `answer` runs once, on any thread, unless the job is withdrawn before. It runs inside
     /// this call if too many tokens are already waiting.
-    /// - Returns: the question's number, for `withdraw`; nil if it was answered already.
+    /// - Returns: the job's number, for `withdraw`; nil if it was answered already.
     func ask(_ token: [UInt8], _ answer: @escaping Answer) -> UInt64? {
-        guard let number = state.withLock({ $0.questions.add(Waiting(token: token, answer: answer)) }) else {
+        guard let number = state.withLock({ $0.jobs.add(Waiting(token: token, answer: answer)) }) else {
             answer(.failure(.overloaded))
             return nil
         }
@@ -106,8 +106,8 @@ final class TokenAuthority: Sendable {
         return number
     }
 
-    /// Cancels a question; its token is not verified.
-    func withdraw(_ number: UInt64) { state.withLock { $0.questions.withdraw(number) } }
+    /// Cancels a job; its token is not verified.
+    func withdraw(_ number: UInt64) { state.withLock { $0.jobs.withdraw(number) } }
 
     /// Verifies a token on the calling thread, without waiting for a key set.
     func askNow(_ token: [UInt8]) -> Result<TokenGrant, TokenFault> {
@@ -144,7 +144,7 @@ final class TokenAuthority: Sendable {
 
     private func next() -> VerificationQueue<Waiting>.Next? {
         state.withLock { state in
-            let next = state.questions.next()
+            let next = state.jobs.next()
             state.isJudging = next != nil
             return next
         }
@@ -152,7 +152,7 @@ final class TokenAuthority: Sendable {
 
     /// Runs on the queue.
     private func judge(_ next: VerificationQueue<Waiting>.Next) {
-        let (verdict, keySet) = verdict(on: next.question.token)
+        let (verdict, keySet) = verdict(on: next.job.token)
         switch verdict {
         case .granted(let grant): close(next.number, .success(grant))
         case .refused(let fault): close(next.number, .failure(fault))
@@ -164,7 +164,7 @@ final class TokenAuthority: Sendable {
     }
 
     private func close(_ number: UInt64, _ answer: Result<TokenGrant, TokenFault>) {
-        state.withLock { $0.questions.close(number) }?.answer(answer)
+        state.withLock { $0.jobs.close(number) }?.answer(answer)
     }
 
     private var faultOfUnknownKey: TokenFault { state.withLock { $0.faultOfUnknownKey } }
@@ -180,7 +180,7 @@ final class TokenAuthority: Sendable {
     }
 
     /// Whether any token is still waiting for a key set.
-    private var isAwaited: Bool { state.withLock { $0.questions.hasWaiting } }
+    private var isAwaited: Bool { state.withLock { $0.jobs.hasWaiting } }
 
     // MARK: The key set
 
@@ -225,7 +225,7 @@ final class TokenAuthority: Sendable {
     }
 
     private func settle() {
-        state.withLock { $0.questions.release() }
+        state.withLock { $0.jobs.release() }
         judgeSoon()
     }
 }

@@ -61,9 +61,9 @@ final class TokenGate {
     typealias Verdict = Result<CheckedToken, TokenFault>
 
     private struct Wait {
-        let question: UnverifiedToken
+        let unverified: UnverifiedToken
         let answer: (Verdict) -> Void
-        /// The authority's number of the question; nil if it was answered already.
+        /// The authority's number of the job; nil if it was answered already.
         var number: UInt64?
     }
 
@@ -128,31 +128,33 @@ final class TokenGate {
     }
 
     /// Verifies a token. `answer` runs once, in a later loop turn, unless `cancel` is called before.
-    func ask(_ question: UnverifiedToken, _ answer: @escaping (Verdict) -> Void) -> UInt64 {
+    func ask(_ unverified: UnverifiedToken, _ answer: @escaping (Verdict) -> Void) -> UInt64 {
         lastTicket += 1
-        pose(Wait(question: question, answer: answer), lastTicket)
+        pose(Wait(unverified: unverified, answer: answer), lastTicket)
         return lastTicket
     }
 
     private func pose(_ wait: Wait, _ ticket: UInt64) {
         waits[ticket] = wait
-        waits[ticket]?.number = wait.question.authority.ask(wait.question.token) { [mail] verdict in
+        waits[ticket]?.number = wait.unverified.authority.ask(wait.unverified.token) { [mail] verdict in
             mail.post { $0.gate?.take(verdict, ticket) }
         }
     }
 
-    /// The question as a policy asks it. The finding is a verdict.
-    func question(_ question: UnverifiedToken) -> PolicyQuestion {
+    /// The verification as a policy waits for it. The finding is a verdict.
+    func question(_ unverified: UnverifiedToken) -> PolicyQuestion {
         PolicyQuestion { [self] done in
-            let ticket = ask(question, done)
+            let ticket = ask(unverified, done)
             return { [self] in cancel(ticket) }
         } askNow: { [self] in
-            askNow(question)
+            askNow(unverified)
         }
     }
 
     /// Verifies a token within this call, for callers that cannot wait.
-    func askNow(_ question: UnverifiedToken) -> Verdict { settle(question, question.authority.askNow(question.token)) }
+    func askNow(_ unverified: UnverifiedToken) -> Verdict {
+        settle(unverified, unverified.authority.askNow(unverified.token))
+    }
 
     /// What the expired token of a request permitted. Call it only after the token was refused for that reason: this
     /// verifies the signature again, on the loop.
@@ -179,43 +181,43 @@ final class TokenGate {
     /// Cancels a verification; its `answer` does not run.
     func cancel(_ ticket: UInt64) {
         guard let wait = waits.removeValue(forKey: ticket), let number = wait.number else { return }
-        wait.question.authority.withdraw(number)
+        wait.unverified.authority.withdraw(number)
     }
 
     private func take(_ verdict: Result<TokenGrant, TokenFault>, _ ticket: UInt64) {
         guard let wait = waits.removeValue(forKey: ticket) else { return }
-        if wait.question.version == tokens.version { return wait.answer(settle(wait.question, verdict)) }
+        if wait.unverified.version == tokens.version { return wait.answer(settle(wait.unverified, verdict)) }
         askAgain(wait, ticket)
     }
 
     /// Asks again, because the verdict is based on keys or rules that are no longer in effect.
     private func askAgain(_ wait: Wait, _ ticket: UInt64) {
-        let old = wait.question
+        let old = wait.unverified
         let version = tokens.version
         guard tokens.areAsked else {
             return wait.answer(.success(CheckedToken(old.field, old.value, grant: nil, version: version)))
         }
         do throws(TokenFault) {
-            let question = UnverifiedToken(
+            let unverified = UnverifiedToken(
                 field: old.field, value: old.value, token: old.token, tenant: old.tenant,
                 authority: try tokens.authority(tenant: old.tenant), version: version)
-            pose(Wait(question: question, answer: wait.answer), ticket)
+            pose(Wait(unverified: unverified, answer: wait.answer), ticket)
         } catch {
             wait.answer(.failure(error))
         }
     }
 
-    private func settle(_ question: UnverifiedToken, _ verdict: Result<TokenGrant, TokenFault>) -> Verdict {
+    private func settle(_ unverified: UnverifiedToken, _ verdict: Result<TokenGrant, TokenFault>) -> Verdict {
         verdict.map { grant in
-            if question.version == tokens.version { keep(question, grant) }
-            return CheckedToken(question.field, question.value, grant: grant, version: question.version)
+            if unverified.version == tokens.version { keep(unverified, grant) }
+            return CheckedToken(unverified.field, unverified.value, grant: grant, version: unverified.version)
         }
     }
 
-    private func keep(_ question: UnverifiedToken, _ grant: TokenGrant) {
-        if question.version != version { forget(question.version) }
+    private func keep(_ unverified: UnverifiedToken, _ grant: TokenGrant) {
+        if unverified.version != version { forget(unverified.version) }
         tokens.visitors.note(grant.bearer)
-        cache.keep(question.token, tenant: Array(question.tenant.utf8), grant)
+        cache.keep(unverified.token, tenant: Array(unverified.tenant.utf8), grant)
     }
 
     private func forget(_ version: UInt64) {

@@ -64,7 +64,7 @@ final class Visitors: Sendable {
     private let state = Mutex(State())
 
     /// The target with which a node asks another one.
-    static func question(about name: String, _ lockOuts: [UInt64]) -> String {
+    static func lookup(about name: String, _ lockOuts: [UInt64]) -> String {
         let orders = lockOuts.map { String($0) }.joined(separator: ",")
         return "/status/visitors?name=\(PercentEncoding.pathSegment(name))&orders=\(orders)"
     }

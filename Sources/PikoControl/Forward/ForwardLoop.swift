@@ -24,10 +24,10 @@ final class ForwardLoop: EndingLoop {
     private var packetPorts: [PacketPort] = []
     private let packetClients = OpenConnections()
     /// Asks the server about the endpoints at the start.
-    private var question: WebSocketDial?
+    private var probe: WebSocketDial?
     /// Milliseconds until a server that was not reached is asked again, for `piko forward status`.
     private static let pause: UInt64 = 10_000
-    private var nextQuestion: Timer?
+    private var nextProbe: Timer?
     /// The paths of Unix sockets, which are deleted when draining.
     private var sockets: [SocketFile] = []
 
@@ -84,8 +84,8 @@ final class ForwardLoop: EndingLoop {
     func ask(about ports: ArraySlice<PortConfiguration>, isRepeated: Bool = false) {
         guard let port = ports.first else { return }
         do throws(DialFailure) {
-            question = try settings(port.protocol).ask(about: port.endpointID, on: loop) { [unowned self] in
-                question = nil
+            probe = try settings(port.protocol).ask(about: port.endpointID, on: loop) { [unowned self] in
+                probe = nil
                 answered($0, about: ports, isRepeated)
             }
         } catch {
@@ -101,15 +101,15 @@ final class ForwardLoop: EndingLoop {
         if failure == nil { status.note([]) }
         if isReached { return ask(about: ports.dropFirst()) }
         // The others would only say the same about the server.
-        nextQuestion = Timer(on: loop) { [unowned self] in ask(about: ports, isRepeated: true) }
-        nextQuestion?.arm(Self.pause)
+        nextProbe = Timer(on: loop) { [unowned self] in ask(about: ports, isRepeated: true) }
+        nextProbe?.arm(Self.pause)
     }
 
     /// Stops accepting connections; open ones continue, except those that are interrupted.
     func drain() {
-        question?.cancel()
-        question = nil
-        nextQuestion = nil
+        probe?.cancel()
+        probe = nil
+        nextProbe = nil
         for listener in listeners { listener.close() }
         listeners = []
         for port in packetPorts { port.close() }

@@ -22,8 +22,8 @@ struct GossipSealing {
         return SealedPackets(keys, life: Self.random(), epoch: system.next(), now: now)
     }
 
-    func exchange(asking question: [UInt8]) -> SealedExchange {
-        SealedExchange(asking: question, keys: keys, random: Self.random())
+    func exchange(asking request: [UInt8]) -> SealedExchange {
+        SealedExchange(asking: request, keys: keys, random: Self.random())
     }
 
     func exchangeToAnswer() -> SealedExchange { SealedExchange(answeringWith: keys, random: Self.random()) }

@@ -334,7 +334,7 @@ final class GossipShell {
         inbound[ObjectIdentifier(stream)] = Inbound(stream: stream, dial: dial)
     }
 
-    /// Sends a question about the shared table to a member.
+    /// Sends a query about the shared table to a member.
     private func ask(_ member: String, _ message: [UInt8], _ completion: @escaping ([UInt8]?) -> Void) {
         call(message, gossip.state(member)?.peer.address ?? "", .tablePart, completion: completion)
     }

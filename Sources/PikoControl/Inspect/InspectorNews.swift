@@ -5,7 +5,7 @@
 import PikoCore
 import PikoEngine
 
-/// Answers questions about the list.
+/// Answers queries about the list.
 final class InspectorNews {
     private let inspection: Inspection
     private let loop: EventLoop

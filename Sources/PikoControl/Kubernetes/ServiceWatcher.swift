@@ -13,7 +13,7 @@ final class ServiceWatcher {
     private static let watchTime = 300
     /// Milliseconds for a whole list.
     private static let listTime: UInt64 = 30_000
-    /// Milliseconds before the next question after a failure.
+    /// Milliseconds before the next request after a failure.
     private static let pauses: (first: UInt64, longest: UInt64) = (500, 10_000)
     /// The API server accepts no objects of this size.
     private static let longestLine = 8 << 20
@@ -36,7 +36,7 @@ final class ServiceWatcher {
     /// The line of the answer that has not ended yet.
     private var line: [UInt8] = []
     private var pause = pauses.first
-    /// When the last question was asked, by the loop's clock.
+    /// When the last request was sent, by the loop's clock.
     private var askedAt: UInt64 = 0
     private var lastFailure = ""
 
@@ -85,7 +85,7 @@ final class ServiceWatcher {
         let request: PageRequest
         do throws(DialFailure) {
             request = try account.request(
-                watch.question(account.namespace, seconds: Self.watchTime), timeout: time, tls: tls)
+                watch.request(account.namespace, seconds: Self.watchTime), timeout: time, tls: tls)
         } catch {
             return fail(error.description)
         }

@@ -240,7 +240,7 @@ final class AccessLogEntry {
     fileprivate private(set) var bytes: UnsafeMutableRawBufferPointer
     fileprivate private(set) var count = 0
     fileprivate private(set) var wasCut = false
-    /// The request is the question of a forward, or opens a connection for it.
+    /// The request is the probe of a forward, or opens a connection for it.
     fileprivate var isOfForward = false
 
     fileprivate init() { bytes = .allocate(byteCount: 512, alignment: 16) }

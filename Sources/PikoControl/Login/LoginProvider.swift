@@ -97,7 +97,7 @@ final class LoginProvider: Sendable {
     /// Whether the provider is known to ask who it is if it has to.
     var canAsk: Bool {
         configuration.isMicrosoft || configuration.isGoogle
-            || known.withLock { $0.metadata?.prompts?.contains(configuration.question) ?? false }
+            || known.withLock { $0.metadata?.prompts?.contains(configuration.prompt) ?? false }
     }
 
     /// Stops asking for groups, until the metadata is read again.
@@ -130,7 +130,7 @@ final class LoginProvider: Sendable {
             "state": state, "nonce": nonce, "code_challenge_method": "S256",
             "code_challenge": Base64URL.encode(Digest.sha256.hash(Array(verifier.utf8))),
         ]
-        if attempt.asksWho { query.append("prompt", configuration.question) }
+        if attempt.asksWho { query.append("prompt", configuration.prompt) }
         return query.added(to: metadata.authorization)
     }
 }

@@ -181,7 +181,7 @@ final class AccessPolicy: Policy {
                 switch answer(to: request) {
                 case .granted(let checked): verdict = .success(checked)
                 case .refused(let fault): verdict = .failure(fault)
-                case .unverified(let question): return .wait(gate.question(question))
+                case .unverified(let token): return .wait(gate.question(token))
                 }
             }
         }

@@ -35,7 +35,7 @@ final class TokenRemovalPolicy: Policy {
         switch answer(to: value) {
         case .granted(let checked): return settle(.success(checked), value, request)
         case .refused: return .pass
-        case .unverified(let question): return .wait(gate.question(question))
+        case .unverified(let token): return .wait(gate.question(token))
         }
     }
 

@@ -132,9 +132,9 @@ final class NodeTable: Sendable {
     }
 
     /// What another member asks for.
-    func answer(_ question: TableQuery) -> TablePart {
-        merge(question.entries)
-        return state.withLock { $0.news(after: question.run == $0.mark.run ? question.after : 0) }.part()
+    func answer(_ query: TableQuery) -> TablePart {
+        merge(query.entries)
+        return state.withLock { $0.news(after: query.run == $0.mark.run ? query.after : 0) }.part()
     }
 
     /// Waits until the disk has everything.

@@ -60,9 +60,9 @@ final class TableExchange {
     /// - Returns: what the others are told about this node's table.
     func tick() -> TableMark {
         let mark = table.mark
-        for question in reading.due(own: mark, now: loop.now, using: &random) {
-            call(TableQuery(run: question.run, after: question.after).bytes, question.member) { [unowned self] in
-                take($0, from: question.member)
+        for query in reading.due(own: mark, now: loop.now, using: &random) {
+            call(TableQuery(run: query.run, after: query.after).bytes, query.member) { [unowned self] in
+                take($0, from: query.member)
             }
         }
         return mark
@@ -77,7 +77,7 @@ final class TableExchange {
         reading.answered(member, part, now: loop.now)
     }
 
-    /// Returns the answer to another member's question; nil if the message is not a question.
+    /// Returns the answer to another member's query; nil if the message is not a query.
     func answer(_ message: [UInt8]) -> [UInt8]? { TableQuery(message[...]).map { table.answer($0).bytes } }
 
     /// Tells all members about an entry now. `completion` runs once, in a later loop turn, after at most 3 s.
@@ -91,9 +91,9 @@ final class TableExchange {
         tellings[number] = Telling(reach: reach, waiting: Set(reached), timer: timer, completion: completion)
         timer.arm(reached.isEmpty ? 0 : Self.timeout)
         for member in reached {
-            // This question needs no entries in return.
-            let question = TableQuery(run: reading.mark(of: member)?.run ?? 0, after: .max, entries: [entry])
-            call(question.bytes, member) { [unowned self] answer in
+            // This query needs no entries in return.
+            let query = TableQuery(run: reading.mark(of: member)?.run ?? 0, after: .max, entries: [entry])
+            call(query.bytes, member) { [unowned self] answer in
                 guard answer != nil, tellings[number]?.waiting.remove(member) != nil else { return }
                 tellings[number]?.reach.told.append(member)
                 if tellings[number]?.waiting.isEmpty == true { end(number) }

@@ -21,7 +21,7 @@ final class AgentMemory: Sendable {
         var connection: ListenerName?
         /// How often this node has refused another tunnel of the listener since, because it is draining.
         var refusals = 0
-        /// Whether the agent has answered the last question; nil: not yet.
+        /// Whether the agent has answered the last probe; nil: not yet.
         var isThere: Bool?
     }
 

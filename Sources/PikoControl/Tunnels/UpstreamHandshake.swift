@@ -156,8 +156,8 @@ final class UpstreamHandshake: ConnectionHandler {
             grant = checked.grant
             return .success(())
         case .refused(let fault): return .failure(fault)
-        case .unverified(let question):
-            wait(for: gate.question(question))
+        case .unverified(let token):
+            wait(for: gate.question(token))
             return nil
         }
     }
@@ -484,9 +484,9 @@ final class UpstreamHandshake: ConnectionHandler {
         guard head.traits.method == .post else { return refuse(connection, 405, "method not allowed", count) }
         let upstream = server.node.configuration.upstream
         let auth = upstream.tenants.first { tenant.elementsEqual($0.id.utf8) }?.auth ?? upstream.auth
-        let question = DeviceNaming.TokenRequest(head.fields, agent)
+        let request = DeviceNaming.TokenRequest(head.fields, agent)
         let naming = DeviceNaming(node: server.node)
-        switch naming.answer(question, auth, awaits: awaits) {
+        switch naming.answer(request, auth, awaits: awaits) {
         case .wait: return 0
         case .refused(let refusal): return refuse(connection, refusal.status, refusal.text, count)
         case .lockedOut: return refuse(connection, .revoked, count)

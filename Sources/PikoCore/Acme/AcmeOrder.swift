@@ -49,7 +49,7 @@ public struct AcmeOrder: Sendable {
     private var authorization: AcmeObject?
     private var stage = Stage.begun
 
-    private var question = Request.directory
+    private var lastRequest = Request.directory
     private var repeats = 0
     private var waited: UInt64 = 0
     private var isRested = false
@@ -88,7 +88,7 @@ public struct AcmeOrder: Sendable {
         wish = WrittenTime.wait(answer.retryAfter, now: now)
         guard (200..<300).contains(answer.status) else { return refused(answer) }
         repeats = 0
-        switch question {
+        switch lastRequest {
         case .directory:
             guard answer.object.newNonce != nil, answer.object.newAccount != nil, answer.object.newOrder != nil else {
                 return .failed(AcmeFailure("acme.directory: expected the directory of an ACME server"))
@@ -171,21 +171,21 @@ public struct AcmeOrder: Sendable {
         return next()
     }
 
-    private mutating func ask(_ question: Request, _ url: String?, _ payload: String? = nil) -> AcmeStep {
+    private mutating func ask(_ kind: Request, _ url: String?, _ payload: String? = nil) -> AcmeStep {
         guard let url, !url.isEmpty else { return .failed(AcmeFailure("the authority leaves out a URL")) }
-        self.question = question
+        lastRequest = kind
         isRested = false
         var request = AcmeRequest(url: url, payload: payload)
         guard payload != nil else { return .send(request) }
-        if question != .account { request.signer = .account(account) }
+        if kind != .account { request.signer = .account(account) }
         request.nonce = nonce ?? ""
         nonce = nil  // each one is good for one request
         return .send(request)
     }
 
     /// Asks how it is going, after a pause.
-    private mutating func restThen(_ question: Request, _ url: String) -> AcmeStep {
-        isRested ? ask(question, url, "") : rest(min(max(wish ?? min(1 + waited / 10, 10), 1), Self.longestWait))
+    private mutating func restThen(_ kind: Request, _ url: String) -> AcmeStep {
+        isRested ? ask(kind, url, "") : rest(min(max(wish ?? min(1 + waited / 10, 10), 1), Self.longestWait))
     }
 
     private mutating func rest(_ seconds: UInt64) -> AcmeStep {
@@ -202,7 +202,7 @@ public struct AcmeOrder: Sendable {
         let mayRepeat = repeats <= Self.maxRepeats
         switch problem {
         case "badNonce" where mayRepeat: return next()
-        case "accountDoesNotExist" where mayRepeat && question != .account:
+        case "accountDoesNotExist" where mayRepeat && lastRequest != .account:
             account = ""
             return next()
         case "orderNotReady" where mayRepeat:
@@ -214,7 +214,7 @@ public struct AcmeOrder: Sendable {
         let isBusy = answer.status == 0 || answer.status == 429 || answer.status >= 500
         let seconds = wish ?? (answer.status == 429 ? .max : UInt64(repeats))
         if isBusy, mayRepeat, repeats <= 3, seconds <= Self.longestWait { return rest(max(seconds, 1)) }
-        if question == .order, replaced != nil, !isBusy {
+        if lastRequest == .order, replaced != nil, !isBusy {
             replaced = nil  // perhaps somebody has replaced the certificate already
             return next()
         }

@@ -69,7 +69,7 @@ public struct CertificateCare: Sendable {
     private static let maxOrders = 5
     /// Milliseconds for which a client is remembered.
     private static let patience: UInt64 = 60_000
-    /// Milliseconds between two questions for the authority's time.
+    /// Milliseconds between two queries for the authority's time.
     private static let pause: UInt64 = 60_000
     /// Milliseconds until this member tries again to write to its disk. Others can order meanwhile.
     private static let diskPause: UInt64 = 600_000
@@ -86,7 +86,7 @@ public struct CertificateCare: Sendable {
     /// What this member orders: the certificate that is to be replaced, and the last sign of life.
     private var orders: [String: (old: UInt64?, beatAt: UInt64)] = [:]
     /// Names for which the authority is asked when to renew, and who had begun an order then, and died.
-    private var questions: [String: String] = [:]
+    private var queries: [String: String] = [:]
     /// The last failure before somebody has started or repaired this member, by name; nil: not read yet.
     private var forgiven: [String: UInt64]?
     /// Names for which clients wait, and since when.
@@ -228,7 +228,7 @@ public struct CertificateCare: Sendable {
         switch result {
         case .success:
             (notes.failures, notes.failed, notes.reason, notes.refused) = (0, 0, "", [])
-            (notes.pausedUntil, notes.renewal, notes.question) = (0, 0, now)
+            (notes.pausedUntil, notes.renewal, notes.nextQuery) = (0, 0, now)
         case .failure(let failure):
             // The authority does not count what never reached it, so the next try need not wait for a day.
             let endsSoon = failure.isOutage || failure.lacksRecord
@@ -253,11 +253,11 @@ public struct CertificateCare: Sendable {
     ) -> [Step] {
         let now = now(at: moment)
         var notes = record.notes
-        guard questions.removeValue(forKey: name) == notes.member, record.certificate != nil else { return [] }
+        guard queries.removeValue(forKey: name) == notes.member, record.certificate != nil else { return [] }
         notes.member = ""
         let advice = answer.flatMap { RenewalAdvice($0, old: notes.renewal, share: share, now: now) }
         notes.renewal = advice?.renewal ?? notes.renewal
-        notes.question = advice?.next ?? now + RenewalAdvice.usualPause
+        notes.nextQuery = advice?.next ?? now + RenewalAdvice.usualPause
         return [.write(name, notes)]
     }
 
@@ -400,8 +400,8 @@ public struct CertificateCare: Sendable {
     // MARK: The authority's time and advice
 
     private mutating func ask(_ name: String, _ id: String, _ notes: OrderNotes) -> Bool {
-        if questions.count < Self.maxOrders, questions[name] == nil {
-            questions[name] = notes.member
+        if queries.count < Self.maxOrders, queries[name] == nil {
+            queries[name] = notes.member
             steps.append(.ask(name, id: id))
         }
         return true

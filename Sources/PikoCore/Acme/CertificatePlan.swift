@@ -119,7 +119,7 @@ public struct CertificatePlan: Sendable {
 
     private func need(_ known: Known, now: UInt64) -> Step {
         if let span = known.span, span.end > now, now < known.renewal {
-            return now >= known.notes.question + politeness ? .ask : .nothing
+            return now >= known.notes.nextQuery + politeness ? .ask : .nothing
         }
         return known.isWanted && now >= known.nextTry(now: now) ? .claim : .nothing
     }

@@ -71,7 +71,7 @@ public struct RenewalAdvice: Equatable, Sendable {
     /// When to ask again.
     public let next: UInt64
 
-    /// Seconds until the next question if the authority does not say, or does not answer.
+    /// Seconds until the next query if the authority does not say, or does not answer.
     public static let usualPause: UInt64 = 6 * 3600
 
     /// Reads the authority's answer. Returns nil if it contains no advice.

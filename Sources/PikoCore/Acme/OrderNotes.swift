@@ -25,12 +25,12 @@ public struct OrderNotes: Equatable, Sendable {
     public var pausedUntil: UInt64 = 0
     /// When the authority advises to renew the certificate, and when to ask it again; 0: not known.
     public var renewal: UInt64 = 0
-    public var question: UInt64 = 0
+    public var nextQuery: UInt64 = 0
 
     private static var numbers: [(name: String, path: WritableKeyPath<OrderNotes, UInt64>)] {
         [
             ("beat", \.beat), ("cut", \.cut), ("wanted", \.wanted), ("begun", \.begun), ("failures", \.failures),
-            ("failed", \.failed), ("paused_until", \.pausedUntil), ("renewal", \.renewal), ("question", \.question),
+            ("failed", \.failed), ("paused_until", \.pausedUntil), ("renewal", \.renewal), ("question", \.nextQuery),
         ]
     }
 
@@ -81,7 +81,7 @@ public struct OrderNotes: Equatable, Sendable {
         let latest = now + 600
         guard
             failed > latest || wanted > latest || begun > latest || refused.last ?? 0 > latest
-                || issued.last ?? 0 > latest || question > now + 2 * 86_400
+                || issued.last ?? 0 > latest || nextQuery > now + 2 * 86_400
         else { return self }
         var notes = self
         if failed > latest { notes.pausedUntil -= min(notes.pausedUntil, failed - now) }
@@ -89,7 +89,7 @@ public struct OrderNotes: Equatable, Sendable {
             notes[keyPath: path] = now
         }
         for (_, path) in Self.times { notes[keyPath: path] = notes[keyPath: path].map { $0 > latest ? now : $0 } }
-        if question > now + 2 * 86_400 { notes.question = now }
+        if nextQuery > now + 2 * 86_400 { notes.nextQuery = now }
         return notes
     }
 }

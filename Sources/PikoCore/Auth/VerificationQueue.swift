@@ -3,18 +3,18 @@
 // Both are limited, so that nobody can use up memory and time with tokens. Cancelled requests are removed at once.
 
 /// Pending verification requests in order of arrival, each with a unique number.
-public struct VerificationQueue<Question> {
+public struct VerificationQueue<Job> {
     /// The next request to verify.
     public struct Next {
         public let number: UInt64
-        public let question: Question
+        public let job: Job
         /// The request has already waited for a key set. If its key is still unknown, the token is rejected.
         public let isLast: Bool
     }
 
     private let maxInLine: Int
     private let maxWaiting: Int
-    private var open: [UInt64: Question] = [:]
+    private var open: [UInt64: Job] = [:]
     private var waiting: Set<UInt64> = []
     /// Requests to verify again, before the rest of the queue. The last element is the next one.
     private var again: [(number: UInt64, isLast: Bool)] = []
@@ -32,27 +32,27 @@ public struct VerificationQueue<Question> {
     public var countInLine: Int { open.count - waiting.count }
 
     /// Adds a request at the end of the queue. Returns nil if the queue is full.
-    public mutating func add(_ question: Question) -> UInt64? {
+    public mutating func add(_ job: Job) -> UInt64? {
         guard countInLine < maxInLine else { return nil }
         defer { end += 1 }
-        open[end] = question
+        open[end] = job
         return end
     }
 
     /// Returns the next request, each one once. It stays open until it is closed, withdrawn or held.
     public mutating func next() -> Next? {
         while let (number, isLast) = again.popLast() {
-            if let question = open[number] { return Next(number: number, question: question, isLast: isLast) }
+            if let job = open[number] { return Next(number: number, job: job, isLast: isLast) }
         }
         while first < end {
             defer { first += 1 }
-            if let question = open[first] { return Next(number: first, question: question, isLast: false) }
+            if let job = open[first] { return Next(number: first, job: job, isLast: false) }
         }
         return nil
     }
 
     /// Removes a request that was verified, and returns it. Returns nil if it was withdrawn in the meantime.
-    public mutating func close(_ number: UInt64) -> Question? {
+    public mutating func close(_ number: UInt64) -> Job? {
         waiting.remove(number)
         return open.removeValue(forKey: number)
     }

@@ -87,7 +87,7 @@ public struct AgentSearch: Sendable {
     /// How long a sign of life counts, so that `update` notices it.
     private static let sign: UInt64 = 2_000
     /// How long the other nodes ask the agents of an endpoint.
-    private static let question: UInt64 = 5_000
+    private static let lookupTime: UInt64 = 5_000
 
     private struct Search {
         let since: UInt64
@@ -109,7 +109,7 @@ public struct AgentSearch: Sendable {
     /// Listeners whose processes have ended, as far as this node has seen, with the time until which it remembers them.
     private var ends: [ListenerName: UInt64] = [:]
     /// Endpoints about which the other nodes are asked: until when, and whether they know.
-    private var questions: [String: (end: UInt64, isPublished: Bool)] = [:]
+    private var lookups: [String: (end: UInt64, isPublished: Bool)] = [:]
 
     public init(localID: String) { self.localID = localID }
 
@@ -142,7 +142,7 @@ public struct AgentSearch: Sendable {
 
     /// Lets the other nodes ask the endpoint's agents whether they are still there.
     public mutating func ask(about endpoint: String, now: UInt64) {
-        questions[endpoint] = (now &+ Self.question, questions[endpoint]?.isPublished ?? false)
+        lookups[endpoint] = (now &+ Self.lookupTime, lookups[endpoint]?.isPublished ?? false)
     }
 
     /// A node, perhaps this one, has published a note or taken it back.
@@ -174,10 +174,10 @@ public struct AgentSearch: Sendable {
     /// - Parameter isHere: whether the listener has a tunnel to this node.
     public mutating func update(now: UInt64, isHere: (ListenerName) -> Bool) -> [(note: AgentNote, isSet: Bool)] {
         var notes: [(note: AgentNote, isSet: Bool)] = []
-        for (endpoint, question) in questions {
-            let isOpen = question.end > now
-            if isOpen != question.isPublished { notes.append((.misses(ListenerName(endpoint: endpoint)), isOpen)) }
-            questions[endpoint] = isOpen ? (question.end, true) : nil
+        for (endpoint, lookup) in lookups {
+            let isOpen = lookup.end > now
+            if isOpen != lookup.isPublished { notes.append((.misses(ListenerName(endpoint: endpoint)), isOpen)) }
+            lookups[endpoint] = isOpen ? (lookup.end, true) : nil
         }
         if !heard.isEmpty { heard = heard.filter { $0.value > now } }
         if !ends.isEmpty { ends = ends.filter { $0.value > now } }

@@ -26,7 +26,7 @@ public struct LoginConfiguration: Equatable, Sendable {
 
     /// The value of `prompt` with which the provider asks who it is, even if it knows the browser. Google knows no
     /// `login`, and lets people select an account.
-    public var question: String { isGoogle ? "select_account" : "login" }
+    public var prompt: String { isGoogle ? "select_account" : "login" }
     public var isGoogle: Bool { ConfiguredURL(issuer)?.host.lowercased() == "accounts.google.com" }
 
     static var keys: [ConfigurationKey<Self>] {

@@ -86,9 +86,9 @@ extension Gossip {
         guard isRequest else { return }
         let ahead = digest.filter { entry in members[entry.peer.id].map { $0.version < entry.version } ?? false }
         let entries = self.digest(first: ahead.map(\.peer.id), limit: left)
-        let question = GossipMessage.digest(from: settings.peer, isRequest: false, entries)
-        left -= GossipSize.packet(question)
-        if left >= 0 { send(question, to: peer.address) }
+        let ownDigest = GossipMessage.digest(from: settings.peer, isRequest: false, entries)
+        left -= GossipSize.packet(ownDigest)
+        if left >= 0 { send(ownDigest, to: peer.address) }
     }
 
     /// Connects to a node whose address is not verified yet. Its reply verifies the address.

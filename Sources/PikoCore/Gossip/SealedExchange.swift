@@ -32,7 +32,7 @@ public struct SealedExchange {
     private let greeting: [UInt8]
     private let kind: GossipEnvelope.Kind
     /// The request, kept until the other end has sent its greeting.
-    private var question: [UInt8]?
+    private var request: [UInt8]?
     private var stage = Stage.greeting
     private var unread: [UInt8] = []
     private var inbound: Direction?
@@ -42,9 +42,9 @@ public struct SealedExchange {
     /// - Parameters:
     ///   - keys: the first encrypts, any of them can decrypt. Not empty.
     ///   - random: `GossipEnvelope.randomSize` fresh random bytes.
-    public init(asking question: [UInt8], keys: [any GossipSharedKey], random: [UInt8]) {
+    public init(asking request: [UInt8], keys: [any GossipSharedKey], random: [UInt8]) {
         self.init(.call, keys, random)
-        self.question = question
+        self.request = request
     }
 
     /// Creates the end that replies.
@@ -85,8 +85,8 @@ public struct SealedExchange {
         let id = UInt32(PacketEnvelope.number(other[2..<6]))
         guard let key = keys.first(where: { $0.id == id }) else { return refuse(.unknownKey, &steps) }
         begin(with: key, other)
-        if let asked = question { steps.append(.send(seal(asked))) } else { steps.append(.send(greeting)) }
-        question = nil
+        if let asked = request { steps.append(.send(seal(asked))) } else { steps.append(.send(greeting)) }
+        request = nil
         stage = .text
     }
 

@@ -2,7 +2,7 @@
 // Follows the Services of a namespace: reads the list once, then its changes, and the list again when the API server
 // has forgotten where we were. Decides what to ask next; has no connection and no clock.
 
-/// The answer to a question for the list.
+/// The answer to a request for the list.
 public struct KubernetesServiceList: Decodable, Sendable {
     struct Metadata: Decodable, Sendable { let resourceVersion: String }
 
@@ -10,7 +10,7 @@ public struct KubernetesServiceList: Decodable, Sendable {
     let items: [KubernetesService]
 }
 
-/// A line of the answer to a question for changes.
+/// A line of the answer to a request for changes.
 public enum KubernetesChange: Decodable, Sendable {
     case present(KubernetesService)
     case gone(KubernetesService)
@@ -67,15 +67,15 @@ public struct ServiceWatch: Sendable {
 
     public init() {}
 
-    /// The question for the API server, a path and query in this namespace.
+    /// The request for the API server, a path and query in this namespace.
     /// - Parameter seconds: how long the answer with the changes may last.
-    public func question(_ namespace: String, seconds: Int) -> String {
+    public func request(_ namespace: String, seconds: Int) -> String {
         let list = "/api/v1/namespaces/\(namespace)/services?labelSelector=piko%2Fexpose%3Dtrue"
         guard let version else { return list }
         return "\(list)&watch=1&allowWatchBookmarks=true&timeoutSeconds=\(seconds)&resourceVersion=\(version)"
     }
 
-    /// Whether the next question is for changes, which arrive over a long time.
+    /// Whether the next request is for changes, which arrive over a long time.
     public var hasList: Bool { version != nil }
 
     public mutating func take(_ list: KubernetesServiceList) {

@@ -65,7 +65,7 @@ public enum ServiceHealth: Equatable, Sendable {
 
 /// Decides when an agent asks its service next, and from when on it counts as ill.
 public struct HealthPlan: Sendable {
-    /// Milliseconds between two questions, and after a failure.
+    /// Milliseconds between two probes, and after a failure.
     private static let interval: UInt64 = 10_000
     private static let intervalOfIll: UInt64 = 1_000
     private static let mostFailures = 3
@@ -75,7 +75,7 @@ public struct HealthPlan: Sendable {
 
     public init() {}
 
-    /// Takes an answer. Returns the milliseconds until the next question.
+    /// Takes an answer. Returns the milliseconds until the next probe.
     public mutating func take(_ answer: ServiceHealth) -> UInt64 {
         failures = answer == .well ? 0 : failures + 1
         if failures == 0 || failures >= Self.mostFailures { health = answer }

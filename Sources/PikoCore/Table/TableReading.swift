@@ -5,8 +5,8 @@
 
 /// What this node has read from the tables of other members. Times are milliseconds of one monotonic clock.
 public struct TableReading: Sendable {
-    /// The next question to a member.
-    public struct Question: Equatable, Sendable {
+    /// The next query to a member.
+    public struct Query: Equatable, Sendable {
         public let member: String
         public let run: UInt64
         public let after: UInt64
@@ -27,8 +27,8 @@ public struct TableReading: Sendable {
         var hasNews: Bool { isThere && mark.changes > (run == mark.run ? after : 0) }
     }
 
-    /// The maximum number of questions at the same time.
-    private static let maxQuestions = 3
+    /// The maximum number of queries at the same time.
+    private static let maxQueries = 3
     /// The pause after a failure grows by this time.
     private static let pause: UInt64 = 1_000
     private static let longestPause: UInt64 = 15_000
@@ -62,14 +62,14 @@ public struct TableReading: Sendable {
         members.values.allSatisfy { !$0.hasNews || $0.mark.digest == own.digest }
     }
 
-    /// Returns the questions that are due.
+    /// Returns the queries that are due.
     /// - Parameter own: the state of this node's table.
-    public mutating func due(own: TableMark, now: UInt64, using random: inout some RandomNumberGenerator) -> [Question]
+    public mutating func due(own: TableMark, now: UInt64, using random: inout some RandomNumberGenerator) -> [Query]
     {
         let news = members.filter { $0.value.hasNews }
         if news.isEmpty { return [] }
-        var questions: [Question] = []
-        var room = Self.maxQuestions - members.values.count { $0.isAsked }
+        var queries: [Query] = []
+        var room = Self.maxQueries - members.values.count { $0.isAsked }
         for (id, member) in news.sorted(by: { $0.key < $1.key }).shuffled(using: &random) {
             if member.mark.digest == own.digest {
                 members[id]?.run = member.mark.run
@@ -78,10 +78,10 @@ public struct TableReading: Sendable {
                 room -= 1
                 members[id]?.isAsked = true
                 let after = member.run == member.mark.run ? member.after : 0
-                questions.append(Question(member: id, run: member.mark.run, after: after))
+                queries.append(Query(member: id, run: member.mark.run, after: after))
             }
         }
-        return questions
+        return queries
     }
 
     /// A member has answered; nil: it has not.

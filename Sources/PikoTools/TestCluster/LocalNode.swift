@@ -36,7 +36,7 @@ final class LocalNode {
     let number: Int
     let ports: LocalNodePorts
     let process: ChildProcess
-    private var question: PageExchange?
+    private var probe: PageExchange?
 
     /// Timeout for an answer in milliseconds.
     private static let timeout: UInt64 = 2_000
@@ -73,19 +73,19 @@ final class LocalNode {
     /// Requests `/ready` and calls `completion` with whether the status is 200. Does nothing if an earlier request has
     /// not been answered yet.
     func askReady(on loop: EventLoop, completion: @escaping (Bool) -> Void) {
-        guard question == nil else { return }
+        guard probe == nil else { return }
         let url = ConfiguredURL(host: ports.admin.host, port: ports.admin.port)
-        question = PageExchange(PageRequest(url: url, target: "/ready", timeout: Self.timeout), on: loop) {
+        probe = PageExchange(PageRequest(url: url, target: "/ready", timeout: Self.timeout), on: loop) {
             [weak self] answer in
-            self?.question = nil
+            self?.probe = nil
             completion((try? answer.get())?.status == 200)
         }
-        question?.start()
+        probe?.start()
     }
 
     /// Cancels a pending request.
     func forget() {
-        question?.cancel()
-        question = nil
+        probe?.cancel()
+        probe = nil
     }
 }

@@ -69,7 +69,7 @@ struct CertificatePlanTests {
             }
             var notes = OrderNotes()
             #expect(step(0, notes) == .ask)
-            notes.question = .max / 2
+            notes.nextQuery = .max / 2
             #expect(step(days * 16 - 1, notes) == .nothing && step(days * 16, notes) == .claim, "\(days) days")
             notes.renewal = Self.start + Self.day
             #expect(step(23, notes) == .nothing && step(24, notes) == .claim)
@@ -101,7 +101,7 @@ struct CertificatePlanTests {
         var notes = OrderNotes()
         notes.member = "a1"
         (notes.beat, notes.wanted, notes.begun, notes.failures, notes.cut) = (1, 2, 3, 4, 1)
-        (notes.failed, notes.pausedUntil, notes.renewal, notes.question) = (5, 6, 7, 8)
+        (notes.failed, notes.pausedUntil, notes.renewal, notes.nextQuery) = (5, 6, 7, 8)
         (notes.reason, notes.refused, notes.issued) = ("port 80: closed = bad ü", [9, 10], [11])
         #expect(OrderNotes(notes.text) == notes && OrderNotes("new=1 " + notes.text + " x") == notes)
         #expect(!OrderNotes().text.isEmpty, "an empty value would take the entry back")

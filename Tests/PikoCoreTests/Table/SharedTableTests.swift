@@ -42,20 +42,20 @@ import Testing
             for other in members.indices where other != index {
                 members[index].reading.hear("\(other)", members[other].table.mark)
             }
-            let questions = members[index].reading.due(own: members[index].table.mark, now: now, using: &random)
-            for question in questions {
-                let other = Int(question.member)!
-                let part = members[other].table.news(after: question.after).part(weight: 300)
+            let queries = members[index].reading.due(own: members[index].table.mark, now: now, using: &random)
+            for query in queries {
+                let other = Int(query.member)!
+                let part = members[other].table.news(after: query.after).part(weight: 300)
                 if Double.random(in: 0..<1, using: &random) < loss {
-                    members[index].reading.answered(question.member, nil, now: now)
+                    members[index].reading.answered(query.member, nil, now: now)
                     members[index].received.append((other, part))
                 } else {
                     take(part, index)
-                    members[index].reading.answered(question.member, part, now: now)
+                    members[index].reading.answered(query.member, part, now: now)
                 }
             }
             if loss > 0, let late = members[index].received.randomElement(using: &random) { take(late.1, index) }
-            return !questions.isEmpty
+            return !queries.isEmpty
         }
 
         private mutating func take(_ part: TablePart, _ index: Int) {
@@ -254,11 +254,11 @@ import Testing
         #expect(throws: TableFileFault.damaged) { try TableEntry(file: file + [0]) }
         #expect(throws: TableFileFault.damaged) { try TableEntry(file: [UInt8](repeating: 0, count: file.count)) }
         #expect(throws: TableFileFault.newer) { try TableEntry(file: Array("piko table 2\n...".utf8)) }
-        let question = TableQuery(run: 7, after: 1 << 40, entries: [entry])
-        #expect(TableQuery(question.bytes[...]) == question)
+        let query = TableQuery(run: 7, after: 1 << 40, entries: [entry])
+        #expect(TableQuery(query.bytes[...]) == query)
         let part = TablePart(run: 7, upTo: 9, isLast: false, entries: [entry, entry])
         #expect(TablePart(part.bytes[...]) == part)
-        #expect((try? GossipMessage.read(question.bytes[...])) == nil, "no message of gossip")
+        #expect((try? GossipMessage.read(query.bytes[...])) == nil, "no message of gossip")
         #expect(TableMark(TableMark(run: 1, changes: .max, digest: 3).text)?.changes == .max)
         #expect(TableMark("1 2") == nil && TableMark("") == nil)
     }
