@@ -2,7 +2,6 @@
 // Fuzzes what piko reads from a certificate authority and about it: times, notes of other members and host names.
 // Holds: notes survive being written, and a host name with a certificate belongs to its domain.
 // fuzz-sources: Sources/PikoCore/Acme/*.swift Sources/PikoCore/HTTP/HTTPDate.swift
-// fuzz-sources: Sources/PikoCore/Config/EndpointName.swift
 // fuzz-seeds: authority.hex
 
 @_cdecl("LLVMFuzzerTestOneInput")

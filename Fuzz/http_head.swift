@@ -4,8 +4,7 @@
 // - a forwarded head is accepted again with the same meaning, and forwarding it again does not change it
 // - a head that reuses its memory reads the same.
 // Single-threaded. Each head is reused for many messages, as in a connection.
-// fuzz-sources: Sources/PikoCore/HTTP/*.swift Sources/PikoCore/Routing/LoopList.swift
-// fuzz-sources: Sources/PikoCore/Routing/PercentEncoding.swift
+// fuzz-sources: Sources/PikoCore/HTTP/*.swift
 // fuzz-seeds: head_scan.hex http1
 
 /// One of everything a connection owns.

@@ -4,22 +4,7 @@
 // Everything that it needs travels with the browser, so every node can answer every step. Pure: the caller decrypts
 // what the browser has brought, says what time it is, and carries out the answer.
 
-/// A page of the login.
-public enum LoginPath: String, Sendable {
-    /// The name where people log in, without a path.
-    case home = "/"
-    case begin = "/_piko/login"
-    /// Where the provider sends the browser.
-    case callback = "/_piko/login/callback"
-    /// Where an endpoint gets its cookie.
-    case enter = "/_piko/login/enter"
-    case logout = "/_piko/logout"
-    /// Where a person lets a program log in, and where the program gets its login.
-    case program = "/_piko/login/program"
-    case ofProgram = "/_piko/v1/login"
-}
-
-/// A request for one of these pages.
+/// A request for a page of the login.
 public struct LoginVisit {
     /// Milliseconds that a person has to log in at the provider.
     private static let attemptLifetime: UInt64 = 3_600_000

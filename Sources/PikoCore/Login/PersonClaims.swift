@@ -102,3 +102,13 @@ public struct PersonClaims: Decodable, Sendable {
         )
     }
 }
+
+extension LoginAttempt {
+    /// Seconds by which the provider's clock may be behind.
+    private static let leeway = 60.0
+
+    /// Whether the provider has asked who it is, if it had to; nil: it does not say.
+    public func isAnswered(by claims: PersonClaims) -> Bool? {
+        asksWho ? claims.loginTime.map { $0 + Self.leeway > Double(start) / 1000 } : true
+    }
+}
