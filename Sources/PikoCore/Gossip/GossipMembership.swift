@@ -30,7 +30,7 @@ extension Gossip {
     /// enough, because it may be delayed.
     private mutating func weigh(_ claims: UInt64, of peer: GossipPeer, isCertain: Bool) {
         guard let member = members[peer.id] else { return }
-        guard claims < member.version else {
+        guard claims < member.version, !Self.isSameRun(claims, member.version) else {
             if member.lowSince != nil { members[peer.id]?.lowSince = nil }
             return
         }
@@ -44,6 +44,12 @@ extension Gossip {
         members[peer.id]?.peer.address = peer.address
         out += changes.map { .change($0) }
         if member.status == .left { setStatus(peer.id, .active) }
+    }
+
+    /// Whether a lower version is only late: packets can overtake a join, and a reset would then lose their keys for
+    /// good. Our versions begin with the time in microseconds, so those of one run are close. Piko 0.9 begins with 1.
+    private static func isSameRun(_ lower: UInt64, _ higher: UInt64) -> Bool {
+        lower > 1 << 40 && higher - lower < 1 << 20
     }
 
     /// Adds a node of which only the name and address are known. Returns false if there are too many nodes.

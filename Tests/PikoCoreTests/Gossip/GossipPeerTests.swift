@@ -316,6 +316,25 @@ import Testing
         #expect(node.state("y")?.version == 202)
     }
 
+    @Test("a join that packets have overtaken is no restart, and no endpoint gets lost")
+    func lateJoin() {
+        var node = node("a", port: 1)
+        let entries = ["proxy_addr", "admin_addr", "endpoint:one", "endpoint:two"].enumerated().map {
+            GossipEntry(key: $1, value: "1", version: 1_800_000_000_000_000 + UInt64($0))
+        }
+        func tell(_ range: Range<Int>) {
+            let delta = [NodeDelta(peer: stranger, entries: Array(entries[range]))]
+            _ = node.handle(.message(.delta(from: stranger, delta), from: stranger.address), now: 1)
+        }
+        let late = GossipMessage.join(
+            from: stranger, [NodeDelta(peer: stranger, entries: Array(entries[..<2]))],
+            [DigestEntry(peer: stranger, version: entries[1].version, left: false)])
+        tell(0..<3)
+        _ = node.handle(.request(late.bytes[...]), now: 1)
+        tell(3..<4)
+        #expect(node.entries("x") == entries)
+    }
+
     @Test("the total size of other nodes' state is limited, and forgotten state makes room")
     func weight() {
         var entries = VersionedEntries()
