@@ -6,9 +6,8 @@ PIKO := .build/release/piko
 STATIC := .build/static
 PYTHON := PYTHONDONTWRITEBYTECODE= .venv/bin/python
 PYTEST := $(PYTHON) -m pytest -q Integration
-# The program and the parser that tests start.
+# The program that tests start.
 FAST := PIKO_BIN=$(CURDIR)/.build/tests/debug/piko
-export PIKO_HEADDUMP := $(CURDIR)/.build/tests/debug/HeadDump
 # Whole processes mostly wait, so more tests run than there are processors.
 PARALLEL := -n 10 --dist worksteal
 # Debug information would cost half a minute to compile. The index is needed: SwiftPM looks for tests in it.

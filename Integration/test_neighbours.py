@@ -15,6 +15,10 @@ from peer.client import Client
 from peer.service import Service
 from peer.wire import Wire, connect
 
+pytestmark = [
+    pytest.mark.plain("the balancers send plain bytes before a request"),
+    pytest.mark.tokenless("the clients of a public port have none"),
+]
 NAMED = b"PROXY TCP4 192.0.2.7 192.0.2.1 40000 443\r\n"
 SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
 RULES = "access: [{endpoints: ['*'], allow: [everyone], networks: [192.0.2.0/24]}]\n"

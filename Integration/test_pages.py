@@ -236,6 +236,8 @@ def test_a_time_has_its_date_where_it_is_not_today(inspected):
     assert " " not in today and first.endswith("Jan 00:00:00")
 
 
+@pytest.mark.plain("curl has no certificate")
+@pytest.mark.tokenless("the copied command has none")
 def test_a_copied_command_sends_the_same_request(inspected, service):
     service.fresh(reply())
     body = b"it's 100 % \"text\" $HOME `id` !\n\\n\xc3\xa9"
@@ -357,6 +359,8 @@ def test_compressed_bodies_are_readable(inspected, service):
     inspected.shows("only the first 16 MB are shown")
 
 
+@pytest.mark.plain("the other program speaks plain HTTP")
+@pytest.mark.tokenless("a HAR file has none")
 def test_other_programs_can_repeat_the_requests_of_a_har_file(inspected, service, tmp_path):
     form = [("Content-Type", "application/x-www-form-urlencoded")]
     fetch(inspected.node.proxy, "web", "/form?a=1", "POST", form, b"password=s3cret&order=4711")
@@ -382,6 +386,8 @@ def test_other_programs_can_repeat_the_requests_of_a_har_file(inspected, service
     assert bodies == ["password=(left out)&order=4711", "order 4711", "päid 4711"]
 
 
+@pytest.mark.plain("the client speaks plain HTTP")
+@pytest.mark.tokenless("the client has none")
 def test_messages_of_a_websocket_are_a_list_that_grows(piko, browser, tmp_path):
     from websockets.sync.client import connect
     from websockets.sync.server import serve
@@ -501,6 +507,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     assert page.browser.execute_script("return String(getSelection())"), "a selected text can be copied"
 
 
+@pytest.mark.tokenless("the page would ask for one")
 def test_what_is_wrong_is_first_readable_and_can_be_copied(piko, service, browser):
     node = piko.server()
     service.fresh(reply(500))

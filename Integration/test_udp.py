@@ -238,6 +238,7 @@ def test_a_changed_rule_ends_the_sessions_that_it_no_longer_permits(piko: Piko, 
 
 
 @pytest.mark.usefixtures("own_tokens")
+@pytest.mark.plain("the command for the lock-out has no certificate")
 def test_a_lock_out_ends_the_sessions_of_a_forward(piko: Piko) -> None:
     server, port = piko.server(*GUARDS, "--proxy.auth.hmac-secret-key", SECRET), free_port()
     with echo() as (service, _), udp() as client:

@@ -23,6 +23,7 @@ def status(piko: Piko, kind: str) -> tuple[int, str]:
     return ended.wait(), (ended.out + ended.log).strip()
 
 
+@pytest.mark.plain("the other user cannot read the certificates")
 def test_health_checks_need_no_port_and_no_configuration(piko: Piko, service: Service) -> None:
     for kind in ("agent", "forward"):
         code, text = status(piko, kind)

@@ -508,6 +508,7 @@ def test_the_configuration_is_not_logged_at_info_level(piko):
     assert not entries(piko.server())
 
 
+@pytest.mark.tokenless("the clients of a public port have none")
 def test_a_reload_opens_closes_and_changes_public_ports(piko, told, server):
     first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
 

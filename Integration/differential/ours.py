@@ -13,13 +13,11 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 def binary():
-    """The path of HeadDump: PIKO_HEADDUMP, else the release build, else the debug build."""
-    if path := os.environ.get("PIKO_HEADDUMP"):
-        return pathlib.Path(path).resolve()
-    for kind in ("release", "debug"):
-        if (path := ROOT / ".build" / kind / "HeadDump").exists():
-            return path
-    raise FileNotFoundError("no HeadDump: build it (swift build -c release --product HeadDump) or set PIKO_HEADDUMP")
+    """The path of HeadDump: PIKO_HEADDUMP, else the one that `make programs` builds."""
+    path = pathlib.Path(os.environ.get("PIKO_HEADDUMP") or ROOT / ".build/tests/debug/HeadDump").resolve()
+    if not path.exists():
+        raise FileNotFoundError(f"no {path}: run `make programs`, or set PIKO_HEADDUMP")
+    return path
 
 
 def dump(kind, inputs):
