@@ -253,6 +253,18 @@ def test_a_lock_out_ends_the_sessions_of_a_forward(piko: Piko) -> None:
             client.recv(100)
 
 
+def test_a_refused_client_is_not_checked_and_logged_for_each_packet(piko: Piko, tmp_path) -> None:
+    port = free_port()
+    server = piko.server("--config.path", with_port(tmp_path, port, "game"))
+    with udp() as client:
+        start = time.monotonic()
+        for _ in range(100):
+            client.sendto(b"hello", ("127.0.0.1", port))
+        eventually(lambda: dropped(server, "refused") == 100)
+        seconds = int(time.monotonic() - start) + 1
+    assert 1 <= server.metric('piko_proxy_requests_total{status="502",method="GET"}') <= seconds
+
+
 def test_a_game_like_bedrock_connects_before_its_address_is_proven(piko: Piko, tmp_path) -> None:
     """RakNet asks for the server's name, and then from another port tries sizes of packets until one gets an answer."""
     port = free_port()

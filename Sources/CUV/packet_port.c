@@ -19,6 +19,8 @@ enum {
     IDLE_MS = 300000,
     UNPROVEN_IDLE_MS = 15000,
     LOOK_MS = 10000,
+    REFUSALS = 256,             // slots for refused clients; a new one replaces the one in its slot
+    REFUSAL_MS = 1000,          // for so long, their packets are dropped without a new check or a line in the log
 };
 
 typedef struct port_client {
@@ -37,6 +39,11 @@ typedef struct network {
     uint32_t second, bytes;
 } network;
 
+typedef struct refusal {
+    cuv_address peer;
+    uint64_t until_ms;
+} refusal;
+
 struct cuv_packet_port {
     cuv_udp *udp;
     cuv_loop *loop;
@@ -46,6 +53,7 @@ struct cuv_packet_port {
     uint32_t count, unproven;
     uint32_t next_place;          // the slot where the search for an unproven client to end goes on
     network networks[NETWORKS];
+    refusal refusals[REFUSALS];
     port_client *places[PLACES];
 };
 
@@ -154,11 +162,21 @@ static port_client *welcome(cuv_packet_port *port, const cuv_address *from) {
     return find(port, from);
 }
 
+// The same, unless the client was refused a moment ago.
+static port_client *admit(cuv_packet_port *port, const cuv_address *from) {
+    refusal *last = &port->refusals[(place_of(port, from) - port->places) % REFUSALS];
+    uint64_t now = cuv_loop_now_ms(port->loop);
+    if (now < last->until_ms && cuv_address_is_same(&last->peer, from)) return NULL;
+    port_client *client = welcome(port, from);
+    if (!client) *last = (refusal){*from, now + REFUSAL_MS};
+    return client;
+}
+
 static void on_client_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
     cuv_packet_port *port = ctx;
     (void)udp;
     port_client *client = find(port, from);
-    if (!client) client = welcome(port, from);
+    if (!client) client = admit(port, from);
     if (!client) return cuv_udp_drop(CUV_DROP_REFUSED, 1);
     if (client->answers > 0 && !client->proven) {
         client->proven = true;
