@@ -320,11 +320,13 @@ def of_certificates(site: Site) -> Iterator[Fault]:
     site.nodes[2].signal(signal.SIGHUP)
     yield "cannot reach the admin port of n2.", "certificate"
 
-    site.node(
+    new = site.node(
         3, "--config.path", site.rules, "--domain", "piko.example.com", "--state-dir", site.directory / "state",
         "--acme.directory", f"https://127.0.0.1:{free_port()}/dir", "--proxy.redirect-addr", f"127.0.0.1:{free_port()}",
         "--upstream.auth.hmac-secret-key", SECRET, "--cluster.gossip.keys", KEY, *ours[0][0].flags("admin.tls"),
         "--admin.tls.client.root-cas", authority.roots)
+    # A new node first waits for certificates from the others. The fault begins when its own order fails.
+    new.wait_line(lambda line: line["msg"] == "no certificate from the authority", 60)
     yield "Clients cannot use HTTPS for piko.example.com.", "The last order has failed: "
 
 

@@ -67,8 +67,9 @@ def fake(member, held, number):
     answer = ask(member.process, held, secret)[1]
     if number < COPIES + READ_ONLY:  # it asks again at each start
         assert ask(member.process, held, secret)[1]["name"] == answer["name"]
+    # Like a real agent, it announces a timeout. Otherwise 1,000 threads would have to answer each ping within 2 s.
     headers = [bearer(answer["token"]), ("User-Agent", "piko/1"), ("x-piko-agent", f"{number:x}"),
-               ("x-piko-place", f"place-{number}")]
+               ("x-piko-place", f"place-{number}"), ("x-piko-lost-timeout", "60000")]
     FakeAgent(member.address("upstream"), answer["name"], answering(str(number)), headers=headers)
     return answer["name"]
 

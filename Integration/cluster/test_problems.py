@@ -11,7 +11,7 @@ from harness.background import Background
 from harness.piko import Node
 from harness.usage import eventually
 from peer.client import fetch
-from peer.service import reply
+from peer.service import Service, reply
 
 from .faults import FAULTS, Chat, Site
 from .place import Namespaces, run
@@ -137,8 +137,9 @@ def test_page_command_and_webhook_name_each_fault_and_its_cause(piko, tmp_path, 
 @pytest.mark.long
 @pytest.mark.namespaces
 @pytest.mark.timeout(300)
-def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_is_closed(piko, service):
+def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_is_closed(piko):
     place = Namespaces(3)
+    service = Service()  # after the test has entered its own network
 
     def firewall(action, protocol, port, number=2):
         rule = ["INPUT", "-i", f"b{number}-node", "-p", protocol, "--dport", port, "-j", "DROP"]
@@ -156,7 +157,7 @@ def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_i
             nodes.append(node)
         first, _, last = nodes
         piko.until(first, lambda: all(node.active == 3 for node in nodes))
-        piko.agent("http", last, "web", f"{Namespaces.HUB}:{service.addr.rpartition(':')[2]}", "--connect.tunnels", "1")
+        piko.agent("http", last, "web", service.addr, "--connect.tunnels", "1")
         eventually(lambda: fetch(first.proxy, "web").status == 200 and problems(first) == [])
 
         firewall("-A", "udp", 8003)
@@ -171,7 +172,7 @@ def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_i
 
         for port, text in ((8000, "cannot pass requests on to n2"), (8002, "cannot reach the admin port of n2")):
             firewall("-A", "tcp", port)
-            assert "timed out" in names(first, text, within=12)["why"]
+            assert "Timed out" in names(first, text, within=12)["why"]
             firewall("-D", "tcp", port)
             eventually(lambda: problems(first) == [], 30)
 
@@ -182,6 +183,7 @@ def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_i
         eventually(lambda: problems(first) == problems(last) == [], 60)
         piko.stop()
     finally:
+        service.close()
         place.close()
 
 

@@ -118,7 +118,9 @@ def test_tcp_connections_survive_a_network_failure_and_a_new_address(piko, tmp_p
     try:
         service = Service(tmp_path)
         service.start()
-        node = piko.start(Node, "node", piko.looped("server", *place.flags(0)), prefix=place.prefix(0))
+        # At the end, the node still has bytes for the old address, and waits its grace period to deliver them.
+        command = piko.looped("server", *place.flags(0), "--grace-period", "2s")
+        node = piko.start(Node, "node", command, prefix=place.prefix(0))
         node.proxy, node.upstream, node.admin = (place.address(0, port) for port in ("proxy", "upstream", "admin"))
         piko.until(node, lambda: node.ready)
         piko.agent("tcp", node, "echo", service.echo)
