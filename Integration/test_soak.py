@@ -151,6 +151,7 @@ def test_mixed_traffic_for_some_seconds(piko):
 
 
 @pytest.mark.long
+@pytest.mark.endurance
 @pytest.mark.timeout(7200)
 def test_mixed_traffic_for_twenty_minutes(piko):
     soak(piko, int(os.environ.get("PIKO_SOAK_SECONDS", "1200")))

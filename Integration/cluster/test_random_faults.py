@@ -162,7 +162,9 @@ def growth(before, after):
 
 @pytest.mark.namespaces
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("seconds, faults", [(60, 33), pytest.param(900, 500, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "seconds, faults", [(60, 33), pytest.param(900, 500, marks=[pytest.mark.long, pytest.mark.endurance])]
+)
 def test_random_faults(scene, result, seconds, faults):
     scene = scene(grace=2, cut=True, place=Namespaces(3))
     scene.run_load(workers=8, rate=12)  # several of these tests run in parallel, with 90,000 requests each

@@ -3,6 +3,7 @@
 # systemd, in a network of its own, and follow docs/linux-server.md and docs/device.md there.
 
 import contextlib
+import fcntl
 import functools
 import gzip
 import http.server
@@ -179,13 +180,15 @@ class Machine:
 def first():
     """The checkout of the first version, with its packages. The build takes many minutes, so it is kept."""
     source = ROOT / ".build" / FIRST
-    if not list(source.glob(".build/dist/*.deb")):
-        shutil.rmtree(source, ignore_errors=True)
-        run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
-        run("git", "-C", source, "checkout", "--quiet", FIRST)
-        (source / ".venv").symlink_to(ROOT / ".venv")
-        run("make", "-C", source, "build", timeout=5000)
-        run(source / "scripts/dist")
+    with source.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be building it
+        if not list(source.glob(".build/dist/*.deb")):
+            shutil.rmtree(source, ignore_errors=True)
+            run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
+            run("git", "-C", source, "checkout", "--quiet", FIRST)
+            (source / ".venv").symlink_to(ROOT / ".venv")
+            run("make", "-C", source, "build", timeout=5000)
+            run(source / "scripts/dist")
     return source
 
 
