@@ -78,7 +78,7 @@ def test_a_program_elsewhere_names_the_library_by_a_git_address(tmp_path, piko, 
     assert own in manifest
     address = f'.package(url: "{library.as_uri()}", revision: "{commit.stdout.strip()}")'
     (package / "Package.swift").write_text(manifest.replace(own, address))
-    echo = Example(tmp_path, build_package(package, "Echo"), node.upstream_url, node.proxy_url)
+    echo = Example(tmp_path, build_package(package, "Echo", package / ".build"), node.upstream_url, node.proxy_url)
     try:
         wait_serving(echo, node, "my-echo")
         with connect(piko.forward(node, "my-echo").addr) as client:

@@ -9,18 +9,19 @@ from .process import Process
 
 
 def build(name, program):
-    """Builds an example and returns the path of its program."""
-    return build_package(ROOT / "Examples" / name, program)
+    """Builds an example and returns the path of its program. All share a folder, so the library is compiled once."""
+    return build_package(ROOT / "Examples" / name, program, ROOT / ".build/examples")
 
 
-def build_package(package, program):
-    """Builds a Swift package and returns the path of its program."""
+def build_package(package, program, folder):
+    """Builds a Swift package in a folder and returns the path of its program."""
     # SwiftPM reads all manifests again when a variable has changed, as this one does with every test.
     env = {key: value for key, value in os.environ.items() if key != "PYTEST_CURRENT_TEST"}
-    done = subprocess.run(["swift", "build", "--package-path", package], stdin=subprocess.DEVNULL,
+    command = ["swift", "build", "--package-path", package, "--scratch-path", folder, "--product", program]
+    done = subprocess.run([*command, "-debug-info-format", "none", "--disable-index-store"], stdin=subprocess.DEVNULL,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=env)
     assert done.returncode == 0, done.stdout[-5000:]
-    return package / ".build/debug" / program
+    return folder / "debug" / program
 
 
 class Example(Process):
