@@ -109,4 +109,4 @@ def test_a_waiting_request_survives_the_outage_of_the_only_agent(place, piko, cl
         gate.set()
         place.appear(3)
         assert [answer.result().body for answer in answers] == [b"late"] * 2
-    assert service.requests.empty()
+    assert service.requests.qsize() <= 2, "if the agent's new tunnel comes first, each GET is sent once more"
