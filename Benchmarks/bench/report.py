@@ -16,12 +16,13 @@ Commit {commit}. {noise}
 
 `make bench` makes this page; `make bench ROWS="small idle"` measures some rows and only prints them.
 
-Yardsticks: nginx → nginx → service for HTTP, three HAProxy hops for TCP, each process with one worker or thread,
-keep-alive on each leg, access logs off on both sides. Piko's side is server + agent, and forward + server + agent for
-TCP, with one loop each. CPU is that of the hops alone, user and system, from `/proc/PID/task/*/schedstat`; the service
-(nginx, iperf3) and the load generator (wrk, iperf3) share the machine but do not count. Both sides are measured in
-turn, and each figure is the median of the rounds. In rows with "beside" or "instead of", the yardstick is Piko itself.
-The last column is the original's figure on a machine like this one, for comparison.
+Yardsticks: nginx → nginx → service for HTTP, gRPC and UDP, and three HAProxy hops for TCP. Each process has one worker
+or thread, each leg has keep-alive, and access logs are off on both sides. Piko's side is server + agent, and forward +
+server + agent for TCP, with one loop each. CPU is that of the hops alone, user and system, from
+`/proc/PID/task/*/schedstat`; the service (nginx, iperf3) and the load generator (wrk, iperf3) share the machine but do
+not count. Both sides are measured in turn, and each figure is the median of the rounds. In rows with "beside" or
+"instead of", the yardstick is Piko itself. The limit is the project's goal for the row, and the next column says whether
+this run reached it. The last column is the figure of Piko 0.9 on a machine like this one.
 
 {table}
 
