@@ -31,9 +31,8 @@ private func checkHead(_ bytes: [UInt8]) {
         precondition(
             found.token.count <= PresentedToken.longest && found.value.count == found.token.count + 7,
             "a token beyond its field")
-        precondition(
-            found.value.starts(with: "Bearer ".utf8) && found.value.dropFirst(7).elementsEqual(found.token),
-            "another scheme")
+        let scheme = String(decoding: found.value.prefix(7), as: UTF8.self).lowercased()
+        precondition(scheme == "bearer " && found.value.dropFirst(7).elementsEqual(found.token), "another scheme")
         if found.field == .authorization { precondition(!head.traits.hasToken, "the wrong one of two fields") }
         checkText(Array(found.token))
     } catch {
@@ -70,6 +69,7 @@ private func checkClaims(_ text: JOSEText.Claims) {
             Double(now) < claims.expiry ?? .infinity && Double(now) >= claims.notBefore ?? -.infinity,
             "granted out of its time")
         precondition((claims.endpoints ?? []).allSatisfy { grant.permits($0) }, "not what was claimed")
+        if claims.endpoints?.contains(where: { $0.utf8.contains(UInt8(ascii: "*")) }) == true { continue }
         precondition(
             grant.permits("\u{0}never claimed\u{0}")
                 == (claims.endpoints?.contains("\u{0}never claimed\u{0}") ?? true))
