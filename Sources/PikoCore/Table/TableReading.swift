@@ -64,8 +64,7 @@ public struct TableReading: Sendable {
 
     /// Returns the queries that are due.
     /// - Parameter own: the state of this node's table.
-    public mutating func due(own: TableMark, now: UInt64, using random: inout some RandomNumberGenerator) -> [Query]
-    {
+    public mutating func due(own: TableMark, now: UInt64, using random: inout some RandomNumberGenerator) -> [Query] {
         let news = members.filter { $0.value.hasNews }
         if news.isEmpty { return [] }
         var queries: [Query] = []
