@@ -139,7 +139,8 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
 
     for _ in range(50):
         service.sendto(b"x" * 1000, source)
-    assert 1 <= (count := received()) <= 4
+    count = received()
+    assert 1 <= count <= 4
     eventually(lambda: dropped(server, "unproven") == 50 - count)
     client.sendto(b"thanks", ("127.0.0.1", port))
     assert service.recv(100) == b"thanks"
