@@ -78,5 +78,5 @@ let package = Package(
     cLanguageStandard: .gnu11
 )
 
-// SwiftPM compiles all tests, also for a run with a filter. `make sanitizers` needs a build of one test target.
+// SwiftPM compiles all tests, also for a run with a filter. `make sanitizers` sets this to compile only one target.
 if let only = Context.environment["PIKO_TEST_TARGET"] { package.targets.removeAll { $0.isTest && $0.name != only } }

@@ -69,6 +69,7 @@ private func checkClaims(_ text: JOSEText.Claims) {
             Double(now) < claims.expiry ?? .infinity && Double(now) >= claims.notBefore ?? -.infinity,
             "granted out of its time")
         precondition((claims.endpoints ?? []).allSatisfy { grant.permits($0) }, "not what was claimed")
+        // A pattern also permits names that were not claimed.
         if claims.endpoints?.contains(where: { $0.utf8.contains(UInt8(ascii: "*")) }) == true { continue }
         precondition(
             grant.permits("\u{0}never claimed\u{0}")

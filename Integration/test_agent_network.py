@@ -97,9 +97,10 @@ def test_downloads_over_a_slow_uplink_complete(piko, place, downloads):
     body = bytes(range(256)) * (size // 256)
     link = ["ip", "netns", "exec", place.names[0], "tc", "qdisc", "add", "dev", "f0-node", "root"]
     run(*link, "tbf", "rate", "200kbit", "burst", "4k", "latency", "4s")
-    # A lost segment is sent again behind that queue, so its repair takes longer than the timeout of a ping.
+    # TCP resends a lost segment behind that queue, which takes longer than the timeout of a ping.
     large = ["-p", "tcp", "!", "-i", "lo", "-m", "length", "--length", "1000:"]
-    run("iptables", "-A", "INPUT", *large, "-m", "statistic", "--mode", "nth", "--every", 150, "--packet", 0, "-j", "DROP")
+    one_in_150 = ["-m", "statistic", "--mode", "nth", "--every", 150, "--packet", 0]
+    run("iptables", "-A", "INPUT", *large, *one_in_150, "-j", "DROP")
     with Service(reply(200, body), host=place.HUB) as service:
         node = piko.server(host=place.HUB)
         started = agent(piko, place, node, "http", "web", service.addr)

@@ -15,15 +15,12 @@ from peer.client import Client
 from peer.service import Service
 from peer.wire import Wire, connect
 
-pytestmark = [
-    pytest.mark.plain("the balancers send plain bytes before a request"),
-    pytest.mark.tokenless("the clients of a public port have none"),
-]
 NAMED = b"PROXY TCP4 192.0.2.7 192.0.2.1 40000 443\r\n"
 SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
 RULES = "access: [{endpoints: ['*'], allow: [everyone], networks: [192.0.2.0/24]}]\n"
 
 
+@pytest.mark.plain("the balancer sends its header before TLS")
 def test_clients_behind_a_tcp_balancer_keep_their_address(piko: Piko, service: Service, tmp_path) -> None:
     config = tmp_path / "server.yaml"
     config.write_text(RULES + "proxy: {trusted_proxies: [127.0.0.2], proxy_protocol: true}\n")
@@ -47,6 +44,7 @@ def test_clients_behind_a_tcp_balancer_keep_their_address(piko: Piko, service: S
         assert wire.ends() == "reset"
 
 
+@pytest.mark.tokenless("the client has none")
 def test_a_balancer_that_passes_tls_through(piko: Piko, service: Service, authority: Authority) -> None:
     identity = authority.identity()
     server = piko.server(
@@ -84,6 +82,7 @@ def test_the_log_names_the_address_that_a_balancer_adds_behind_its_client(
 
 
 @pytest.mark.parametrize("url, proto", [("https://*.example.com", b"https"), ("http://*.example.com", b"http")])
+@pytest.mark.plain("the server must not see TLS")
 def test_a_balancer_that_says_nothing_of_tls(piko: Piko, service: Service, url: str, proto: bytes) -> None:
     server = piko.server("--proxy.public-url", url)
     piko.agent("http", server, "web", service.addr)
@@ -92,6 +91,7 @@ def test_a_balancer_that_says_nothing_of_tls(piko: Piko, service: Service, url: 
     assert service.request().head.get("X-Forwarded-Proto") == proto
 
 
+@pytest.mark.plain("the balancer sends its header before TLS")
 def test_health_checks_leave_no_line_in_the_log(piko: Piko, tmp_path) -> None:
     port = free_port()
     config = tmp_path / "server.yaml"
@@ -110,6 +110,7 @@ def test_health_checks_leave_no_line_in_the_log(piko: Piko, tmp_path) -> None:
     assert not [line for line in server.lines() if "refused" in line["msg"] or line["msg"] == "request"]
 
 
+@pytest.mark.tokenless("the clients of a public port have none")
 def test_a_check_that_waits_for_the_service_reaches_it(piko: Piko, tmp_path) -> None:
     """As HAProxy's checks of mail servers and databases do."""
     port, config = free_port(), tmp_path / "server.yaml"
@@ -124,6 +125,8 @@ def test_a_check_that_waits_for_the_service_reaches_it(piko: Piko, tmp_path) -> 
             assert wire.read_until(b"\r\n") == b"220 ready\r\n"
 
 
+@pytest.mark.plain("the balancer sends its header before TLS")
+@pytest.mark.tokenless("the clients of a public port have none")
 def test_limits_count_the_client_that_a_balancer_names(piko: Piko, tmp_path: Path) -> None:
     port, config = free_port(), tmp_path / "server.yaml"
     config.write_text(

@@ -254,7 +254,7 @@ def test_a_lock_out_ends_the_sessions_of_a_forward(piko: Piko) -> None:
             client.recv(100)
 
 
-def test_a_refused_client_is_not_checked_and_logged_for_each_packet(piko: Piko, tmp_path) -> None:
+def test_a_refused_client_counts_as_one_failed_request_a_second(piko: Piko, tmp_path) -> None:
     port = free_port()
     server = piko.server("--config.path", with_port(tmp_path, port, "game"))
     with udp() as client:
@@ -267,7 +267,7 @@ def test_a_refused_client_is_not_checked_and_logged_for_each_packet(piko: Piko, 
 
 
 def test_a_game_like_bedrock_connects_before_its_address_is_proven(piko: Piko, tmp_path) -> None:
-    """RakNet asks for the server's name, and then from another port tries sizes of packets until one gets an answer."""
+    """A Bedrock client asks for the server's name. Then it probes the packet size from another port, and connects."""
     port = free_port()
     server = piko.server("--config.path", with_port(tmp_path, port, "bedrock"))
     with udp() as service, udp() as browser, udp() as player:

@@ -16,13 +16,14 @@ Commit {commit}. {noise}
 
 `make bench` makes this page; `make bench ROWS="small idle"` measures some rows and only prints them.
 
-Yardsticks: nginx → nginx → service for HTTP, gRPC and UDP, and three HAProxy hops for TCP. Each process has one worker
-or thread, each leg has keep-alive, and access logs are off on both sides. Piko's side is server + agent, and forward +
-server + agent for TCP, with one loop each. CPU is that of the hops alone, user and system, from
-`/proc/PID/task/*/schedstat`; the service (nginx, iperf3) and the load generator (wrk, iperf3) share the machine but do
-not count. Both sides are measured in turn, and each figure is the median of the rounds. In rows with "beside" or
-"instead of", the yardstick is Piko itself. The limit is the project's goal for the row, and the next column says whether
-this run reached it. The last column is the figure of Piko 0.9 on a machine like this one.
+Piko is compared with a yardstick: two nginx proxies in a row for HTTP, gRPC and UDP, and three HAProxy for TCP. Each
+has one worker or thread and uses keep-alive. Piko's side is server and agent, plus a forward for TCP, with one loop
+each. Access logs are off on both sides. In rows with "beside" or "instead of", the yardstick is Piko itself.
+
+CPU is that of the proxies alone, user and system, from `/proc/PID/task/*/schedstat`. The service (nginx, iperf3) and
+the load generator (wrk, iperf3) share the machine but do not count. Both sides are measured in turn, and each figure is
+the median of the rounds. The limit is the project's goal, and the next column says whether this run reached it. The
+last column is the figure of Piko 0.9 on a machine like this one.
 
 {table}
 

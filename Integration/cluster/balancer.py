@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # A real HAProxy in front of the nodes: one frontend for clients, one for agents, and a check of /ready every 100 ms;
-# with TLS every 500 ms, and with more time for each, because a busy machine delays handshakes.
+# with TLS every 500 ms, and with a longer timeout, because a busy machine delays handshakes.
 # Its stats socket tells which nodes it considers up.
 # If the nodes use TLS, agent connections pass through unchanged. Client connections, plain on one port and TLS on
 # another, are terminated here and continue to the nodes over TLS.
@@ -21,7 +21,7 @@ global
   stats socket {socket} mode 600 level admin
 defaults
   timeout connect 1s
-  timeout check {patience}
+  timeout check {check_timeout}
   timeout client 5m
   timeout server 5m
   timeout tunnel 1h
@@ -30,7 +30,7 @@ defaults
   option redispatch 1
   option httpchk GET /ready
   balance roundrobin
-  default-server check inter {pause} fall 2 rise 2 {cut}
+  default-server check inter {check_interval} fall 2 rise 2 {cut}
 frontend clients
   mode {mode}
   bind 127.0.0.1:{proxy}
@@ -71,7 +71,8 @@ class Balancer(Process):
             for port in ("proxy", "upstream")
         }
         config.write_text(CONFIG.format(
-            socket=self.socket, pause="500ms" if armour else "100ms", patience="3s" if armour else "400ms", mode=mode,
+            socket=self.socket, mode=mode,
+            check_interval="500ms" if armour else "100ms", check_timeout="3s" if armour else "400ms",
             cut="on-marked-down shutdown-sessions" if cut else "",
             proxy=self.proxy.rpartition(":")[2], upstream=self.upstream.rpartition(":")[2],
             secure=f"  bind {self.secure} ssl crt {armour.bundle} alpn http/1.1" if armour else "",

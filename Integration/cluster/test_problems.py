@@ -139,7 +139,7 @@ def test_page_command_and_webhook_name_each_fault_and_its_cause(piko, tmp_path, 
 @pytest.mark.timeout(300)
 def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_is_closed(piko):
     place = Namespaces(3)
-    service = Service()  # after the test has entered its own network
+    service = Service()  # created here, so that it listens in the new network namespace
 
     def firewall(action, protocol, port, number=2):
         rule = ["INPUT", "-i", f"b{number}-node", "-p", protocol, "--dport", port, "-j", "DROP"]

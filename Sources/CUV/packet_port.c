@@ -20,7 +20,7 @@ enum {
     UNPROVEN_IDLE_MS = 15000,
     LOOK_MS = 10000,
     REFUSALS = 256,             // slots for refused clients; a new one replaces the one in its slot
-    REFUSAL_MS = 1000,          // for so long, their packets are dropped without a new check or a line in the log
+    REFUSAL_MS = 1000,          // a refused client is not checked or logged again for this long
 };
 
 typedef struct port_client {
@@ -51,7 +51,7 @@ struct cuv_packet_port {
     void *ctx;
     cuv_timer *timer;
     uint32_t count, unproven;
-    uint32_t next_place;          // the slot where the search for an unproven client to end goes on
+    uint32_t next_place;          // the slot where make_room continues its search
     network networks[NETWORKS];
     refusal refusals[REFUSALS];
     port_client *places[PLACES];
@@ -162,7 +162,7 @@ static port_client *welcome(cuv_packet_port *port, const cuv_address *from) {
     return find(port, from);
 }
 
-// The same, unless the client was refused a moment ago.
+// Like welcome, but returns NULL at once for a client that was refused within REFUSAL_MS.
 static port_client *admit(cuv_packet_port *port, const cuv_address *from) {
     refusal *last = &port->refusals[(place_of(port, from) - port->places) % REFUSALS];
     uint64_t now = cuv_loop_now_ms(port->loop);

@@ -17,7 +17,7 @@ typedef struct packet_stream {
     packet_end end;
     uint8_t head_count;           // how much of a packet's length was written
     uint8_t head[CUV_UDP_HEADROOM];
-    uint32_t expiring;            // packets that wait for the first reader
+    uint32_t expiring;            // queued packets that expire at stale_ms
     uint8_t *rest;                // a packet that was written in parts, behind room for its length; or NULL
     uint32_t rest_count;
     cuv_sealed *sealed;           // exchanges datagrams instead of using the stream, or NULL

@@ -29,8 +29,8 @@ bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged) {
     struct tcp_info info = {0};
     socklen_t length = sizeof info;
     if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0) return false;
-    // After a lost segment, the count of bytes stands still for a round trip, which takes seconds on a full, slow link.
-    // The count of segments goes on.
+    // After a lost segment, bytes_acked stops growing for a round trip, which takes seconds on a full, slow link.
+    // `delivered` also counts the segments that arrive out of order.
     *acknowledged = info.tcpi_bytes_acked + info.tcpi_delivered;
     return info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0;
 #else

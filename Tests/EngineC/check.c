@@ -9,7 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { PATIENCE_S = 45 };
+enum { TIMEOUT_S = 45 };
 
 void latch_down(latch *latch) {
     pthread_mutex_lock(&latch->lock);
@@ -21,7 +21,7 @@ void latch_down(latch *latch) {
 void latch_wait(latch *latch) {
     struct timespec until;
     clock_gettime(CLOCK_REALTIME, &until);
-    until.tv_sec += PATIENCE_S;
+    until.tv_sec += TIMEOUT_S;
     pthread_mutex_lock(&latch->lock);
     while (latch->left > 0) CHECK(pthread_cond_timedwait(&latch->changed, &latch->lock, &until) == 0);
     pthread_mutex_unlock(&latch->lock);
@@ -76,7 +76,7 @@ cuv_counts loop_counts(cuv_loop *loop) {
 }
 
 void loop_quiet(cuv_loop *loop) {
-    time_t until = time(NULL) + PATIENCE_S;
+    time_t until = time(NULL) + TIMEOUT_S;
     for (;;) {
         cuv_counts counts = loop_counts(loop);
         if (counts.connections == 0 && counts.flows == 0) return;
@@ -125,7 +125,7 @@ void listener_down(cuv_loop *loop, cuv_listener *listener) {
 }
 
 static void set_patience(int fd) {
-    struct timeval timeout = {.tv_sec = PATIENCE_S};
+    struct timeval timeout = {.tv_sec = TIMEOUT_S};
     setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
     setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof timeout);
 }

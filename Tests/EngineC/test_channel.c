@@ -109,6 +109,7 @@ static void add_lanes(void *ctx) {
         for (int side = NODE; side <= AGENT; side++) CHECK(cuv_channel_add_lane(channels[side], lane[side]));
         lanes[i] = lane[AGENT];
     }
+    // A channel refuses one lane more.
     cuv_stream *extra[2];
     pair(extra);
     for (int side = NODE; side <= AGENT; side++) {

@@ -96,7 +96,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         downstream.startReading()
     }
 
-    /// Goes on with a connection that has replaced the client's, such as TLS on top of it.
+    /// Replaces the client's connection, for example by TLS on top of it, and starts to read.
     func read(from connection: Connection) {
         downstream = connection
         connection.handler = self

@@ -67,7 +67,7 @@ extension ServerConfiguration {
         return warnings + warningsOfAccess + closed + warningsOfHosts
     }
 
-    /// The beginning of a list, so that a line of the log stays short.
+    /// The first eight names and the number of the others, so that the log line stays short.
     private static func first(of names: [String]) -> String {
         names.prefix(8).joined(separator: ", ") + (names.count > 8 ? " and \(names.count - 8) more" : "")
     }

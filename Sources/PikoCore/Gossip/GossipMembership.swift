@@ -46,8 +46,9 @@ extension Gossip {
         if member.status == .left { setStatus(peer.id, .active) }
     }
 
-    /// Whether a lower version is only late: packets can overtake a join, and a reset would then lose their keys for
-    /// good. Our versions begin with the time in microseconds, so those of one run are close. Piko 0.9 begins with 1.
+    /// Whether two versions belong to the same run of a node, so that the lower one is a late message and no restart.
+    /// Packets can overtake a join, and resetting the node would then lose their keys for good. Our versions start at
+    /// the time in microseconds, so those of one run are large and close together. Those of Piko 0.9 start at 1.
     private static func isSameRun(_ lower: UInt64, _ higher: UInt64) -> Bool {
         lower > 1 << 40 && higher - lower < 1 << 20
     }

@@ -316,7 +316,7 @@ import Testing
         #expect(node.state("y")?.version == 202)
     }
 
-    @Test("a join that packets have overtaken is no restart, and no endpoint gets lost")
+    @Test("a join that arrives after newer packets does not count as a restart")
     func lateJoin() {
         var node = node("a", port: 1)
         let entries = ["proxy_addr", "admin_addr", "endpoint:one", "endpoint:two"].enumerated().map {
