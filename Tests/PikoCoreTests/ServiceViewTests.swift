@@ -6,7 +6,7 @@ import Testing
 @testable import PikoCore
 
 @Suite struct ServiceViewTests {
-    private let client = ServiceView.ClientOrigin(scheme: "https", host: "app.example.com")
+    private let client = ClientOrigin(scheme: "https", host: "app.example.com")
 
     private func view(_ addr: String, _ change: (inout ListenerConfiguration) -> Void = { _ in }) -> ServiceView? {
         ServiceView(listener(addr, change))
@@ -24,7 +24,7 @@ import Testing
     private func text(_ bytes: [UInt8]) -> String { String(decoding: bytes, as: UTF8.self) }
 
     /// The lines that reach the service. Each request has a Host, which is not among them unless it is sent.
-    private func request(_ view: ServiceView?, _ lines: String, from client: ServiceView.ClientOrigin? = nil) -> String {
+    private func request(_ view: ServiceView?, _ lines: String, from client: ClientOrigin? = nil) -> String {
         let hasHost = lines.lowercased().hasPrefix("host:")
         let (head, fault) = parseRequest("MOVE /a HTTP/1.1\r\n\(lines)\(hasHost ? "" : "Host: h\r\n")\r\n")
         let writer = HeadWriter()
@@ -36,7 +36,7 @@ import Testing
 
     /// The lines that reach the client.
     private func response(
-        _ view: ServiceView?, _ lines: String, to client: ServiceView.ClientOrigin? = nil,
+        _ view: ServiceView?, _ lines: String, to client: ClientOrigin? = nil,
         onDemand: @escaping () -> Void = {}
     ) -> String {
         let (head, fault) = parseResponse("HTTP/1.1 302 Found\r\n\(lines)\r\n")
@@ -79,14 +79,14 @@ import Testing
     @Test("a service that redirects to https learns that the client uses it; others see one address only")
     func demand() {
         let view = view("3000") { $0.hostHeader = "rewrite" }
-        func asks(_ location: String, _ client: ServiceView.ClientOrigin) -> Bool {
+        func asks(_ location: String, _ client: ClientOrigin) -> Bool {
             var asks = false
             let got = response(view, "Location: \(location)\r\n", to: client) { asks = true }
             #expect(!asks || got == "Location: https://app.example.com/a\r\n")
             return asks
         }
         #expect(asks("https://localhost:3000/a", client) && asks("https://localhost/a", client))
-        let plain = ServiceView.ClientOrigin(scheme: "http", host: "app.example.com")
+        let plain = ClientOrigin(scheme: "http", host: "app.example.com")
         #expect(!asks("http://localhost:3000/a", client) && !asks("https://other/a", client) && !asks("/a", client))
         #expect(!asks("https://localhost:3000/a", plain))
         var told = client
@@ -110,7 +110,7 @@ import Testing
         ]
         for (sent, expected) in rows { #expect(response(plain, "Location: \(sent)\r\n") == "Location: \(expected)\r\n") }
         for scheme in ["http", "https"] {
-            let client = ServiceView.ClientOrigin(scheme: scheme, host: "app.example.com:8443")
+            let client = ClientOrigin(scheme: scheme, host: "app.example.com:8443")
             for sent in ["app.example.com:8443", "app.example.com", "app.example.com:8080"] {
                 let got = response(plain, "Location: http://\(sent)/a\r\n", to: client)
                 #expect(got == "Location: \(scheme)://app.example.com:8443/a\r\n")

@@ -50,7 +50,7 @@ final class AccessPolicy: Policy {
         }
         let needsAddress = check.permissions.access.openPartsToNetworks || last.rule?.admitsEveryNetwork == false
         let address = needsAddress ? request.clientAddress : nil
-        let visit = Visit(request.head, to: endpoint, isTCP: request.isTCP, from: address)
+        let visit = Visit(request.head, at: request.site, isTCP: request.isTCP, from: address)
         let decision = AccessDecision(visit, by: last.rule, check.revocations, now: TokenClock.now)
         var answer = decision.answer
         var person: Identity?

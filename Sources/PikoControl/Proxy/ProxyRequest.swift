@@ -55,7 +55,7 @@ struct ProxyRequest: Sendable {
     /// When the last byte arrived, by the loop's clock.
     var completedAt: UInt64 = 0
     /// How to write redirects in the client's terms; nil if nothing is rewritten.
-    var clientOrigin: ServiceView.ClientOrigin?
+    var clientOrigin: ClientOrigin?
 
     var deadlines = RequestDeadlines()
     var record = ExchangeRecord()

@@ -150,7 +150,7 @@ extension ClientConnection {
     /// What the listener's configuration changes in the head; nil: nothing.
     private func changes(for head: RequestHead) -> HeaderChanges? {
         guard let view = head.traits.hasAddress ? proxy.settings.addressView : proxy.settings.view else { return nil }
-        var client = ServiceView.ClientOrigin(head)
+        var client = ClientOrigin(head)
         client.isToldAsSecure = proxy.serviceDemandsTLS && client.isSecure
         let stripped = proxy.settings.strippedPath
         client.usesPart = stripped.isEmpty || head.length(ofPathTo: stripped) > 0
@@ -492,7 +492,7 @@ extension ClientConnection {
         guard response.status / 100 == 3 || response.status == 201 || response.status == 401,
             let view = proxy.settings.addressView
         else { return nil }
-        if request.clientOrigin == nil { request.clientOrigin = forwardedHead.map { ServiceView.ClientOrigin($0) } }
+        if request.clientOrigin == nil { request.clientOrigin = forwardedHead.map { ClientOrigin($0) } }
         return view
     }
 

@@ -5,17 +5,20 @@
 /// A request for an endpoint, or a TCP connection to it. Valid as long as its head.
 public struct Visit {
     public let head: RequestHead
-    public let endpoint: String
+    public let site: Site
     public let isTCP: Bool
     /// nil if it is unknown, or if it does not matter.
     public let address: NumericAddress?
 
-    public init(_ head: RequestHead, to endpoint: String, isTCP: Bool = false, from address: NumericAddress? = nil) {
+    public init(_ head: RequestHead, at site: Site, isTCP: Bool = false, from address: NumericAddress? = nil) {
         self.head = head
-        self.endpoint = endpoint
+        self.site = site
         self.isTCP = isTCP
         self.address = address
     }
+
+    public var endpoint: String { site.endpoint }
+    var isActionOfForeignPage: Bool { site.isActionOfForeignPage(head) }
 }
 
 /// What a request is told.
@@ -77,7 +80,7 @@ public struct AccessDecision<Excluded: Exclusions> {
     /// the token decides.
     public var readsLogin: Bool {
         guard let rule, rule.admitsPeople else { return false }
-        return !rule.admitsTokens || !visit.head.isActionOfForeignPage || (try? visit.head.presentedToken()) == nil
+        return !rule.admitsTokens || !visit.isActionOfForeignPage || (try? visit.head.presentedToken()) == nil
     }
 
     /// The answer to somebody who has logged in.
@@ -85,7 +88,7 @@ public struct AccessDecision<Excluded: Exclusions> {
     public func answer(toLogin grant: TokenGrant, isKnown: Bool = false) -> AccessAnswer {
         guard let identity = grant.identity else { return .refuse(.unidentified(.invalid)) }
         return switch isKnown ? nil : objection(to: grant) {
-        case nil: visit.head.isActionOfForeignPage ? .refuse(.foreignOrigin) : .pass(grant)
+        case nil: visit.isActionOfForeignPage ? .refuse(.foreignOrigin) : .pass(grant)
         case .lockedOut: .refuse(.lockedOut(identity))
         default: .refuse(.otherPerson(identity))
         }
@@ -104,7 +107,7 @@ public struct AccessDecision<Excluded: Exclusions> {
         switch verdict {
         case .success(let grant):
             guard let objection = objection(to: grant) else {
-                return isPassword && visit.head.isActionOfForeignPage ? .refuse(.foreignOrigin) : .pass(grant)
+                return isPassword && visit.isActionOfForeignPage ? .refuse(.foreignOrigin) : .pass(grant)
             }
             fault = TokenFault(objection)
         case .failure(let reason): fault = reason

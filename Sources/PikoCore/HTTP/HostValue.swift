@@ -94,6 +94,12 @@ extension HostValue {
         return text.last == "." ? String(text.dropLast()) : text
     }
 
+    /// The name in a host such as "Shop.example.com.:443"; nil if the host is malformed.
+    static func foldedName(of host: String) -> String? {
+        var host = host
+        return host.withUTF8 { HostValue(UnsafeRawBufferPointer($0))?.foldedName }
+    }
+
     /// The name and the port together.
     var whole: UnsafeRawBufferPointer {
         UnsafeRawBufferPointer(start: name.baseAddress, count: port.isEmpty ? name.count : name.count + 1 + port.count)

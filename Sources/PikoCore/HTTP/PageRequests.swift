@@ -43,20 +43,4 @@ extension RequestHead {
         guard let site = fields.value(named: "sec-fetch-site") else { return false }
         return !TokenList.element(site, is: "same-origin") && !TokenList.element(site, is: "none")
     }
-
-    /// Whether a page of another host sent a request that could change something, or that opens a WebSocket.
-    public var isActionOfForeignPage: Bool {
-        guard traits.hasOrigin, traits.isUpgrade || traits.method != .get && traits.method != .head,
-            let origin = fields.value(of: .origin)
-        else { return false }
-        // Pages that hide where they come from send "null", also to their own host.
-        if TokenList.element(origin, is: "null") {
-            return fields.value(named: "sec-fetch-site").map { !TokenList.element($0, is: "same-origin") } ?? true
-        }
-        guard let colon = origin.firstIndex(of: ByteClass.colon), colon + 3 < origin.count,
-            let sender = HostValue(UnsafeRawBufferPointer(rebasing: origin[(colon + 3)...])),
-            let host, let own = HostValue(host)
-        else { return true }
-        return !TokenList.areSame(sender.name, own.name)
-    }
 }

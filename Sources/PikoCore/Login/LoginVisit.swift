@@ -54,7 +54,7 @@ public struct LoginVisit {
         }
         target = String(decoding: bytes, as: UTF8.self)
         query = QueryFields(of: bytes)
-        isConfirmed = head.traits.method == .post && !head.isActionOfForeignPage
+        isConfirmed = head.traits.method == .post && !site.isActionOfForeignPage(head)
         comesFromForeignPage = head.comesFromForeignPage
         self.rules = rules
     }

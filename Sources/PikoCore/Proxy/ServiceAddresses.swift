@@ -4,7 +4,7 @@
 
 /// Where a service is, as the service itself sees it.
 struct ServiceAddresses: Equatable, Sendable {
-    typealias Client = ServiceView.ClientOrigin
+    typealias Client = ClientOrigin
 
     private let service: ConfiguredURL
     /// The Host header for the service. Empty: the client's Host is kept.

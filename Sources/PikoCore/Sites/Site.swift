@@ -87,6 +87,20 @@ public final class Site: Sendable {
 
     /// Whether the request has another host name than the one where logins count.
     public var isOtherName: Bool { !hasField && hostPlace == .elsewhere }
+
+    /// Whether a page of another host sent a request that could change something, or that opens a WebSocket.
+    public func isActionOfForeignPage(_ head: RequestHead) -> Bool {
+        let traits = head.traits
+        guard traits.hasOrigin, traits.isUpgrade || traits.method != .get && traits.method != .head,
+            let origin = head.fields.value(of: .origin)
+        else { return false }
+        // Pages that hide where they come from send "null", also to their own host.
+        if TokenList.element(origin, is: "null") {
+            return head.fields.value(named: "sec-fetch-site").map { !TokenList.element($0, is: "same-origin") } ?? true
+        }
+        guard let colon = origin.firstIndex(of: ByteClass.colon), colon + 3 < origin.count else { return true }
+        return HostValue(UnsafeRawBufferPointer(rebasing: origin[(colon + 3)...]))?.foldedName != host
+    }
 }
 
 /// The names that a request has. Valid as long as its head.

@@ -128,14 +128,11 @@ public struct SiteTable: Sendable {
     public func passedLast(to endpoint: String) -> Bool { passedLast.contains(endpoint) }
 
     /// Whether the host is `domain` itself. piko answers there, so no service gets its TLS connections.
-    public func isDomain(_ host: String) -> Bool {
-        Array(host.utf8).withUnsafeBytes { HostValue($0)?.foldedName == domain }
-    }
+    public func isDomain(_ host: String) -> Bool { HostValue.foldedName(of: host) == domain }
 
     /// The endpoint that a name of `hosts` stands for; nil if it is none of these names.
     public func endpoint(ofConfigured host: String) -> String? {
-        guard let hosts else { return nil }
-        return Array(host.utf8).withUnsafeBytes { HostValue($0).flatMap { hosts.endpoint(of: $0.foldedName) } }
+        HostValue.foldedName(of: host).flatMap { hosts?.endpoint(of: $0) }
     }
 
     /// Whether a name of `hosts` stands for the endpoint.

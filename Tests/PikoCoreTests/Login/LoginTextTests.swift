@@ -117,17 +117,21 @@ struct LoginTextTests {
 
     @Test("an action of a page is foreign if the page has another host")
     func origins() {
+        func isForeign(_ line: String, _ fields: String) -> Bool {
+            let head = head(line, fields)
+            return SiteTable().site(of: RequestNames(head)).exact.isActionOfForeignPage(head)
+        }
         let socket = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
-        #expect(head("POST /", "Origin: https://db.h:8443\r\n").isActionOfForeignPage)
-        #expect(head("GET /", socket + "Origin: https://db.h\r\n").isActionOfForeignPage)
-        #expect(head("DELETE /", "Origin: null\r\n").isActionOfForeignPage)
-        #expect(head("DELETE /", "Origin: ///\r\n").isActionOfForeignPage)
-        #expect(!head("POST /", "Origin: null\r\nSec-Fetch-Site: same-origin\r\n").isActionOfForeignPage)
-        #expect(!head("POST /", "Origin: https://WEB.h\r\n").isActionOfForeignPage)
-        #expect(!head("GET /", "Origin: https://db.h\r\n").isActionOfForeignPage)
+        #expect(isForeign("POST /", "Origin: https://db.h:8443\r\n"))
+        #expect(isForeign("GET /", socket + "Origin: https://db.h\r\n"))
+        #expect(isForeign("DELETE /", "Origin: null\r\n"))
+        #expect(isForeign("DELETE /", "Origin: ///\r\n"))
+        #expect(!isForeign("POST /", "Origin: null\r\nSec-Fetch-Site: same-origin\r\n"))
+        #expect(!isForeign("POST /", "Origin: https://WEB.h\r\n"))
+        #expect(!isForeign("GET /", "Origin: https://db.h\r\n"))
         let asks = "Origin: https://db.h\r\nAccess-Control-Request-Method: PUT\r\n"
         #expect(head("OPTIONS /", asks).asksForPermission && !head("OPTIONS /", asks + socket).asksForPermission)
-        #expect(!head("POST /", "").isActionOfForeignPage && !head("GET /", socket).isActionOfForeignPage)
+        #expect(!isForeign("POST /", "") && !isForeign("GET /", socket))
     }
 
     @Test("a login on the command line goes to its own server only, and never without the TLS that it came with")

@@ -103,7 +103,7 @@ struct EndpointPartTests {
         var listener = ListenerConfiguration()
         (listener.endpointID, listener.addr, listener.stripPath) = ("shop/api", "3000", true)
         let view = try #require(ServiceView(listener))
-        var client = ServiceView.ClientOrigin(scheme: "https", host: "shop.example.com")
+        var client = ClientOrigin(scheme: "https", host: "shop.example.com")
         for (sent, wanted) in [
             ("Location: /login", "Location: /api/login"), ("Location: //a.example/x", "Location: //a.example/x"),
             ("Location: https://shop.example.com/x", "Location: https://shop.example.com/api/x"),

@@ -63,9 +63,8 @@ public struct CertificateNames: Equatable, Sendable {
 
     /// The name in a Host field or in `proxy.domains`: without its case, a port, a dot at its end and "*." before it.
     private static func name(in text: String) -> String {
-        var name = text.prefix { $0 != ":" }.lowercased()
-        if name.hasSuffix(".") { name.removeLast() }
-        return name.hasPrefix("*.") ? String(name.dropFirst(2)) : name
+        let name = text.hasPrefix("*.") ? String(text.dropFirst(2)) : text
+        return HostValue.foldedName(of: name) ?? name.lowercased()
     }
 
     /// Whether an authority can have heard of the name: labels of letters, digits and hyphens, and not an address.
