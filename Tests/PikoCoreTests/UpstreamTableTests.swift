@@ -102,13 +102,22 @@ import Testing
         #expect(table.select(endpoint: "a", preferredLoop: 0, excluding: [http]) == tcp)
     }
 
+    @Test("an HTTP request reaches the TCP service of an endpoint that has a UDP service, too")
+    func besideUDP() {
+        var table = UpstreamTable()
+        let tcp = TunnelID(loop: 0, session: 1)
+        table.add(tcp, endpoint: "a", service: .tcp)
+        table.add(TunnelID(loop: 0, session: 2), endpoint: "a", service: .udp)
+        #expect(table.select(endpoint: "a", preferredLoop: nil, excluding: []) == tcp)
+    }
+
     @Test("a TCP client never gets a tunnel of an HTTP service, nor an undeclared one if it must be declared")
     func protocols() {
         var table = UpstreamTable()
         let http = TunnelID(loop: 0, session: 1), silent = TunnelID(loop: 0, session: 2)
         table.add(http, endpoint: "a", service: .http)
-        let select = { (table: inout UpstreamTable, mustBeDeclared: Bool) in
-            table.select(endpoint: "a", preferredLoop: nil, filter: .tcp(mustBeDeclared: mustBeDeclared), excluding: [])
+        let select = { (table: inout UpstreamTable, isStrict: Bool) in
+            table.select(endpoint: "a", preferredLoop: nil, filter: .init(.tcp, isStrict: isStrict), excluding: [])
         }
         #expect(select(&table, false) == nil)
         table.add(silent, endpoint: "a")

@@ -11,7 +11,7 @@ final class ConnectionFacts: RequestFacts {
     var user = ""
     var isPreflight = false
     var openPath: PlainPath?
-    var filter = TunnelFilter.http
+    var filter = TunnelFilter(.http)
     var edits = RequestRewrite()
 
     init(endpoint: String) { site = Site(endpoint: endpoint) }

@@ -34,7 +34,7 @@ extension ClientConnection {
         request.use(Site(endpoint: arrival.endpoint))
         request.hasHead = false
         request.carries = arrival.carries
-        request.filter = arrival.carries.filter(mustBeDeclared: proxy.settings.tcpMustBeDeclared)
+        request.filter = TunnelFilter(arrival.carries, isStrict: proxy.settings.tcpMustBeDeclared)
         request.tcp = TCPClient(self, refusals: arrival.refusals)
         _ = clientAddress  // a changed rule may be for other networks
         let destination = admit(to: .site, canWait: false)

@@ -43,7 +43,7 @@ struct ProxyRequest: Sendable {
     /// Only tunnels of this node may serve the request, because another node has forwarded it.
     var localOnly = false
     /// Which of the endpoint's tunnels may serve the request.
-    var filter = TunnelFilter.http
+    var filter = TunnelFilter(.http)
     /// The first X-Forwarded-For as sent, if the client logs in or has logged in (ClientLogin.swift).
     var forwardedFor: [UInt8] = []
     /// The nodes that the request has passed, as an untrusted client claims.

@@ -78,7 +78,7 @@ final class ServerPhases: RequestPhases {
         _ server: ServerLoop
     ) -> Destination {
         client.request.carries = service
-        client.request.filter = service.filter(mustBeDeclared: client.proxy.settings.tcpMustBeDeclared)
+        client.request.filter = TunnelFilter(service, isStrict: client.proxy.settings.tcpMustBeDeclared)
         // Without an upgrade, a forward asks at its start whether the endpoint can be reached.
         guard WebSocketOpening.isValid(head) else {
             return .nowhere(server.upstreams.refusal(of: service, endpoint) ?? .upgradeRequired)

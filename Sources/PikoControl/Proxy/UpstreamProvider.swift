@@ -20,7 +20,7 @@ struct UpstreamRequest {
     /// own.
     var mayShare = false
     /// Which of the endpoint's tunnels may be used.
-    var filter = TunnelFilter.http
+    var filter = TunnelFilter(.http)
     var attempts = Attempts()
     /// The request cannot be retried.
     var isOnlyChance = false

@@ -143,7 +143,7 @@ public final class TunnelRegistry: Sendable {
 
     /// Selects the endpoint's next tunnel (UpstreamTable.select).
     public func select(
-        endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .http,
+        endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .init(.http),
         preferring agents: [AgentMark] = [], excluding tried: [TunnelID]
     ) -> TunnelID? {
         state.withLock {
@@ -162,7 +162,7 @@ public final class TunnelRegistry: Sendable {
     public func loops(of endpoint: String) -> [Int] { state.withLock { $0.table.loops(of: endpoint) } }
 
     /// Number of tunnels that can be selected.
-    public func count(endpoint: String, filter: TunnelFilter = .any, excluding tried: [TunnelID] = []) -> Int {
+    public func count(endpoint: String, filter: TunnelFilter? = nil, excluding tried: [TunnelID] = []) -> Int {
         state.withLock { $0.table.count(endpoint: endpoint, filter: filter, excluding: tried) }
     }
 

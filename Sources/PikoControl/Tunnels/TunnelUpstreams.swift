@@ -113,7 +113,7 @@ final class TunnelUpstreams: UpstreamProvider {
     /// Why a client of TCP or UDP could not connect to the endpoint now; nil if it probably can. Opens no stream. What
     /// another node's agents serve is not known here.
     func refusal(of service: ServiceProtocol, _ endpoint: String) -> ProxyError? {
-        let filter = service.filter(mustBeDeclared: server.proxy.settings.tcpMustBeDeclared)
+        let filter = TunnelFilter(service, isStrict: server.proxy.settings.tcpMustBeDeclared)
         if hasOtherNode(for: endpoint) { return nil }
         return node.registry.count(endpoint: endpoint) > 0 ? misfit(filter, endpoint) : .noUpstreams
     }
@@ -124,11 +124,11 @@ final class TunnelUpstreams: UpstreamProvider {
     }
 
     private func misfit(_ filter: TunnelFilter, _ endpoint: String) -> ProxyError? {
-        func count(_ filter: TunnelFilter) -> Int { node.registry.count(endpoint: endpoint, filter: filter) }
-        let all = count(.any)
+        func count(_ filter: TunnelFilter?) -> Int { node.registry.count(endpoint: endpoint, filter: filter) }
+        let all = count(nil)
         // One that fits may be full, or on a loop that the connection cannot move to.
         guard all > 0, count(filter) == 0 else { return nil }
-        return count(.udp) == all ? .onlyUDP : filter.misfit
+        return count(TunnelFilter(.udp)) == all ? .onlyUDP : filter.misfit
     }
 
     private func select(_ request: UpstreamRequest, _ tried: [TunnelID]) -> TunnelID? {

@@ -212,7 +212,7 @@ final class UpstreamHandshake: ConnectionHandler {
         if let objection = objection(to: .serve(endpoint, tenant: tenantID)) {
             return .failure(refusal(objection, endpoint))
         }
-        if endpoint != nil, let announced, ServiceProtocol(rawValue: announced) == nil {
+        if endpoint != nil, announced != nil, speaks == nil {
             return .failure(Refusal(status: 400, text: "unknown protocol: this server is older than the agent"))
         }
         // Nobody would log in there, so the agent's list would let nobody in.
@@ -297,7 +297,8 @@ final class UpstreamHandshake: ConnectionHandler {
         head.fields.value(named: "x-piko-protocol").map { String(decoding: $0.prefix(16), as: UTF8.self) }
     }
 
-    private var wantsChannel: Bool { announced == "udp" && head.fields.value(named: "x-piko-channel") != nil }
+    private var speaks: ServiceProtocol? { announced.flatMap(ServiceProtocol.init) }
+    private var wantsChannel: Bool { speaks == .udp && head.fields.value(named: "x-piko-channel") != nil }
     private static let channelLine = "x-piko-channel: 1\r\n"
 
     /// Gives the connection to the channel of the listener's tunnel, if that is on this node.
@@ -454,7 +455,7 @@ final class UpstreamHandshake: ConnectionHandler {
     private func readService(of tunnel: ServerTunnel) {
         tunnel.service.returnsSoon = head.fields.value(named: "x-piko-resume")?.elementsEqual("2".utf8) ?? false
         tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
-        tunnel.service.speaks = announced.flatMap(ServiceProtocol.init)
+        tunnel.service.speaks = speaks
         if wantsChannel { tunnel.service.channel = ServerChannel(of: tunnel.endpoint, on: server) }
         if head.fields.value(named: "x-piko-sticky") != nil { tunnel.service.mark = listener(tunnel.endpoint)?.mark }
         if let version = head.fields.value(named: "x-piko-proxy-protocol") {

@@ -79,7 +79,7 @@ public struct UpstreamTable: Sendable {
     ///   - isBound: the connection cannot leave `preferredLoop`, so only tunnels on that loop are considered.
     ///   - agents: one of them is preferred.
     public mutating func select(
-        endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .http,
+        endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .init(.http),
         preferring agents: [AgentMark] = [], excluding tried: [TunnelID]
     ) -> TunnelID? {
         guard let index = endpoints.index(forKey: endpoint) else { return nil }
@@ -94,15 +94,15 @@ public struct UpstreamTable: Sendable {
     }
 
     /// Returns how many tunnels `select` chooses from, on all loops.
-    public func count(endpoint: String, filter: TunnelFilter = .any, excluding tried: [TunnelID] = []) -> Int {
-        endpoints[endpoint]?.count { !tried.contains($0.id) && filter.admits($0.service) } ?? 0
+    public func count(endpoint: String, filter: TunnelFilter? = nil, excluding tried: [TunnelID] = []) -> Int {
+        endpoints[endpoint]?.count { !tried.contains($0.id) && filter?.admits($0.service) != false } ?? 0
     }
 
     /// Returns the loop of each tunnel that `select` chooses from for an HTTP request, at most `LoopList.longest` of
     /// them.
     public func loops(of endpoint: String) -> [Int] {
         guard let tunnels = endpoints[endpoint] else { return [] }
-        let filter = Self.narrow(.http, tunnels, excluding: [])
+        let filter = Self.narrow(TunnelFilter(.http), tunnels, excluding: [])
         let isAnyWell = illCount == 0 || hasWell(endpoint, filter: filter)
         let fit = tunnels.lazy.filter { filter.admits($0.service) && (!$0.isIll || !isAnyWell) }
         return fit.prefix(LoopList.longest).map(\.id.loop)
@@ -117,7 +117,7 @@ public struct UpstreamTable: Sendable {
     }
 
     /// Whether an endpoint has a tunnel here whose service can answer.
-    public func hasWell(_ endpoint: String, filter: TunnelFilter = .http, excluding tried: [TunnelID] = []) -> Bool {
+    public func hasWell(_ endpoint: String, filter: TunnelFilter, excluding tried: [TunnelID] = []) -> Bool {
         endpoints[endpoint]?.contains {
             !$0.isIll && !tried.contains($0.id) && filter.admits($0.service)
         } ?? false
@@ -133,8 +133,9 @@ public struct UpstreamTable: Sendable {
     /// HTTP requests leave out the TCP services of an endpoint that has others.
     private static func narrow(_ filter: TunnelFilter, _ tunnels: [Tunnel], excluding tried: [TunnelID]) -> TunnelFilter
     {
-        guard case .http = filter, tunnels.count > 1 else { return filter }
-        return tunnels.contains { !($0.service?.isTCP ?? false) && !tried.contains($0.id) } ? .notTCP : filter
+        guard tunnels.count > 1, filter == TunnelFilter(.http) else { return filter }
+        let strict = TunnelFilter.httpWithoutTCP
+        return tunnels.contains { strict.admits($0.service) && !tried.contains($0.id) } ? strict : filter
     }
 
     private static func select(
