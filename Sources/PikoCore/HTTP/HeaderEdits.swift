@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The header lines that a listener adds, replaces and removes while a head is written for the next hop. Pure; used only
-// for listeners that are configured to edit heads.
+// Writes the header lines of a head for the next hop, with those that a listener adds, replaces and removes. Pure.
 
 /// Changes to the header lines of a message.
 public struct HeaderEdits: Equatable, Sendable {
@@ -70,15 +69,40 @@ public struct HeaderChanges {
     /// Returns the new value of a header, given its folded name and its value, or nil to keep the value.
     let translate: (_ name: String, _ value: ArraySlice<UInt8>) -> [UInt8]?
 
-    /// Writes the lines that are added, which come first.
-    func begin(_ writer: HeadWriter) { edits.added.withUnsafeBytes { writer.append($0) } }
-
     /// Returns what replaces a line: another one, or nothing at all. nil: the line stays as it is.
-    func line(insteadOf field: (name: UnsafeRawBufferPointer, value: UnsafeRawBufferPointer)) -> [UInt8]? {
+    fileprivate func line(insteadOf field: (name: UnsafeRawBufferPointer, value: UnsafeRawBufferPointer)) -> [UInt8]? {
         let folded = HeaderEdits.folded(field.name)
         if edits.removed.contains(folded) { return [] }
         let value = translate(String(decoding: folded, as: UTF8.self), Array(field.value)[...])
         guard let value else { return nil }
         return field.name + [ByteClass.colon, ByteClass.space] + value + HeaderEdits.lineEnd
+    }
+}
+
+extension HeadMemory {
+    /// Writes the header lines of a request or a response for the next hop: first those that `changes` adds, then the
+    /// head's own. Consecutive lines that stay unchanged are copied in one piece.
+    /// - Parameters:
+    ///   - stays: whether HTTP and Piko let a line pass.
+    ///   - replace: gets the index of a line that does not stay, and may write another one.
+    @inline(__always)
+    func writeFields(
+        _ changes: HeaderChanges?, to writer: HeadWriter, stays: (HeadField) -> Bool, replace: (Int) -> Void = { _ in }
+    ) {
+        changes?.edits.added.withUnsafeBytes { writer.append($0) }
+        var run = fieldsStart
+        for index in 0..<fieldCount {
+            let field = fields[index]
+            if field.known == .other && !field.isNominated && changes == nil { continue }
+            var line: [UInt8]?
+            if stays(field) {
+                line = changes?.line(insteadOf: HeadFields(memory: self)[index])
+                if line == nil { continue }
+            }
+            writer.append(bytes + run, Int(field.name) &- run)
+            run = lineEnd(index)
+            if let line { line.withUnsafeBytes { writer.append($0) } } else { replace(index) }
+        }
+        writer.append(bytes + run, fieldsEnd &- run)
     }
 }

@@ -76,7 +76,6 @@ extension RequestHead {
     public func write(_ rewrite: RequestRewrite, _ changes: HeaderChanges? = nil, to writer: HeadWriter) -> Int {
         writer.reserve(memory.count + rewrite.clientAddress.count + rewrite.pathPrefix.count + 512)
         writeLine(behind: rewrite.pathPrefix, without: rewrite.strippedPath, to: writer)
-        changes?.begin(writer)
         let seen = writeFields(rewrite, changes, to: writer)
         if traits.isUpgrade, facts.offersHidden { writeUpgrade(to: writer) }
         writeAdded(rewrite, seen, to: writer)
@@ -114,30 +113,19 @@ extension RequestHead {
         var forwardedHost = false
     }
 
-    /// Copies consecutive lines that stay unchanged in one piece.
     private func writeFields(_ rewrite: RequestRewrite, _ changes: HeaderChanges?, to writer: HeadWriter) -> Seen {
         var seen = Seen()
-        var run = memory.fieldsStart
-        for index in 0..<memory.fieldCount {
-            let field = memory.fields[index]
-            if field.known == .other && !field.isNominated && changes == nil { continue }
-            var line: [UInt8]?
-            if stays(field, rewrite, &seen) {
-                line = changes?.line(insteadOf: fields[index])
-                if line == nil { continue }
-            }
-            writer.append(memory.bytes + run, Int(field.name) &- run)
-            run = memory.lineEnd(index)
-            if let line {
-                line.withUnsafeBytes { writer.append($0) }
-            } else if field.known == .xForwardedFor && !seen.forwardedFor {
+        memory.writeFields(changes, to: writer) {
+            stays($0, rewrite, &seen)
+        } replace: { index in
+            let known = memory.fields[index].known
+            if known == .xForwardedFor && !seen.forwardedFor {
                 seen.forwardedFor = true
                 writeForwardedFor(from: index, rewrite, to: writer)
-            } else if field.known == .cookie {
+            } else if known == .cookie {
                 OwnCookies.writeOthers(of: memory.value(at: index), to: writer)
             }
         }
-        writer.append(memory.bytes + run, memory.fieldsEnd &- run)
         return seen
     }
 

@@ -37,8 +37,12 @@ extension ResponseHead {
         writer.append(byte: ByteClass.space)
         writer.append(reason)
         writer.endLine()
-        changes?.begin(writer)
-        let hasNoLength = writeFields(rewrite, changes, to: writer)
+        var hasNoLength = false
+        memory.writeFields(changes, to: writer) { field in
+            guard stays(field, rewrite) else { return false }
+            if field.known == .xPikoNoLength { hasNoLength = true }
+            return true
+        }
         LoopList.append(rewrite.loops, to: writer)
         if !rewrite.lines.isEmpty { writer.append(string: rewrite.lines) }
         var line = ConnectionLine(writer)
@@ -50,27 +54,6 @@ extension ResponseHead {
     }
 
     private var keepsUpgrade: Bool { traits.status == 101 || traits.status == 426 }
-
-    /// Copies consecutive lines that stay unchanged in one piece. Returns whether `x-piko-no-length` is among them.
-    private func writeFields(_ rewrite: ResponseRewrite, _ changes: HeaderChanges?, to writer: HeadWriter) -> Bool {
-        var run = memory.fieldsStart
-        var hasNoLength = false
-        for index in 0..<memory.fieldCount {
-            let field = memory.fields[index]
-            if field.known == .other && !field.isNominated && changes == nil { continue }
-            var line: [UInt8]?
-            if stays(field, rewrite) {
-                if field.known == .xPikoNoLength { hasNoLength = true }
-                line = changes?.line(insteadOf: fields[index])
-                if line == nil { continue }
-            }
-            writer.append(memory.bytes + run, Int(field.name) &- run)
-            run = memory.lineEnd(index)
-            line?.withUnsafeBytes { writer.append($0) }
-        }
-        writer.append(memory.bytes + run, memory.fieldsEnd &- run)
-        return hasNoLength
-    }
 
     private func stays(_ field: HeadField, _ rewrite: ResponseRewrite) -> Bool {
         switch field.known {
