@@ -159,6 +159,13 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
             while True:
                 size += len(client.recv(2000))
     assert 0 < size <= (int(time.monotonic() - start) + 2) * 2_000_000 + 1000
+
+    def is_counted() -> bool:
+        for _ in range(500):
+            service.sendto(b"x" * 1400, source)
+        return dropped(server, "rate") > 0
+
+    eventually(is_counted)
     for made in (client, service):
         made.close()
 
