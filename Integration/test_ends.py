@@ -93,7 +93,7 @@ def starts(process: PikoProcess, line: str) -> bool:
 @pytest.mark.parametrize("kind", STARTED)
 @pytest.mark.plain("the agent would warn that its address has no TLS")
 def test_with_few_descriptors_a_program_starts_or_says_what_is_missing(piko: Piko, kind: str) -> None:
-    limits = range(4, 42, 3)
+    limits = [*range(4, 42, 3), 100]
     assert {starts(start(piko, kind, descriptor_limit=limit), STARTED[kind]) for limit in limits} == {True, False}
 
 
