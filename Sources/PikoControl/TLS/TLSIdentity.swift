@@ -82,7 +82,8 @@ public final class TLSIdentity: Sendable {
         let stamps = Self.stamps(files)
         let isDue = reading.withLock { state in
             let isSettled = stamps == state.seen
-            state.seen = stamps
+            // Equal stamps share their memory, which matters with thousands of certificates.
+            if !isSettled { state.seen = stamps }
             let isOld = files.isServer && !files.isLent && now &- state.readAt > Self.ticketLife
             return isForced || (isSettled && (stamps != state.stamps || isOld))
         }
