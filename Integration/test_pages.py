@@ -386,6 +386,15 @@ def test_other_programs_can_repeat_the_requests_of_a_har_file(inspected, service
     assert bodies == ["password=(left out)&order=4711", "order 4711", "päid 4711"]
 
 
+HOLD_BYTES = """
+const [plain, released] = [window.fetch, new Promise((release) => { window.release = release; })];
+window.fetch = async (path, options) => {
+  if (path.includes('?from=')) { window.isHeld = true; await released; }
+  return plain(path, options);
+};
+"""
+
+
 @pytest.mark.plain("the client speaks plain HTTP")
 @pytest.mark.tokenless("the client has none")
 def test_messages_of_a_websocket_are_a_list_that_grows(piko, browser, tmp_path):
@@ -405,9 +414,14 @@ def test_messages_of_a_websocket_are_a_list_that_grows(piko, browser, tmp_path):
                 socket.recv()
                 page.find(".messages .request", text)
                 page.find(".messages .response", f'"echo": "{text}"')
-            for _ in range(20):
+            # Most messages come after the page has fetched the head, and before it fetches their bytes.
+            browser.execute_script(HOLD_BYTES)
+            for number in range(20):
                 socket.send("quick")
                 socket.recv()
+                if number == 0:
+                    eventually(lambda: browser.execute_script("return window.isHeld"))
+            browser.execute_script("window.release()")
             sides = "return [...document.querySelectorAll('.messages li')].map((row) => row.className)"
             eventually(lambda: browser.execute_script(sides) == ["request", "response"] * 22, what="all in order")
         page.find(".messages li", "closed with 1000")

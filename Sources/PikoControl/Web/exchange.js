@@ -148,7 +148,8 @@ export async function show(exchange, origin, page) {
   if (isWide && parts.sides.firstChild !== parts.response) parts.sides.prepend(parts.response);
   for (const side of ['request', 'response']) {
     if (!head[side]) continue;
-    const news = `${exchange[side].length} ${exchange.request.length} ${head[side].state} ${head.state}`;
+    // Bytes can be ahead of the head. Their messages are shown when it has caught up.
+    const news = [exchange[side].length, exchange.request.length, head[side].size, head.request.size, head[side].state, head.state].join();
     if (parts[side].dataset.news === news) continue;
     parts[side].dataset.news = news;
     if (origin?.head[side]) showBoth(exchange, origin, side);
