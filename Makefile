@@ -40,7 +40,7 @@ RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdli
 
 section = @printf '\n==== %s\n' "$(1)"
 
-.PHONY: help run build programs processes again test test-processes test-unit test-engine test-check compiled changed test-all \
+.PHONY: help run build programs processes again test test-processes test-unit test-check compiled changed test-all \
 	check unit engine integration fuzz sanitizers player docs bench dist arm64 emulated clean
 
 help:
@@ -64,17 +64,15 @@ build:
 	@scripts/static/libraries $(STATIC)
 	@$(RELEASE) --product piko
 
-# Whole processes mostly wait, but some tests measure times. So the compiler of the unit tests and the tests in C get what
-# they leave.
+# Whole processes mostly wait, but some tests measure times. So the compiler of the unit tests gets what they leave, and
+# the tests in C run before them, while the program is built.
 test:
 	@scripts/install-deps build
-	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-unit test-engine
+	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-unit engine
 test-processes: programs test-check
 	@$(MAKE) --no-print-directory processes
 test-unit: programs
 	@nice $(MAKE) --no-print-directory unit
-test-engine: programs
-	@nice $(MAKE) --no-print-directory engine
 test-check:
 	@scripts/install-deps test
 	@$(MAKE) --no-print-directory check compiled
