@@ -27,8 +27,8 @@ LARGE = b"x" * (4 << 20)
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.alone,
-    pytest.mark.timeout(1200),
+    pytest.mark.builds,
+    pytest.mark.timeout(2400),
     pytest.mark.plain("the examples expect a server without TLS"),
     pytest.mark.tokenless("the examples have no token"),
 ]

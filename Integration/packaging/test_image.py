@@ -100,7 +100,7 @@ def swift(containers):
 
 
 @pytest.mark.long
-@pytest.mark.alone
+@pytest.mark.builds
 @pytest.mark.timeout(3600)
 def test_the_dockerfile_builds_the_image_from_source(containers, swift):
     base, mounts = swift
