@@ -165,6 +165,21 @@ def test_both_agents_say_that_they_share_a_name(piko, service, terminal, kind):
     assert node.listeners("web") == 2, "both go on"
 
 
+def test_agents_for_tcp_and_udp_of_one_name_show_their_own_ports_and_share_nothing(piko, service, terminal, tmp_path):
+    tcp, udp, local = (f"127.0.0.1:{free_port()}" for _ in range(3))
+    config = tmp_path / "server.yaml"
+    ports = [f"{{addr: '{at}', endpoint_id: dns, protocol: {kind}}}" for at, kind in ((tcp, "tcp"), (udp, "udp"))]
+    config.write_text(f"ports: [{', '.join(ports)}]")
+    node = piko.server("--config.path", config)
+    first = terminal("agent", "tcp", "dns", service.addr, "--connect.url", node.upstream_url)
+    first.shows(rf"dns at .*\n +clients use: {tcp}")
+    second = terminal("agent", "udp", "dns", service.addr, "--connect.url", node.upstream_url)
+    second.shows(rf"dns at .*\n +clients use: {udp} \(UDP\)")
+    forward = terminal("forward", "udp", local, "dns", "--connect.url", node.proxy_url)
+    forward.shows(rf"{local} \(UDP\) → dns at .*")
+    assert "another agent" not in first.text + second.text
+
+
 @pytest.mark.parametrize("has_terminal", [True, False])
 def test_ctrl_c_ends_an_agent_within_two_seconds_and_says_what_it_cut(piko, held, terminal, has_terminal):
     node = piko.server()

@@ -90,6 +90,7 @@ public final class ForwardProcess {
             log.write(.info, .forwarding) {
                 $0.add("addr", address.description)
                 $0.add("endpoint_id", port.endpointID)
+                if port.protocol == .udp { $0.add("protocol", "udp") }
                 $0.add("url", configuration.connect.url.description)
             }
         }

@@ -46,7 +46,7 @@ struct LogText: Sendable {
         case .agentStarted: "connecting to \(fields["url"] ?? "")"
         case .inspecting: "inspect: \(link(fields["url"] ?? ""))"
         case .connected: connected(name, fields)
-        case .forwarding: "\(link(fields["addr"] ?? "")) → \(name) at \(fields["url"] ?? "")"
+        case .forwarding: "\(link(fields["addr"] ?? ""))\(Self.mark(fields)) → \(name) at \(fields["url"] ?? "")"
         case .notConnected: yellow("\(name) is not connected: \(error)") + retry(fields) + hint(fields)
         case .tunnelMissing: "\(name) has \(Self.tunnels(fields)) left: \(error); trying again"
         case .serverNotReached: red("cannot connect to \(fields["url"] ?? ""): \(error)") + hint(fields)
@@ -126,7 +126,7 @@ struct LogText: Sendable {
             return "\(link(name)) at \(fields["url"] ?? "") → \(service)\(fields["protocol"] == "tls" ? "" : hint)"
         }
         let address =
-            fields["ports"].map { link($0) + (isUDP ? " (UDP)" : "") }
+            fields["ports"].map { link($0) + Self.mark(fields) }
             ?? url.map { Self.forward(to: name, $0, service, isUDP) }
         let hint = address.map { "\n         clients use: \($0)" } ?? ""
         return "\(link(name)) at \(fields["url"] ?? "") → \(service)\(hint)"
@@ -178,6 +178,8 @@ struct LogText: Sendable {
     // MARK: Values
 
     private static func from(_ fields: LogFields) -> String { fields["peer"].map { " at \($0)" } ?? "" }
+
+    private static func mark(_ fields: LogFields) -> String { fields["protocol"] == "udp" ? " (UDP)" : "" }
 
     private static func with(_ fields: LogFields) -> String { fields["with"].map { " (\($0))" } ?? "" }
 

@@ -100,6 +100,9 @@ final class Cluster: Sendable {
     /// Whether there are agents to which clients return.
     var hasStickyAgents: Bool { isSticky.load(ordering: .relaxed) }
 
+    /// Whether a node says this about the endpoint.
+    func has(_ endpoint: String, _ mark: EndpointMark) -> Bool { view.withLock { $0.has(endpoint, mark) } }
+
     /// Whether another node has one of these agents.
     func has(_ agents: [AgentMark], of endpoint: String, excluding tried: [String]) -> Bool {
         view.withLock { $0.has(agents, of: endpoint, excluding: tried) }

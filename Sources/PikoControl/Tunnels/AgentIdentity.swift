@@ -17,6 +17,8 @@ struct AgentIdentity: Sendable {
     /// Random for each process, because an agent that reconnects does not compete with itself. nil for Piko 0.9.
     var process: UInt64?
     var tenant = ""
+    /// Its service speaks UDP, so it has other clients and ports than agents of the same name for HTTP or TCP.
+    var isUDP = false
     /// The agent refuses to share its endpoint.
     var isExclusive = false
     /// The agent understands notes in go away frames.
@@ -47,6 +49,7 @@ struct AgentIdentity: Sendable {
         }
         process = text("x-piko-agent").flatMap { UInt64($0, radix: 16) }
         tenant = text("x-piko-tenant-id") ?? ""
+        isUDP = text("x-piko-protocol").flatMap(ServiceProtocol.init) == .udp
         isExclusive = text("x-piko-exclusive") == "1"
         takesNotes = text("x-piko-notes") == "1"
         takesCertificateNotes = text("x-piko-certificate-notes") == "1"

@@ -26,10 +26,9 @@ final class AgentMemory: Sendable {
     }
 
     /// Another agent that serves the same endpoint.
-    struct Other {
+    struct Rival {
         /// nil if it is connected to another node, or of another tenant.
         var address: String?
-        var isExclusive = false
     }
 
     private struct State {
@@ -64,9 +63,10 @@ final class AgentMemory: Sendable {
             return state.tunnels[place] ?? []
         }
         let former = tunnel.listener.flatMap { name in before.last { $0.listener == name }?.id }
-        let process = before.first?.agent.process
-        let wasAlone = process != tunnel.agent.process && before.allSatisfy { $0.agent.process == process }
-        return (former, wasAlone ? before.last { $0.agent.takesNotes }?.id : nil)
+        let rivals = before.filter { $0.agent.isUDP == tunnel.agent.isUDP }
+        let process = rivals.first?.agent.process
+        let wasAlone = process != tunnel.agent.process && rivals.allSatisfy { $0.agent.process == process }
+        return (former, wasAlone ? rivals.last { $0.agent.takesNotes }?.id : nil)
     }
 
     /// Adds a connection that an agent's listeners share.
@@ -129,19 +129,24 @@ final class AgentMemory: Sendable {
         }
     }
 
-    /// Another agent that serves the endpoint, as far as this node knows; nil if there is none.
-    func other(than agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> Other? {
-        let here = others(than: agent, endpoint, on: node).map(\.agent)
-        if let other = here.first(where: \.isExclusive) ?? here.first {
-            let address = other.tenant == agent.tenant ? other.address?.host : nil
-            return Other(address: address, isExclusive: other.isExclusive)
+    private func isServedElsewhere(_ endpoint: String, besides agent: AgentIdentity, on node: ServerNode) -> Bool {
+        node.cluster.remoteListeners(endpoint, excluding: agent.visited) > 0
+    }
+
+    /// Another agent that gets a part of this one's clients, as far as this node knows; nil if there is none.
+    func rival(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> Rival? {
+        if let other = others(than: agent, endpoint, on: node).first(where: { $0.agent.isUDP == agent.isUDP })?.agent {
+            return Rival(address: other.tenant == agent.tenant ? other.address?.host : nil)
         }
-        return node.cluster.remoteListeners(endpoint, excluding: agent.visited) > 0 ? Other() : nil
+        let isElsewhere = isServedElsewhere(endpoint, besides: agent, on: node)
+        return isElsewhere && node.cluster.has(endpoint, .speaks(.udp)) == agent.isUDP ? Rival() : nil
     }
 
     /// Whether the agent must not serve the endpoint, because it or another agent refuses to share it.
     func refuseToShare(_ endpoint: String, with agent: AgentIdentity, on node: ServerNode) -> Bool {
-        other(than: agent, endpoint, on: node).map { agent.isExclusive || $0.isExclusive } ?? false
+        let here = others(than: agent, endpoint, on: node)
+        guard agent.isExclusive else { return here.contains { $0.agent.isExclusive } }
+        return !here.isEmpty || isServedElsewhere(endpoint, besides: agent, on: node)
     }
 
     /// The tunnels of other machines that serve an endpoint under the name of the same device.

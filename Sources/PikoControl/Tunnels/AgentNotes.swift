@@ -14,12 +14,12 @@ extension ServerNode {
             // The agent knows its own address. If it is another one, there is a proxy in between, and the URL is wrong.
             lines += "x-piko-public-url: \(url)\r\nx-piko-seen-as: \(peer)\r\n"
         }
-        let ports = configuration.publicAddresses(of: endpoint)
+        let ports = configuration.publicAddresses(of: endpoint, forUDP: agent.isUDP)
         if !ports.isEmpty { lines += "x-piko-ports: \(ports.joined(separator: ","))\r\n" }
         if let reason = certificates?.obstacle(for: endpoint) {
             lines += "x-piko-no-certificate: \(reason.rawValue)\r\n"
         }
-        if let other = agents.other(than: agent, endpoint, on: self) {
+        if let other = agents.rival(of: agent, endpoint, on: self) {
             lines += "x-piko-shared: \(other.address ?? "?")\r\n"
         }
         return lines
@@ -37,9 +37,10 @@ extension ServerNode {
 }
 
 extension ServerConfiguration {
-    /// The addresses that lead clients to a TCP endpoint. Without a host if it is the server's and has no known name.
-    fileprivate func publicAddresses(of endpoint: String) -> [String] {
-        ports.filter { $0.endpointID == endpoint && objection(to: $0) == nil }.map { port in
+    /// The addresses that lead clients to an endpoint. Without a host if it is the server's and has no known name.
+    fileprivate func publicAddresses(of endpoint: String, forUDP: Bool) -> [String] {
+        let own = ports.filter { $0.endpointID == endpoint && ($0.protocol == .udp) == forUDP }
+        return own.filter { objection(to: $0) == nil }.map { port in
             let isEverywhere = ["", "0.0.0.0", "::"].contains(port.addr.host)
             let host = isEverywhere ? proxy.publicURL?.host(of: endpoint) ?? "" : port.addr.host
             return HostPort(host: host, port: port.addr.port).description
