@@ -48,6 +48,15 @@ def test_headers_are_added_and_removed(piko, service):
     assert (answer.head.all("x-frame-options"), answer.get("server"), answer.body) == ([b"DENY"], None, b"body")
 
 
+def test_the_value_of_a_header_in_a_flag_can_have_commas(piko, service):
+    node = piko.server()
+    lines = "Cache-Control: no-cache, no-store,X-From: https://a.example,https://b.example, X-At: Wed, 21 Oct 07:28"
+    piko.agent("http", node, "web", service.addr, "--set-response-headers", lines)
+    answer = fetch(node.proxy, "web")
+    values = [answer.get(name) for name in ("cache-control", "x-from", "x-at")]
+    assert values == [b"no-cache, no-store", b"https://a.example,https://b.example", b"Wed, 21 Oct 07:28"]
+
+
 def test_a_removed_header_has_no_other_spelling_and_is_no_trailer(piko, service):
     node = piko.server()
     piko.agent(

@@ -25,6 +25,7 @@ public struct ConfigurationKey<Root> {
     private(set) var unsetTexts: [String] = []
     let placeholder: String
     let isList: Bool
+    private(set) var hasHeaders = false
     /// Whether the key has a value of its own and can be a flag. A list of mappings cannot.
     let isValue: Bool
     /// Whether the key is also a flag. Other processes can read the flags of a command.
@@ -49,6 +50,19 @@ public struct ConfigurationKey<Root> {
     /// Returns the value in a `Root` as text; empty for a list of mappings.
     func written(_ root: Root) -> String { access().written(root) }
 
+    /// Returns the elements of a list that is written as one text. A file may have one in each line.
+    func elements(of text: String) -> [String] {
+        text.split(whereSeparator: \.isNewline).flatMap { line in
+            line.split(separator: ",").reduce(into: [String]()) { elements, part in
+                if hasHeaders, !elements.isEmpty, !HeaderEdits.beginsLine(part.drop { $0 == " " }.utf8) {
+                    elements[elements.count - 1] += "," + part
+                } else {
+                    elements.append(String(part))
+                }
+            }
+        }
+    }
+
     /// Whether the flag can be given without a value.
     public var isBoolean: Bool { isValue && placeholder.isEmpty }
 }
@@ -65,6 +79,7 @@ extension ConfigurationKey {
         self.help = help
         placeholder = type.placeholder
         isList = type.isList
+        hasHeaders = type.hasHeaders
         isValue = true
         hasFlag = true
         takesNothing = type.takesNothing
@@ -96,7 +111,7 @@ extension ConfigurationKey {
         let access = access
         return ConfigurationKey<Outer>(
             path: name.isEmpty ? path : "\(name).\(path)", help: help, support: support, isLive: isLive,
-            unsetTexts: unsetTexts, placeholder: placeholder, isList: isList, isValue: isValue,
+            unsetTexts: unsetTexts, placeholder: placeholder, isList: isList, hasHeaders: hasHeaders, isValue: isValue,
             hasFlag: hasFlag, takesNothing: takesNothing, access: { access().under(keyPath()) }, shortFlag: nil)
     }
 

@@ -84,7 +84,7 @@ public struct FileReader<Root> {
         case .list([]) where key.unsetTexts.contains("[]"):
             return
         case .scalar(let text) where key.isValue:
-            try content.assign(&root, FlagReader<Root>.elements(text), name(key.path))
+            try content.assign(&root, key.elements(of: text), name(key.path))
         case .mapping(let entries) where !key.isValue && !entries.isEmpty:
             try content.readNodes?(&root, [node], name(key.path))
         case .list(let nodes) where key.isList:

@@ -95,12 +95,7 @@ public struct FlagReader<Root> {
         } else {
             throw ConfigurationError("\(name): expected a value")
         }
-        given.values[key.path, default: []] += key.isList ? Self.elements(value) : [value]
-    }
-
-    /// Returns the elements of a list that is written as one text. A file may have one in each line.
-    static func elements(_ text: String) -> [String] {
-        text.split { $0 == "," || $0.isNewline }.map(String.init)
+        given.values[key.path, default: []] += key.isList ? key.elements(of: value) : [value]
     }
 
     private func unknown(_ name: String) -> ConfigurationError {

@@ -13,6 +13,8 @@ public struct ValueType<Value> {
     let write: (Value) -> String
     var isList = false
     var isSecret = false
+    /// Whether the elements are header lines, whose values can contain commas.
+    var hasHeaders = false
     /// What is wrong with a text that stands for a secret instead of being one. Never contains the text.
     private(set) var objection: (String) -> String? = { _ in nil }
     /// What errors show of texts that are invalid.
@@ -300,6 +302,7 @@ extension ValueType<[String]> {
         var type = Self.texts("a list of headers such as \"X-Env: test\", none of them needed by HTTP or Piko") {
             HeaderEdits.mayAdd($0.utf8)
         }
+        type.hasHeaders = true
         type.isSecret = true
         return type
     }

@@ -56,6 +56,12 @@ public struct HeaderEdits: Equatable, Sendable {
         }
     }
 
+    /// Whether a text begins with a name and a colon, and is no URL.
+    static func beginsLine(_ text: some Collection<UInt8>) -> Bool {
+        let rest = text.drop(while: ByteClass.isToken)
+        return rest.startIndex != text.startIndex && rest.first == ByteClass.colon && !rest.starts(with: "://".utf8)
+    }
+
     /// Whether a configuration may add this line.
     public static func mayAdd(_ line: some Collection<UInt8>) -> Bool {
         guard let colon = line.firstIndex(of: ByteClass.colon) else { return false }
