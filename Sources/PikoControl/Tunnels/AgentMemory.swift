@@ -288,11 +288,10 @@ final class AgentMemory: Sendable {
 
     /// Whether the endpoint had an agent a moment ago, which may only have restarted.
     func mayReturn(_ endpoint: String, on node: ServerNode) -> Bool {
-        if let since = state.withLock({ $0.gone[endpoint] }) {
-            return TokenClock.now - since < Double(AwaitedAgents.patience) / 1000
-        }
-        // The other nodes, and this memory, do not know yet that it has gone.
-        return node.cluster.isServed(endpoint)
+        let (since, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
+        if let since { return TokenClock.now - since < Double(AwaitedAgents.patience) / 1000 }
+        // The other nodes, or this memory, do not know yet that it has gone.
+        return wasServed || node.cluster.isServed(endpoint)
     }
 
     /// The endpoints that have agents on this node.

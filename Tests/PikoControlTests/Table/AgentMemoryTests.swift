@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// For how long a node remembers who was connected. Values only, so an hour takes no time.
+// For how long a node remembers who was connected. The clock is simulated, so an hour takes no time.
 
 import PikoCore
 import Testing
@@ -30,5 +30,15 @@ import Testing
         #expect(memory.lost(besides: ["web", "db"], now: 3630).isEmpty)
         #expect(memory.lost(besides: ["web"], now: 7000) == ["db": 7000])
         #expect(memory.lost(besides: ["web"], now: 7700) == ["db": 7000])
+    }
+
+    @Test("a request waits for an agent that the cluster has lost before the memory hears of it")
+    func justLost() throws {
+        try NodeStage.run(log: Log(sink: LoggingCapture().sink())) { stage in
+            let agents = stage.node.agents
+            #expect(!agents.mayReturn("web", on: stage.node))
+            _ = agents.lost(besides: ["web"], now: 0)
+            #expect(agents.mayReturn("web", on: stage.node))
+        }
     }
 }
