@@ -57,9 +57,10 @@ def test_sessions_continue_after_the_load_balancer_was_away_for_15_seconds(piko)
         nodes = piko.servers(2)
         balancer = FakeBalancer(*(node.upstream for node in nodes))
         url = f"{piko.scheme}://{balancer.addr}"
-        for agent in [piko.agent("tcp", url, "db", service.addr) for _ in range(2)]:
-            agent.wait_line(lambda line: line["msg"] == "connected to server")
-        eventually(lambda: all(sum(item["endpoints"] for item in node.nodes) > 0 for node in nodes))
+        for _ in range(2):
+            piko.agent("tcp", url, "db", service.addr)
+        # A node that loses one agent alone takes it for ended.
+        eventually(lambda: all(node.listeners("db") == 2 for node in nodes), 60)
         # The forwards reach the nodes, and ask them for the agents all the time.
         forwards = [piko.forward(node, "db") for node in nodes]
         clients = [session(forwards[number % 2]) for number in range(20)]
