@@ -101,5 +101,5 @@ def test_2000_certificates_make_handshakes_no_slower_and_need_at_most_20_mb(piko
         f"{more / 1e6:.1f} MB more memory"
     )
     assert begin <= 4
-    assert costs[0] <= 1.05 * costs[1], rounds
+    assert statistics.median(many / one for many, one in rounds) <= 1.05, rounds
     assert more <= 20e6
