@@ -64,8 +64,8 @@ build:
 	@scripts/static/libraries $(STATIC)
 	@$(RELEASE) --product piko
 
-# Whole processes mostly wait, but some tests measure times. So the compiler of the unit tests gets what they leave, and
-# the tests in C run before them, while the program is built.
+# Integration tests mostly wait, but some measure times. So the unit tests have a lower priority, and the tests in C
+# start at once, while the program is built.
 test:
 	@scripts/install-deps build
 	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-unit engine

@@ -386,6 +386,7 @@ def test_other_programs_can_repeat_the_requests_of_a_har_file(inspected, service
     assert bodies == ["password=(left out)&order=4711", "order 4711", "päid 4711"]
 
 
+# Delays the page's requests for bodies until the test calls `window.release()`.
 HOLD_BYTES = """
 const [plain, released] = [window.fetch, new Promise((release) => { window.release = release; })];
 window.fetch = async (path, options) => {

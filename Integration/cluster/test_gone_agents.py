@@ -59,7 +59,7 @@ def test_sessions_continue_after_the_load_balancer_was_away_for_15_seconds(piko)
         url = f"{piko.scheme}://{balancer.addr}"
         for _ in range(2):
             piko.agent("tcp", url, "db", service.addr)
-        # A node that loses one agent alone takes it for ended.
+        # A node that loses its only agent assumes that the agent was killed.
         eventually(lambda: all(node.listeners("db") == 2 for node in nodes), 60)
         # The forwards reach the nodes, and ask them for the agents all the time.
         forwards = [piko.forward(node, "db") for node in nodes]

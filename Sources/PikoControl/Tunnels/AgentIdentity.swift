@@ -17,7 +17,7 @@ struct AgentIdentity: Sendable {
     /// Random for each process, because an agent that reconnects does not compete with itself. nil for Piko 0.9.
     var process: UInt64?
     var tenant = ""
-    /// Its service speaks UDP, so it has other clients and ports than agents of the same name for HTTP or TCP.
+    /// Whether its service speaks UDP. Such an agent shares no clients or ports with agents for HTTP or TCP.
     var isUDP = false
     /// The agent refuses to share its endpoint.
     var isExclusive = false

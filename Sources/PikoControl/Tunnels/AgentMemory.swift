@@ -26,7 +26,7 @@ final class AgentMemory: Sendable {
     }
 
     /// Another agent that serves the same endpoint.
-    struct Rival {
+    struct Other {
         /// nil if it is connected to another node, or of another tenant.
         var address: String?
     }
@@ -63,10 +63,10 @@ final class AgentMemory: Sendable {
             return state.tunnels[place] ?? []
         }
         let former = tunnel.listener.flatMap { name in before.last { $0.listener == name }?.id }
-        let rivals = before.filter { $0.agent.isUDP == tunnel.agent.isUDP }
-        let process = rivals.first?.agent.process
-        let wasAlone = process != tunnel.agent.process && rivals.allSatisfy { $0.agent.process == process }
-        return (former, wasAlone ? rivals.last { $0.agent.takesNotes }?.id : nil)
+        let sameKind = before.filter { $0.agent.isUDP == tunnel.agent.isUDP }
+        let process = sameKind.first?.agent.process
+        let wasAlone = process != tunnel.agent.process && sameKind.allSatisfy { $0.agent.process == process }
+        return (former, wasAlone ? sameKind.last { $0.agent.takesNotes }?.id : nil)
     }
 
     /// Adds a connection that an agent's listeners share.
@@ -133,13 +133,13 @@ final class AgentMemory: Sendable {
         node.cluster.remoteListeners(endpoint, excluding: agent.visited) > 0
     }
 
-    /// Another agent that gets a part of this one's clients, as far as this node knows; nil if there is none.
-    func rival(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> Rival? {
+    /// Another agent that serves the same clients; nil if this node knows none. UDP agents share with UDP agents only.
+    func other(than agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> Other? {
         if let other = others(than: agent, endpoint, on: node).first(where: { $0.agent.isUDP == agent.isUDP })?.agent {
-            return Rival(address: other.tenant == agent.tenant ? other.address?.host : nil)
+            return Other(address: other.tenant == agent.tenant ? other.address?.host : nil)
         }
         let isElsewhere = isServedElsewhere(endpoint, besides: agent, on: node)
-        return isElsewhere && node.cluster.has(endpoint, .speaks(.udp)) == agent.isUDP ? Rival() : nil
+        return isElsewhere && node.cluster.has(endpoint, .speaks(.udp)) == agent.isUDP ? Other() : nil
     }
 
     /// Whether the agent must not serve the endpoint, because it or another agent refuses to share it.
@@ -288,9 +288,9 @@ final class AgentMemory: Sendable {
 
     /// Whether the endpoint had an agent a moment ago, which may only have restarted.
     func mayReturn(_ endpoint: String, on node: ServerNode) -> Bool {
-        let (since, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
-        if let since { return TokenClock.now - since < Double(AwaitedAgents.patience) / 1000 }
-        // The other nodes, or this memory, do not know yet that it has gone.
+        let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
+        if let goneAt { return TokenClock.now - goneAt < Double(AwaitedAgents.patience) / 1000 }
+        // The agent may have left just now, before gossip or `noteTunnels` has recorded that.
         return wasServed || node.cluster.isServed(endpoint)
     }
 

@@ -19,7 +19,7 @@ extension ServerNode {
         if let reason = certificates?.obstacle(for: endpoint) {
             lines += "x-piko-no-certificate: \(reason.rawValue)\r\n"
         }
-        if let other = agents.rival(of: agent, endpoint, on: self) {
+        if let other = agents.other(than: agent, endpoint, on: self) {
             lines += "x-piko-shared: \(other.address ?? "?")\r\n"
         }
         return lines

@@ -148,8 +148,9 @@ export async function show(exchange, origin, page) {
   if (isWide && parts.sides.firstChild !== parts.response) parts.sides.prepend(parts.response);
   for (const side of ['request', 'response']) {
     if (!head[side]) continue;
-    // Bytes can be ahead of the head. Their messages are shown when it has caught up.
-    const news = [exchange[side].length, exchange.request.length, head[side].size, head.request.size, head[side].state, head.state].join();
+    // A message is shown once the head counts its bytes, so new sizes in the head need a redraw, too.
+    const lengths = [exchange[side].length, exchange.request.length, head[side].size, head.request.size];
+    const news = [...lengths, head[side].state, head.state].join();
     if (parts[side].dataset.news === news) continue;
     parts[side].dataset.news = news;
     if (origin?.head[side]) showBoth(exchange, origin, side);

@@ -32,7 +32,7 @@ import Testing
         #expect(memory.lost(besides: ["web"], now: 7700) == ["db": 7000])
     }
 
-    @Test("a request waits for an agent that the cluster has lost before the memory hears of it")
+    @Test("a request waits for an agent that has just left, even before its loss is recorded")
     func justLost() throws {
         try NodeStage.run(log: Log(sink: LoggingCapture().sink())) { stage in
             let agents = stage.node.agents
