@@ -3,6 +3,7 @@
 # `--tokens` uses tokens on all ports, and `--nodes 2` (or PIKO_NODES) spreads the shared tunnel over two nodes.
 # PIKO_BIN names the program. Every process is stopped by its id and must exit with 0.
 
+import gc
 import os
 import pathlib
 import signal
@@ -77,6 +78,17 @@ def pytest_terminal_summary(terminalreporter, config):
 def pytest_report_header(config):
     kinds = "".join(f", {name}" for name in ("tokens", "tls") if config.getoption(name))
     return f"engine loops: {config.getoption('loops')}, nodes: {config.getoption('nodes')}{kinds}"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """What each worker collects lives until its end, so the garbage collector need not visit it again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_itemcollected(item):
