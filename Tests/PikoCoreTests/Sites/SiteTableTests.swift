@@ -125,7 +125,7 @@ import Testing
     func places() throws {
         var (table, settings) = (SiteTable(), configuration([host("shop.example.org", "shop")], ["example.com"]))
         settings.domain = "Piko.example.com"
-        settings.proxy.publicURL = try #require(PublicURL("https://*.web.example.com"))
+        settings.proxy.publicURL = PublicURL("https://*.web.example.com")
         table.configure(settings)
         func site(_ host: String) -> Site {
             Array(host.utf8).withUnsafeBytes { table.site(of: RequestNames(host: $0, endpoint: nil)).exact }
