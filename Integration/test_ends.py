@@ -101,7 +101,7 @@ def test_with_few_descriptors_a_program_starts_or_says_what_is_missing(piko: Pik
 def test_a_reload_during_the_start_follows_it(piko: Piko, kind: str) -> None:
     """The first thing that the program does is to raise its limit of descriptors."""
     process = start(piko, kind, descriptor_limit=(200, 1000))
-    while resource.prlimit(process.pid, resource.RLIMIT_NOFILE)[0] == 200:
+    while resource.prlimit(process.pid, resource.RLIMIT_NOFILE) != (1000, 1000) and process.running:
         pass
     process.signal(signal.SIGHUP)
     process.wait_line(lambda line: line["msg"] == "configuration read again")

@@ -2,17 +2,16 @@
 # A child process with its output in files, its JSON log and its exit status. Every child dies with the test run, and is
 # stopped by its process id. A Piko process must exit with 0 on SIGTERM and must never crash.
 
-import ctypes
 import json
 import os
 import pathlib
-import resource
+import shutil
 import signal
 import subprocess
 
 from .usage import PATIENCE, eventually
 
-LIBC = ctypes.CDLL(None)
+SETPRIV, PRLIMIT = shutil.which("setpriv"), shutil.which("prlimit")
 TRAPS = (
     "Fatal error",
     "Crash",
@@ -24,22 +23,16 @@ TRAPS = (
 )
 
 
-def prepare(descriptor_limit, user, death):
-    """Returns the function that the child runs before exec.
+def launcher(descriptor_limit: int | tuple[int, int] | None, death: signal.Signals) -> list[str]:
+    """The words before a command that set its descriptor limit (a number, or a pair of soft and hard limit), and ask
+    for the signal `death` when the test process dies.
 
-    It sets the descriptor limit (a number, or a pair of soft and hard limit), switches to the user, and asks for the
-    signal `death` when the test process dies."""
-
-    def run():
-        if descriptor_limit:
-            both = descriptor_limit if isinstance(descriptor_limit, tuple) else (descriptor_limit, descriptor_limit)
-            resource.setrlimit(resource.RLIMIT_NOFILE, both)
-        if user:
-            os.setgid(user.pw_gid)
-            os.setuid(user.pw_uid)
-        LIBC.prctl(1, death)  # after setuid, which clears it
-
-    return run
+    Python's `preexec_fn` can do the same, but it copies the test process, which costs 10 ms each time."""
+    words = [SETPRIV, "--pdeathsig", death.name]
+    if descriptor_limit:
+        soft, hard = descriptor_limit if isinstance(descriptor_limit, tuple) else (descriptor_limit, descriptor_limit)
+        words += [PRLIMIT, f"--nofile={soft}:{hard}"]
+    return words
 
 
 class Process:
@@ -55,8 +48,9 @@ class Process:
         self.checked = False
         with open(self.log_path, "wb") as err, open(self.out_path, "wb") as out:
             self.child = subprocess.Popen(
-                self.command, stdin=subprocess.DEVNULL, stdout=out, stderr=err, cwd=cwd,
-                env={**os.environ, **(env or {})}, preexec_fn=prepare(descriptor_limit, user, self.death))
+                [*launcher(descriptor_limit, self.death), *self.command], stdin=subprocess.DEVNULL, stdout=out,
+                stderr=err, cwd=cwd, env={**os.environ, **(env or {})}, user=user and user.pw_uid,
+                group=user and user.pw_gid)
 
     @property
     def pid(self):
