@@ -24,11 +24,15 @@ typedef struct stdio {
     uv_shutdown_t shutdown;
     cuv_hook stop;
     int open;
+    void (*on_end)(void *ctx);
+    void *ctx;
 } stdio;
 
 static void did_close(uv_handle_t *handle) {
     stdio *s = handle->data;
-    if (--s->open == 0) free(s);
+    if (--s->open > 0) return;
+    if (s->on_end) s->on_end(s->ctx);
+    free(s);
 }
 
 static void close_all(stdio *s) {
@@ -55,6 +59,7 @@ static void did_read(uv_stream_t *from, ssize_t count, const uv_buf_t *buf);
 static void did_write(uv_write_t *write, int status) {
     lane *l = (lane *)((char *)write - offsetof(lane, write));
     stdio *s = l->to->data;
+    if (status < 0 && l == &s->up) return;   // the stream has closed, but its last bytes may still be on their way out
     if (status < 0 || uv_read_start(l->from, give_room, did_read) < 0) close_all(s);
 }
 
@@ -89,7 +94,7 @@ static int start(stdio *s, uv_loop_t *loop, int socket) {
     return error == 0 ? uv_read_start(s->down.from, give_room, did_read) : error;
 }
 
-cuv_stream *cuv_stdio_stream(cuv_loop *loop, int *error) {
+cuv_stream *cuv_stdio_stream(cuv_loop *loop, void (*on_end)(void *ctx), void *ctx, int *error) {
     int socket;
     cuv_stream *stream = cuv_unix_to_socket(loop, &socket, error);
     if (!stream) return NULL;
@@ -103,7 +108,11 @@ cuv_stream *cuv_stdio_stream(cuv_loop *loop, int *error) {
         *error = start(s, &loop->uv, socket);
         if (*error < 0) close_all(s);
     }
-    if (*error == 0) return stream;
-    cuv_stream_close(stream);
-    return NULL;
+    if (*error < 0) {
+        cuv_stream_close(stream);
+        return NULL;
+    }
+    s->on_end = on_end;
+    s->ctx = ctx;
+    return stream;
 }

@@ -96,10 +96,18 @@ public final class Connection {
     }
 
     /// Returns a connection that reads standard input and writes to standard output. Call it once.
-    public static func standard(on loop: EventLoop) throws(EngineError) -> Connection {
+    /// - Parameter onEnd: runs when standard output has taken the last byte, which can be after the connection's close.
+    public static func standard(on loop: EventLoop, onEnd: @escaping () -> Void) throws(EngineError) -> Connection {
         loop.assertCurrent()
         var error: Int32 = 0
-        guard let stream = cuv_stdio_stream(loop.raw, &error) else { throw EngineError(code: error) }
+        let context = Unmanaged.passRetained(Letter(onEnd))
+        let end: @convention(c) (UnsafeMutableRawPointer?) -> Void = {
+            Unmanaged<Letter>.fromOpaque($0!).takeRetainedValue().body()
+        }
+        guard let stream = cuv_stdio_stream(loop.raw, end, context.toOpaque(), &error) else {
+            context.release()
+            throw EngineError(code: error)
+        }
         return Connection(accepted: stream, loop: loop)
     }
 

@@ -19,8 +19,10 @@ cuv_stream *cuv_unix_to_socket(cuv_loop *loop, int *socket, int *error);
 cuv_stream *cuv_unix_pair(cuv_loop *loop, cuv_stream **other, int *error);
 
 /// Creates a stream that reads standard input and writes to standard output, which must be pipes, sockets or terminals.
-/// It is open and has no owner yet. Call it once. Returns NULL with *error set on failure. Loop thread only.
-cuv_stream *cuv_stdio_stream(cuv_loop *loop, int *error);
+/// It is open and has no owner yet. Call it once. Returns NULL with *error set on failure. Otherwise `on_end(ctx)` runs
+/// once, when standard output has taken the last byte or has failed, or when the loop stops. That can be long after the
+/// stream has closed. Loop thread only.
+cuv_stream *cuv_stdio_stream(cuv_loop *loop, void (*on_end)(void *ctx), void *ctx, int *error);
 
 /// Like cuv_listen, at a path. Replaces the socket of a process that has ended. The file stays when the listener
 /// closes. Loop thread only.

@@ -71,8 +71,9 @@ final class ForwardLoop: EndingLoop {
 
     /// Joins standard input and output with an endpoint. The process ends with this connection.
     func joinStandard(to endpoint: String) {
+        let end = StandardEnd(mainThread)
         do throws(EngineError) {
-            accept(try Connection.standard(on: loop), endpoint: endpoint, isStandard: true)
+            accept(try Connection.standard(on: loop) { end.outputDidEnd() }, endpoint: endpoint, standard: end)
         } catch {
             log.error("standard input and output not opened") { $0.add("error", error.description) }
             mainThread.fail()
@@ -131,7 +132,7 @@ final class ForwardLoop: EndingLoop {
     var isEnded: Bool { busyCount == 0 }
 
     private func accept(
-        _ client: Connection, endpoint: String, _ service: ServiceProtocol = .tcp, isStandard: Bool = false
+        _ client: Connection, endpoint: String, _ service: ServiceProtocol = .tcp, standard: StandardEnd? = nil
     ) {
         let forwarded = ForwardedConnection(client)
         openConnections.add(forwarded) { forwarded.abort() }
@@ -158,11 +159,9 @@ final class ForwardLoop: EndingLoop {
             openConnections.remove(forwarded)
             packetClients.remove(forwarded)
             self.forwarded[ObjectIdentifier(forwarded)] = nil
-            guard isStandard, case .closed(let end) = $0, end.error == nil else {
-                log($0, of: endpoint, service)
-                return isStandard ? mainThread.fail() : ()
-            }
-            mainThread.signalled()
+            let isClean = if case .closed(let end) = $0 { end.error == nil } else { false }
+            if standard == nil || !isClean { log($0, of: endpoint, service) }
+            standard?.connectionDidEnd(isClean: isClean)
         }
     }
 
@@ -208,6 +207,31 @@ extension DialFailure {
     /// Whether the server was reached, but not the endpoint.
     fileprivate var isOfEndpoint: Bool {
         if case .refused(let status, _) = self { status == 403 || status == 502 || status == 504 } else { false }
+    }
+}
+
+/// Ends `piko forward -` when its connection has ended and standard output has taken the last byte.
+private final class StandardEnd {
+    private let mainThread: MainThread
+    private var hasOutputEnded = false
+    /// nil while the connection is open.
+    private var isClean: Bool?
+
+    init(_ mainThread: MainThread) { self.mainThread = mainThread }
+
+    func outputDidEnd() {
+        hasOutputEnded = true
+        endIfDone()
+    }
+
+    func connectionDidEnd(isClean: Bool) {
+        self.isClean = isClean
+        endIfDone()
+    }
+
+    private func endIfDone() {
+        guard hasOutputEnded, let isClean else { return }
+        if isClean { mainThread.signalled() } else { mainThread.fail() }
     }
 }
 
