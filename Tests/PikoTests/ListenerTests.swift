@@ -29,6 +29,22 @@ import Testing
         }
     }
 
+    @Test(.timeLimit(.minutes(1))) func aConnectionEndsWhenItsListenerHasVanished() async throws {
+        try await PikoTestServer.run { server in
+            let cable = try Cable(to: try #require(server.upstreamURL.split(separator: ":").last.flatMap { Int($0) }))
+            let piko = Piko(upstream: "http://127.0.0.1:\(cable.port)", proxy: server.proxyURL, logger: .silent)
+            let listener = try await piko.listen("echo")
+            async let served: Void = listener.run(echo)
+            let connection = try await server.piko.connect("echo")
+            try await connection.write([1])
+            #expect(try await connection.read() == [1])
+            cable.cut()
+            await #expect(throws: PikoError.self) { try await connection.read() }
+            await listener.close()
+            try await served
+        }
+    }
+
     @Test func aDrainedListenerFinishesItsConnections() async throws {
         try await PikoTestServer.run { server in
             let old = try await server.piko.listen("echo")
@@ -154,9 +170,9 @@ func blocking<Result: Sendable>(_ body: @escaping @Sendable () throws -> Result)
 }
 
 /// A blocking client of a local port.
-final class TCPClient {
+final class TCPClient: Sendable {
     struct Refused: Error {}
-    private let descriptor: Int32
+    let descriptor: Int32
 
     init(port: Int) throws {
         descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)

@@ -7,7 +7,11 @@ import PikoEngine
 
 /// A node with one event loop.
 package final class EmbeddedNode: Sendable {
+    /// Milliseconds between two steps of the search for agents.
+    private static let searchInterval: UInt64 = 250
+
     private let node: ServerNode
+    private let searchTimer: LoopBound<Timer>
     /// "127.0.0.1:PORT" of the port for clients.
     package let proxy: String
     /// "127.0.0.1:PORT" of the port for tunnels.
@@ -28,6 +32,7 @@ package final class EmbeddedNode: Sendable {
         let node = self.node
         let member = node.loops.members[0]
         member.loop.sync { member.value = ServerLoop(node: node, index: 0) }
+        searchTimer = LoopBound(on: member.loop)
         let address = HostPort(host: "127.0.0.1", port: 0)
         do throws(BindFailure) {
             proxy = try Binding.listen(at: address, key: "proxy", on: node.loops) {
@@ -42,10 +47,26 @@ package final class EmbeddedNode: Sendable {
         }
         node.cluster.apply(.added(id: node.id))
         node.cluster.apply(.proxyAddress(id: node.id, proxy))
+        member.loop.post { [self] in
+            searchTimer.value = Timer(on: searchTimer.loop) { [self] in searchAgents() }
+            searchAgents()
+        }
+    }
+
+    /// Finds out which agents are gone for good, so that their clients stop waiting. Other nodes do it with gossip.
+    private func searchAgents() {
+        let now = searchTimer.loop.now
+        for (note, isSet) in node.agents.updateSearch(now: now) {
+            node.agents.search { $0.hear(note, isSet: isSet, from: node.id, now: now) }
+        }
+        searchTimer.value?.arm(Self.searchInterval)
     }
 
     /// Ends all connections and waits for the loop's thread.
-    package func end() { Self.end(node) }
+    package func end() {
+        searchTimer.loop.post { [searchTimer] in searchTimer.value = nil }
+        Self.end(node)
+    }
 
     private static func end(_ node: ServerNode) {
         node.loops.post {

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: MIT
+// Carries one connection to a local port until the test cuts it.
+
+import Dispatch
+
+#if canImport(Darwin)
+    import Darwin
+#else
+    import Glibc
+#endif
+
+final class Cable: Sendable {
+    /// The port that leads to the other one.
+    let port: Int
+    private let server: TCPClient
+
+    init(to target: Int) throws {
+        server = try TCPClient(port: target)
+        let listener = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
+        var address = sockaddr_in()
+        address.sin_family = sa_family_t(AF_INET)
+        address.sin_addr.s_addr = UInt32(0x7F00_0001).bigEndian
+        var size = socklen_t(MemoryLayout<sockaddr_in>.size)
+        let isOpen = withUnsafeMutablePointer(to: &address) {
+            $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                bind(listener, $0, size) == 0 && listen(listener, 1) == 0 && getsockname(listener, $0, &size) == 0
+            }
+        }
+        guard isOpen else { throw TCPClient.Refused() }
+        port = Int(address.sin_port.bigEndian)
+        DispatchQueue(label: "cable").async { [server] in
+            let client = accept(listener, nil, nil)
+            close(listener)
+            let back = DispatchQueue(label: "cable back")
+            back.async { Self.copy(from: server.descriptor, to: client) }
+            Self.copy(from: client, to: server.descriptor)
+            back.sync { _ = close(client) }
+        }
+    }
+
+    /// Ends the connection, as if the process at its near end was killed.
+    func cut() { shutdown(server.descriptor, Int32(SHUT_RDWR)) }
+
+    private static func copy(from source: Int32, to sink: Int32) {
+        var bytes = [UInt8](repeating: 0, count: 4096)
+        while case let count = recv(source, &bytes, bytes.count, 0), count > 0 {
+            guard send(sink, &bytes, count, Int32(MSG_NOSIGNAL)) == count else { break }
+        }
+        shutdown(sink, Int32(SHUT_RDWR))
+    }
+}
