@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-SCRIPT = pathlib.Path(__file__).resolve().parent.parent / "scripts" / "changed"
+ROOT = pathlib.Path(__file__).resolve().parent.parent
 
 
 @pytest.mark.parametrize(
@@ -18,12 +18,14 @@ SCRIPT = pathlib.Path(__file__).resolve().parent.parent / "scripts" / "changed"
         ("Tests/PikoCoreTests/HTTP/HTTPDateTests.swift", "HTTPDateTests", "SiteTableTests"),
         ("Tests/PikoCoreTests/Gossip/SimulatedCluster.swift", "GossipClusterTests", "HTTPDateTests"),
         ("Tests/EngineC/test_timer.c", "timer", "tls"),
-        ("Tests/EngineC/tls_support.c", "tls", "timer"),
+        ("Tests/EngineC/tunnel_support.c", "tls", "HTTPDateTests"),
+        ("Tests/vectors/tunnel.json", "tunnel_vectors", "timer"),
         ("Integration/test_udp.py", "Integration/test_udp.py", "Integration/test_tcp.py"),
         ("Integration/harness/helm.py", "Integration/packaging/test_chart.py", "Integration/test_tcp.py"),
     ],
 )
 def test_a_changed_file_selects_the_tests_that_use_it(file: str, wanted: str, unwanted: str) -> None:
-    selected = subprocess.check_output([sys.executable, SCRIPT, "--list", file], text=True).split()
+    command = [sys.executable, ROOT / "scripts/changed", "--list", ROOT / file]
+    selected = subprocess.check_output(command, text=True).split()
     assert wanted in selected
     assert unwanted not in selected
