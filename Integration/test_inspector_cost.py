@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.alone, pytest.mark.plain("the figure is that of the in
 BOUND, BUSY_BOUND = 1.05, 1.3
 THROUGHPUT = 0.95
 ROUNDS, LONG_ROUNDS = 9, 31
+# The rate changes by a quarter within seconds, so only many short rounds show a difference of 5 %.
+LOAD_ROUNDS = 90
 MEBI = 1 << 20
 # 5,000 requests of this size take 9 MiB.
 MEMORY = 12 * MEBI
@@ -66,13 +68,13 @@ def test_requests_cost_next_to_nothing_more_with_the_inspector_open(chains, caps
 def test_a_full_load_loses_at_most_5_percent_of_its_requests_with_the_inspector_open(chains, capsys):
     (plain, _), (node, agent) = chains
     pairs, memory = [], []
-    for _ in range(LONG_ROUNDS):
-        pairs.append((rate(plain.proxy, 2), rate(node.proxy, 2)))
+    for _ in range(LOAD_ROUNDS):
+        pairs.append((rate(plain.proxy, 1), rate(node.proxy, 1)))
         memory.append(rss(agent.pid) / MEBI)
-    ratio = statistics.median(with_ / without for without, with_ in pairs)
-    without, with_ = (statistics.median(column) for column in zip(*pairs, strict=True))
+    without, with_ = (statistics.mean(column) for column in zip(*pairs, strict=True))
+    ratio = with_ / without
     with capsys.disabled():
-        print(f"\n{without:.0f} requests a second without, {with_:.0f} with the inspector; median ratio {ratio:.3f}")
-        print(f"memory of the agent: {', '.join(f'{one:.1f}' for one in memory)} MiB")
-    assert memory[-1] - memory[LONG_ROUNDS // 3] < 1, memory
+        print(f"\n{without:.0f} requests a second without, {with_:.0f} with the inspector; ratio {ratio:.3f}")
+        print(f"memory of the agent: {', '.join(f'{one:.1f}' for one in memory[4::5])} MiB")
+    assert memory[-1] - memory[LOAD_ROUNDS // 3] < 1, memory
     assert ratio >= THROUGHPUT, pairs
