@@ -3,6 +3,7 @@
 # variables, and proxies that refuse, hang or send invalid responses. Choosing a proxy by name and address is tested in
 # Tests/PikoCoreTests/Outbound.
 
+import contextlib
 import socket
 import threading
 import time
@@ -70,7 +71,7 @@ def echo():
     listener = socket.create_server(("127.0.0.1", 0))
 
     def serve(connection):
-        with connection:
+        with connection, contextlib.suppress(ConnectionError):  # a stopping agent resets its connections
             while piece := connection.recv(65536):
                 connection.sendall(piece)
 
