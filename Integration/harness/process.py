@@ -11,7 +11,8 @@ import subprocess
 
 from .usage import PATIENCE, eventually
 
-SETPRIV, PRLIMIT = shutil.which("setpriv"), shutil.which("prlimit")
+# Both are part of util-linux. Some tests change PATH for their processes.
+SETPRIV, PRLIMIT = (shutil.which(name) or name for name in ("setpriv", "prlimit"))
 TRAPS = (
     "Fatal error",
     "Crash",
