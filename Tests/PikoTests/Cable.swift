@@ -13,6 +13,7 @@ final class Cable: Sendable {
     /// The port that leads to the other one.
     let port: Int
     private let server: TCPClient
+    private let listener: Int32
 
     init(to target: Int) throws {
         server = try TCPClient(port: target)
@@ -26,11 +27,15 @@ final class Cable: Sendable {
                 bind(listener, $0, size) == 0 && listen(listener, 1) == 0 && getsockname(listener, $0, &size) == 0
             }
         }
-        guard isOpen else { throw TCPClient.Refused() }
+        guard isOpen else {
+            close(listener)
+            throw TCPClient.Refused()
+        }
+        self.listener = listener
         port = Int(address.sin_port.bigEndian)
         DispatchQueue(label: "cable").async { [server] in
             let client = accept(listener, nil, nil)
-            close(listener)
+            guard client >= 0 else { return }
             let back = DispatchQueue(label: "cable back")
             back.async { Self.copy(from: server.descriptor, to: client) }
             Self.copy(from: client, to: server.descriptor)
@@ -40,6 +45,12 @@ final class Cable: Sendable {
 
     /// Ends the connection, as if the process at its near end was killed.
     func cut() { shutdown(server.descriptor, Int32(SHUT_RDWR)) }
+
+    /// Frees the port. Until then, no server of another test can get it, and with it the dials of this one.
+    func remove() {
+        shutdown(listener, Int32(SHUT_RDWR))
+        close(listener)
+    }
 
     private static func copy(from source: Int32, to sink: Int32) {
         var bytes = [UInt8](repeating: 0, count: 4096)

@@ -32,6 +32,7 @@ import Testing
     @Test(.timeLimit(.minutes(1))) func aConnectionEndsWhenItsListenerHasVanished() async throws {
         try await PikoTestServer.run { server in
             let cable = try Cable(to: try #require(server.upstreamURL.split(separator: ":").last.flatMap { Int($0) }))
+            defer { cable.remove() }
             let piko = Piko(upstream: "http://127.0.0.1:\(cable.port)", proxy: server.proxyURL, logger: .silent)
             let listener = try await piko.listen("echo")
             async let served: Void = listener.run(echo)

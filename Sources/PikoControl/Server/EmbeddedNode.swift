@@ -53,7 +53,8 @@ package final class EmbeddedNode: Sendable {
         }
     }
 
-    /// Finds out which agents are gone for good, so that their clients stop waiting. Other nodes do it with gossip.
+    /// Finds out which agents are gone for good, so that their clients stop waiting. In `piko server`, gossip
+    /// drives this search.
     private func searchAgents() {
         let now = searchTimer.loop.now
         for (note, isSet) in node.agents.updateSearch(now: now) {
