@@ -18,7 +18,7 @@ struct WycheproofTests {
     /// Reads a file of cases. A group has a key or a key set, with a public half if there is one.
     private static func cases(_ file: String) throws -> [Case] {
         let path = URL(filePath: #filePath).deletingLastPathComponent().appending(
-            path: "../../vectors/jose/\(file).json")
+            path: "../../vectors/jose/\(file)")
         let root = try JSONSerialization.jsonObject(with: Data(contentsOf: path)) as! [String: Any]
         var cases: [Case] = []
         for group in root["testGroups"] as! [[String: Any]] {
@@ -49,7 +49,7 @@ struct WycheproofTests {
         // standard has. 367 and 370 are the same bytes as 357, which is valid. 372 and 373 contain a character that
         // base64url does not have (RFC 7515 2).
         let excluded: Set = [346, 347, 350, 351, 367, 370, 372, 373]
-        let cases = try Self.cases("json_web_signature_test")
+        let cases = try Self.cases("json_web_signature_test.json")
         #expect(cases.count == 401)
         for test in cases where !excluded.contains(test.number) {
             #expect(Self.isAccepted(test) == test.isValid, "\(test.number) \(test.name)")
@@ -61,7 +61,7 @@ struct WycheproofTests {
         // 1 and 4 refuse a whole set for a mixture of kinds or a repeated id, which issuers have while they replace
         // keys. 7 is a key with the weakness ROCA, which OpenSSL does not look for: the issuer chooses its keys.
         let excluded: Set = [1, 4, 7]
-        let cases = try Self.cases("json_web_key_test")
+        let cases = try Self.cases("json_web_key_test.json")
         #expect(cases.count == 26)
         for test in cases where !excluded.contains(test.number) {
             #expect(Self.isAccepted(test) == test.isValid, "\(test.number) \(test.name)")
