@@ -5,7 +5,6 @@ import contextlib
 import json
 import os
 import re
-import select
 import signal
 import stat
 import subprocess
@@ -22,7 +21,7 @@ from peer import http1
 from peer.client import Client, fetch
 from peer.provider import Browser
 from peer.server import FakeServer
-from peer.service import Service, echo, reply
+from peer.service import echo
 from peer.wire import Wire, connect
 
 pytestmark = pytest.mark.usefixtures("own_tokens")
@@ -132,22 +131,6 @@ def test_standard_input_and_output_lead_to_an_endpoint(office, service):
     assert done.stdout.endswith(body) and done.returncode == 0, done.stderr[-2000:]
     done = run("db-nothing", b"")
     assert done.returncode == 1 and done.stdout == b"" and b"db-nothing" in done.stderr
-
-
-def test_a_slow_reader_of_standard_output_gets_everything(piko: Piko, service: Service) -> None:
-    node = piko.server()
-    piko.agent("tcp", node, "db", service.addr)
-    body = os.urandom(150_000)  # more than a pipe holds, but the connection can end before anything is read
-    service.fresh(reply(200, body))
-    command = [binary(), "forward", "-", "db", "--connect.url", node.proxy_url, *piko.dialling]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as forward:
-        forward.stdin.write(http1.head_bytes("GET / HTTP/1.0", []))
-        forward.stdin.close()
-        select.select([forward.stdout], [], [], 30)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            forward.wait(1)
-        assert forward.stdout.read().endswith(body)
-    assert forward.returncode == 0
 
 
 def test_a_person_without_a_browser_here_pastes_the_code(office):

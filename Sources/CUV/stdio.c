@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Standard input and output as one stream, for a program that runs piko as its connection, as ssh does. libuv copies
 // between them and one end of a socket pair; the other end is the stream. Loop thread only.
+#include <errno.h>
+#include <fcntl.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -24,25 +26,31 @@ typedef struct stdio {
     uv_shutdown_t shutdown;
     cuv_hook stop;
     int open;
-    void (*on_end)(void *ctx);
+    int flags[2];      // of standard input and output, which other programs share; libuv makes them non-blocking
+    bool reads_file;   // the system cannot poll the input, but reading it does not wait
+    bool discards;     // the stream has closed, so the input leads nowhere
+    int status;
+    cuv_on_stdio_end on_end;
     void *ctx;
 } stdio;
 
 static void did_close(uv_handle_t *handle) {
     stdio *s = handle->data;
     if (--s->open > 0) return;
-    if (s->on_end) s->on_end(s->ctx);
+    for (int fd = STDIN_FILENO; fd <= STDOUT_FILENO; fd++) fcntl(fd, F_SETFL, s->flags[fd]);
+    if (s->on_end) s->on_end(s->ctx, s->status);
     free(s);
 }
 
-static void close_all(stdio *s) {
+static void close_all(stdio *s, int status) {
+    if (uv_is_closing((uv_handle_t *)&s->end)) return;
+    s->status = status;
     uv_handle_t *all[PIPES] = {(uv_handle_t *)&s->in, (uv_handle_t *)&s->out, (uv_handle_t *)&s->end};
     cuv_hook_cancel(&s->stop);
-    for (int i = 0; i < PIPES; i++)
-        if (!uv_is_closing(all[i])) uv_close(all[i], did_close);
+    for (int i = 0; i < PIPES; i++) uv_close(all[i], did_close);
 }
 
-static void on_stop(cuv_hook *hook) { close_all((stdio *)((char *)hook - offsetof(stdio, stop))); }
+static void on_stop(cuv_hook *hook) { close_all((stdio *)((char *)hook - offsetof(stdio, stop)), CUV_E_ABORTED); }
 
 static lane *lane_from(uv_handle_t *handle) {
     stdio *s = handle->data;
@@ -56,28 +64,58 @@ static void give_room(uv_handle_t *handle, size_t suggested, uv_buf_t *buf) {
 
 static void did_read(uv_stream_t *from, ssize_t count, const uv_buf_t *buf);
 
+static void read_next(stdio *s, lane *l) {
+    if (l == &s->down || !s->reads_file) {
+        int error = uv_read_start(l->from, give_room, did_read);
+        if (error < 0) close_all(s, error);
+    } else if (!s->discards) {
+        uv_buf_t buf = uv_buf_init(l->bytes, LANE_BYTES);
+        ssize_t count = read(STDIN_FILENO, l->bytes, LANE_BYTES);
+        did_read(l->from, count > 0 ? count : count == 0 ? UV_EOF : -errno, &buf);
+    }
+}
+
+// If the stream takes no more input, its last bytes still have to go out. The input is then read and discarded, because
+// a program may write all of it before it reads.
 static void did_write(uv_write_t *write, int status) {
     lane *l = (lane *)((char *)write - offsetof(lane, write));
     stdio *s = l->to->data;
-    if (status < 0 && l == &s->up) return;   // the stream has closed, but its last bytes may still be on their way out
-    if (status < 0 || uv_read_start(l->from, give_room, did_read) < 0) close_all(s);
+    if (uv_is_closing((uv_handle_t *)l->to)) return;
+    if (status < 0 && l == &s->down) {
+        close_all(s, status);
+        return;
+    }
+    if (status < 0) s->discards = true;
+    read_next(s, l);
 }
 
-// The end of the input ends one direction, as a client does. The other end has nothing more to say after its own.
+// The end of the input ends one direction, as a client does. The other end has nothing more to say after its own, and
+// the stream reports its own errors.
 static void did_read(uv_stream_t *from, ssize_t count, const uv_buf_t *buf) {
     stdio *s = from->data;
     lane *l = lane_from((uv_handle_t *)from);
-    if (count == 0) return;
+    if (count == 0 || (count > 0 && l == &s->up && s->discards)) return;
     uv_read_stop(from);
-    if (count == UV_EOF && l == &s->up && uv_shutdown(&s->shutdown, l->to, NULL) == 0) return;
-    uv_buf_t bytes = uv_buf_init(buf->base, (unsigned)(count < 0 ? 0 : count));
-    if (count < 0 || uv_write(&l->write, l->to, &bytes, 1, did_write) < 0) close_all(s);
+    if (count > 0) {
+        uv_buf_t bytes = uv_buf_init(buf->base, (unsigned)count);
+        int error = uv_write(&l->write, l->to, &bytes, 1, did_write);
+        if (error < 0) close_all(s, error);
+    } else if (l == &s->down) {
+        close_all(s, 0);
+    } else if (count == UV_EOF) {
+        uv_shutdown(&s->shutdown, l->to, NULL);
+    } else {
+        close_all(s, (int)count);
+    }
 }
 
 static int start(stdio *s, uv_loop_t *loop, int socket) {
     uv_pipe_t *all[PIPES] = {&s->in, &s->out, &s->end};
     int fds[PIPES] = {STDIN_FILENO, STDOUT_FILENO, socket};
     int error = 0;
+    uv_handle_type input = uv_guess_handle(STDIN_FILENO);
+    s->reads_file = input == UV_FILE || input == UV_UNKNOWN_HANDLE;
+    for (int fd = STDIN_FILENO; fd <= STDOUT_FILENO; fd++) s->flags[fd] = fcntl(fd, F_GETFL);
     for (int i = 0; i < PIPES; i++) {
         uv_pipe_init(loop, all[i], 0);
         all[i]->data = s;
@@ -90,11 +128,13 @@ static int start(stdio *s, uv_loop_t *loop, int socket) {
     s->up.from = (uv_stream_t *)&s->in;
     s->up.to = s->down.from = (uv_stream_t *)&s->end;
     s->down.to = (uv_stream_t *)&s->out;
-    if (error == 0) error = uv_read_start(s->up.from, give_room, did_read);
-    return error == 0 ? uv_read_start(s->down.from, give_room, did_read) : error;
+    if (error < 0) return error;
+    read_next(s, &s->down);
+    read_next(s, &s->up);
+    return 0;
 }
 
-cuv_stream *cuv_stdio_stream(cuv_loop *loop, void (*on_end)(void *ctx), void *ctx, int *error) {
+cuv_stream *cuv_stdio_stream(cuv_loop *loop, cuv_on_stdio_end on_end, void *ctx, int *error) {
     int socket;
     cuv_stream *stream = cuv_unix_to_socket(loop, &socket, error);
     if (!stream) return NULL;
@@ -106,7 +146,7 @@ cuv_stream *cuv_stdio_stream(cuv_loop *loop, void (*on_end)(void *ctx), void *ct
         s->stop.run = on_stop;
         cuv_list_add(&loop->at_stop, &s->stop.link);
         *error = start(s, &loop->uv, socket);
-        if (*error < 0) close_all(s);
+        if (*error < 0) close_all(s, *error);
     }
     if (*error < 0) {
         cuv_stream_close(stream);

@@ -95,22 +95,6 @@ public final class Connection {
         return (Connection(accepted: stream, loop: loop), Connection(accepted: other, loop: loop))
     }
 
-    /// Returns a connection that reads standard input and writes to standard output. Call it once.
-    /// - Parameter onEnd: runs when standard output has taken the last byte, which can be after the connection's close.
-    public static func standard(on loop: EventLoop, onEnd: @escaping () -> Void) throws(EngineError) -> Connection {
-        loop.assertCurrent()
-        var error: Int32 = 0
-        let context = Unmanaged.passRetained(Letter(onEnd))
-        let end: @convention(c) (UnsafeMutableRawPointer?) -> Void = {
-            Unmanaged<Letter>.fromOpaque($0!).takeRetainedValue().body()
-        }
-        guard let stream = cuv_stdio_stream(loop.raw, end, context.toOpaque(), &error) else {
-            context.release()
-            throw EngineError(code: error)
-        }
-        return Connection(accepted: stream, loop: loop)
-    }
-
     /// Wraps an open stream that C has just accepted, and becomes its owner.
     convenience init(accepted stream: UnsafeMutablePointer<cuv_stream>, loop: EventLoop) {
         self.init(loop: loop, handler: nil)

@@ -107,7 +107,7 @@ public final class EventLoop: @unchecked Sendable {
     func assertCurrent() { assert(isCurrent, "this object belongs to another loop") }
 }
 
-final class Letter {
+private final class Letter {
     let body: () -> Void
     init(_ body: @escaping () -> Void) { self.body = body }
 }

@@ -18,11 +18,13 @@ cuv_stream *cuv_unix_to_socket(cuv_loop *loop, int *socket, int *error);
 /// continues. Returns NULL with *error set on failure. Loop thread only.
 cuv_stream *cuv_unix_pair(cuv_loop *loop, cuv_stream **other, int *error);
 
-/// Creates a stream that reads standard input and writes to standard output, which must be pipes, sockets or terminals.
-/// It is open and has no owner yet. Call it once. Returns NULL with *error set on failure. Otherwise `on_end(ctx)` runs
-/// once, when standard output has taken the last byte or has failed, or when the loop stops. That can be long after the
-/// stream has closed. Loop thread only.
-cuv_stream *cuv_stdio_stream(cuv_loop *loop, void (*on_end)(void *ctx), void *ctx, int *error);
+/// Runs once, perhaps long after the stream has closed. `status` is 0 when standard output has taken the last byte, the
+/// error of standard input or output, or CUV_E_ABORTED if the loop has stopped before. Loop thread only.
+typedef void (*cuv_on_stdio_end)(void *ctx, int status);
+
+/// Creates a stream that reads standard input and writes to standard output. It is open and has no owner yet. Call it
+/// once. Returns NULL with *error set on failure; `on_end` does not run then. Loop thread only.
+cuv_stream *cuv_stdio_stream(cuv_loop *loop, cuv_on_stdio_end on_end, void *ctx, int *error);
 
 /// Like cuv_listen, at a path. Replaces the socket of a process that has ended. The file stays when the listener
 /// closes. Loop thread only.

@@ -69,11 +69,21 @@ final class ForwardLoop: EndingLoop {
         sockets.append(SocketFile(path))
     }
 
-    /// Joins standard input and output with an endpoint. The process ends with this connection.
+    /// Joins standard input and output with an endpoint. The process ends when the output has taken the last byte.
     func joinStandard(to endpoint: String) {
         let end = StandardEnd(mainThread)
         do throws(EngineError) {
-            accept(try Connection.standard(on: loop) { end.outputDidEnd() }, endpoint: endpoint, standard: end)
+            let client = try Connection.standard(on: loop) { [log, openConnections] error in
+                // A reader that has closed its pipe knows that the rest is missing.
+                if let error, error.code != -EPIPE, error != .aborted {
+                    log.error("standard input or output failed") { $0.add("error", error.description) }
+                }
+                end.partDidEnd(isClean: error == nil)
+                openConnections.remove(end)
+            }
+            // The grace period also covers output that waits for its reader.
+            openConnections.add(end) { [unowned openConnections] in openConnections.remove(end) }
+            accept(client, endpoint: endpoint, standard: end)
         } catch {
             log.error("standard input and output not opened") { $0.add("error", error.description) }
             mainThread.fail()
@@ -161,7 +171,7 @@ final class ForwardLoop: EndingLoop {
             self.forwarded[ObjectIdentifier(forwarded)] = nil
             let isClean = if case .closed(let end) = $0 { end.error == nil } else { false }
             if standard == nil || !isClean { log($0, of: endpoint, service) }
-            standard?.connectionDidEnd(isClean: isClean)
+            standard?.partDidEnd(isClean: isClean)
         }
     }
 
@@ -210,28 +220,19 @@ extension DialFailure {
     }
 }
 
-/// Ends `piko forward -` when its connection has ended and standard output has taken the last byte.
+/// Ends `piko forward -` when both of its parts have ended: the connection, and the copying to standard output.
 private final class StandardEnd {
     private let mainThread: MainThread
-    private var hasOutputEnded = false
-    /// nil while the connection is open.
-    private var isClean: Bool?
+    private var openParts = 2
+    private var hasFailed = false
 
     init(_ mainThread: MainThread) { self.mainThread = mainThread }
 
-    func outputDidEnd() {
-        hasOutputEnded = true
-        endIfDone()
-    }
-
-    func connectionDidEnd(isClean: Bool) {
-        self.isClean = isClean
-        endIfDone()
-    }
-
-    private func endIfDone() {
-        guard hasOutputEnded, let isClean else { return }
-        if isClean { mainThread.signalled() } else { mainThread.fail() }
+    func partDidEnd(isClean: Bool) {
+        hasFailed = hasFailed || !isClean
+        openParts -= 1
+        guard openParts == 0 else { return }
+        if hasFailed { mainThread.fail() } else { mainThread.signalled() }
     }
 }
 

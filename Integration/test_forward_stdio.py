@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: MIT
+# `piko forward -`, whose client is standard input and output: pipes, files and readers that take their time.
+
+import contextlib
+import os
+import pathlib
+import select
+import subprocess
+import time
+from collections.abc import Iterator
+
+import pytest
+from harness.piko import Piko, binary
+from harness.usage import PATIENCE
+from peer import http1
+from peer.service import Connection, Service, reply
+
+REQUEST = http1.head_bytes("GET / HTTP/1.0", [])
+# More than a pipe holds, but so little that the connection can end before anything is read.
+BODY = os.urandom(150_000)
+
+
+@pytest.fixture
+def command(piko: Piko, service: Service) -> list[str]:
+    """A forward to a service that answers with BODY."""
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    service.fresh(reply(200, BODY))
+    return [binary("forward"), "forward", "-", "db", "--connect.url", node.proxy_url, *piko.dialling]
+
+
+@contextlib.contextmanager
+def unread(command: list[str]) -> Iterator[subprocess.Popen]:
+    """A forward whose answer has waited for a second."""
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as forward:
+        try:
+            forward.stdin.write(REQUEST)
+            forward.stdin.close()
+            assert select.select([forward.stdout], [], [], PATIENCE)[0]
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                forward.wait(1)
+            yield forward
+        finally:
+            forward.kill()
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_slow_reader_gets_everything(command: list[str], is_stopped: bool) -> None:
+    with unread(command) as forward:
+        if is_stopped:
+            forward.terminate()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                forward.wait(0.5)
+        assert forward.stdout.read().endswith(BODY)
+        assert forward.wait(PATIENCE) == 0
+
+
+def test_output_that_nobody_reads_within_the_grace_period_is_a_failure(command: list[str]) -> None:
+    with unread([*command, "--grace-period", "100ms"]) as forward:
+        forward.terminate()
+        assert forward.wait(PATIENCE) == 1
+
+
+def test_a_program_can_finish_its_input_after_the_service_has_gone(command: list[str], service: Service) -> None:
+    def answer_and_go(conn: Connection, _: object) -> None:
+        conn.reply(200, BODY)
+        time.sleep(0.5)  # a reset would overtake the answer
+        conn.reset()
+
+    service.fresh(answer_and_go)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as forward:
+        try:
+            with contextlib.suppress(BrokenPipeError):
+                forward.stdin.write(REQUEST + bytes(100_000_000))  # the time limit of the test ends a write that hangs
+            forward.communicate(timeout=PATIENCE)
+            assert forward.returncode == 1
+        finally:
+            forward.kill()
+
+
+def test_input_and_output_can_be_files(command: list[str], tmp_path: pathlib.Path) -> None:
+    (tmp_path / "in").write_bytes(REQUEST)
+    with (tmp_path / "in").open("rb") as source, (tmp_path / "out").open("wb") as sink:
+        subprocess.run(command, stdin=source, stdout=sink, timeout=PATIENCE, check=True)
+    assert (tmp_path / "out").read_bytes().endswith(BODY)
+
+
+def test_a_full_disk_is_a_failure_that_is_named(command: list[str]) -> None:
+    with open("/dev/full", "wb") as sink:
+        done = subprocess.run(
+            command, input=REQUEST, stdout=sink, stderr=subprocess.PIPE, timeout=PATIENCE, check=False
+        )
+    assert done.returncode == 1 and b"no space left" in done.stderr, done.stderr
+
+
+def test_the_next_program_finds_a_shared_pipe_blocking(command: list[str]) -> None:
+    source, sink = os.pipe()
+    os.write(sink, REQUEST)
+    os.close(sink)
+    with open(source, "rb") as shared:
+        subprocess.run(command, stdin=shared, stdout=subprocess.DEVNULL, timeout=PATIENCE, check=True)
+        assert os.get_blocking(source)
