@@ -9,7 +9,8 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { TIMEOUT_S = 45 };
+// Ten seconds of work under ThreadSanitizer can take minutes on a busy machine.
+enum { TIMEOUT_S = 240 };
 
 void latch_down(latch *latch) {
     pthread_mutex_lock(&latch->lock);
