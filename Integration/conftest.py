@@ -82,7 +82,7 @@ def pytest_report_header(config):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
-    """What each worker collects lives until its end, so the garbage collector need not visit it again and again."""
+    """Collected tests stay in memory for the whole run, so the garbage collector can skip them."""
     gc.disable()
     try:
         return (yield)

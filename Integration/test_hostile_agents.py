@@ -392,9 +392,9 @@ def test_10000_streams_opened_by_an_agent_are_refused(arena):
 def test_an_agent_that_never_reads_does_not_affect_others(arena):
     """The responses to all of its pings would take 100 MB."""
     arena.expected = Counts(unread=1, requests=50)
-    # Otherwise the node closes the silent tunnel after 4 s, which a busy machine needs for the clients.
-    patient = [("User-Agent", "piko/1"), ("x-piko-lost-timeout", "600000")]
-    ws = dial_tunnel(arena.node.upstream, "bad", patient)
+    # By default the node closes a silent tunnel after 4 s. A busy machine takes longer to connect the clients.
+    long_timeout = [("User-Agent", "piko/1"), ("x-piko-lost-timeout", "600000")]
+    ws = dial_tunnel(arena.node.upstream, "bad", long_timeout)
     before = rss(arena.node.pid)
     clients = [Client(arena.node.proxy, 3).request("bad", method="POST", body=b"b" * 100_000) for _ in range(50)]
     flood = yamux.encode(PING, SYN, 0, 1) * 50_000

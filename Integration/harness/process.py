@@ -25,8 +25,8 @@ TRAPS = (
 
 
 def launcher(descriptor_limit: int | tuple[int, int] | None, death: signal.Signals) -> list[str]:
-    """The words before a command that set its descriptor limit (a number, or a pair of soft and hard limit), and ask
-    for the signal `death` when the test process dies.
+    """Returns a command prefix that sets the descriptor limit (a number, or a pair of soft and hard limit), and makes
+    the kernel send the signal `death` when the test process dies.
 
     Python's `preexec_fn` can do the same, but it copies the test process, which costs 10 ms each time."""
     words = [SETPRIV, "--pdeathsig", death.name]

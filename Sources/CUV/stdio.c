@@ -26,9 +26,9 @@ typedef struct stdio {
     uv_shutdown_t shutdown;
     cuv_hook stop;
     int open;
-    int flags[2];      // of standard input and output, which other programs share; libuv makes them non-blocking
+    int flags[2];      // original file flags of input and output; libuv changes them, and other programs share them
     bool reads_file;   // the system cannot poll the input, but reading it does not wait
-    bool discards;     // the stream has closed, so the input leads nowhere
+    bool discards;     // the stream has closed, so further input is discarded
     int status;
     cuv_on_stdio_end on_end;
     void *ctx;
@@ -89,8 +89,8 @@ static void did_write(uv_write_t *write, int status) {
     read_next(s, l);
 }
 
-// The end of the input ends one direction, as a client does. The other end has nothing more to say after its own, and
-// the stream reports its own errors.
+// The end of the input half-closes the stream. An end or error from the stream ends all copying; the stream reports
+// that error itself.
 static void did_read(uv_stream_t *from, ssize_t count, const uv_buf_t *buf) {
     stdio *s = from->data;
     lane *l = lane_from((uv_handle_t *)from);

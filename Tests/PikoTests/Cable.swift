@@ -46,7 +46,7 @@ final class Cable: Sendable {
     /// Ends the connection, as if the process at its near end was killed.
     func cut() { shutdown(server.descriptor, Int32(SHUT_RDWR)) }
 
-    /// Frees the port. Until then, no server of another test can get it, and with it the dials of this one.
+    /// Frees the port. Call it last: the listener keeps dialling the port, and must not reach another test's server.
     func remove() {
         shutdown(listener, Int32(SHUT_RDWR))
         close(listener)
