@@ -95,7 +95,7 @@ check:
 	scripts/check-style
 	scripts/check-promises --self-test
 	scripts/check-promises
-	scripts/check-later
+	scripts/check-selection
 	scripts/check-new-files --self-test
 	scripts/check-new-files
 
@@ -122,7 +122,7 @@ programs:
 processes:
 	$(call section,whole processes)
 	@rm -f .build/failures
-	$(FAST) $(PYTEST) --loops 2 -m "not alone and not later" $(PARALLEL) --failures .build/failures \
+	$(FAST) $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL) --failures .build/failures \
 		|| $(MAKE) --no-print-directory again
 
 # Tests can fail because others keep the machine busy. One that fails alone, too, has found a fault. One that passes

@@ -25,7 +25,6 @@ from peer import wire  # noqa: E402
 from peer.service import Service, reply  # noqa: E402
 
 
-LATER = frozenset((pathlib.Path(__file__).parent / "later.txt").read_text().splitlines())
 # The beginnings of the names of tests that wait for half a minute to two minutes. They begin first: a run would end
 # with one of them, and idle processors.
 PATIENT = (
@@ -89,12 +88,6 @@ def pytest_collection():
     finally:
         gc.freeze()
         gc.enable()
-
-
-def pytest_itemcollected(item):
-    """Marks the tests of later.txt, which only `make test-all` runs."""
-    if item.nodeid.partition("Integration/")[2].partition("[")[0] in LATER or item.nodeid.partition("[")[0] in LATER:
-        item.add_marker("later")
 
 
 @pytest.hookimpl(trylast=True)  # behind `-m`, so that the shares of the workers are known

@@ -102,6 +102,7 @@ def site(piko, tmp_path, authority):
     site.authority.close()
 
 
+@pytest.mark.slow
 def test_an_endpoint_gets_its_certificate_at_the_first_connection_and_keeps_it(site, service):
     site.start()
     site.agent("web", service)
@@ -189,6 +190,7 @@ def test_an_authority_that_wants_an_external_account_gets_it(piko, tmp_path, aut
         site.authority.close()
 
 
+@pytest.mark.slow
 def test_no_agent_can_prove_that_a_name_of_the_server_is_its_own(site, service):
     site.start()
     site.agent("web", service)
@@ -201,6 +203,7 @@ def test_no_agent_can_prove_that_a_name_of_the_server_is_its_own(site, service):
     assert service.requests.empty()
 
 
+@pytest.mark.slow
 def test_a_service_that_keeps_its_certificate_gets_none_and_proves_its_name_itself(site, authority, service, tmp_path):
     path, names = tmp_path / "server.yaml", ("vault.example.org", "shop.example.org")
     path.write_text(f"hosts: [{{host: {names[0]}, endpoint_id: vault}}, {{host: {names[1]}, endpoint_id: web}}]")
@@ -220,6 +223,7 @@ def test_a_service_that_keeps_its_certificate_gets_none_and_proves_its_name_itse
     assert site.front.count("order-plz") == 2
 
 
+@pytest.mark.slow
 def test_a_certificate_is_renewed_when_the_authority_says_and_the_old_one_serves_until_then(site):
     site.front.window = (-20, -10)
     gate = site.front.gates["renewal-info"] = threading.Event()

@@ -29,6 +29,7 @@ def agent(piko, place, node, kind, endpoint, addr, *flags):
     return started
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("seconds", [8, pytest.param(30, marks=pytest.mark.long)])
 def test_a_connection_survives_a_network_outage(piko, place, seconds):

@@ -190,6 +190,7 @@ def test_a_forward_listens_on_a_unix_socket_and_replaces_a_stale_one(piko, tmp_p
         assert not path.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_a_tcp_service_receives_the_clients_address(piko, nodes):
     """Also if the client connects to a different node than the agent."""
@@ -290,6 +291,7 @@ def test_a_forward_never_deletes_a_file_that_is_not_a_socket(piko, tmp_path):
     forward.checked = True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [60, pytest.param(400, marks=pytest.mark.long)])
 def test_a_post_is_never_sent_on_a_connection_the_service_is_closing(piko, clients):
     """The service closes idle connections after 2 s. A request that arrives later would be lost."""

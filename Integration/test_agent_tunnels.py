@@ -235,6 +235,7 @@ def test_an_agent_reconnects_if_a_node_dies_while_the_agent_is_leaving_it(piko, 
 # Retrying forever
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [401, 404, 503])
 def test_a_connected_agent_keeps_retrying_after_any_refusal(piko, service, status):
     with FakeCluster("a") as cluster:
@@ -331,6 +332,7 @@ def test_a_node_detects_a_frozen_agent(piko, service):
     eventually(lambda: node.listeners("web") == 1 and fetch(node.proxy, "web").status == 200, 20)
 
 
+@pytest.mark.slow
 def test_a_suspended_machine_keeps_its_tunnels(piko, service):
     """Simulates a suspended machine: no connection was lost, so the agent must not reconnect."""
     node = piko.server()
@@ -385,6 +387,7 @@ def test_an_agent_with_several_tunnels_finishes_its_requests_and_exits_with_0(pi
         assert agent.wait(5) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_agents_restarted_one_at_a_time_lose_no_requests(piko, method):
     node = piko.server()

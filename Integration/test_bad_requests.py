@@ -146,6 +146,7 @@ def refused(web, data, statuses=(400,)):
     assert web.service.request().head.target == b"/marker"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BAD)
 def test_an_ambiguous_head_is_a_400_and_never_reaches_the_service(web, name):
     statuses = {

@@ -219,6 +219,7 @@ def test_a_broken_response_is_broken_for_http2_clients_of_every_loop(piko, loops
                 assert (kind, body) == (RST_STREAM, HALF), name
 
 
+@pytest.mark.slow
 def test_a_slow_http2_client_reads_the_whole_response_while_its_node_stops(piko):
     """It returns window credit as it reads, as every client does. A closed connection would answer that with a reset."""
     data, thin = bytes(range(256)) * 1000, 190_000

@@ -56,6 +56,7 @@ def test_a_web_page_sends_nothing_to_a_tcp_service_through_another_node(piko, se
     assert service.count == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", ["HEAD", "204", "304", "late"])
 def test_an_unexpected_response_body_never_reaches_another_client(piko, answer):
     """The service answers HEAD, 204 and 304 with a body; `late` sends it shortly after the head."""

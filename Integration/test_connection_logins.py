@@ -71,6 +71,7 @@ def log_in_together(node, endpoint, count=6, scheme="NTLM"):
     return users
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["NTLM", "Negotiate"])
 def test_people_log_in_at_the_same_time_and_see_their_own_pages(web, scheme):
     users = log_in_together(web.serve(login).node, web.endpoint, scheme=scheme)
@@ -80,6 +81,7 @@ def test_people_log_in_at_the_same_time_and_see_their_own_pages(web, scheme):
     assert {fetch(web.proxy, web.endpoint).status for _ in range(10)} == {401}
 
 
+@pytest.mark.slow
 def test_people_log_in_through_other_nodes_and_two_agents(piko):
     """Before, between and after ordinary requests, which share the connections between nodes."""
     with Service(login) as service:

@@ -128,6 +128,7 @@ def has_ended(sock):
         return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("port", ["admin", "gossip"])
 def test_connections_refused_for_lack_of_file_descriptors_are_counted_on_every_port(piko, port):
     node = piko.server(descriptor_limit=100)

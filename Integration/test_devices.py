@@ -341,6 +341,7 @@ def test_a_lock_out_after_a_swap_is_for_the_device_that_has_the_name_now(piko, n
     serve(new, "a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_former", [False, True], ids=["key and token", "token in the place of the key"])
 def test_a_copied_disk_gets_a_name_of_its_own_and_both_can_be_swapped(piko, node, key, tmp_path, is_former):
     with Service(reply(body=b"first")) as one, Service(reply(body=b"second")) as two:

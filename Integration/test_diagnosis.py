@@ -45,6 +45,7 @@ def test_a_failed_request_names_its_cause_and_its_id(piko, addr, cause):
             assert last(process, "request")["request_id"] == "my-id", process.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["http", "tcp"])
 def test_the_error_is_the_same_if_the_agent_is_connected_to_another_node(piko, kind):
     """Clients must not look for a missing agent if its service is down."""

@@ -90,6 +90,7 @@ def test_connections_without_a_request_do_not_keep_the_ports_open(piko, service)
     assert node.wait(5) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_a_keep_alive_client_loses_no_requests(piko, service, method):
     node = piko.server()
@@ -174,6 +175,7 @@ def test_a_connection_promised_as_keep_alive_serves_one_more_request(piko):
         assert node.wait(5) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.plain("a TLS client reads ahead: what it has not asked for is no longer with the system")
 def test_a_slow_reader_receives_the_whole_response(piko, gate):
     """The node has written everything to the socket and exits; the kernel delivers the rest."""
@@ -303,6 +305,7 @@ def until_it_ends(step):
         return time.monotonic()
 
 
+@pytest.mark.slow
 def test_long_streams_may_use_the_whole_grace_period_and_the_rest_is_logged(piko):
     with Service(endless) as service, Service(raw=True, handler=lambda conn: conn.send(conn.read_to_end())) as raw:
         node = piko.server("--grace-period", "4s")

@@ -28,6 +28,7 @@ def test_an_exclusive_agent_ends_if_another_one_serves_the_endpoint(piko, servic
     assert fetch(node.proxy, "web").status == 200
 
 
+@pytest.mark.slow
 def test_an_agent_at_another_node_counts_too(piko, service):
     first, second = piko.servers(2)
     piko.agent("http", first, "web", service.addr)
@@ -43,6 +44,7 @@ def test_nobody_joins_an_exclusive_agent(piko, service):
     assert node.listeners("web") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["the same node", "another node"])
 def test_an_agent_that_lost_its_power_does_not_stand_in_its_own_way(piko, service, place):
     """Its old tunnel is still open, because the node has not noticed yet."""
@@ -67,6 +69,7 @@ def identity(number, *visited):
     return fields + [("x-piko-visited", ",".join(visited))] if visited else fields
 
 
+@pytest.mark.slow
 def test_an_agent_does_not_compete_with_itself(piko):
     """A node may not have noticed yet that an old tunnel is dead."""
     first, second = piko.servers(2)

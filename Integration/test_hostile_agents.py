@@ -128,6 +128,7 @@ def test_exceeding_the_window_closes_the_stream_or_the_tunnel(arena):
     agent.close()
 
 
+@pytest.mark.slow
 def test_exceeding_the_window_slightly_on_a_new_stream_is_detected(arena):
     arena.expected = Counts(tunnels=1, requests=1)
     agent = arena.bad()
@@ -171,6 +172,7 @@ STAGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", STAGES)
 def test_a_stream_reset_at_any_stage_ends_its_request_only(arena, stage):
     breaks_off = stage in ("behind the head", "in the body", "fin in the body")
@@ -236,6 +238,7 @@ TOLERATED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "frame",
     [
@@ -262,6 +265,7 @@ def test_unexpected_frames_without_a_stream_do_not_stop_the_node(arena, frame):
         arena.good()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bytes",
     [

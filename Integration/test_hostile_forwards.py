@@ -35,6 +35,7 @@ def dial(node):
     return WebSocket.dial(node.proxy, "/_piko/v1/tcp/db")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bytes",
     [
@@ -109,6 +110,7 @@ def exchange_until_the_end(addr):
         return b""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["close", "reset", "text", "huge", "http"])
 def test_a_server_that_disconnects_closes_only_that_connection_of_the_forward(piko, how):
     def upgrade(wire):

@@ -98,6 +98,7 @@ STAGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", STAGES)
 def test_streams_broken_at_any_stage_do_no_harm(arena, stage):
     for number in range(50):
@@ -111,6 +112,7 @@ def test_streams_of_the_wrong_parity_and_reused_ids_do_no_harm(arena):
     arena.session.next_id = 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "what",
     [
@@ -131,6 +133,7 @@ def test_frames_after_fin_do_no_harm(arena, what):
     quietly(lambda: [session.send_frame(type, flags, stream.id, length, body[0] if body else b"") for _ in range(100)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bytes", [struct.pack("!BBHII", 0, 9, 0, 0, 0), os.urandom(4096)], ids=["type", "noise"])
 def test_invalid_yamux_closes_the_tunnel_and_the_agent_reconnects(arena, bytes):
     session = arena.session
@@ -263,6 +266,7 @@ def test_a_request_may_arrive_as_window_sized_frames_in_one_message(arena):
     assert wire.read_exact(len(body)) == body
 
 
+@pytest.mark.slow
 def test_streams_without_window_stall_only_themselves(arena):
     session = arena.session
     size = 64 * MEBI
@@ -286,6 +290,7 @@ def test_streams_without_window_stall_only_themselves(arena):
     arena.service.fresh(echo)
 
 
+@pytest.mark.slow
 def test_10000_streams_at_once_are_answered_or_refused(arena):
     session = arena.session
     before, files = rss(arena.agent.pid), descriptors(arena.agent.pid)

@@ -109,12 +109,14 @@ def h2load(node, requests, connections, streams):
     assert f"{requests} succeeded, 0 failed" in out, out
 
 
+@pytest.mark.slow
 def test_many_streams_on_few_connections(piko, node):
     with Service(reply(), record=False) as service:
         piko.agent("http", node, "web", service.addr)
         h2load(node, 3000, 4, 100)
 
 
+@pytest.mark.slow
 def test_a_connection_has_a_thousand_streams_at_once(piko, node):
     """The service answers after it has received all requests."""
     arrived = threading.Barrier(1000, timeout=40)
@@ -288,6 +290,7 @@ def test_an_agent_asks_an_https_service_for_http2_when_a_grpc_call_arrives(piko,
         assert channel.unary_unary("/test/unary_unary")(b"hello") == b"hello"
 
 
+@pytest.mark.slow
 @pytest.mark.plain("the clients would need the test's certificate")
 @pytest.mark.tokenless("the clients have no token")
 def test_no_grpc_call_fails_in_a_rolling_restart(tmp_path, loops, calls):

@@ -74,6 +74,7 @@ FLOODS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", FLOODS)
 def test_a_flood_of_frames_ends_the_connection(served, request_block, kind):
     with HTTP2Client(served) as client:
@@ -93,6 +94,7 @@ INVALID = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", INVALID)
 def test_an_invalid_request_is_refused_and_the_next_one_served(served, service, request_block, kind):
     service.fresh(reply())

@@ -60,6 +60,7 @@ def nodes(piko):
         assert not service.errors, service.errors
 
 
+@pytest.mark.slow
 def test_a_response_over_http2_has_the_fields_that_the_service_sent(nodes):
     for name, (head, *rest) in ANSWERS.items():
         trailers = rest[-1] if rest and isinstance(rest[-1], list) else []

@@ -211,6 +211,7 @@ def expected(size):
     return digest.digest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("direction", [download, upload])
 def test_a_large_body_passes_with_flat_memory(web, direction, version):

@@ -104,6 +104,7 @@ def test_chunked_and_long_bodies_are_shown_without_their_framing(scene):
     assert scene.get(f"/requests/{row['id']}")["request"]["size"] == 270_000
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_a_webhook_outlives_5000_requests_and_the_files_of_pages(scene):
     scene.service.fresh(reply(200, b"x" * 3000))
@@ -288,6 +289,7 @@ def test_the_page_loads_nothing_from_elsewhere(scene):
     assert len(files) > 10
 
 
+@pytest.mark.slow
 def test_the_agent_stays_below_64_mib(scene):
     """All bodies together would take 160 MiB. The optimized program itself needs less than 8 MiB."""
     scene.service.fresh(reply())

@@ -263,6 +263,7 @@ def test_a_tcp_client_for_which_only_full_tunnels_are_left_is_counted(piko):
     node.counts('piko_proxy_tcp_refused_total{status="503"}')
 
 
+@pytest.mark.slow
 def test_silent_dials_and_streams_time_out_and_are_counted(piko):
     """Each has a timeout of ten seconds."""
     node = piko.server()

@@ -167,6 +167,7 @@ def test_a_server_without_logins_says_so(office):
     assert done.returncode == 1 and "nobody can log in here" in done.stderr
 
 
+@pytest.mark.slow
 def test_every_node_checks_the_login_of_a_forward(office, service):
     """The agent is at a node whose rules are stricter."""
     rules = office.piko.directory / "strict.yaml"
@@ -189,6 +190,7 @@ def share(office, person, kind, endpoint, addr, *flags):
     return office.piko.start(PikoProcess, f"agent-{endpoint}", command, env=person.env)
 
 
+@pytest.mark.slow
 def test_a_developer_shares_a_link_that_only_ann_can_open(office, service):
     dev, ann, ben = (Person(office, name) for name in ("dev", "ann", "ben"))
     dev.log_in()
@@ -301,6 +303,7 @@ def postgres(tmp_path):
     postgres.kill()
 
 
+@pytest.mark.slow
 def test_psql_sessions_survive_the_renewal_of_the_login(office, postgres):
     office.piko.agent("tcp", office.node, "db-orders", postgres.addr, "--connect.token", token(key=AGENTS))
     ann = Person(office, "ann", groups=["dba"])

@@ -101,6 +101,7 @@ ANSWERED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bytes, status, method", ANSWERED, ids=[str(item[1]) for item in ANSWERED])
 def test_responses_generated_by_the_node_are_logged_and_counted(piko, service, bytes, status, method):
     node = piko.server()
@@ -149,6 +150,7 @@ SECRETS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*SECRETS, "Set-Cookie"])
 def test_a_credential_is_not_logged_even_if_the_allow_list_names_it(piko, name, monkeypatch):
     monkeypatch.setattr(wire, "line_behind_endpoint", None)  # do not add the tested header to requests
@@ -254,6 +256,7 @@ def listening_on_both(port):
     return listening(f"[::1]:{port}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spelling",
     ["{port}", "localhost:{port}", "127.0.0.1:{port}", "http://127.0.0.1:{port}", "http://localhost:{port}/"],

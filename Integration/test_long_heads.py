@@ -90,6 +90,7 @@ def check_refused(crowd):
     )
 
 
+@pytest.mark.slow
 def test_unfinished_heads_use_a_limited_amount_of_memory(node):
     with Crowd(node.proxy, 600, head("good", b"")) as crowd:
         eventually(lambda: refused(node) >= 600 - BUDGET / len(LONG), 20, "refusals")
@@ -99,6 +100,7 @@ def test_unfinished_heads_use_a_limited_amount_of_memory(node):
     eventually(lambda: long_is_served(node), what="long heads served again")
 
 
+@pytest.mark.slow
 def test_heads_waiting_for_a_silent_agent_use_a_limited_amount_of_memory(node):
     with FakeAgent(node.upstream, "silent", manual=True, grants=False):
         eventually(lambda: node.listeners("silent"))
@@ -122,6 +124,7 @@ def accepted(session, count):
     return streams
 
 
+@pytest.mark.slow
 def test_response_heads_use_a_limited_amount_of_memory(node):
     with FakeAgent(node.upstream, "bad", manual=True) as agent:
         eventually(lambda: node.listeners("bad"))
@@ -139,6 +142,7 @@ def test_response_heads_use_a_limited_amount_of_memory(node):
         eventually(lambda: long_is_served(node), what="long heads served again")
 
 
+@pytest.mark.slow
 def test_unfinished_heads_from_a_server_use_a_limited_amount_of_agent_memory(piko, service):
     addr = f"127.0.0.1:{free_port()}"
     with FakeServer() as server:
@@ -163,6 +167,7 @@ def test_unfinished_heads_from_a_server_use_a_limited_amount_of_agent_memory(pik
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["token", "endpoint"])
 def test_an_idle_client_holds_no_memory_for_its_earlier_long_head(node, what):
     line = {"token": b"X-Piko-Endpoint: good\r\nX-Piko-Authorization: ", "endpoint": b"X-Piko-Endpoint: "}[what]
@@ -247,6 +252,7 @@ ENDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ENDS)
 def test_the_memory_of_long_heads_is_always_released(node, kind):
     """One after the other; together they need more memory than the limit."""

@@ -66,6 +66,7 @@ def test_a_name_has_its_own_certificate_and_never_means_another_endpoint(piko, a
         assert page(node, "shop.example.com", *token, roots=authority.roots)[0] == 502
 
 
+@pytest.mark.slow
 def test_names_and_their_certificates_change_without_a_restart(piko, authority, tmp_path, service):
     own, path = authority.identity(names="DNS:shop.example.com"), tmp_path / "server.yaml"
     configure(path, ("shop.example.com", "web", own))
@@ -117,6 +118,7 @@ def reach(piko, node, vault, host=f"vault.{DOMAIN}"):
     eventually(lambda: page(node, host, *vault.flags, roots=vault.authority.roots) == wanted, 20, f"{host} {node.log}")
 
 
+@pytest.mark.slow
 @passes_through
 @pytest.mark.parametrize("nodes", [1, 2])
 @pytest.mark.parametrize("has_tls", [True, False])

@@ -68,6 +68,7 @@ def curl(url, *options):
     return done.returncode, int(status), body
 
 
+@pytest.mark.slow
 def test_odd_responses_arrive_as_curl_reads_them(piko):
     with Service(reply()) as service:
         node = piko.server()

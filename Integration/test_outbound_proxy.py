@@ -100,6 +100,7 @@ def test_agent_and_forward_through_tinyproxy_with_a_password(piko, tinyproxy, se
     assert proxy.seen.count(node.upstream) >= 2 and node.proxy in proxy.seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secure", [False, True], ids=["http", "https"])
 def test_agent_and_forward_through_squid_with_a_name_only_squid_resolves(piko, squid, echo, secure):
     node = piko.server()
@@ -122,6 +123,7 @@ def armoured(tmp_path, loops, authority):
     piko.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["tinyproxy", "squid", "squid by TLS"])
 def test_tls_with_the_server_runs_inside_what_the_proxy_connects(armoured, tinyproxy, squid, service, echo, kind):
     """The proxy only forwards encrypted bytes; if the proxy itself uses TLS, there is TLS inside TLS."""
@@ -172,6 +174,7 @@ def test_a_proxy_with_an_untrusted_certificate_is_refused(piko, squid):
     assert line["error"].startswith(f"proxy localhost:{squid.secure}: ") and "certificate" in line["error"]
 
 
+@pytest.mark.slow
 def test_the_environment_names_the_proxy(piko, squid, echo):
     node = piko.server()
     variables = env(**{f"{piko.scheme.upper()}_PROXY": squid.login}, NO_PROXY="elsewhere.test,10.0.0.0/8")

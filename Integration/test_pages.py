@@ -626,6 +626,7 @@ def test_a_dashboard_without_tokens_says_which_line_would_let_it_lock_somebody_o
     assert "Lock out" not in page.text
 
 
+@pytest.mark.slow
 @pytest.mark.tokenless("the page would ask for one")
 def test_the_dashboard_is_quick_with_10000_endpoints(piko, service, browser, tmp_path):
     node = piko.server()

@@ -251,6 +251,7 @@ async def talk(connection, number):
         await (await socket.ping())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["http", "tcp"])
 def test_websockets_library_at_both_ends(piko, kind):
     async def run():

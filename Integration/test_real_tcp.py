@@ -66,6 +66,7 @@ def psql(path, *arguments, data=None):
     )
 
 
+@pytest.mark.slow
 def test_psql_asks_and_is_answered(postgres):
     assert psql(postgres, "-c", "select 6 * 7").strip() == "42"
 
@@ -108,6 +109,7 @@ def test_a_query_can_be_cancelled_and_notified(postgres):
     )
 
 
+@pytest.mark.slow
 def test_pgbench_runs_without_a_failed_transaction(postgres):
     bench = shutil.which("pgbench") or postgres_tools() / "pgbench"
     where = ["-h", "127.0.0.1", "-p", postgres.port, "-U", "postgres", "postgres"]
@@ -134,6 +136,7 @@ def test_redis_cli_pipes_many_commands(redis):
     assert "errors: 0, replies: 20000" in cli(redis, "--pipe", data=commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pipeline", [pytest.param(1, marks=pytest.mark.long), 16])
 def test_redis_benchmark_completes(redis, pipeline):
     out = run(

@@ -84,6 +84,7 @@ def test_a_forwards_server(piko, odd):
     ends_soon(forward)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["nodes.nodata", "nodes.servfail"])
 def test_a_node_starts_alone_when_the_join_name_has_no_address_yet(piko, odd, name):
     """A headless service of Kubernetes has no address before the first pod is ready."""

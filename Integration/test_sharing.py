@@ -40,10 +40,12 @@ def pair(request, piko):
     pair.close()
 
 
+@pytest.mark.slow
 def test_two_agents_receive_requests_in_turn(pair):
     assert pair.ask(40) == {b"0": 20, b"1": 20}
 
 
+@pytest.mark.slow
 def test_requests_of_one_connection_are_shared_too(pair, loops):
     """With several loops, a tunnel on the connection's own loop may get a few more requests."""
     with Client(pair.node.proxy) as client:
@@ -51,6 +53,7 @@ def test_requests_of_one_connection_are_shared_too(pair, loops):
     assert sum(answers.values()) == 80 and abs(answers[b"0"] - answers[b"1"]) <= (0 if loops == 1 else 9)
 
 
+@pytest.mark.slow
 def test_an_agent_that_stops_is_not_chosen_again_and_nothing_fails(pair):
     stop, failures, answers = threading.Event(), [], collections.Counter()
 
@@ -89,6 +92,7 @@ def test_an_agent_that_comes_back_shares_again(pair, piko):
     assert pair.ask(20) == {b"0": 10, b"1": 10}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [None, b"small", b"x" * 60_000], ids=["none", "small", "60k"])
 @pytest.mark.parametrize("late", ["reset", "close", "go away"])
 def test_a_request_that_reached_an_agent_too_late_is_tried_on_the_other(piko, late, body):
@@ -226,6 +230,7 @@ def test_many_agents_for_many_endpoints(piko):
     eventually(lambda: not any(node.listeners(f"e{n}") for n in range(10)))
 
 
+@pytest.mark.slow
 def test_a_request_goes_to_another_agent_when_a_service_refuses_the_connection(pair):
     """The service of a pod may end before its agent does."""
     pair.services[0].close()
@@ -234,6 +239,7 @@ def test_a_request_goes_to_another_agent_when_a_service_refuses_the_connection(p
     assert bodies == {b"1"}
 
 
+@pytest.mark.slow
 def test_a_request_goes_to_an_agent_of_another_node_when_a_service_refuses_the_connection(piko, service):
     node = piko.server()
     other = piko.server("--cluster.join", node.gossip)

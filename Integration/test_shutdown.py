@@ -31,6 +31,7 @@ def refuses(addr):
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", NUMBERS, ids=lambda n: n.name)
 @pytest.mark.parametrize("kind", ["http", "tcp"])
 def test_a_server_finishes_what_runs_and_exits_with_0(piko, held, kind, number):

@@ -43,6 +43,7 @@ class Silent:
             sock.close()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_silent_connections_to_the_upstream_port_keep_no_agent_out(piko, service):
     turned = lambda: node.metric('piko_upstreams_refused_total{status="408"}')
@@ -64,6 +65,7 @@ def test_silent_connections_to_the_upstream_port_keep_no_agent_out(piko, service
         assert time.monotonic() - silent.began < 20
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_silent_connections_to_the_admin_port_keep_no_operator_out(piko):
     node = piko.server()

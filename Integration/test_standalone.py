@@ -36,6 +36,7 @@ def empty_root(tmp_path):
     return tmp_path / "root"
 
 
+@pytest.mark.slow
 @pytest.mark.namespaces
 def test_the_program_runs_in_a_root_without_proc_and_hosts(empty_root):
     """`localhost` is this machine there too."""
@@ -44,12 +45,14 @@ def test_the_program_runs_in_a_root_without_proc_and_hosts(empty_root):
     assert ended.returncode == 1 and "http://localhost:1" in ended.stderr and "refused" in ended.stderr
 
 
+@pytest.mark.slow
 def test_addresses_are_random():
     """Position-independent, although no dynamic linker runs."""
     headers = subprocess.run(["readelf", "-hl", binary()], check=True, capture_output=True, text=True).stdout
     assert re.search(r"Type: +DYN", headers) and "INTERP" not in headers
 
 
+@pytest.mark.slow
 def test_the_program_needs_no_system_call_that_linux_4_18_lacks(piko, service, tmp_path):
     older, last = tmp_path / "old_kernel", {"x86_64": "334", "aarch64": "293"}[platform.machine()]
     subprocess.run(["clang", "-O1", OLD_KERNEL, "-o", older], check=True)
@@ -66,6 +69,7 @@ def test_memory_behind_the_heap_does_not_end_the_program(tmp_path):
     subprocess.run([program], check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.namespaces
 def test_names_that_dns_does_not_know_are_looked_up_by_the_machine(piko, service, tmp_path):
     """Such as those in .local. A module of the machine's C library finds them, and getent can use it."""
@@ -80,6 +84,7 @@ def test_names_that_dns_does_not_know_are_looked_up_by_the_machine(piko, service
         assert fetch(node.proxy, "camera").status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.namespaces
 @pytest.mark.parametrize("place", ROOTS.values(), ids=ROOTS)
 def test_an_agent_without_a_toolchain_trusts_the_systems_roots(tmp_path, loops, authority, service, empty_root, place):

@@ -263,6 +263,7 @@ def test_500_connections_at_once(path):
             wire.close()
 
 
+@pytest.mark.slow
 def test_descriptors_come_back_after_many_connections(path):
     def settled():
         return [descriptors(process.pid) for process in path.piko.processes]
@@ -299,6 +300,7 @@ def test_a_connection_that_is_idle_for_six_minutes_stays(path):
     idle(path, 360)
 
 
+@pytest.mark.slow
 def test_short_connections_leave_the_forwards_ports_free(piko):
     """Otherwise it would run out of ports above 470 connections a second."""
     with Service(raw=True, handler=lambda conn: (conn.send(b"done"), conn.close())) as service:

@@ -124,6 +124,7 @@ def test_a_client_that_selected_http_2_gets_http_2_errors(shielded, authority):
     assert goaway + protocol_error in answer and b"HTTP/1.1" not in answer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("port", PORTS)
 def test_s_client_sees_what_the_port_agrees_to(shielded, authority, port):
     addr = getattr(shielded, port)
@@ -175,6 +176,7 @@ def test_a_session_is_resumed(shielded, authority, version):
         wire.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "ports",
     [ports for count in range(4) for ports in itertools.combinations(PORTS, count)],
@@ -290,6 +292,7 @@ def test_a_handshake_has_a_deadline(piko, authority, words):
     node.counts(FAILED["proxy"])
 
 
+@pytest.mark.slow
 def test_a_handshake_has_ten_seconds_on_the_ports_of_agents_and_operators(piko, authority):
     node = secure(piko, authority, ["upstream", "admin"])
     ends = {port: connect_plain(getattr(node, port)) for port in ("upstream", "admin")}

@@ -102,6 +102,7 @@ def accepted(result, version):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(200)
 def test_sslyze_finds_no_problems(examined, authority):
     roots = authority.roots

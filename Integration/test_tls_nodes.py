@@ -57,6 +57,7 @@ def test_a_node_with_an_untrusted_certificate_gets_no_requests(piko, authority, 
     assert service.requests.empty()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong", ["its certificate", "what it takes from others"])
 def test_a_node_with_wrong_certificates_is_avoided_until_they_are_fixed(piko, authority, tmp_path, service, wrong):
     """Requests go to other nodes, without a new dial each time; new certificate files fix the node."""
@@ -171,6 +172,7 @@ def switch(conn, head):
     conn.close()
 
 
+@pytest.mark.slow
 def test_a_node_with_another_name_than_its_address_is_reached_by_every_kind_of_dial(renamed, service):
     """Dedicated connections, the session that requests share, and admin pages."""
     front, home = renamed(ENDS)
@@ -182,6 +184,7 @@ def test_a_node_with_another_name_than_its_address_is_reached_by_every_kind_of_d
     assert front.metric("piko_tls_node_failures_total") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("told", ENDS)
 def test_tls_settings_for_one_port_do_not_apply_to_another(renamed, service, told):
     front, home = renamed([told])
@@ -229,6 +232,7 @@ def guarded(piko, authority, ours):  # noqa: F811
     return start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shows", [True, False], ids=["with a certificate", "without"])
 def test_a_node_gets_pages_of_a_guarded_admin_port_by_its_certificate(
     piko, authority, service, guarded, ours, shows

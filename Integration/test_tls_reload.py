@@ -86,6 +86,7 @@ def test_sighup_reads_at_once(renewed, authority):
     eventually(lambda: shown(node.proxy, authority.context()) == serial(identity), 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", ["no key", "other key", "garbage", "gone"])
 def test_an_invalid_file_is_logged_and_the_old_certificate_stays(renewed, authority, broken):
     node, identity = renewed
@@ -135,6 +136,7 @@ def through(forward):
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("files", ["certificate", "roots"])
 @pytest.mark.parametrize("told", [False, True], ids=["by itself", "sighup"])
 def test_a_forward_takes_new_files_for_its_next_connections(piko, authority, service, tmp_path, files, told):
@@ -198,6 +200,7 @@ def asked(addr, context, session=None):
         return sock.tls.session_reused, sock.tls.session
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["1.2", "1.3"])
 def test_clients_of_a_removed_authority_cannot_connect_again(
     piko, authority, stranger, service, cas, ours, version
@@ -260,6 +263,7 @@ def test_an_invalid_client_cas_file_is_ignored_and_logged(piko, authority, stran
     node.counts("piko_tls_reload_failures_total", 3)
 
 
+@pytest.mark.slow
 def test_an_invalid_root_cas_file_is_ignored_and_logged(piko, authority, service, cas):  # noqa: F811
     """Between nodes: each admin page uses a new connection."""
     front = secure(piko, authority, ENDS, "--admin.tls.client.root-cas", str(cas))
@@ -315,6 +319,7 @@ def passing(piko, authority, service):  # noqa: F811
         yield start
 
 
+@pytest.mark.slow
 def test_a_node_shows_its_new_certificate_to_the_next_node_it_dials(authority, service, ours, passing):  # noqa: F811
     front, gate = passing("--proxy.tls.client.root-cas", authority.roots, *ours.flags("proxy.tls.client"))
     service.fresh(switch)
@@ -343,6 +348,7 @@ def test_a_node_takes_new_roots_for_the_next_node_it_dials(
     front.wait_line(lambda line: line["msg"] == "node not reached" and "the peer's certificate: " in line["error"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("files", ["certificate", "roots"])
 def test_pages_of_other_nodes_are_got_by_new_files(piko, authority, stranger, service, cas, ours, files):  # noqa: F811
     front = secure(piko, authority, ENDS, "--admin.tls.client.root-cas", str(cas), *ours.flags("admin.tls.client"))

@@ -153,6 +153,7 @@ def warned(process, message, field):
     return [line[field] for line in process.lines() if line["msg"] == message and line["level"] == "warn"]
 
 
+@pytest.mark.slow
 def test_tls_settings_for_a_plain_server_are_ignored_with_a_warning(piko, authority, service):  # noqa: F811
     """For an agent, a forward, a benchmark and an admin query; with https there is no warning."""
     node = piko.server()

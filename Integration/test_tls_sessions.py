@@ -118,6 +118,7 @@ def test_a_port_that_ends_a_connection_says_close_notify(connection, port):
         assert data.startswith(b"HTTP/1.1 404" if port == "upstream" else b"HTTP/1.1 200")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("port", PORTS)
 def test_a_close_notify_is_answered_with_another(connection, port):
     with connection(port) as client, client.unwrap() as plain:
@@ -172,6 +173,7 @@ def rsa(piko, authority):  # noqa: F811
     return secure(piko, authority, PORTS, identity=authority.identity(keys=RSA))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("port", PORTS)
 def test_s_client_sees_what_a_port_with_an_rsa_certificate_agrees_to(rsa, authority, port):
     addr, trusted = getattr(rsa, port), ["-CAfile", authority.roots, "-verify_return_error", "-verify_ip", "127.0.0.1"]

@@ -61,6 +61,7 @@ def upgraded(node, field):
     return client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_streams_and_upgrades_end_with_their_token(bare, streaming, nodes):
     near, far = bare.servers(nodes, PROXY)

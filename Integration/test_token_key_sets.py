@@ -214,6 +214,7 @@ def test_keys_stay_while_the_issuer_is_down(site):
     assert ask(signed(A, "a", iss="gone")).status == 200
 
 
+@pytest.mark.slow
 def test_an_issuer_that_comes_late_is_waited_for(site, piko):
     """Until the key set is loaded, requests are told to retry; then they are served."""
     port = free_port()
@@ -242,6 +243,7 @@ def test_requests_wait_for_a_set_that_is_being_read(site):
             client.close()
 
 
+@pytest.mark.slow
 @pytest.mark.plain("its four thousand handshakes would take longer than the set may")
 def test_tokens_over_the_queue_limit_are_told_to_retry(site):
     """Up to 4,096 tokens wait for the key set; those over the limit are refused at once."""

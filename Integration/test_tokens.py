@@ -351,6 +351,7 @@ def test_a_forward_header_does_not_replace_a_token(guarded):
     assert told(guarded.fetch(("x-piko-forward", "true"))) == (401, "missing authorization")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", ["info", "debug"])
 def test_tokens_are_never_logged(piko, service, level):
     """Tokens of clients, agents and forwards, accepted or refused, in the logs of every process involved."""

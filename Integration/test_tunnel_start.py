@@ -2,11 +2,14 @@
 # As soon as an agent has received its 101, it can be selected: a request sent at that moment, on any loop, finds its
 # tunnel. Runs many short rounds, because the moment is short.
 
+import pytest
+
 from peer.agent import FakeAgent
 from peer.client import Client
 from peer.service import reply
 
 
+@pytest.mark.slow
 def test_a_request_right_after_the_upgrade_finds_the_tunnel(piko):
     node = piko.server()
     clients = [Client(node.proxy) for _ in range(8)]

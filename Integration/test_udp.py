@@ -194,6 +194,7 @@ def test_without_datagrams_packets_take_several_connections_to_their_node(piko: 
         assert one.listeners("game") == two.listeners("game") == 1, "a lane is no tunnel"
 
 
+@pytest.mark.slow
 def test_a_session_needs_less_than_a_kilobyte(piko: Piko, tmp_path) -> None:
     port, count = free_port(), 2000
     server = piko.server("--config.path", with_port(tmp_path, port, "game"), "--proxy.access-log.disable")

@@ -43,6 +43,7 @@ KINDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[] if kind == "an answer of the service" else pytest.mark.long) for kind in KINDS]
@@ -67,6 +68,7 @@ def test_a_client_that_never_reads_uses_little_memory_and_is_disconnected(piko, 
         node.lines()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_an_admin_client_that_never_reads_uses_little_memory(piko):
     node = piko.server()
@@ -79,6 +81,7 @@ def test_an_admin_client_that_never_reads_uses_little_memory(piko):
         client.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ends", [False, True], ids=["goes on", "half closes"])
 def test_responses_read_late_arrive_complete_and_in_order(piko, ends):
     """About 16 MiB of responses: more than fits into the buffers."""

@@ -29,6 +29,7 @@ def serve(piko, service):
     return node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method, body", [("GET", None), ("PUT", b"x" * 50_000)])
 def test_a_request_goes_to_the_successor_of_a_vanished_machine(piko, service, method, body):
     node = serve(piko, service)

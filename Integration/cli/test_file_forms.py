@@ -73,6 +73,7 @@ listeners:
     assert run(*words, file(text.replace("2x", "2s")), "--config.check").text == VALID
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [
     "a #b", "a: b", "pa$$word$x", "@a", "!a", "&a", "*a", "%a", "`a", "#a", "- a", "[a", "{a}", "|", ">a", "a'b", 'a"b',
     "a\\nb", "~", "null", "é,ü", "a\nb",

@@ -42,6 +42,7 @@ LEAVES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [*GROUPS, *LEAVES])
 @pytest.mark.parametrize("flag", ["--help", "-h", "--help-all"])
 def test_every_command_has_help(run, command, flag):

@@ -203,6 +203,7 @@ def test_flags_still_override_the_file_after_sighup(told, server):
     assert told.reload("proxy: {timeout: 1s}\n")["applied"] == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text, error",
     [
@@ -287,6 +288,7 @@ def test_an_endpoint_stays_reachable_while_its_service_changes(piko, told, held)
         assert is_new()
 
 
+@pytest.mark.slow
 def test_a_new_agent_token_is_used_from_the_next_dial_on(piko, told, service, tmp_path):
     """The open tunnel stays until its old token expires; the agent then dials with the new one."""
     piko.tokens = None  # use only the keys and tokens in the files
@@ -320,6 +322,7 @@ def test_a_new_agent_token_is_used_from_the_next_dial_on(piko, told, service, tm
     assert old not in told.process.log and new not in told.process.log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "content, expected",
     [(None, "a file that can be read, got"), ("", "a token of visible ASCII"), ("a b", "a token of visible ASCII")],

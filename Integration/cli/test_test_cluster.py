@@ -106,6 +106,7 @@ def test_sighup_reloads_the_configuration_file(start, tmp_path):
     eventually(lambda: cluster.active(2, without="node-1") and len(cluster.children) == 2, 20)
 
 
+@pytest.mark.slow
 def test_churn_replaces_nodes_without_a_failed_request(piko, start, service):
     cluster = start("--nodes", "2", "--churn.interval", "1s")
     piko.agent("http", cluster.upstream_url, "web", service.addr)

@@ -143,6 +143,7 @@ class Listener:
         return any(text in frame for frame in self.frames)
 
 
+@pytest.mark.slow
 def test_one_node_orders_and_no_key_is_readable_between_the_nodes(cluster):
     listener = Listener(SIZE)
     cluster.start()
@@ -174,6 +175,7 @@ def kill_in_the_middle_of_an_order(cluster):
     gate.set()
 
 
+@pytest.mark.slow
 def test_another_node_takes_over_if_one_dies_in_the_middle_of_an_order(cluster):
     cluster.start()
     eventually(lambda: cluster.agree(DOMAIN), 40, "the domain")
@@ -196,6 +198,7 @@ def test_an_order_goes_on_at_once_when_the_node_that_died_in_the_middle_of_it_is
         eventually(cluster.agree, 30, "the same certificate everywhere")
 
 
+@pytest.mark.slow
 def test_halves_of_a_split_order_twice_and_agree_afterwards(cluster):
     cluster.start()
     eventually(lambda: cluster.agree(DOMAIN), 40, "the domain")
@@ -208,6 +211,7 @@ def test_halves_of_a_split_order_twice_and_agree_afterwards(cluster):
         assert cluster.front.count("order-plz") == 3
 
 
+@pytest.mark.slow
 def test_a_node_without_a_disk_gets_its_certificates_from_the_others(cluster):
     cluster.start()
     with cluster.agents(0):

@@ -102,6 +102,7 @@ def state(task):
     return (task / "stat").read_text().rpartition(")")[2].split()[0]
 
 
+@pytest.mark.slow
 def test_forwarding_to_a_node_that_does_not_answer_returns_502(pair):
     one, two = pair
     two.signal(signal.SIGSTOP)
@@ -130,6 +131,7 @@ def test_a_forwarded_status_request_is_never_forwarded_again(piko):
     assert ask(two, "/status/cluster/nodes/local?forward=one") == (200, detail(one, "one", {}))
 
 
+@pytest.mark.slow
 def test_metrics_cover_cluster_nodes_and_gossip_traffic(pair):
     one, two = pair
     one.counts('piko_cluster_nodes{status="active"}', 2)
@@ -203,6 +205,7 @@ entries:
     assert '- key: endpoint:web\n  value: "2"\n' in state
 
 
+@pytest.mark.slow
 def test_status_commands_can_query_another_node_and_filter_by_status(piko, pair):
     one, two = pair
     assert status(piko, one, "upstream", "endpoints", "--forward", "two") == "web: 2\n"

@@ -8,6 +8,7 @@ import threading
 import time
 
 import msgpack
+import pytest
 
 from cluster.test_gossip_keys import OLD, Sealer, conversation, heard_of, keys, rejected
 from cluster.test_membership import all_active, members, start
@@ -16,6 +17,7 @@ from harness.usage import eventually
 from peer.wire import address
 
 
+@pytest.mark.slow
 def test_greetings_above_the_limit_are_rejected_and_counted(piko):
     node = start(piko, "node", *keys(OLD))
     with Sealer(bytes.fromhex(OLD)) as peer:
@@ -129,6 +131,7 @@ def large_join(name, endpoints):
     return b"\x03\x00" + b"".join(msgpack.packb(part, use_bin_type=False) for part in parts)
 
 
+@pytest.mark.slow
 def test_health_checks_do_not_wait_for_a_large_join(piko):
     node = start(piko, "node")
     message = large_join("large", 170_000)

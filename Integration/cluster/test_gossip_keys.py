@@ -296,11 +296,13 @@ def check_outsider(piko, place, *flags):
     assert len(members(late)) == 1
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_turns_on_keys_without_an_outage(piko, service):
     _, places = check_rolling_restarts(piko, service, [[], [*keys(OLD), "--cluster.gossip.accept-unsealed"], keys(OLD)])
     check_outsider(piko, places[0])
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_replaces_the_key_without_an_outage(piko, service):
     """Every node first gets the new key as its second key, then as its first, then as its only one."""
     steps = [keys(OLD), keys(OLD, NEW), keys(NEW, OLD), keys(NEW)]
@@ -310,6 +312,7 @@ def test_a_rolling_restart_replaces_the_key_without_an_outage(piko, service):
     check_outsider(piko, places[0], *keys(OLD))
 
 
+@pytest.mark.slow
 def test_sighup_replaces_the_key_without_a_restart(piko, tmp_path):
     """No node sees another as unreachable meanwhile, and an invalid key or an empty list changes nothing."""
     files = [tmp_path / f"{name}.yaml" for name in ("one", "two", "three")]

@@ -114,6 +114,7 @@ def test_requests_to_a_leaving_node_are_served_through_another_node(piko):
         assert leaver.wait(10) == 0
 
 
+@pytest.mark.slow
 def test_a_leaving_node_waits_for_agents_that_are_slow_to_move(piko):
     leaver, other = piko.servers(2)
     with FakeAgent(leaver.upstream, "web", reply(200, b"old"), headers=OURS) as old:
@@ -144,6 +145,7 @@ def test_a_leaving_node_stops_waiting_for_agents_that_do_not_move(piko):
     assert listed(other, leaver)["status"] == "left"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("through", ["both", "the leaver"])
 def test_a_node_leaves_quickly_when_its_agents_have_nowhere_to_move(piko, service, through):
     """The agent already has a tunnel to the other node, or knows only the address of the leaving one."""

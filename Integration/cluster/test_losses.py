@@ -10,6 +10,7 @@ import pytest
 from .place import Namespaces
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_kill_of_a_node_that_holds_a_tunnel(scene, seed, result):
     scene = scene(agents=1 + seed % 2)
@@ -31,6 +32,7 @@ def test_kill_of_a_node_that_holds_a_tunnel(scene, seed, result):
     assert not talks.wrong and not scene.service.duplicates()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("seconds", [6, pytest.param(30, marks=pytest.mark.long)])
 def test_a_frozen_node(scene, seed, result, seconds):
@@ -58,6 +60,7 @@ def test_a_frozen_node(scene, seed, result, seconds):
     assert not talks.wrong and not scene.service.duplicates()
 
 
+@pytest.mark.slow
 @pytest.mark.namespaces
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("seconds", [10, pytest.param(150, marks=pytest.mark.long)])

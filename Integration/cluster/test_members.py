@@ -2,6 +2,8 @@
 # What real nodes know about each other while tunnels open and close: every node must have the correct counts.
 # Joining and leaving is tested in test_membership.py, and requests between nodes in test_routing.py.
 
+import pytest
+
 from harness.usage import eventually
 from peer.agent import FakeAgent
 from peer.service import reply
@@ -14,6 +16,7 @@ def has(member, wanted):
     return sum(member.endpoints().values()) == wanted
 
 
+@pytest.mark.slow
 def test_every_node_knows_the_tunnel_counts_of_the_others_as_agents_come_and_go(piko):
     cluster = Cluster(piko, Loopback(), 3)
     cluster.start()

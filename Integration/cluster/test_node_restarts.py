@@ -11,6 +11,7 @@ from .scene import assert_nothing_lost
 ROUNDS = [1, pytest.param(3, marks=pytest.mark.long)]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("mode", ["http", "http2", pytest.param("tcp", marks=pytest.mark.long)])
 @pytest.mark.parametrize("rounds", ROUNDS)
@@ -27,6 +28,7 @@ def test_rolling_restart_of_all_nodes(scene, seed, result, rounds, mode):
     assert len(requests) >= (20_000 if rounds == 3 else 1000)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_a_node_without_streams_leaves_long_before_its_grace_is_over(scene, seed, result):
     """The node does not wait for idle HTTP connections; it tells clients to close them."""

@@ -261,6 +261,7 @@ def test_protocol_violations_by_a_member_are_counted(pair):  # noqa: F811
     eventually(lambda: faults(home, "protocol") == 1)
 
 
+@pytest.mark.slow
 def test_protocol_violations_by_the_node_that_accepted_the_session_are_counted(piko, service):
     with Gate() as gate:
         front, home = gated(piko, gate)
@@ -352,6 +353,7 @@ def hold_two(front, service, reader, writer):
     raise AssertionError("no two requests shared a session")
 
 
+@pytest.mark.slow
 def test_a_lost_session_fails_only_requests_that_cannot_be_retried(piko, service):
     with Gate() as gate:
         front, home = gated(piko, gate)
@@ -390,6 +392,7 @@ def test_a_tunnel_that_moves_to_another_loop_loses_no_request(pair, service):  #
             agent.close()
 
 
+@pytest.mark.slow
 def test_agents_on_several_loops_share_the_load(piko):
     front, home = piko.servers(2)
     services = [Service(reply(body=b"%d" % n)) for n in range(4)]

@@ -11,6 +11,7 @@ from .scene import assert_nothing_lost
 ROUNDS = [1, pytest.param(3, marks=pytest.mark.long)]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("rounds", ROUNDS)
 def test_rolling_restart_of_all_agents(scene, result, rounds):
@@ -27,6 +28,7 @@ def test_rolling_restart_of_all_agents(scene, result, rounds):
     assert_nothing_lost(scene, requests, talks)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_a_service_that_restarts_is_502_only_while_nothing_listens(scene, result):
     scene = scene()

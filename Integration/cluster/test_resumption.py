@@ -26,6 +26,7 @@ def assert_unbroken(scene, pause):
     assert longest <= pause, longest
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_tcp_connections_survive_a_rolling_restart(scene, seed, result):
     scene = scene(agents=1 + seed % 2)
@@ -34,6 +35,7 @@ def test_tcp_connections_survive_a_rolling_restart(scene, seed, result):
     assert_unbroken(scene, pause=5.0)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_tcp_connections_survive_a_killed_node(scene, seed, result):
     scene = scene(agents=1 + seed % 2)

@@ -93,6 +93,7 @@ def test_a_request_forwarded_by_a_piko_0_9_node_reaches_the_service_unchanged(pa
     assert head.get("x-forwarded-proto") is None and head.get("accept-encoding") == b"gzip"
 
 
+@pytest.mark.slow
 def test_many_requests_between_two_nodes_succeed_and_are_counted(pair, service):
     front, home = pair
     clients = [Client(front.proxy) for _ in range(4)]
@@ -152,12 +153,14 @@ def three(piko):
         service.close()
 
 
+@pytest.mark.slow
 def test_load_is_shared_between_the_listeners_of_other_nodes(three):
     front, _, _, _ = three
     answers = collections.Counter(fetch(front.proxy, "web").body for _ in range(200))
     assert answers[b"0"] > 60 and answers[b"1"] > 60 and sum(answers.values()) == 200
 
 
+@pytest.mark.slow
 def test_no_request_fails_after_a_node_was_killed(three):
     front, others, _, _ = three
     with Client(front.proxy) as client:
@@ -212,6 +215,7 @@ def refusing(node, endpoint):
     return agent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [None, b"small", b"x" * 60_000], ids=["none", "small", "60k"])
 def test_a_request_refused_by_the_local_tunnel_is_served_by_another_node(pair, service, body):
     front, _ = pair
@@ -233,6 +237,7 @@ def test_a_request_refused_by_the_tunnel_of_one_node_is_served_by_the_next_node(
             assert fetch(front.proxy, "web", method="POST", body=b"x").status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["here", "there", "both"])
 def test_a_request_to_an_agent_whose_service_is_down_is_served_by_another_agent(piko, service, where):
     front, home = piko.servers(2)
@@ -267,6 +272,7 @@ def test_a_tcp_connection_refused_by_the_local_tunnel_is_served_by_another_node(
                     assert wire.read_to_end() == b"got " + b"x" * 1000
 
 
+@pytest.mark.slow
 def test_no_request_fails_while_a_node_stops(three):
     """The agent knows no other node, so the stopping node waits for it in vain.
 
@@ -296,6 +302,7 @@ def test_no_request_fails_while_a_node_stops(three):
 # How load is spread
 
 
+@pytest.mark.slow
 def test_cluster_load_balancing_gives_every_listener_an_equal_share(piko):
     front = piko.server("--proxy.load-balancing", "cluster")
     other = piko.server("--cluster.join", front.gossip)

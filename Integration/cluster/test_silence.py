@@ -53,6 +53,7 @@ def serve(piko, place, number, node, handler):
     return service
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost, first, second", [("agent", 0, 0), ("agent", 1, 2), ("node", 1, 2)])
 def test_waiting_requests_go_another_way_when_a_network_is_lost(place, piko, cluster, lost, first, second):
     """The clients reach node 0. `first` and `second`: the nodes of both agents. The lost agent also has an idle tunnel to
@@ -89,6 +90,7 @@ def test_waiting_requests_go_another_way_when_a_network_is_lost(place, piko, clu
     assert took[-1] < LIMIT
 
 
+@pytest.mark.slow
 def test_a_waiting_request_survives_the_outage_of_the_only_agent(place, piko, cluster):
     gate = threading.Event()
 

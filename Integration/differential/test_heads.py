@@ -46,6 +46,7 @@ def test_all_parsers_agree_on_the_fuzzing_corpus(capsys):
     check("Q", list(heads.corpus()), capsys)
 
 
+@pytest.mark.slow
 def test_all_parsers_agree_on_mutated_requests(capsys):
     check("Q", mutated("Q"), capsys)
 
@@ -55,5 +56,6 @@ def test_all_parsers_agree_on_hand_written_responses(kind, capsys):
     check(kind, written(kind), capsys)
 
 
+@pytest.mark.slow
 def test_all_parsers_agree_on_mutated_responses(capsys):
     check("R", mutated("R"), capsys)

@@ -155,6 +155,7 @@ def keys(items):
     return secret and base64.b64decode(secret["data"]["keys"]).decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("values", ["", EVERYTHING], ids=["defaults", "everything"])
 def test_the_chart_makes_valid_objects(helm, values):
     lint = helm.run("lint", "--strict", CHART, values=values)
@@ -283,6 +284,7 @@ def test_what_nodes_read_themselves_restarts_nothing(helm):
     assert restart(helm) == restart(helm, *[path for path, live in keys_of_servers().items() if live])
 
 
+@pytest.mark.slow
 def test_all_other_changes_restart_the_nodes(helm):
     unchanged = restart(helm)
     assert not [path for path, live in keys_of_servers().items() if not live and restart(helm, path) == unchanged]

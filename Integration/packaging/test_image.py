@@ -52,10 +52,12 @@ def size(containers, image):
     return int(containers.run("podman", "image", "inspect", "--format", "{{.Size}}", image))
 
 
+@pytest.mark.slow
 def test_the_image_is_small(containers, image):
     assert size(containers, image) <= LARGEST
 
 
+@pytest.mark.slow
 def test_the_image_of_a_release_is_the_one_of_the_dockerfile(containers, image, tmp_path):
     def content(name):
         shown = json.loads(containers.run("podman", "image", "inspect", name))[0]
@@ -72,6 +74,7 @@ def test_the_image_of_a_release_is_the_one_of_the_dockerfile(containers, image, 
         containers.run("podman", "image", "rm", "docker.io/library/piko")
 
 
+@pytest.mark.slow
 def test_containers_without_capabilities_serve_a_request(contained, service):
     node = contained.server()
     contained.agent("http", f"http://localhost:{node.upstream.rpartition(':')[2]}", "web", service.addr)
@@ -99,6 +102,7 @@ def swift(containers):
     containers.run("podman", "image", "rm", "--ignore", "localhost/swift", "localhost/piko:source")
 
 
+@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.builds
 @pytest.mark.timeout(3600)

@@ -117,6 +117,7 @@ def test_each_example_carries_3000_tunnels(start, piko, authority, service, tmp_
         ingress.end(signal.SIGTERM)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [nginx, haproxy, pytest.param(caddy, marks=pytest.mark.long)])
 def test_clients_agents_and_forwards_use_one_port_with_tls(start, piko, authority, site, tmp_path):
     node, port = piko.server(), free_port()
