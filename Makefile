@@ -40,7 +40,7 @@ RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdli
 
 section = @printf '\n==== %s\n' "$(1)"
 
-.PHONY: help run build programs processes again test test-processes test-unit test-check compiled changed test-all \
+.PHONY: help run build programs processes test test-processes test-unit test-check compiled changed test-all \
 	check unit engine integration fuzz sanitizers player docs bench dist arm64 emulated clean
 
 help:
@@ -100,13 +100,12 @@ check:
 	scripts/check-new-files
 
 # `swift test` would also build the tools that the packages bring. The tests of the SDK run alone: others occupy all
-# threads of the concurrency runtime for seconds. A run beside `processes` gets a second try, for the reason below.
+# threads of the concurrency runtime for seconds.
 suite = $(TEST) $(1) --skip-build --filter PikoTests && $(TEST) $(1) --skip-build --skip PikoTests
-SUITE := $(call suite,$(TESTS))
 unit:
 	$(call section,unit tests)
 	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)
-	$(if $(FILTER),$(TEST) $(TESTS) --skip-build --filter '$(FILTER)',{ $(SUITE); } || { $(SUITE); })
+	$(if $(FILTER),$(TEST) $(TESTS) --skip-build --filter '$(FILTER)',$(call suite,$(TESTS)))
 
 engine:
 	$(call section,the C engine under AddressSanitizer and UndefinedBehaviorSanitizer)
@@ -121,16 +120,7 @@ programs:
 
 processes:
 	$(call section,whole processes)
-	@rm -f .build/failures
-	$(FAST) $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL) --failures .build/failures \
-		|| $(MAKE) --no-print-directory again
-
-# Tests can fail because others keep the machine busy. One that fails alone, too, has found a fault. One that passes
-# alone has a fault itself.
-again:
-	$(call section,the failed tests alone)
-	test "$$(wc -l <.build/failures)" -le 5
-	$(FAST) $(PYTHON) -m pytest -q --loops 2 @.build/failures
+	$(FAST) $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL)
 
 # `make changed` gives the parsers that have changed three seconds, and `make test-all` gives all of them a minute.
 FUZZ_SECONDS ?= 3

@@ -5,7 +5,6 @@
 
 import gc
 import os
-import pathlib
 import signal
 import sys
 import threading
@@ -55,7 +54,6 @@ def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too")
     parser.addoption("--repeat", type=int, default=1, help="runs of each fault of cluster/, a seed each")
     parser.addoption("--seed", type=int, default=1, help="the first run's seed")
-    parser.addoption("--failures", metavar="FILE", help="write the names of failed tests there")
 
 
 def pytest_configure(config):
@@ -65,13 +63,6 @@ def pytest_configure(config):
     if config.getoption("tokens"):
         Piko.tokens_everywhere = Everywhere()
         wire.line_behind_endpoint = Piko.tokens_everywhere.line
-
-
-def pytest_terminal_summary(terminalreporter, config):
-    if path := config.getoption("failures"):
-        stats = terminalreporter.stats
-        names = {report.nodeid for report in [*stats.get("failed", []), *stats.get("error", [])]}
-        pathlib.Path(path).write_text("".join(f"{config.rootpath / name}\n" for name in sorted(names)))
 
 
 def pytest_report_header(config):
