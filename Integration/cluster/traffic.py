@@ -82,12 +82,12 @@ class Service:
 
 
 class Load(Program):
-    def __init__(self, directory, addr, endpoint, workers=12, rate=40, seed=0, tokens=None):
-        self.path = directory / "requests"
+    def __init__(self, directory, addr, endpoint, workers=12, rate=40, seed=0, tokens=None, name=1, flags=()):
+        self.path = directory / f"requests-{name}"
         token = ["--token", tokens.token] if tokens else []
         super().__init__(
             directory,
-            "load",
+            f"load-{name}",
             *spread(addr),
             endpoint,
             self.path,
@@ -98,6 +98,7 @@ class Load(Program):
             "--seed",
             seed,
             *token,
+            *flags,
         )
         eventually(lambda: self.path.exists() and self.path.stat().st_size > 0, what="load that runs")
 
@@ -151,11 +152,11 @@ class Requests:
 
 
 class Streams(Program):
-    def __init__(self, directory, addr, number, streams=4, interval=0.05, prefix=()):
+    def __init__(self, directory, addr, number, streams=4, interval=0.05, prefix=(), flags=()):
         self.path = directory / f"talks-{number}"
         super().__init__(
             directory, f"streams-{number}", *spread(addr), self.path, "--streams", streams, "--interval", interval,
-            prefix=prefix,
+            *flags, prefix=prefix,
         )
         eventually(
             lambda: self.path.exists() and self.path.read_text().count("first") >= streams, what="streams that run"

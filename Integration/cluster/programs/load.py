@@ -3,17 +3,19 @@
 # Steady HTTP load until SIGTERM: each worker is one client that sends a request, waits for the answer and checks it. A
 # quarter of them each: GET or POST, on one kept connection or a fresh one for each. Writes a line for each request:
 # start, end (seconds of the monotonic clock), worker, kind, outcome ("ok", or why not). Bounded by workers × rate;
-# nothing is sent a second time.
+# nothing is sent a second time. With --download, each GET fetches a large body.
 
 import argparse
 import random
 import signal
-import socket
+import select
 import sys
 import threading
 import time
 
 from lines import Lines
+from payloads import DOWNLOAD
+from route import Route
 
 TIMEOUT = 10.0
 KINDS = ["get-kept", "post-kept", "get-fresh", "post-fresh"]
@@ -26,28 +28,18 @@ class Failed(Exception):
 class Connection:
     """One connection; `used` counts its finished requests."""
 
-    def __init__(self, addr):
+    def __init__(self, route):
         try:
-            self.sock = socket.create_connection(addr, timeout=TIMEOUT)
+            self.sock = route.connect(TIMEOUT)
         except TimeoutError:
             raise Failed("dial-timeout")
         except OSError as error:
             raise Failed(f"dial-{type(error).__name__}")
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.used = 0
 
     def is_over(self):
         """Whether the other side has ended the idle connection: every client looks before it sends."""
-        self.sock.setblocking(False)
-        try:
-            self.sock.recv(1, socket.MSG_PEEK)
-            return True
-        except BlockingIOError:
-            return False
-        except OSError:
-            return True
-        finally:
-            self.sock.settimeout(TIMEOUT)
+        return bool(select.select([self.sock], [], [], 0)[0])
 
     def exchange(self, request):
         """Status, head and body of the answer."""
@@ -82,11 +74,12 @@ class Connection:
 
 class Worker:
     def __init__(self, options, number, out):
-        self.addr = (options.host, options.port)
-        self.endpoint = options.endpoint
+        self.route = Route(options)
+        self.target = f"Host: {options.name}" if options.name else f"Host: a\r\nx-piko-endpoint: {options.endpoint}"
+        self.downloads = options.download
         self.token = f"x-piko-authorization: Bearer {options.token}\r\n" if options.token else ""
         self.interval = 1 / options.rate
-        self.kind = KINDS[number % len(KINDS)]
+        self.kind = "get-kept" if options.download else KINDS[number % len(KINDS)]
         self.number = number
         self.out = out
         self.rng = random.Random(options.seed * 1000 + number)
@@ -112,20 +105,20 @@ class Worker:
         if self.connection and ("fresh" in self.kind or self.connection.is_over()):
             self.drop()
         if not self.connection:
-            self.connection = Connection(self.addr)
+            self.connection = Connection(self.route)
         status, head, body = self.connection.exchange(self.request(name))
         if b"connection: close" in head:
             self.drop()
         if status != "200":
             return f"{status}:{'_'.join(body[:60].decode(errors='replace').split())}"
-        return "ok" if body == name.encode() else "wrong"
+        return "ok" if body == (DOWNLOAD if self.downloads else name.encode()) else "wrong"
 
     def request(self, name):
         method = self.kind.partition("-")[0].upper()
-        path = "/slow" if self.rng.random() < 0.05 else "/"
+        path = "/download" if self.downloads else "/slow" if self.rng.random() < 0.05 else "/"
         body = f"{name} {'b' * self.rng.randrange(2000)}" if method == "POST" else ""
         length = f"Content-Length: {len(body)}\r\n" if body else ""
-        fields = f"Host: a\r\nx-piko-endpoint: {self.endpoint}\r\nx-id: {name}\r\n{self.token}{length}"
+        fields = f"{self.target}\r\nx-id: {name}\r\n{self.token}{length}"
         return f"{method} {path} HTTP/1.1\r\n{fields}\r\n{body}".encode()
 
     def drop(self):
@@ -136,14 +129,13 @@ class Worker:
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("host")
-    parser.add_argument("port", type=int)
+    Route.add_arguments(parser)
     parser.add_argument("endpoint")
     parser.add_argument("out", help="where to write what became of each request")
     parser.add_argument("--workers", type=int, default=12)
     parser.add_argument("--rate", type=float, default=40, help="requests a second of each worker, at most")
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--token", default="", help="what each request carries to be let in")
+    parser.add_argument("--download", action="store_true")
     options = parser.parse_args()
     sys.setswitchinterval(0.001)
     stop = threading.Event()

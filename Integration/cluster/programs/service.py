@@ -3,13 +3,17 @@
 # The service behind the agents: answers each HTTP request with the id that it carries, echoes TCP, and writes down the
 # id of every POST that it acted on, so that one that arrived twice is seen. Runs until SIGTERM. One thread, asyncio. It
 # can misbehave on purpose (--drop, --wrong, --stall), so that the load beside it can be proven to notice.
+# /download is a large body, /events an event stream and /websocket an echo. The echo port also echoes UDP.
 
 import argparse
 import asyncio
 import signal
 import sys
 
+from payloads import DOWNLOAD, accept_key
+
 SLOW = 0.1
+EVENT_INTERVAL = 0.1
 
 
 class Record:
@@ -62,8 +66,27 @@ class Web(asyncio.Protocol):
             )
             self.transport.abort()
             return False
-        self.act(request, fields[b"x-id"], rest[:length])
+        if b" /websocket " in request:
+            self.upgrade(fields[b"sec-websocket-key"])
+            return False
+        if b" /events " in request:
+            self.transport.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n")
+            self.send_event(0)
+        elif b" /download " in request:
+            self.answer(200, DOWNLOAD)
+        else:
+            self.act(request, fields[b"x-id"], rest[:length])
         return True
+
+    def upgrade(self, key):
+        fields = b"Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: %s" % accept_key(key)
+        self.transport.write(b"HTTP/1.1 101 Switching Protocols\r\n%s\r\n\r\n" % fields)
+        self.transport.set_protocol(WebSocketEcho(self.transport))
+
+    def send_event(self, number):
+        if not self.transport.is_closing():
+            self.transport.write(b"data: %d\n\n" % number)
+            asyncio.get_running_loop().call_later(EVENT_INTERVAL, self.send_event, number + 1)
 
     def act(self, request, name, body):
         Web.count += 1
@@ -108,12 +131,36 @@ class Echo(asyncio.Protocol):
         self.transport.write(data)
 
 
+class WebSocketEcho(asyncio.Protocol):
+    """Returns each frame without its mask. Payloads have at most 125 bytes."""
+
+    def __init__(self, transport):
+        self.transport = transport
+        self.buffer = b""
+
+    def data_received(self, data):
+        self.buffer += data
+        while len(self.buffer) >= 6 and len(self.buffer) >= (end := 6 + (self.buffer[1] & 127)):
+            frame, self.buffer = self.buffer[:end], self.buffer[end:]
+            payload = bytes(byte ^ frame[2 + index % 4] for index, byte in enumerate(frame[6:]))
+            self.transport.write(bytes([frame[0], len(payload)]) + payload)
+
+
+class PacketEcho(asyncio.DatagramProtocol):
+    def connection_made(self, transport):
+        self.transport = transport
+
+    def datagram_received(self, data, addr):
+        self.transport.sendto(data, addr)
+
+
 async def serve(options, record):
     loop = asyncio.get_running_loop()
     # First: who sees the ports listen may send the signal.
     stop = asyncio.Event()
     loop.add_signal_handler(signal.SIGTERM, stop.set)
     servers = [
+        (await loop.create_datagram_endpoint(PacketEcho, ("127.0.0.1", options.echo)))[0],
         await loop.create_server(lambda: Web(options, record), "127.0.0.1", options.web, backlog=1000),
         await loop.create_server(Echo, "127.0.0.1", options.echo, backlog=1000),
     ]
@@ -128,7 +175,7 @@ async def serve(options, record):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--web", type=int, required=True, help="port of the HTTP service")
-    parser.add_argument("--echo", type=int, required=True, help="port of the TCP echo")
+    parser.add_argument("--echo", type=int, required=True, help="port of the echo, for TCP and UDP")
     parser.add_argument("--posts", required=True, help="file that the ids of POSTs are added to")
     parser.add_argument("--drop", type=int, default=0, help="end every Nth request's connection instead of an answer")
     parser.add_argument("--wrong", type=int, default=0, help="answer every Nth request with another's id")

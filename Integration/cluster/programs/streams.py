@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
-# Steady TCP connections to an echo until SIGTERM: each sends the next number at intervals and expects all of them back
-# in order. One that is cut connects again. Writes a line for each connection: start, end (seconds of the monotonic
-# clock), stream, longest wait for an echo, numbers sent, numbers back, how it ended ("alive" at the end of the run).
-# And "first" for each first echo.
+# Steady sessions until SIGTERM: each exchanges the next number at intervals and expects all of them in order. One that
+# is cut connects again. Writes a line for each connection: start, end (seconds of the monotonic clock), stream, longest
+# wait for a number, numbers sent, numbers back, how it ended ("alive" at the end of the run, "hung" if it still waits).
+# And "first" for each first number. A wait includes the connections that failed before this one.
 
 import argparse
 import signal
@@ -13,77 +13,171 @@ import threading
 import time
 
 from lines import Lines
+from route import Route
 
 TIMEOUT = 90.0  # longer than any fault: a silent stream is a stalled one, not a cut one
+# After SIGTERM, each session has this long to show that it still works.
+LAST_EXCHANGE = 15.0
 
 
-class Talk:
-    """One connection of a stream."""
+class Ended(Exception):
+    """How a connection ended."""
 
-    def __init__(self, addr, interval):
-        self.interval = interval
+
+class Echo:
+    """A TCP connection to an echo."""
+
+    def __init__(self, route):
+        self.sock = route.connect(TIMEOUT)
+
+    def exchange(self, number):
+        self.sock.sendall(struct.pack(">Q", number))
+        return struct.unpack(">Q", self.read(8))[0]
+
+    def read(self, count):
+        data = b""
+        while len(data) < count:
+            part = self.sock.recv(count - len(data))
+            if not part:
+                raise Ended("closed")
+            data += part
+        return data
+
+    def close(self):
+        self.sock.close()
+
+
+class Packets(Echo):
+    """A UDP client of an echo. A lost packet is sent again after a second."""
+
+    def __init__(self, route):
+        self.sock = socket.socket(type=socket.SOCK_DGRAM)
+        self.sock.settimeout(1)
+        self.sock.connect(route.addr)
+
+    def exchange(self, number):
+        while True:
+            self.sock.send(struct.pack(">Q", number))
+            try:
+                while (answer := struct.unpack(">Q", self.sock.recv(8))[0]) < number:
+                    pass  # the echo of a packet that was sent twice
+                return answer
+            except TimeoutError:
+                pass
+
+
+class WebSocket(Echo):
+    def __init__(self, route):
+        self.client = route.websocket("/websocket", TIMEOUT)
+
+    def exchange(self, number):
+        self.client.send(str(number))
+        return int(self.client.recv(TIMEOUT))
+
+    def close(self):
+        self.client.close()
+
+
+class Events(Echo):
+    """An event stream. Only the service sends."""
+
+    def __init__(self, route):
+        self.response = route.get("/events", TIMEOUT)
+        if self.response.status != 200:
+            raise Ended(f"status-{self.response.status}")
+
+    def exchange(self, number):
+        event = self.response.readline() + self.response.readline()
+        if not event.endswith(b"\n\n"):
+            raise Ended("closed")
+        return int(event.removeprefix(b"data: "))
+
+    def close(self):
+        self.response.close()
+
+
+class Postgres(Echo):
+    """A connection of a pool. The database counts in a sequence of this session, so a repeated query shows."""
+
+    def __init__(self, route):
+        import psycopg  # takes 0.1 s, which the other kinds need not wait
+
+        host, port = route.addr
+        self.client = psycopg.connect(host=host, port=port, user="postgres", autocommit=True, sslmode="disable")
+        self.client.execute("create temporary sequence numbers")
+
+    def exchange(self, number):
+        return self.client.execute("select nextval('numbers') - 1").fetchone()[0]
+
+    def close(self):
+        self.client.close()
+
+
+KINDS = {"tcp": Echo, "udp": Packets, "websocket": WebSocket, "events": Events, "postgres": Postgres}
+
+
+class Stream:
+    """One client, and the figures of its current connection."""
+
+    def __init__(self, options, number, stop, out):
+        self.options, self.number, self.stop, self.out = options, number, stop, out
+        self.route = Route(options)
+        self.waits_since = None
+        self.begin()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread.start()
+
+    def begin(self):
         self.start = time.monotonic()
         self.sent = self.back = 0
         self.longest = 0.0
-        self.sock = socket.create_connection(addr, timeout=TIMEOUT)
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
-    def run(self, stop, out):
-        """How it ended."""
+    def run(self):
+        while True:
+            self.waits_since = self.waits_since or time.monotonic()
+            try:
+                how = self.talk(KINDS[self.options.kind](self.route))
+            except Ended as end:
+                how = str(end)
+            except TimeoutError:
+                how = "silent"
+            except Exception as error:  # noqa: BLE001 (each client library has errors of its own)
+                how = type(error).__name__
+            self.record(how)
+            self.begin()
+            if self.stop.wait(0.02 if how == "closed" else 0.1):
+                return
+
+    def talk(self, session):
         try:
-            while not stop.wait(self.interval):
-                how = self.step()
-                if how:
-                    return how
+            while True:
+                is_last = self.stop.is_set()
+                self.waits_since = self.waits_since or time.monotonic()
+                self.sent += 1
+                if session.exchange(self.back) != self.back:
+                    return "wrong"
+                self.back += 1
+                self.longest = max(self.longest, time.monotonic() - self.waits_since)
+                self.waits_since = None
                 if self.back == 1:
-                    out.write("first\n")
-            return "alive"
-        except TimeoutError:
-            return "silent"
-        except OSError as error:
-            return type(error).__name__
+                    self.out.write("first\n")
+                if is_last:
+                    return "alive"
+                self.stop.wait(self.options.interval)
         finally:
-            self.sock.close()
+            session.close()
 
-    def step(self):
-        asked = time.monotonic()
-        self.sock.sendall(struct.pack(">Q", self.sent))
-        self.sent += 1
-        answer = b""
-        while len(answer) < 8:
-            part = self.sock.recv(8 - len(answer))
-            if not part:
-                return "closed"
-            answer += part
-        if struct.unpack(">Q", answer)[0] != self.back:
-            return "wrong"
-        self.back += 1
-        self.longest = max(self.longest, time.monotonic() - asked)
-        return None
-
-
-def stream(options, number, stop, out):
-    addr = (options.host, options.port)
-    while not stop.is_set():
-        start = time.monotonic()
-        try:
-            talk = Talk(addr, options.interval)
-        except OSError as error:
-            out.write(f"{start:.6f} {time.monotonic():.6f} {number} 0 0 0 dial-{type(error).__name__}\n")
-            stop.wait(0.1)
-            continue
-        how = talk.run(stop, out)
-        out.write(
-            f"{talk.start:.6f} {time.monotonic():.6f} {number} {talk.longest:.6f} {talk.sent} {talk.back} {how}\n"
-        )
-        stop.wait(0.02)
+    def record(self, how):
+        now = time.monotonic()
+        longest = max(self.longest, now - (self.waits_since or now))
+        self.out.write(f"{self.start:.6f} {now:.6f} {self.number} {longest:.6f} {self.sent} {self.back} {how}\n")
 
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("host")
-    parser.add_argument("port", type=int)
+    Route.add_arguments(parser)
     parser.add_argument("out", help="where to write what became of each connection")
+    parser.add_argument("--kind", choices=KINDS, default="tcp")
     parser.add_argument("--streams", type=int, default=6)
     parser.add_argument("--interval", type=float, default=0.05, help="seconds between two numbers")
     options = parser.parse_args()
@@ -91,15 +185,15 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
     with open(options.out, "w", buffering=1) as file:
         out = Lines(file)
-        threads = [
-            threading.Thread(target=stream, args=(options, number, stop, out), daemon=True)
-            for number in range(options.streams)
-        ]
-        [thread.start() for thread in threads]
+        streams = [Stream(options, number, stop, out) for number in range(options.streams)]
         while not stop.wait(0.2):
             pass
-        deadline = time.monotonic() + 5
-        [thread.join(max(0.0, deadline - time.monotonic())) for thread in threads]
+        deadline = time.monotonic() + LAST_EXCHANGE
+        for stream in streams:
+            stream.thread.join(max(0.0, deadline - time.monotonic()))
+            if stream.thread.is_alive():
+                stream.record("hung")
+        out.lock.acquire()  # a session that continues now must not write to the closed file
 
 
 main()
