@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: MIT
-# `--repeat N` runs each fault with N seeds, starting at `--seed`. The fixture `scene` creates whole clusters; `result`
-# collects the figures of a run and writes them to the results file after the test.
+# `--repeat N` runs each fault with N seeds, starting at `--seed`. The fixture `scene` creates whole clusters, and
+# `deployment` the reference deployment. `result` collects the figures of a run, and writes them to the results file.
+
+import contextlib
 
 import pytest
 
+from .reference.deployment import Deployment
 from .results import Result
 from .scene import Scene
 
@@ -48,3 +51,14 @@ def scene(request, tmp_path, loops, armour, result):
     yield make
     for each in made:
         each.close()
+
+
+@pytest.fixture
+def deployment(tmp_path, loops, own_tokens):
+    """Creates and starts the reference deployment: deployment(supervisor="systemd", ...). Needs root."""
+    with contextlib.ExitStack() as made:
+
+        def make(**options):
+            return made.enter_context(contextlib.closing(Deployment(tmp_path, loops, **options))).start()
+
+        yield make

@@ -4,6 +4,7 @@
 # only namespaces created here.
 
 import concurrent.futures
+import contextlib
 import ctypes
 import json
 import os
@@ -144,6 +145,15 @@ class Namespaces:
             1, initializer=enter, initargs=(f"/run/netns/{self.names[number]}",)
         ) as pool:
             return pool.submit(work).result()
+
+    @contextlib.contextmanager
+    def entered(self, namespace):
+        """Runs a block, and the processes that it starts, in another namespace."""
+        enter(f"/run/netns/{namespace}")
+        try:
+            yield
+        finally:
+            enter(f"/run/netns/{self.hub}")
 
     def close(self):
         LIBC.setns(self.home, NETWORK)

@@ -73,13 +73,14 @@ class Person:
         self.env = {"HOME": str(self.home), "XDG_CONFIG_HOME": "", "PATH": f"{self.home}:{os.environ['PATH']}"}
         self.browser = Browser(office.domain, lambda: office.node.proxy)
         self.file = self.home / ".config/piko/login"
+        self.prefix = []
 
     def run(self, *words, browser=False):
         """Starts a command in a terminal of this person."""
         env = {**os.environ, **self.env, "DISPLAY": ":0" if browser else "", "WAYLAND_DISPLAY": ""}
         env.pop("SSH_CONNECTION", None)
         return subprocess.Popen(
-            [str(word) for word in (binary(), *words)], env=env, text=True,
+            [str(word) for word in (*self.prefix, binary(), *words)], env=env, text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     @property

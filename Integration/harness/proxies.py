@@ -53,7 +53,7 @@ class Tinyproxy(Process):
     """An HTTP proxy. `auth`: require USER and "secret". `ports`: the only ports that it connects to. `seen`: the
     requested destinations."""
 
-    def __init__(self, directory, auth=False, ports=(), port=None):
+    def __init__(self, directory, auth=False, ports=(), port=None, prefix=()):
         self.port = port or free_port()
         self.addr = f"127.0.0.1:{self.port}"
         self.url = f"http://{self.addr}"
@@ -65,7 +65,7 @@ class Tinyproxy(Process):
                 ports="\n".join(f"ConnectPort {port}" for port in ports),
             )
         )
-        super().__init__(["tinyproxy", "-d", "-c", config], directory, "tinyproxy")
+        super().__init__([*prefix, "tinyproxy", "-d", "-c", config], directory, "tinyproxy")
         eventually(lambda: listening(self.addr), what=f"tinyproxy: {self.out}")
 
     @property

@@ -23,9 +23,10 @@ class Provider:
     """`person`: the claims of the next person who logs in. `userinfo`: claims that only the userinfo endpoint has.
     `logins`: how many people were sent here. `error`: answers with this error instead, and
     `reason` says why. `scopes`: those that the client has; others are errors. `has_form`: people press a button first.
-    `asked`: the query with which the last one came. `signs_with_secret`: as a provider without a key."""
+    `asked`: the query with which the last one came. `signs_with_secret`: as a provider without a key.
+    With a TLS `context`, it serves HTTPS."""
 
-    def __init__(self, key, key_set):
+    def __init__(self, key, key_set, host="127.0.0.1", context=None):
         self.key, self.keys, self.kid = key, key_set, "one"
         self.person = {"sub": "1", "email": "ann@example.com", "email_verified": True}
         self.userinfo, self.error, self.reason, self.skew = {}, None, "", 0
@@ -48,9 +49,11 @@ class Provider:
             def log_message(self, *_):
                 pass
 
-        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.server = http.server.ThreadingHTTPServer((host, 0), Handler)
+        if context:
+            self.server.socket = context.wrap_socket(self.server.socket, True, do_handshake_on_connect=False)
         self.server.daemon_threads = True
-        self.url = f"http://127.0.0.1:{self.server.server_address[1]}"
+        self.url = f"{'https' if context else 'http'}://{host}:{self.server.server_address[1]}"
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
 
     def get(self, request, path, query):

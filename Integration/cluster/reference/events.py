@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: MIT
+# What can happen to the reference deployment. Each event ends with the fault repaired. One that may cost requests or
+# sessions returns the time of its fault.
+
+import secrets
+import time
+
+from harness.usage import eventually
+
+# Longer than the list of problems needs, and than every pause that a target permits.
+OUTAGE = 20
+
+
+def rolling_restart(deployment):
+    for node in deployment.nodes:
+        node.restart()
+        deployment.settle()
+
+
+def agent_restart(deployment):
+    """Returns the time when the old process had ended."""
+    deployment.agent.restart()
+    return deployment.agent.stops[-1][2]
+
+
+def forward_restart(deployment):
+    deployment.forward.restart()
+    return deployment.forward.stops[-1][2]
+
+
+def node_crash(deployment):
+    node = deployment.busiest()
+    node.kill()
+    fault = time.monotonic()
+    time.sleep(OUTAGE)
+    node.start()
+    return fault
+
+
+def agent_crash(deployment):
+    deployment.agent.kill()
+    fault = time.monotonic()
+    deployment.agent.start()
+    return fault
+
+
+def power_loss(deployment):
+    node = deployment.busiest()
+    node.power_off()
+    fault = time.monotonic()
+    time.sleep(OUTAGE)
+    node.power_on()
+    return fault
+
+
+def partition(deployment):
+    """One node loses its peers. The ingress still reaches it."""
+    # The node with the fewest tunnels needs its peers most.
+    node = min(deployment.nodes, key=lambda node: len(node.endpoints()))
+    deployment.network.cut(node.number)
+    fault = time.monotonic()
+    time.sleep(OUTAGE)
+    deployment.network.heal(node.number)
+    return fault
+
+
+def stall(site, seconds):
+    def event(deployment):
+        with getattr(deployment, site).stalled():
+            time.sleep(seconds)
+
+    return event
+
+
+def reload(deployment):
+    """The nodes get another access rule, and the agents read their files again."""
+    rule = f"access:\n  - {{endpoints: [new-{secrets.token_hex(4)}], allow: [token]}}\n"
+    for node in deployment.nodes:
+        node.config.write_text(node.config.read_text().replace("access:\n", rule))
+        assert node.reload()["applied"] == "access"
+    for agent in (deployment.agent, deployment.device):
+        assert agent.reload()["msg"] == "configuration read again"
+
+
+def other_key(port):
+    """One node runs with another token key for a port."""
+
+    def event(deployment):
+        node, variable = deployment.busiest(), f"{port.upper()}_KEYS_FILE"
+        wrong = deployment.directory / "wrong_keys"
+        wrong.write_text(secrets.token_hex(32))
+        right, node.env[variable] = node.env[variable], str(wrong)
+        node.restart()
+        eventually(lambda: deployment.ingress.up(node), what="the node gets requests")
+        time.sleep(OUTAGE)
+        node.env[variable] = right
+        node.restart()
+
+    return event

@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: MIT
+# The network of the reference deployment. The ingress, the identity provider and the test run in the hub. Each site is
+# a namespace behind a slow link, and can reach only the hub's address.
+
+import contextlib
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+
+from harness.piko import ROOT
+from harness.process import Process
+from harness.usage import eventually
+
+from ..place import Namespaces, run
+
+DOMAIN = "piko.example.com"
+ROUND_TRIP_MS, MBIT_PER_SECOND = 50, 20
+
+
+class Site:
+    """A network behind a slow link. `prefix` runs a command there, with the ingress's name in /etc/hosts."""
+
+    def __init__(self, network, name):
+        self.network, self.name = network, name
+        self.namespace = f"piko-{os.getpid()}-{name}"
+        self.address = f"10.79.0.{10 + len(network.sites)}"
+        self.prefix = ["ip", "netns", "exec", self.namespace]
+        self.etc = pathlib.Path("/etc/netns") / self.namespace
+        self.directory = network.directory / name
+        self.link = None
+
+    def connect(self):
+        hub = self.network.hub
+        self.directory.mkdir()
+        self.etc.mkdir(parents=True, exist_ok=True)
+        (self.etc / "hosts").write_text(f"127.0.0.1 localhost\n{Namespaces.HUB} {DOMAIN}\n")
+        run("ip", "netns", "add", self.namespace)
+        command = [self.network.link_program, self.namespace, hub, ROUND_TRIP_MS / 2, 0, MBIT_PER_SECOND]
+        self.link = Process(command, self.directory, "link")
+        # The program calls both of its devices "far", and creates that of the hub last.
+        rename = ["ip", "-n", hub, "link", "set", "far", "name", self.name]
+        eventually(lambda: subprocess.run(rename, capture_output=True, check=False).returncode == 0, what="the link")
+        run("ip", "-n", self.namespace, "link", "set", "lo", "up")
+        run("ip", "-n", self.namespace, "addr", "add", self.address, "dev", "far")
+        ends = [(self.namespace, "far", self.address, Namespaces.HUB), (hub, self.name, Namespaces.HUB, self.address)]
+        for namespace, device, own, other in ends:
+            run("ip", "-n", namespace, "link", "set", device, "txqueuelen", 5000, "up")
+            # Users' machines have cubic. bbr, the default of some test machines, hides most effects of loss.
+            run("ip", "-n", namespace, "route", "add", other, "dev", device, "src", own, "congctl", "cubic")
+
+    def entered(self):
+        return self.network.entered(self.namespace)
+
+    @contextlib.contextmanager
+    def stalled(self):
+        """The link carries nothing during the block. Its queues keep what fits."""
+        self.link.signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.link.signal(signal.SIGCONT)
+
+    def close(self):
+        if self.link:
+            self.link.kill()
+        shutil.rmtree(self.etc, ignore_errors=True)
+        subprocess.run(["ip", "netns", "del", self.namespace], capture_output=True, timeout=20, check=False)
+
+
+class Network(Namespaces):
+    def __init__(self, directory, nodes):
+        self.directory = directory
+        self.link_program = directory / "lossy_link"
+        run("cc", "-O1", "-o", self.link_program, ROOT / "Benchmarks/lossy_link.c")
+        self.sites = []
+        super().__init__(nodes)
+        # Without these entries, a failed address resolution would report a machine that has lost its power.
+        for number in range(nodes):
+            run("ip", "-n", self.names[number], "link", "set", f"b{number}-node", "address", self.mac(number))
+        for number, name in enumerate(self.names):
+            for peer in set(range(nodes)) - {number}:
+                entry = [self.between(peer), "lladdr", self.mac(peer), "dev", f"b{number}-node", "nud", "permanent"]
+                run("ip", "-n", name, "neigh", "replace", *entry)
+
+    def mac(self, number):
+        return f"02:00:00:00:78:{number:02x}"
+
+    def front(self, number):
+        """The address at which the ingress reaches a node."""
+        return self.address(number, "proxy").rpartition(":")[0]
+
+    def between(self, number):
+        """The address at which its peers reach a node."""
+        return self.gossip(number).rpartition(":")[0]
+
+    def site(self, name):
+        site = Site(self, name)
+        self.sites.append(site)
+        site.connect()
+        return site
+
+    def close(self):
+        # A server that systemd restarts leaves a process behind, which is no child of the test.
+        for name in self.names:
+            for pid in subprocess.check_output(["ip", "netns", "pids", name], timeout=20).split():
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(int(pid), signal.SIGKILL)
+        for site in self.sites:
+            site.close()
+        super().close()

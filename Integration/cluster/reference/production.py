@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: MIT
+# The nodes and the ingress of docker/production, as processes in network namespaces. They get the shipped files, the
+# secrets of `init`, and the commands and variables of compose.yaml. Only addresses, paths and the grace period differ.
+
+import re
+import shutil
+import subprocess
+import tempfile
+
+import yaml
+from harness.piko import ROOT, Node
+from harness.process import Process
+from harness.tokens import bearer, token
+from peer.provider import CLIENT, SECRET
+
+from ..balancer import Balancer
+from ..nodes import Member
+from .daemons import Daemon
+from .network import DOMAIN
+
+
+class Production:
+    """A copy of docker/production after `init`."""
+
+    def __init__(self, directory, issuer):
+        self.directory = directory / "production"
+        shutil.copytree(ROOT / "docker/production", self.directory, ignore=shutil.ignore_patterns("secrets", ".env"))
+        command = [self.directory / "init", DOMAIN, issuer, CLIENT]
+        subprocess.run(command, input=f"{SECRET}\n", text=True, stdout=subprocess.DEVNULL, timeout=60, check=True)
+        variables = dict(line.split("=", 1) for line in (self.directory / ".env").read_text().splitlines())
+        text = (self.directory / "compose.yaml").read_text()
+        self.compose = yaml.safe_load(re.sub(r"\$\{(\w+)[^}]*\}", lambda found: variables.get(found[1], ""), text))
+
+    def secret(self, name):
+        """The file of a secret of compose.yaml."""
+        return self.directory / self.compose["secrets"][name]["file"]
+
+    def environment(self, service):
+        settings = self.compose["services"][service]
+        mounts = {f"/run/secrets/{name}": self.secret(name) for name in settings["secrets"]}
+        return {name: str(mounts.get(value, value)) for name, value in settings["environment"].items()}
+
+    def token(self, port, **claims):
+        """A token that is signed with the current key of a port: proxy, upstream or admin."""
+        return token(claims, self.secret(f"{port}_keys").read_text().split()[0])
+
+
+class GuardedNode(Node):
+    """A node whose admin port needs a token."""
+
+    production = None
+
+    def ask(self, path, headers=()):
+        return super().ask(path, headers or [bearer(self.production.token("admin"), "authorization")])
+
+
+class Server(Daemon, Member):
+    """A node. `config` is its own copy of server.yaml, and `state` its `state_dir`."""
+
+    kind = GuardedNode
+
+    def __init__(self, cluster, number, production, supervisor, grace, env):
+        Member.__init__(self, cluster, number)
+        self.id = f"node-{number + 1}"
+        self.production = production
+        network, folder = cluster.place, cluster.piko.directory / self.id
+        shutil.copytree(production.directory / "config", folder)
+        self.config, self.state = folder / "server.yaml", folder / "state"
+        command = production.compose["services"][self.id]["command"].replace("/etc/piko", str(folder)).split()
+        env = {
+            **production.environment(self.id),
+            **{f"NODE_{peer + 1}": network.between(peer) for peer in range(cluster.size)},
+            "NODE_ADDRESS": network.between(number),
+            "INGRESS": network.HUB,
+            "STATE_DIRECTORY": str(self.state),
+            **env,
+        }
+        Daemon.__init__(self, cluster.piko, self.id, command, network.prefix(number), env, supervisor, grace)
+
+    def launch(self):
+        super().launch()
+        process = self.process
+        process.proxy, process.upstream, process.admin = map(self.address, ("proxy", "upstream", "admin"))
+        process.production = self.production
+
+    def power_off(self):
+        """The node's packets vanish, so that its peers get no reset."""
+        self.cluster.place.vanish(self.number)
+        self.cluster.place.cut(self.number)
+        self.kill()
+
+    def power_on(self):
+        self.cluster.place.appear(self.number)
+        self.cluster.place.heal(self.number)
+        self.start()
+
+
+class Ingress(Balancer):
+    def __init__(self, production, network):
+        self.place = tempfile.mkdtemp(prefix="piko-balancer-", dir="/tmp")
+        stats = production.directory / "stats.cfg"
+        stats.write_text(f"global\n    nbthread 1\n    stats socket {self.socket} mode 600 level admin\n")
+        nodes = {f"NODE_{number + 1}": network.front(number) for number in range(len(network.names))}
+        command = ["haproxy", "-db", "-f", stats, "-f", production.directory / "config/haproxy.cfg"]
+        env = {**production.environment("ingress"), **nodes}
+        Process.__init__(self, command, network.directory, "haproxy", env=env)
+
+    def close(self):
+        super().close()
+        shutil.rmtree(self.place)

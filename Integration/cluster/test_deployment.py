@@ -1,0 +1,21 @@
+# SPDX-License-Identifier: MIT
+# The reference deployment in `make test`. It asserts no duration, so that it passes on a busy machine; test_events.py
+# does that.
+
+import pytest
+
+from .reference.events import rolling_restart
+from .reference.network import DOMAIN
+from .reference.workload import Workload
+
+pytestmark = [pytest.mark.namespaces, pytest.mark.timeout(300)]
+
+
+def test_a_rolling_restart_under_mixed_load_loses_nothing(deployment, result):
+    deployment = deployment(grace=3)
+    workload = Workload(deployment)
+    rolling_restart(deployment)
+    outcome = workload.finish()
+    result.update(outcome.figures)
+    assert (outcome.failed, outcome.broken, outcome.admitted, outcome.critical) == ({}, {}, [], [])
+    assert set(deployment.proxy.seen) == {f"{DOMAIN}:443"}
