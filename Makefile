@@ -50,7 +50,7 @@ help:
 	@echo "make test       every behaviour once; what CI runs"
 	@echo "make test-all   also TLS and tokens everywhere with four loops, sanitizers, long faults, measurements"
 	@echo "make unit       the unit tests; FILTER=PikoCoreTests runs those of one target"
-	@echo "make docs       write docs/configuration.md, docs/metrics.md and the Kubernetes manifests anew"
+	@echo "make docs       regenerate the pages of keys, metrics and commands, and the Kubernetes manifests"
 	@echo "make bench      measure against nginx and HAProxy; ROWS=\"small idle\" measures these rows only"
 	@echo "make dist       the files of a release in .build/dist: archive, .deb, .rpm, checksums; ARCH=arm64 for ARM"
 	@echo "make clean      remove what was built"
@@ -156,7 +156,8 @@ player:
 # Writes the pages that are made from the program's own tables.
 docs:
 	PIKO_WRITE_DOCS=1 $(TEST) $(TESTS) --filter ConfigurationPageTests
-	scripts/metrics-page .build/tests/debug/piko >.build/metrics.md && cp .build/metrics.md docs/metrics.md
+	scripts/metrics-page .build/tests/debug/piko >.build/metrics.md && cp .build/metrics.md docs/reference/metrics.md
+	scripts/package/reference .build/tests/debug/piko --markdown >.build/cli.md && cp .build/cli.md docs/reference/command-line.md
 	@scripts/install-deps test
 	docker/kubernetes/write
 

@@ -66,7 +66,7 @@ def exits(program):
 
 
 def keys(page):
-    """The keys in docs/configuration.md, which a unit test compares with the program."""
+    """The keys in docs/reference/configuration.md, which a unit test compares with the program."""
     section = ""
     for line in page.splitlines():
         section = line[3:].lower() if line.startswith("## ") else section
@@ -134,7 +134,7 @@ def now(program):
     """What a program offers, and the pages and the library of this folder."""
     modules = [ROOT / "Sources" / name for name in ("Piko", "PikoTesting")]
     library = [path.read_text() for module in modules for path in module.glob("*.swift")]
-    page = (ROOT / "docs/configuration.md").read_text()
+    page = (ROOT / "docs/reference/configuration.md").read_text()
     return {*flags(program), *exits(program), *pages(program), *keys(page), *declarations(library)}
 
 
@@ -146,7 +146,8 @@ def then(program, commit):
 
     names = git("ls-tree", "-r", "--name-only", commit, "Sources/Piko", "Sources/PikoTesting").split()
     library = [git("show", f"{commit}:{name}") for name in names if name.endswith(".swift")]
-    known = {*keys(git("show", f"{commit}:docs/configuration.md")), *declarations(library)}
+    [page] = git("ls-tree", "--name-only", commit, "docs/configuration.md", "docs/reference/configuration.md").split()
+    known = {*keys(git("show", f"{commit}:{page}")), *declarations(library)}
     return known if program == "-" else known | {*flags(program), *exits(program), *pages(program)}
 
 

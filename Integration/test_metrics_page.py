@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# docs/metrics.md says what the program says about its metrics.
+# docs/reference/metrics.md says what the program says about its metrics.
 
 import subprocess
 
@@ -12,4 +12,4 @@ from harness.piko import ROOT, binary
 def test_the_page_has_every_metric(tmp_path):
     command = [ROOT / "scripts/metrics-page", binary()]
     page = subprocess.run(command, check=True, capture_output=True, text=True, timeout=50).stdout
-    assert (ROOT / "docs/metrics.md").read_text() == page, "run `make docs` and commit the page"
+    assert (ROOT / "docs/reference/metrics.md").read_text() == page, "run `make docs` and commit the page"

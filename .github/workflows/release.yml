@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Publishes a release when a tag such as v0.2.0 is pushed: packages and a container image for x86-64 and ARM, and the
-# Helm chart. It needs a secret of the repository, SIGNING_KEY (docs/contributing.md).
+# Helm chart. It needs a secret of the repository, SIGNING_KEY (docs/development/contributing.md).
 name: release
 on:
   push:
@@ -19,7 +19,7 @@ jobs:
           HAS_KEY: ${{ secrets.SIGNING_KEY != '' }}
         run: |
           if [ "$HAS_KEY" != true ]; then
-            echo "::error::The repository has no secret SIGNING_KEY. docs/contributing.md says how to make it."
+            echo "::error::The repository has no secret SIGNING_KEY. docs/development/contributing.md says how to make it."
             exit 1
           fi
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2

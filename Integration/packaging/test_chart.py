@@ -261,7 +261,7 @@ def test_every_port_of_the_configuration_can_be_reached(helm):
 
 def keys_of_servers():
     """The keys of server.yaml, and whether nodes read them again."""
-    page = (ROOT / "docs/configuration.md").read_text().partition("\n## Server\n")[2].partition("\n## ")[0]
+    page = (ROOT / "docs/reference/configuration.md").read_text().partition("\n## Server\n")[2].partition("\n## ")[0]
     found = {path: bool(live) for path, live in re.findall(r"^\| `([\w.]+)`( ↻)? \|", page, re.M)}
     assert len(found) > 100
     return {path: live for path, live in found.items() if path not in ("domain", "grace_period")}

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: MIT
-# docs/kubernetes.md: whatever the page shows works as it stands. Each YAML block is given to Helm, and the configuration
-# that follows from it to the program.
+# docs/use-cases/kubernetes.md: whatever the page shows works as it stands. Each YAML block is given to Helm, and the
+# configuration that follows from it to the program.
 
 import pathlib
 import re
+import socket
 import subprocess
 from typing import Any
 
@@ -18,7 +19,7 @@ pytestmark = [
     pytest.mark.tokenless("the page has its own tokens"),
 ]
 
-PAGE = (ROOT / "docs/kubernetes.md").read_text()
+PAGE = (ROOT / "docs/use-cases/kubernetes.md").read_text()
 BLOCKS = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
 VALUES = {name: text for text in BLOCKS for name in re.findall(r"\A# (\w+)\.yaml\n", text)}
 # The two ways to open a cluster. All other values of the servers are added to one of them.
@@ -51,9 +52,12 @@ def test_the_program_accepts_the_values(
     helm: Helm, tmp_path: pathlib.Path, authority: Authority, base: str, name: str
 ) -> None:
     values = [VALUES[base], KEYS] + ([VALUES[name]] if name else [])
-    # `--config.check` looks whether the provider answers.
-    items = helm.template(values=[text.replace("accounts.google.com", "localhost:1") for text in values])
-    done = server_check(items, authority.identity(), tmp_path)
+    # `--config.check` contacts the provider: here a port that is reserved and refuses connections.
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        provider = f"127.0.0.1:{closed.getsockname()[1]}"
+        items = helm.template(values=[text.replace("accounts.google.com", provider) for text in values])
+        done = server_check(items, authority.identity(), tmp_path)
     assert done.returncode == 0, done.stderr
 
 
@@ -74,7 +78,8 @@ def test_the_program_accepts_the_arguments_of_pods() -> None:
 
 
 def test_the_commands_use_values_that_exist(helm: Helm) -> None:
-    commands = re.findall(r"^helm (?:install|upgrade) piko ./charts/piko(.*(?:\\\n.*)*)", PAGE, re.MULTILINE)
+    pages = "".join(page.read_text() for page in sorted(ROOT.glob("docs/**/*.md")))
+    commands = re.findall(r"^helm (?:install|upgrade) piko ./charts/piko(.*(?:\\\n.*)*)", pages, re.MULTILINE)
     assert len(commands) > 5
     flags = [re.findall(r"--set=\S+", command.replace("--set ", "--set=")) for command in commands]
     assert nodes(helm.template(*[flag for command in flags for flag in command]))

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # The files of `make dist`, and install.sh. The long tests install the packages on a fresh Debian 12 and 13 with
-# systemd, in a network of its own, and follow docs/linux-server.md and docs/device.md there.
+# systemd, in a network of its own, and follow single-server.md and device-fleets.md of docs/use-cases there.
 
 import contextlib
 import fcntl
@@ -268,20 +268,20 @@ def follow_the_pages(machine, directory):
     The certificates are of another authority, and the admin port takes the place of the service."""
     assert machine.sh("stat -c '%U %G %a' /etc/piko") == "root piko 750\n"
     assert "Assertion failed" in machine.sh("systemctl start piko-server", fails=True)  # there is no configuration
-    start, ready = commands("linux-server.md", "3. Start the server")
+    start, ready = commands("use-cases/single-server.md", "2. Start the server")
     configure, start = start.split("\n", 1)
     machine.sh(f"{configure}\necho 'acme: {{directory: {directory}}}' >> /etc/piko/server.yaml\n{start}")
     assert machine.sh(ready).endswith("ready\n")
-    token, agent, request = commands("linux-server.md", "4. Connect the first agent")
+    token, agent, request = commands("use-cases/single-server.md", "3. Connect the first agent")
     machine.sh(token)
     service = " 8002 --connect.tls.root-cas roots.pem "
     machine.sh(agent.replace(" 3000 ", service))
     log = "journalctl -u piko-agent@my-app -o cat"
     eventually(lambda: "connected to server" in machine.sh(log), 60, "the agent")
     machine.sh(request.replace("curl", "curl -fsS --cacert roots.pem").replace(".com/", ".com/ready"))
-    [key] = commands("device.md", "Make a key")
+    [key] = commands("use-cases/device-fleets.md", "Create an enrolment key")
     machine.sh(key)
-    start, log = commands("device.md", "Configure and start")
+    start, log = commands("use-cases/device-fleets.md", "Enrol a device")
     machine.sh(start.replace(" 3000 ", service))
     eventually(lambda: "connected to server" in machine.sh(log), 60, "the device")
     # The device has a token of its own, and the key is as it was.

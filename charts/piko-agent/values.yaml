@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Default values of the chart for agents. docs/kubernetes.md shows how to use them.
+# Default values of the chart for agents. docs/use-cases/kubernetes.md shows how to use them.
 
 # The address of the servers, such as https://piko.example.com.
 url: ""
@@ -11,11 +11,11 @@ token: {existingSecret: "", value: ""}
 # the right to list and watch Services there, and to write Events about them.
 findServices: true
 
-# Other services and their endpoints, such as {endpoint_id: my-app, addr: "http://my-app:80"}. docs/configuration.md
-# lists all keys. The agents notice changes within two minutes, without a restart.
+# Other services and their endpoints, such as {endpoint_id: my-app, addr: "http://my-app:80"}.
+# docs/reference/configuration.md lists all keys. The agents notice changes within two minutes, without a restart.
 listeners: []
 
-# More keys for agent.yaml, as docs/configuration.md lists them. They replace keys that the chart sets. Example:
+# More keys for agent.yaml, as docs/reference/configuration.md lists them. They replace keys that the chart sets. Example:
 #   config:
 #     log: {level: debug}
 # $NAME stands for an environment variable, see extraEnv.

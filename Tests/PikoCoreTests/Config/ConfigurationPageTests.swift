@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// docs/configuration.md is made from the tables of keys that the program reads. `make docs` writes it anew.
+// docs/reference/configuration.md is made from the tables of keys that the program reads. `make docs` writes it anew.
 
 import Foundation
 import Testing
@@ -7,10 +7,10 @@ import Testing
 @testable import PikoCore
 
 struct ConfigurationPageTests {
-    @Test("docs/configuration.md has every key as the program reads it")
+    @Test("docs/reference/configuration.md has every key as the program reads it")
     func isCurrent() throws {
         let file = URL(filePath: #filePath).deletingLastPathComponent().appending(
-            path: "../../../docs/configuration.md")
+            path: "../../../docs/reference/configuration.md")
         if ProcessInfo.processInfo.environment["PIKO_WRITE_DOCS"] != nil { try Data(Self.page.utf8).write(to: file) }
         let written = try String(contentsOf: file, encoding: .utf8)
         #expect(written == Self.page, "run `make docs` and commit the page")
@@ -28,7 +28,7 @@ struct ConfigurationPageTests {
                 piko server --config.path server.yaml --config.check    # only checks it
 
             With `--config.expand-env`, `$NAME` and `${NAME:-default}` in the file stand for
-            [variables](guide.md#configuration-files), which can come from files. Durations are written as `10s`, `1m30s` or
+            [variables](configuration-files.md), which can come from files. Durations are written as `10s`, `1m30s` or
             `250ms`.
 
             Keys marked with ↻ take effect when the process gets SIGHUP, or with `--config.watch` when the file changes. All
