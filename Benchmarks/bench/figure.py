@@ -2,6 +2,7 @@
 # One result of the comparison: the measured values, the limit, and whether it was reached.
 """Figures and their verdicts."""
 
+import statistics
 from dataclasses import dataclass
 from typing import Optional
 
@@ -20,6 +21,8 @@ class Figure:
     compares: bool = True
     original: str = ""
     noise: float = 0.0
+    # The lowest and highest round of `ours`, if it was measured in rounds.
+    spread: Optional[tuple[float, float]] = None
 
     @property
     def value(self):
@@ -37,8 +40,18 @@ class Figure:
         reached = self.value <= self.limit if self.at_most else self.value >= self.limit
         return "reached" if reached else "missed"
 
+    def set_rounds(self, values):
+        values = list(values)
+        self.ours, self.spread = statistics.median(values), (min(values), max(values))
+
+    def page_cells(self):
+        """Returns the cells for the manual, which has the range instead of the goal."""
+        work, yardstick, ours, ratio, _, _, original = self.cells()
+        spread = f" ({short(self.spread[0])} to {short(self.spread[1])})" if self.spread else ""
+        return [work, yardstick, ours + spread, ratio, original]
+
     def cells(self):
-        """Returns the cells of the table row."""
+        """Returns the cells for the terminal."""
         sign = "≤" if self.at_most else "≥"
         limit = f"{sign} {short(self.limit)}" + (" ×" if self.compares else f" {self.unit}")
         ratio = f"{self.value:.2f} ×" if self.compares and self.value is not None else ""

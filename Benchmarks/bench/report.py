@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# The table of figures, for the terminal and for docs/benchmarks.md.
+# The table of figures, for the terminal and for docs/reference/benchmarks.md.
 # Rewrites the whole page except for the text under "## Notes".
 """Writes the results."""
 
@@ -8,22 +8,22 @@ import os
 import subprocess
 
 HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", "", "Piko 0.9"]
+PAGE_HEADINGS = ["workload", "baseline", "piko", "ratio", "Piko 0.9"]
 NOTES = "## Notes"
 PAGE = """# Benchmarks
 
 Measured {date} on {machine}, {plan}.
 Commit {commit}. {noise}
 
-`make bench` makes this page; `make bench ROWS="small idle"` measures some rows and only prints them.
+`make bench` generates this page; `make bench ROWS="small idle"` measures some rows and only prints them.
 
-Piko is compared with a yardstick: two nginx proxies in a row for HTTP, gRPC and UDP, and three HAProxy for TCP. Each
-has one worker or thread and uses keep-alive. Piko's side is server and agent, plus a forward for TCP, with one loop
-each. Access logs are off on both sides. In rows with "beside" or "instead of", the yardstick is Piko itself.
+The baseline is two chained nginx proxies for HTTP, gRPC and UDP, and three HAProxy for TCP, each with one worker or
+thread and keep-alive. piko is a server and an agent, plus a forward for TCP, with one event loop each. Access logs are
+off. In rows with "beside" or "instead of", the baseline is piko itself.
 
-CPU is that of the proxies alone, user and system, from `/proc/PID/task/*/schedstat`. The service (nginx, iperf3) and
-the load generator (wrk, iperf3) share the machine but do not count. Both sides are measured in turn, and each figure is
-the median of the rounds. The limit is the project's goal, and the next column says whether this run reached it. The
-last column is the figure of Piko 0.9 on a machine like this one.
+CPU is the user and system time of the proxies alone, from `/proc/PID/task/*/schedstat`. The service (nginx, iperf3) and
+the load generator (wrk, iperf3) share the machine. Both sides are measured in turn. Each figure is the median of the
+rounds, with their range in parentheses where it was recorded. Piko 0.9 was measured on a similar machine.
 
 {table}
 
@@ -31,7 +31,11 @@ last column is the figure of Piko 0.9 on a machine like this one.
 
 
 def table(figures):
-    lines = [HEADINGS, ["---"] * len(HEADINGS)] + [figure.cells() for figure in figures]
+    return markdown(HEADINGS, [figure.cells() for figure in figures])
+
+
+def markdown(headings, rows):
+    lines = [headings, ["---"] * len(headings), *rows]
     return "\n".join("| " + " | ".join(cells) + " |" for cells in lines)
 
 
@@ -47,7 +51,7 @@ def write(path, figures, plan):
             if noise > 0.03
             else "The machine was quiet."
         ),
-        table=table(figures),
+        table=markdown(PAGE_HEADINGS, [figure.page_cells() for figure in figures]),
     )
     page += notes(path)
     with open(path, "w", encoding="utf-8") as file:

@@ -74,11 +74,11 @@ def cpu_per_gib(sample):
 def fill(figure, samples, quantity, yardstick):
     """Sets the medians of both sides."""
     for name, taken in samples.items():
-        value = statistics.median(quantity(one) for one in taken)
+        values = [quantity(one) for one in taken]
         if name == yardstick:
-            figure.yardstick = value
+            figure.yardstick = statistics.median(values)
         else:
-            figure.ours = value
+            figure.set_rounds(values)
         figure.noise = max([figure.noise] + [one["noise"] for one in taken])
     return figure
 
@@ -414,7 +414,7 @@ def start(plan):
         with Stage() as stage:
             taken.append(start_once(stage) * 1e3)
     print("    " + ", ".join(f"{one:.1f}" for one in taken) + " ms")
-    figure.ours = statistics.median(taken)
+    figure.set_rounds(taken)
     return [figure]
 
 
