@@ -23,3 +23,38 @@ groups:
         annotations:
           summary: "Piko has a problem that can wait until tomorrow: {{ $labels.kind }}"
           description: "This command says who is affected, why, and what to do: piko server status problems"
+
+      # Routes in Alertmanager match these names. Some fire together with PikoProblem.
+      - alert: PikoNoTunnels
+        expr: sum(piko_upstreams_connected_upstreams) == 0
+        for: 5m
+        annotations:
+          summary: No agent is connected.
+
+      - alert: PikoRequestsFail
+        expr: >
+          sum by (instance) (rate(piko_proxy_requests_total{status=~"502|503|504"}[5m]))
+          / sum by (instance) (rate(piko_proxy_requests_total[5m])) > 0.05
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests."
+          description: >-
+            502 means that agents are missing or services are down, 503 that the node has reached a limit, 504 that a
+            service is too slow.
+
+      - alert: PikoNodesDisagree
+        expr: max(piko_cluster_nodes{status="active"}) != min(piko_cluster_nodes{status="active"})
+        for: 2m
+        annotations:
+          summary: The nodes report different numbers of active nodes.
+          description: Some nodes cannot reach others on the gossip port, or have other gossip keys.
+
+      - alert: PikoCertificateRefused
+        expr: increase(piko_tls_reload_failures_total[15m]) > 0
+        annotations:
+          summary: New certificate files on {{ $labels.instance }} are broken. It still uses the old ones.
+
+      - alert: PikoOutOfDescriptors
+        expr: increase(piko_descriptors_exhausted_total[5m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections because it has no file descriptors left."
