@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: MIT
-# What a release offers to users: flags, keys, metrics, routes, exit codes and the library's API, one text for each.
-# test_offered.py compares the list, offered.txt, with today's program.
+# What a release offers to users: flags, keys, metrics, routes, exit codes, alerts, chart values and the library's API,
+# one text for each. test_offered.py compares the list, offered.txt, with today's program. Sets of chart values are in
+# offered-values.yaml.
 #
 # Usage: Integration/offered.py PIKO COMMIT
 # Adds to the list what the program PIKO offers, and what the documentation and the library of the release COMMIT offer.
 # With - instead of PIKO, it reads the documentation and the library only.
 
+import json
 import pathlib
 import re
 import socket
@@ -24,7 +26,8 @@ COMMANDS = [
     "server status upstream endpoints", "server status cluster nodes", "server status cluster node",
     "server status gossip nodes", "server status gossip node", "server install", "agent install http",
     "agent install tcp", "agent install tls", "forward install", "server uninstall", "agent uninstall",
-    "forward uninstall", "completion",
+    "forward uninstall", "completion", "agent udp", "agent kubernetes", "agent status", "agent install udp",
+    "forward udp", "forward status", "server status problems",
 ]  # fmt: skip
 
 # What commands end with, without a server.
@@ -39,6 +42,7 @@ ENDS = [
 ROUTES = [
     "/health", "/ready", "/metrics", "/status/upstream/endpoints", "/status/upstream/agents", "/status/cluster/nodes",
     "/status/cluster/nodes/local", "/status/gossip/nodes", "/status/overview", "/status/agents", "/revoked",
+    "/status/problems",
 ]  # fmt: skip
 
 FLAG = re.compile(r"^ +(?:-\w, )?(--[a-z0-9.-]+)(?: ([A-Z]+)\b)?", re.MULTILINE)
@@ -73,6 +77,22 @@ def keys(page):
         row = re.match(r"\| `([^`]+)`(?: ↻)? \| ([^|]+) \|", line)
         if row:
             yield f"key {section} {row[1]}: {row[2]}"
+
+
+def deployment(read):
+    """The names of alerts and of chart values. `read` returns a file of the repository, or nothing."""
+    yield from (f"alert {name}" for name in re.findall(r"- alert: (\w+)", read("monitoring/alerts.yaml")))
+    for chart in ("piko", "piko-agent"):
+        schema = json.loads(read(f"charts/{chart}/values.schema.json") or "{}")
+        yield from (f"value {chart} {path}" for path in value_paths(schema, schema.get("definitions")))
+
+
+def value_paths(schema, definitions):
+    if "$ref" in schema:
+        schema = definitions[schema["$ref"].rpartition("/")[2]]
+    for name, inner in schema.get("properties", {}).items():
+        yield name
+        yield from (f"{name}.{path}" for path in value_paths(inner, definitions))
 
 
 def free_port():
@@ -135,7 +155,8 @@ def now(program):
     modules = [ROOT / "Sources" / name for name in ("Piko", "PikoTesting")]
     library = [path.read_text() for module in modules for path in module.glob("*.swift")]
     page = (ROOT / "docs/reference/configuration.md").read_text()
-    return {*flags(program), *exits(program), *pages(program), *keys(page), *declarations(library)}
+    files = deployment(lambda name: (ROOT / name).read_text())
+    return {*flags(program), *exits(program), *pages(program), *keys(page), *declarations(library), *files}
 
 
 def then(program, commit):
@@ -148,6 +169,7 @@ def then(program, commit):
     library = [git("show", f"{commit}:{name}") for name in names if name.endswith(".swift")]
     [page] = git("ls-tree", "--name-only", commit, "docs/configuration.md", "docs/reference/configuration.md").split()
     known = {*keys(git("show", f"{commit}:{page}")), *declarations(library)}
+    known |= {*deployment(lambda name: git("ls-tree", commit, name) and git("show", f"{commit}:{name}"))}
     return known if program == "-" else known | {*flags(program), *exits(program), *pages(program)}
 
 

@@ -10,6 +10,7 @@ import socket
 import ssl
 import time
 
+import jwt
 import pytest
 from harness.people import Clock
 from harness.process import PikoProcess
@@ -24,7 +25,7 @@ pytestmark = [
 ]
 STORED = pathlib.Path(__file__).parent / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
-RELEASES = {"896c463": 1797910200}
+RELEASES = {"896c463": 1797910200, "4317ac3a": 1798278760}
 
 
 @pytest.fixture(params=RELEASES)
@@ -55,9 +56,9 @@ def test_a_state_folder_opens_whole(piko, stored):
 
     locked_out = json.loads(node.ask("/revoked", [operator()]).body)
     known = agents(node)
-    name = next(iter(known))
-    assert name.startswith("device-") and known[name]["last_seen"] and name in json.dumps(locked_out)
-    texts = [path.read_text(errors="replace") for path in (STORED / "896c463/state/certificate").iterdir()]
+    (name,) = [name for name in known if name.startswith("device-") and name in json.dumps(locked_out)]
+    assert known[name]["last_seen"] and len(known) == len([path for path in before if path.parts[0] == "agents"])
+    texts = [path.read_text(errors="replace") for path in (state / "certificate").iterdir()]
     assert any(certificate(node.proxy, "web.piko.example.com") in text for text in texts)
     secret = piko.run("token", "--state-dir", state)
     assert secret.child.returncode == 0, secret.log
@@ -71,10 +72,13 @@ def test_a_device_keeps_its_name_and_token(piko, service, stored):
     piko.tokens = None
     node = piko.server(*GUARDS, env=env)
     file = folder / "device-token"
+    before = file.read_text()
+    # Since 4317ac3a, this file has the key, and the device's token is beside it.
+    own = max(folder.glob("device-token*")).read_text().split()[0]
     piko.agent("http", node, "device-*", service.addr, "--connect.token-file", file, wait=False, env=env)
     name = eventually(lambda: next(iter(agents(node)), None))
-    assert re.fullmatch("device-[a-z0-9]{10}", name)
-    assert file.read_text() == (STORED / "896c463/device-token").read_text()
+    assert name == jwt.decode(own, options={"verify_signature": False})["sub"]
+    assert file.read_text() == before
 
 
 def test_an_agent_without_a_name_keeps_the_one_of_its_folder(piko, stored, tmp_path):
