@@ -17,6 +17,8 @@ from harness.piko import ROOT, binary
 
 CHART = ROOT / "charts/piko"
 AGENTS = ROOT / "charts/piko-agent"
+# Valid for every secret, including gossip keys.
+ISSUED = "5kQXLwKZ3Yh0mRk0bq9c8T4sE2nVxJ7uG1dPzOaYfWs="
 # What `helm template` makes, by kind and name.
 Objects = dict[tuple[str, str], dict[str, Any]]
 
@@ -63,22 +65,28 @@ def nodes(items: Objects) -> dict[str, Any]:
     return next(item["spec"] for (kind, _), item in items.items() if kind == "StatefulSet")
 
 
+def secret_value(items: Objects, name: str | None = None, key: str | None = None) -> str:
+    secret = items.get(("Secret", name or ""))
+    return base64.b64decode(secret["data"][key]).decode() if secret else ISSUED
+
+
 def secrets(items: Objects) -> dict[str, str]:
-    """What the nodes read as files, by variable. Secrets that the chart does not make have the value `issued`."""
+    """What the nodes read as files, by variable. Secrets that the chart does not make have the value ISSUED."""
     found = {}
     for volume in nodes(items)["template"]["spec"]["volumes"]:
         for source in volume.get("projected", {}).get("sources", []):
-            secret = items.get(("Secret", source["secret"]["name"]))
             for item in source["secret"]["items"]:
-                value = secret and base64.b64decode(secret["data"][item["key"]]).decode()
-                found[item["path"]] = value or "issued"
+                found[item["path"]] = secret_value(items, source["secret"]["name"], item["key"])
     return found
 
 
 def variables(items: Objects) -> dict[str, str]:
     """The other variables of a node."""
     env = nodes(items)["template"]["spec"]["containers"][0]["env"]
-    found = {item["name"]: item.get("value", "issued") for item in env if not item["name"].endswith("_FILE")}
+    found = {
+        item["name"]: item.get("value") or secret_value(items, **item["valueFrom"].get("secretKeyRef", {}))
+        for item in env if not item["name"].endswith("_FILE")
+    }
     return {**found, "POD_NAME": "web-piko-0"}
 
 
@@ -92,7 +100,7 @@ def server_check(
     (directory / "server.yaml").write_text(config)
     env = {**os.environ, **variables(items)}
     for name, value in secrets(items).items():
-        (directory / name).write_text("5kQXLwKZ3Yh0mRk0bq9c8T4sE2nVxJ7uG1dPzOaYfWs=" if value == "issued" else value)
+        (directory / name).write_text(value)
         env[f"{name}_FILE"] = str(directory / name)
     arguments = nodes(items)["template"]["spec"]["containers"][0]["args"]
     arguments = [part.replace("/config/server.yaml", str(directory / "server.yaml")) for part in arguments]

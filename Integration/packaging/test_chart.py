@@ -235,9 +235,23 @@ def test_a_load_balancer_never_lets_everybody_serve_endpoints(helm):
     helm.template("--is-upgrade", values=balancer % "")
 
 
+def test_a_domain_that_cannot_be_served_is_refused_unless_the_release_ignored_it_before(helm, kubernetes):
+    values = "{service: {type: LoadBalancer}, domain: piko.example.com, tokens: {upstream: {existingSecret: a}}}"
+    upgrade = ["-n", "net", "--is-upgrade"]
+    assert "persistence.enabled: expected true" in helm.refuse(values, cluster=kubernetes)
+    spec = {"type": "LoadBalancer", "ports": [{"name": "proxy"}, {"name": "upstream"}]}
+    kubernetes.objects["/api/v1/namespaces/net/services/web-piko-lb"] = {
+        "kind": "Service", "apiVersion": "v1", "spec": spec}
+    service = helm.template(*upgrade, values=values, cluster=kubernetes)["Service", "web-piko-lb"]
+    assert [port["port"] for port in service["spec"]["ports"]] == [8000, 8001]
+    spec["ports"].append({"name": "redirect"})
+    assert "persistence.enabled: expected true" in helm.refuse(values, *upgrade, cluster=kubernetes)
+
+
 def test_every_port_of_the_configuration_can_be_reached(helm):
     items = helm.template(values="""
         service: {type: NodePort}
+        publicPorts: true
         networkPolicy: {enabled: true, clients: [{podSelector: {}}]}
         config:
           ports: [{addr: ":22", endpoint_id: ssh}, {addr: "0.0.0.0:5432", endpoint_id: database},
@@ -429,7 +443,7 @@ class Pod:
         container["env"] = [{"name": name, "value": values[name]} for name in values if name != "POD_NAME"]
         container["env"].append({"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}})
         for parts in (container["volumeMounts"], template["spec"]["volumes"]):
-            parts[:] = [part for part in parts if part["name"] != "secrets"]
+            parts[:] = [part for part in parts if part["name"] != "piko-secrets"]
         config = next(item for (kind, _), item in items.items() if kind == "ConfigMap")
         self.file = directory / f"{self.id}.yaml"
         self.file.write_text(yaml.safe_dump_all([config, {"apiVersion": "v1", "kind": "Pod", **template}]))

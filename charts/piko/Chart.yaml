@@ -3,7 +3,7 @@
 apiVersion: v2
 name: piko
 description: A cluster of piko servers, which make services reachable that have no public address
-version: 0.3.0
+version: 0.4.0
 # The version of the program, and the default tag of the image.
 appVersion: 0.2.0
 kubeVersion: ">=1.25.0-0"

@@ -11,6 +11,9 @@ image:
   tag: ""
   # Such as sha256:…, instead of a tag.
   digest: ""
+  # The version of piko in the image, such as 0.2.0, if the tag is not that version. Nodes of 0.2.0 and later reload
+  # their configuration and secrets. Nodes of an older or unknown version read them only when they restart.
+  version: ""
 imagePullSecrets: []
 
 nameOverride: ""
@@ -43,7 +46,7 @@ server:
 #   config:
 #     log: {level: debug}
 #     proxy: {limits: {connections: 50000}}
-# $NAME stands for an environment variable, see extraEnv. The service and the pods get the ports that you add here.
+# $NAME stands for an environment variable, see extraEnv. For `ports`, see publicPorts.
 # The nodes notice changes within two minutes, without a restart if the key has a ↻ there.
 config: {}
 
@@ -96,7 +99,8 @@ service:
 
 # The public domain, such as piko.example.com. Clients reach the endpoint my-app at https://my-app.piko.example.com.
 # With the type LoadBalancer, and without ingress and gateway, the nodes serve HTTPS on port 443 themselves. Then agents
-# connect there, too, and the nodes get their certificates from Let's Encrypt unless you set tls.proxy.
+# connect there, too, and the nodes get their certificates from Let's Encrypt unless you set tls.proxy. The load balancer
+# keeps the ports of `server` beside 80 and 443.
 domain: ""
 # Other names of endpoints, such as {host: shop.example.com, endpoint: my-shop, tlsSecret: shop-tls}. The secret has the
 # certificate for the name. You do not need it if the nodes get their certificates themselves.
@@ -104,6 +108,9 @@ hosts: []
 # Agents outside the Kubernetes cluster can connect to https://DOMAIN. Set tokens.upstream first: without tokens,
 # everybody can serve endpoints.
 publicAgents: false
+# Publishes the ports of config.ports on a LoadBalancer or NodePort service, and opens them in the network policy. They
+# ask for no token: restrict them with `networks` in config.access.
+publicPorts: false
 
 ingress:
   enabled: false
@@ -117,6 +124,9 @@ gateway:
   enabled: false
   # Your gateways, such as [{name: public, namespace: gateways}].
   parentRefs: []
+  # Whether the routes turn off the gateway's request timeout with `timeouts`. Set false if your gateway refuses that
+  # field. Default: false if the cluster has the gateway APIs of GKE or AWS and no Envoy Gateway, otherwise true.
+  timeouts: null
 
 # A volume for each node, with what must survive a restart of all nodes at once: certificates, and who is locked out.
 persistence:

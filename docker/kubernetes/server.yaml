@@ -13,6 +13,7 @@ metadata:
     app.kubernetes.io/version: "0.2.0"
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: piko
@@ -161,7 +162,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - {name: PIKO_GOSSIP_KEYS_FILE, value: /secrets/PIKO_GOSSIP_KEYS}
+            - {name: PIKO_GOSSIP_KEYS_FILE, value: /piko-secrets/PIKO_GOSSIP_KEYS}
           ports:
             - {name: admin, containerPort: 8002}
             - {name: proxy, containerPort: 8000}
@@ -197,12 +198,12 @@ spec:
             readOnlyRootFilesystem: true
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
-            - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: piko-secrets, mountPath: /piko-secrets, readOnly: true}
       volumes:
         - name: config
           configMap:
             name: piko
-        - name: secrets
+        - name: piko-secrets
           projected:
             sources:
               - secret: {name: piko-gossip, items: [{key: keys, path: PIKO_GOSSIP_KEYS}]}

@@ -200,6 +200,10 @@ metadata:
     {{- include "agent.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
+  {{- if semverCompare ">=1.26.0-0" .Capabilities.KubeVersion.Version }}
+  # Agents are not ready while their server is unreachable. That must not block a drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels:
       {{- include "agent.selectorLabels" . | nindent 6 }}

@@ -74,8 +74,20 @@ nothing, not even objects that every cluster has. A user without access to kube-
 {{- end }}
 {{- end }}
 
-{{- /* The secrets that the nodes read as files, by the name of their variable: those with tokens' keys and gossip keys. */ -}}
+{{- /* Whether the program is known to have --config.watch and NAME_FILE, as 0.2.0 and later do. Any other pinned tag may be
+0.1.0, so it gets what every version accepts: secrets in variables, and a restart for each change. */ -}}
+{{- define "piko.reloads" -}}
+{{- $version := .Values.image.version | default .Values.image.tag | default .Chart.AppVersion }}
+{{- if or (eq $version .Chart.AppVersion) (regexMatch "^v?0\\.([2-9]|[1-9][0-9]+)\\.[0-9]" $version) }}true{{ end }}
+{{- end }}
+
+{{- /* The secrets that the nodes read as files. */ -}}
 {{- define "piko.secretFiles" -}}
+{{- if include "piko.reloads" . }}{{ include "piko.secretVariables" . }}{{ end }}
+{{- end }}
+
+{{- /* The secrets with token keys and gossip keys, by the name of their variable. */ -}}
+{{- define "piko.secretVariables" -}}
 {{- with include "piko.gossipSecret" . }}
 PIKO_GOSSIP_KEYS: {secret: {{ . }}, key: keys}
 {{- end }}
@@ -123,52 +135,6 @@ a new release can have another value, and `helm template` does not know whether 
 {{- end }}
 {{- end }}
 {{- if $isShared }}shared{{ else if $wanted }}own{{ end }}
-{{- end }}
-
-{{- /* Whether the nodes themselves serve HTTPS for the domain: nothing in front of them does. */ -}}
-{{- define "piko.servesDomain" -}}
-{{- $isBehind := or .Values.ingress.enabled .Values.gateway.enabled (ne .Values.service.type "LoadBalancer") }}
-{{- if and .Values.domain (not $isBehind) }}true{{ end }}
-{{- end }}
-
-{{- /* Whether clients of the proxy port need TLS. */ -}}
-{{- define "piko.speaksTLS" -}}
-{{- if or (include "piko.servesDomain" .) (include "piko.tlsSecret" (list . "proxy")) }}true{{ end }}
-{{- end }}
-
-{{- /* Whether agents need a token or a certificate. */ -}}
-{{- define "piko.knowsAgents" -}}
-{{- $upstream := default dict .Values.config.upstream }}
-{{- if or (include "piko.tokenSecret" (list . "upstream")) $upstream.auth $upstream.tenants ($upstream.tls).client_cas -}}
-true
-{{- end }}
-{{- end }}
-
-{{- /* Refuses values that would leave the cluster closed, or open to everybody. */ -}}
-{{- define "piko.check" -}}
-{{- $isPublic := and (eq .Values.service.type "LoadBalancer") (not (.Values.service.spec).loadBalancerSourceRanges) }}
-{{- $isNew := and .Release.IsInstall (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piko.fullname" .))) }}
-{{- if and (not (include "piko.knowsAgents" .)) (or (include "piko.servesDomain" .) (and $isPublic $isNew)) }}
-{{- fail "tokens.upstream: expected a secret, since the load balancer lets everybody serve endpoints; or say who may connect in service.spec.loadBalancerSourceRanges" }}
-{{- end }}
-{{- if include "piko.servesDomain" . }}
-{{- $orders := not (or (include "piko.tlsSecret" (list . "proxy")) (.Values.config.acme).disable) }}
-{{- if and $orders (not (or (include "piko.persists" .) .Values.config.state_dir)) }}
-{{- fail "persistence.enabled: expected true, since the nodes get certificates for domain and must keep them; or set tls.proxy" }}
-{{- end }}
-{{- if and $orders (not (include "piko.gossipSecret" .)) (not .Release.IsInstall) }}
-{{- fail "gossip.existingSecret: expected a secret, since the nodes get certificates for domain and share them" }}
-{{- end }}
-{{- end }}
-{{- if and .Values.hosts (not .Values.domain) }}
-{{- fail "domain: expected the domain of all other endpoints, since hosts is set" }}
-{{- end }}
-{{- if hasKey .Values.config "domain" }}
-{{- fail "config.domain: set domain instead" }}
-{{- end }}
-{{- if hasKey .Values.config "grace_period" }}
-{{- fail "config.grace_period: set terminationGracePeriodSeconds instead, which is 10 seconds more" }}
-{{- end }}
 {{- end }}
 
 {{- /* What the chart sets in server.yaml. */ -}}
@@ -235,11 +201,6 @@ hosts:
 grace_period: {{ max 1 (sub .Values.terminationGracePeriodSeconds 10) }}s
 {{- end }}
 
-{{- /* The port that redirects to HTTPS, and where authorities check the domain. */ -}}
-{{- define "piko.redirectPort" -}}
-8080
-{{- end }}
-
 {{- /* The names below which the first label names an endpoint: the domain, and those of the service inside Kubernetes. */ -}}
 {{- define "piko.domains" -}}
 {{- $name := printf "%s.%s" (include "piko.nameOf" (list . "lb")) .Release.Namespace }}
@@ -276,21 +237,10 @@ file that has lost a section which protects something. */ -}}
 {{- set $fixed "rules" (hasKey $config "access") | toJson }}
 {{- end }}
 
-{{- /* The ports that the nodes open by their configuration, as a map from name to number. `redirect` leads to HTTPS,
-and those with a number are public ports, of UDP endpoints if the name begins with udp. The pods do not name these, so
-that a new one restarts nothing. */ -}}
-{{- define "piko.ports" -}}
-{{- $config := include "piko.config" . | fromYaml }}
-{{- range $port := list "proxy" "upstream" "admin" }}
-{{ $port }}: {{ regexFind "[0-9]+$" (index $config $port).bind_addr }}
-{{- end }}
-{{- with $config.proxy.redirect_addr }}
-redirect: {{ regexFind "[0-9]+$" (toString .) }}
-{{- end }}
-{{- range $config.ports }}
-{{- $number := regexFind "[0-9]+$" (toString .addr) }}
-{{ ternary "udp" "port" (eq (toString .protocol) "udp") }}-{{ $number }}: {{ $number }}
-{{- end }}
+{{- /* Changes when the nodes need a restart. */ -}}
+{{- define "piko.checksum" -}}
+{{- $all := list (include "piko.config" .) .Values.gossip.keys .Values.tokens | toJson }}
+{{- ternary (include "piko.fixedConfig" .) $all (ne (include "piko.reloads" .) "") | sha256sum | trunc 40 }}
 {{- end }}
 
 {{- /* A probe of the admin port, which may speak TLS: (list . probe). */ -}}

@@ -18,7 +18,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "piko.selectorLabels" . | nindent 14 }}
-    {{- $public := omit (include "piko.ports" . | fromYaml) "proxy" "redirect" "upstream" "admin" }}
+    {{- $public := include "piko.publicPorts" . | fromYaml }}
     - ports:
         - port: proxy
         {{- if hasKey (include "piko.ports" . | fromYaml) "redirect" }}
@@ -28,7 +28,7 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-    {{- if $public }}
+    {{- if and $public .Values.publicPorts }}
     # Public ports. Rules in `access` say who may use them.
     - ports:
         {{- range $name, $number := $public }}

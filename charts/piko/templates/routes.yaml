@@ -78,7 +78,9 @@ spec:
       backendRefs:
         - name: {{ include "piko.nameOf" (list $ "lb") }}
           port: {{ index $.Values.server (printf "%sPort" .port) }}
+      {{- if include "piko.routeTimeouts" $ }}
       # Some controllers end answers after 15 seconds without this.
       timeouts: {request: 0s}
+      {{- end }}
 {{- end }}
 {{- end }}

@@ -32,23 +32,36 @@ spec:
     - {name: gossip, port: {{ .Values.server.gossipPort }}, targetPort: gossip}
     - {name: admin, port: {{ .Values.server.adminPort }}, targetPort: admin}
 ---
-{{- $serves := include "piko.servesDomain" . }}
-{{- $ports := list (dict "name" "proxy" "port" (ternary 443 .Values.server.proxyPort (ne $serves "")) "targetPort" "proxy") }}
-{{- if not $serves }}
-{{- $ports = append $ports (dict "name" "upstream" "port" .Values.server.upstreamPort "targetPort" "upstream") }}
+{{- $wanted := list (dict "name" "proxy" "port" .Values.server.proxyPort "targetPort" "proxy") }}
+{{- $wanted = append $wanted (dict "name" "upstream" "port" .Values.server.upstreamPort "targetPort" "upstream") }}
+{{- if include "piko.servesDomain" . }}
+{{- $wanted = append $wanted (dict "name" "https" "port" 443 "targetPort" "proxy") }}
 {{- end }}
-{{- range $name, $number := omit (include "piko.ports" . | fromYaml) "proxy" "upstream" "admin" }}
-{{- $isRedirect := eq $name "redirect" }}
-{{- $target := ternary $name $number $isRedirect }}
-{{- $port := dict "name" $name "port" (ternary 80 $number $isRedirect) "targetPort" $target }}
+{{- if hasKey (include "piko.ports" . | fromYaml) "redirect" }}
+{{- $wanted = append $wanted (dict "name" "redirect" "port" 80 "targetPort" "redirect") }}
+{{- end }}
+{{- if or .Values.publicPorts (eq ((.Values.service.spec).type | default .Values.service.type) "ClusterIP") }}
+{{- range $name, $number := include "piko.publicPorts" . | fromYaml }}
+{{- $port := dict "name" $name "port" $number "targetPort" $number }}
 {{- if hasPrefix "udp-" $name }}
 {{- $_ := set $port "protocol" "UDP" }}
 {{- end }}
-{{- $ports = append $ports $port }}
+{{- $wanted = append $wanted $port }}
+{{- end }}
+{{- end }}
+{{- /* Kubernetes refuses a service that has a port twice, as with server.proxyPort: 443. */ -}}
+{{- $ports := list }}
+{{- $taken := dict }}
+{{- range $wanted }}
+{{- $id := printf "%d/%s" (int .port) (default "TCP" .protocol) }}
+{{- if not (hasKey $taken $id) }}
+{{- $_ := set $taken $id true }}
+{{- $ports = append $ports . }}
+{{- end }}
 {{- end }}
 {{- $spec := dict "type" .Values.service.type "ports" $ports "selector" (include "piko.selectorLabels" . | fromYaml) }}
 {{- /* Rules with networks need the address of the client, which Kubernetes otherwise replaces. */ -}}
-{{- range .Values.config.access }}
+{{- range ternary .Values.config.access list (kindIs "slice" .Values.config.access) }}
 {{- if and .networks (ne $spec.type "ClusterIP") }}
 {{- $_ := set $spec "externalTrafficPolicy" "Local" }}
 {{- end }}

@@ -39,7 +39,7 @@ spec:
     metadata:
       annotations:
         # Restarts the nodes when something changes that they read only once.
-        checksum/config: {{ include "piko.fixedConfig" . | sha256sum | trunc 40 }}
+        checksum/config: {{ include "piko.checksum" . }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -91,16 +91,23 @@ spec:
             - --config.path
             - /config/server.yaml
             - --config.expand-env
+            {{- if include "piko.reloads" . }}
             - --config.watch
+            {{- end }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # Nodes read these files again when a secret changes.
-            {{- range $name, $_ := include "piko.secretFiles" . | fromYaml }}
-            - {name: {{ $name }}_FILE, value: /secrets/{{ $name }}}
+            {{- range $name, $from := include "piko.secretVariables" . | fromYaml }}
+            {{- if include "piko.reloads" $ }}
+            # Nodes read the file again when the secret changes.
+            - {name: {{ $name }}_FILE, value: /piko-secrets/{{ $name }}}
+            {{- else }}
+            - name: {{ $name }}
+              valueFrom: {secretKeyRef: {name: {{ $from.secret }}, key: {{ $from.key }}}}
+            {{- end }}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -137,7 +144,7 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
             {{- if include "piko.secretFiles" . }}
-            - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: piko-secrets, mountPath: /piko-secrets, readOnly: true}
             {{- end }}
             {{- with include "piko.persists" . }}
             {{- /* Each node has a folder of its own in a shared volume. */ -}}
@@ -160,7 +167,7 @@ spec:
           configMap:
             name: {{ include "piko.fullname" . }}
         {{- with include "piko.secretFiles" . | fromYaml }}
-        - name: secrets
+        - name: piko-secrets
           projected:
             sources:
               {{- range $name, $from := . }}
@@ -222,6 +229,10 @@ metadata:
     {{- include "piko.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
+  {{- if semverCompare ">=1.26.0-0" .Capabilities.KubeVersion.Version }}
+  # Nodes that are not ready must not block a drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels:
       {{- include "piko.selectorLabels" . | nindent 6 }}

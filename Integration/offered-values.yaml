@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: MIT
+# Sets of chart values that releases have accepted. packaging/test_chart_releases.py renders each with the chart of these
+# releases and with today's. No set is removed; a new release adds its commit to each set that it accepts.
+# `dropped`: ports that the load balancer no longer has without `publicPorts`.
+defaults:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values: {}
+ingress:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values:
+    domain: piko.example.com
+    publicAgents: true
+    tokens: &tokens {upstream: {existingSecret: agents}}
+    ingress: {enabled: true, tlsSecret: web}
+    networkPolicy: {enabled: true}
+gateway:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values: {domain: piko.example.com, gateway: {enabled: true, parentRefs: [{name: public}]}}
+load balancer:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values: {service: &balancer {type: LoadBalancer}, tokens: *tokens}
+internal load balancer:
+  releases: [e224ecb, 896c463]
+  values:
+    service: {type: LoadBalancer, annotations: {service.beta.kubernetes.io/azure-load-balancer-internal: "true"}}
+domain without certificates:
+  releases: [e224ecb, 896c463]
+  values: {service: *balancer, tokens: *tokens, domain: piko.example.com}
+domain with a certificate:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values:
+    service: *balancer
+    tokens: *tokens
+    domain: piko.example.com
+    tls: &tls {proxy: {existingSecret: web, serverName: piko.example.com}}
+domain on port 443:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values: {service: *balancer, tokens: *tokens, domain: piko.example.com, tls: *tls, server: {proxyPort: 443}}
+domain on port 8080:
+  releases: [e224ecb, 896c463]
+  values: {service: *balancer, tokens: *tokens, domain: piko.example.com, tls: *tls, server: {proxyPort: 8080}}
+domain with automatic certificates:
+  releases: [4317ac3a]
+  values:
+    service: *balancer
+    tokens: *tokens
+    domain: piko.example.com
+    persistence: {enabled: true}
+    gossip: &gossip {existingSecret: keys}
+    hosts: [{host: shop.example.com, endpoint: shop}]
+config.domain:
+  releases: [896c463]
+  values: {config: {domain: piko.example.com}, tokens: *tokens, gossip: *gossip, persistence: {enabled: true}}
+config.ports inside the cluster:
+  releases: [896c463, 4317ac3a]
+  values: {config: &ports {ports: [{addr: ":5432", endpoint_id: db}]}}
+config.ports with a load balancer:
+  releases: [896c463, 4317ac3a]
+  values: {config: *ports, service: *balancer, tokens: *tokens}
+  dropped: [5432]
+variables in config:
+  releases: [896c463]
+  values:
+    config: {ports: [{addr: $DB, endpoint_id: db}], proxy: {bind_addr: $ADDR}, access: $RULES}
+    extraEnv:
+      - {name: DB, value: ":5432"}
+      - {name: ADDR, value: ":8000"}
+      - {name: RULES, value: '[{endpoints: ["*"], allow: [everyone]}]'}
+own volume named secrets:
+  releases: [896c463]
+  values:
+    tokens: *tokens
+    extraVolumes: [{name: secrets, secret: {secretName: own}}]
+    extraVolumeMounts: [{name: secrets, mountPath: /secrets}]
+pinned image:
+  releases: [e224ecb, 896c463, 4317ac3a]
+  values: {image: {tag: 0.1.0}, tokens: *tokens, gossip: *gossip}
+agents:
+  chart: piko-agent
+  releases: [4317ac3a]
+  values:
+    url: https://piko.example.com
+    token: {existingSecret: agent}
+    listeners: [{endpoint_id: web, addr: "http://web:80"}]

@@ -1,0 +1,122 @@
+{{- /* SPDX-License-Identifier: MIT */ -}}
+{{- /* What the nodes expose: their ports, and HTTPS for the domain. */ -}}
+
+{{- /* Whether the values ask the nodes to serve HTTPS for the domain: nothing in front of them does. */ -}}
+{{- define "piko.wantsDomain" -}}
+{{- $isBehind := or .Values.ingress.enabled .Values.gateway.enabled (ne .Values.service.type "LoadBalancer") }}
+{{- if and .Values.domain (not $isBehind) }}true{{ end }}
+{{- end }}
+
+{{- /* The value that the nodes lack to serve HTTPS for the domain, as an error message, or nothing. */ -}}
+{{- define "piko.domainError" -}}
+{{- $orders := not (or (include "piko.tlsSecret" (list . "proxy")) (.Values.config.acme).disable) }}
+{{- if not (include "piko.wantsDomain" .) }}
+{{- else if not (include "piko.knowsAgents" .) -}}
+tokens.upstream: expected a secret, since agents connect to the domain
+{{- else if and $orders (not (or (include "piko.persists" .) .Values.config.state_dir)) -}}
+persistence.enabled: expected true, since the nodes get certificates for domain and must keep them; or set tls.proxy
+{{- else if and $orders (not (include "piko.gossipSecret" .)) (not .Release.IsInstall) -}}
+gossip.existingSecret: expected a secret, since the nodes get certificates for domain and share them
+{{- end }}
+{{- end }}
+
+{{- /* Whether the nodes serve HTTPS for the domain. */ -}}
+{{- define "piko.servesDomain" -}}
+{{- if and (include "piko.wantsDomain" .) (not (include "piko.domainError" .)) }}true{{ end }}
+{{- end }}
+
+{{- /* Whether the release may already have a load balancer that ignores the domain, as chart 0.2.0 did. */ -}}
+{{- define "piko.mayIgnoreDomain" -}}
+{{- with lookup "v1" "Service" .Release.Namespace (include "piko.nameOf" (list . "lb")) }}
+{{- $names := list }}
+{{- range .spec.ports }}{{ $names = append $names .name }}{{ end }}
+{{- if and (eq .spec.type "LoadBalancer") (not (has "redirect" $names)) }}true{{ end }}
+{{- else }}
+{{- if not (include "piko.asksCluster" .) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{- /* Whether clients of the proxy port need TLS. */ -}}
+{{- define "piko.speaksTLS" -}}
+{{- if or (include "piko.servesDomain" .) (include "piko.tlsSecret" (list . "proxy")) }}true{{ end }}
+{{- end }}
+
+{{- /* Whether agents need a token or a certificate. With config.domain, the server does not run without one. */ -}}
+{{- define "piko.knowsAgents" -}}
+{{- $upstream := default dict .Values.config.upstream }}
+{{- $isConfigured := or $upstream.auth $upstream.tenants ($upstream.tls).client_cas .Values.config.domain }}
+{{- if or (include "piko.tokenSecret" (list . "upstream")) $isConfigured }}true{{ end }}
+{{- end }}
+
+{{- /* Whether the load balancer is restricted to some networks, or internal by the annotation of its cloud. */ -}}
+{{- define "piko.isPrivate" -}}
+{{- if (.Values.service.spec).loadBalancerSourceRanges }}true{{ end }}
+{{- range $name, $value := .Values.service.annotations }}
+{{- $line := printf "%s=%v" $name $value | lower }}
+{{- if regexMatch "load-?balancer.*(type|scheme|network)=(internal|intranet|private)$" $line }}true{{ end }}
+{{- if regexMatch "(balancer-internal|internal-load-balancer|disable-public-network)=(true|0\\.0\\.0\\.0/0)$" $line }}true{{ end }}
+{{- if regexMatch "/load-balancer-source-ranges=.+" $line }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{- /* Refuses values that would leave the cluster closed, or open to everybody. */ -}}
+{{- define "piko.check" -}}
+{{- $isPublic := and (eq .Values.service.type "LoadBalancer") (not (include "piko.isPrivate" .)) }}
+{{- $isNew := and .Release.IsInstall (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piko.fullname" .))) }}
+{{- if and $isPublic $isNew (not (include "piko.knowsAgents" .)) }}
+{{- fail "tokens.upstream: expected a secret, since the load balancer lets everybody serve endpoints; or say who may connect in service.spec.loadBalancerSourceRanges" }}
+{{- end }}
+{{- if and (include "piko.domainError" .) (not (include "piko.mayIgnoreDomain" .)) }}
+{{- fail (include "piko.domainError" .) }}
+{{- end }}
+{{- if and .Values.hosts (not .Values.domain) }}
+{{- fail "domain: expected the domain of all other endpoints, since hosts is set" }}
+{{- end }}
+{{- if hasKey .Values.config "grace_period" }}
+{{- fail "config.grace_period: set terminationGracePeriodSeconds instead, which is 10 seconds more" }}
+{{- end }}
+{{- end }}
+
+{{- /* The port that redirects to HTTPS, and where the CA validates the domain: one that `server` leaves free. */ -}}
+{{- define "piko.redirectPort" -}}
+{{- $free := untilStep 8080 8085 1 }}
+{{- range .Values.server }}{{ $free = without $free (int .) }}{{ end }}
+{{- first $free }}
+{{- end }}
+
+{{- /* The port of an address, or nothing if only the pod knows it, as in $ADDR. */ -}}
+{{- define "piko.portOf" -}}
+{{- regexFind "(^|:)[0-9]+$" (toString .) | trimPrefix ":" }}
+{{- end }}
+
+{{- /* The ports that the nodes open by their configuration, as a map from name to number. `redirect` leads to HTTPS,
+and those with a number are public ports, of UDP endpoints if the name begins with udp. The pods do not name these, so
+that a new one restarts nothing. */ -}}
+{{- define "piko.ports" -}}
+{{- $config := include "piko.config" . | fromYaml }}
+{{- range $port := list "proxy" "upstream" "admin" }}
+{{ $port }}: {{ include "piko.portOf" (index $config $port).bind_addr | default (index $.Values.server (printf "%sPort" $port)) }}
+{{- end }}
+{{- with include "piko.portOf" $config.proxy.redirect_addr }}
+redirect: {{ . }}
+{{- end }}
+{{- range $port := ternary $config.ports list (kindIs "slice" $config.ports) }}
+{{- with include "piko.portOf" $port.addr }}
+{{ ternary "udp" "port" (eq (toString $port.protocol) "udp") }}-{{ . }}: {{ . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Those of config.ports alone. They ask for no token. */ -}}
+{{- define "piko.publicPorts" -}}
+{{- omit (include "piko.ports" . | fromYaml) "proxy" "redirect" "upstream" "admin" | toYaml }}
+{{- end }}
+
+{{- /* Whether routes have `timeouts`. The gateways of GKE and AWS refuse them, and Envoy Gateway needs them. */ -}}
+{{- define "piko.routeTimeouts" -}}
+{{- $apis := join " " .Capabilities.APIVersions }}
+{{- if kindIs "bool" .Values.gateway.timeouts }}
+{{- if .Values.gateway.timeouts }}true{{ end }}
+{{- else if or (contains "gateway.envoyproxy.io/" $apis) (not (regexMatch "(networking\\.gke\\.io|(gateway|application-networking)\\.k8s\\.aws)/" $apis)) }}true
+{{- end }}
+{{- end }}
