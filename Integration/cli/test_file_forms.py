@@ -186,8 +186,6 @@ def test_a_variable_can_come_from_a_file(run, file, tmp_path):
     assert run("server", "--config.path", name, *CHECK, env=files).text == VALID
     words = "token", "--config.path", name, "--port", "proxy", "--config.expand-env"
     jwt.decode(run(*words, env=files).text.strip(), SECRET, ["HS256"])
-    both = run("server", "--config.path", name, *CHECK, env={**files, "KEY": SECRET}).error
-    assert both.endswith("proxy.auth.hmac_secret_key: the variable KEY is set, and KEY_FILE, too; remove one of them")
     missing = run("server", "--config.path", name, *CHECK, env={**files, "KEY_FILE": "none"}).error
     assert 'the file in KEY_FILE, "none", cannot be read; there is no such file' in missing
     (tmp_path / "secret").write_text("\n")

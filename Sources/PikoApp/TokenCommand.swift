@@ -29,7 +29,7 @@ struct Token: KeyedCommand {
         if !configuration.stateDir.isEmpty {
             configuration.hmacSecretKey = try AgentSecret.read(in: configuration.stateDir)
         }
-        let secret = ProcessInfo.processInfo.environment[TokenConfiguration.variable]
+        let secret = FileVariables.environment(TokenConfiguration.variable)
         let auth = try configuration.auth(environment: secret)
         try loaded.endIfMistaken()
         try loaded.endIfOnlyChecked()

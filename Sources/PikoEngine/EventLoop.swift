@@ -74,11 +74,11 @@ public final class EventLoop: @unchecked Sendable {
     public static func prepareProcess() { cuv_prepare_process() }
 
     /// The program's name and arguments, also in a root without /proc, where Swift finds none. Any thread.
-    public static var processArguments: [String] {
+    public static var processArguments: [[UInt8]] {
         guard var next = cuv_process_arguments() else { return [] }
-        var all: [String] = []
+        var all: [[UInt8]] = []
         while let argument = next.pointee {
-            all.append(String(cString: argument))
+            all.append(Array(UnsafeRawBufferPointer(start: argument, count: strlen(argument))))
             next += 1
         }
         return all

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT
-// The variables of a configuration file: $NAME is the environment variable NAME, or the content of the file that
+// The variables of a configuration file: $NAME is the environment variable NAME, or else the content of the file that
 // NAME_FILE names. Containers and systemd hand out secrets as files. Main thread.
 
-import FoundationEssentials
+import Glibc
 import PikoCore
 import Synchronization
 
@@ -17,21 +17,26 @@ enum FileVariables {
     /// Returns an error or a value without what came from files.
     static func masked(_ text: String) -> String { secrets.withLock { $0.masked(text) } }
 
+    /// The value of an environment variable, without loss if it is not UTF-8.
+    static func environment(_ name: String) -> String? {
+        getenv(name).map { SecretText.text(UnsafeRawBufferPointer(start: $0, count: strlen($0))) }
+    }
+
     /// The value of a variable; nil if it has none.
-    static func value(of name: String) -> EnvironmentExpansion.Value? {
-        let environment = ProcessInfo.processInfo.environment
-        let path = environment["\(name)_FILE"] ?? ""
-        if path.isEmpty { return environment[name].map { .text($0) } }
-        if environment[name]?.isEmpty == false { return .fault("is set, and \(name)_FILE, too; remove one of them") }
+    /// - Parameter used: the variables that the configuration names. NAME_FILE among them is a variable of its own.
+    static func value(of name: String, used: Set<String>) -> EnvironmentExpansion.Value? {
+        let own = environment(name)
+        let path = used.contains("\(name)_FILE") ? "" : SecretText.lossy(environment("\(name)_FILE") ?? "")
+        if path.isEmpty || own?.isEmpty == false { return own.map { .text($0) } }
         do throws(InputFile.Failure) {
             guard let content = FileText.decode(try InputFile.read(path)) else {
-                return .fault("has no value: the file in \(name)_FILE, \"\(path)\", is no UTF-8 text")
+                return .unreadable("has no value: the file in \(name)_FILE, \"\(path)\", is no UTF-8 text")
             }
             secrets.withLock { $0.insert(content) }
             _ = files.withLock { $0.insert(path) }
             return .text(content)
         } catch {
-            return .fault("has no value: the file in \(name)_FILE, \"\(path)\", cannot be read; \(error.reason)")
+            return .unreadable("has no value: the file in \(name)_FILE, \"\(path)\", cannot be read; \(error.reason)")
         }
     }
 }

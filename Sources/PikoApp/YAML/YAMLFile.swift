@@ -5,12 +5,13 @@ import PikoCore
 
 enum YAMLFile {
     /// Reads the file that the options name, if any. Errors begin with the file's name and the line.
+    /// - Parameter flags: the paths of the keys that the command line sets afterwards.
     static func read<Root>(
-        _ options: FileOptions, into root: inout Root, _ keys: [ConfigurationKey<Root>]
+        _ options: FileOptions, into root: inout Root, _ keys: [ConfigurationKey<Root>], flags: [String]
     ) throws -> [ConfigurationWarning] {
         guard !options.path.isEmpty else { return [] }
         let text = try text(options.path)
-        let variables = options.expandEnv ? EnvironmentExpansion(text, FileVariables.value) : nil
+        let variables = options.expandEnv ? expansion(of: text) : nil
         var warnings: [ConfigurationWarning] = []
         do throws(ConfigurationError) {
             guard let node = try YAMLNode.read(variables?.text ?? text), !node.isNull else {
@@ -19,7 +20,7 @@ enum YAMLFile {
             let tree = node.configuration(variables)
             warnings = tree.warnings
             if let fault = tree.fault { throw fault }
-            try FileReader(keys).read(tree, into: &root)
+            try FileReader(keys).read(tree, into: &root, flags: flags)
         } catch {
             throw placed(cause(of: error, text, warnings), options)
         }
@@ -27,6 +28,14 @@ enum YAMLFile {
             let error = placed(ConfigurationError($0.error, line: $0.line), options)
             return ConfigurationWarning($0.kind, error.message)
         }
+    }
+
+    private static func expansion(of text: String) -> EnvironmentExpansion {
+        // The file is parsed for this, so that a variable in a comment does not count as used.
+        let marked = EnvironmentExpansion(text) { _ in nil }
+        let node = text.contains("_FILE") ? try? YAMLNode.read(marked.text) : nil
+        let used = Set((node?.scalars ?? []).flatMap(marked.names))
+        return EnvironmentExpansion(text) { FileVariables.value(of: $0, used: used) }
     }
 
     /// Returns what made the user's line wrong, if it is something else than the value.
@@ -62,6 +71,14 @@ enum YAMLFile {
 }
 
 extension YAMLNode {
+    fileprivate var scalars: [String] {
+        switch content {
+        case .scalar(let text, _): [text]
+        case .sequence(let nodes): nodes.flatMap(\.scalars)
+        case .mapping(let pairs): pairs.flatMap { $0.key.scalars + $0.value.scalars }
+        }
+    }
+
     /// Converts the tree to PikoCore's format, with the values of the variables.
     fileprivate func configuration(_ variables: EnvironmentExpansion?) -> ConfigurationNode {
         let content: ConfigurationNode.Content =

@@ -60,7 +60,7 @@ public enum AgentSecret {
 
     /// The command that makes a token, for the people who read the log of this server.
     static func command(in folder: String) -> String {
-        let program = EventLoop.processArguments.first ?? "piko"
+        let program = EventLoop.processArguments.first.map { String(decoding: $0, as: UTF8.self) } ?? "piko"
         let isInPath = ["/usr/bin/piko", "/usr/local/bin/piko"].contains(program)
         // A service has a user of its own, as whom nobody logs in.
         let isService = ProcessInfo.processInfo.environment["INVOCATION_ID"] != nil && geteuid() != 0

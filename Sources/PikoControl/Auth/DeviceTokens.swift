@@ -92,7 +92,8 @@ struct DeviceTokens {
 
     /// With the secret of the server, so that no device can choose its name.
     private func deviceName(_ secret: String, _ pattern: String) -> String {
-        pattern.dropLast() + TokenID.shortName(of: Array(secret.utf8), for: "piko device \(auth.hmacSecretKey)")
+        let purpose = "piko device \(SecretText.lossy(auth.hmacSecretKey))"
+        return pattern.dropLast() + TokenID.shortName(of: Array(secret.utf8), for: purpose)
     }
 
     func token(for answer: Answer) -> String {

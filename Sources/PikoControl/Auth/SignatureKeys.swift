@@ -106,7 +106,8 @@ extension SignatureKeys {
         if !auth.hmacSecretKey.isEmpty {
             // Who signs with the same file may have kept the line break at its end. Within quotes, YAML makes it a
             // blank.
-            keys = ["", "\n", " "].map { SignatureKey(secret: Array((auth.hmacSecretKey + $0).utf8)) }
+            keys = ["", "\n", " "].map { SignatureKey(secret: SecretText.bytes(auth.hmacSecretKey + $0)) }
+            if let former = SecretText.formerKey(auth.hmacSecretKey) { keys.append(SignatureKey(secret: former)) }
         }
         if !auth.rsaPublicKey.isEmpty {
             guard let key = PublicKey(pem: auth.rsaPublicKey), key.kind == .rsa else {

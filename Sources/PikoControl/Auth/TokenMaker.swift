@@ -44,7 +44,7 @@ public enum TokenMaker {
         let header = JSONValue.object([("alg", .text("HS256")), ("typ", .text("JWT"))])
         let parts = [header, content.claims(for: auth)]
         let text = parts.map { Base64URL.encode(Array($0.text.utf8)) }.joined(separator: ".")
-        let signature = Digest.sha256.authenticate(Array(text.utf8), secret: Array(auth.hmacSecretKey.utf8))
+        let signature = Digest.sha256.authenticate(Array(text.utf8), secret: SecretText.bytes(auth.hmacSecretKey))
         return "\(text).\(Base64URL.encode(signature))"
     }
 }

@@ -2,11 +2,12 @@
 // Settings of a process that belongs to Piko alone: the command line program. The SDK runs inside other programs and
 // never changes them. Main thread, as one of the first steps.
 
+import PikoCore
 import PikoEngine
 
 public enum OwnProcess {
     /// The arguments of the command line, without the program's name.
-    public static var arguments: [String] { Array(EventLoop.processArguments.dropFirst()) }
+    public static var arguments: [String] { SecretText.arguments(Array(EventLoop.processArguments.dropFirst())) }
 
     /// The commands that reload their configuration on SIGHUP.
     private static let staying: Set<String> = ["server", "agent", "forward", "test"]

@@ -10,6 +10,8 @@ public struct AgentConfiguration: Equatable, Sendable {
     public var inspect = InspectConfiguration()
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()
+    /// `stream.max_window_size`, which has no effect.
+    public var streamWindow = 262_144
     /// How long open requests and connections may continue after SIGTERM.
     public var gracePeriod: Duration = .seconds(60)
 

@@ -14,6 +14,7 @@ extension AgentConfiguration {
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), listeners]
+            + [SharedKeys.streamWindow(\Self.streamWindow)]
     }
 
     private static var connect: [ConfigurationKey<AgentConnectConfiguration>] {

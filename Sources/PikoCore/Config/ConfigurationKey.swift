@@ -26,6 +26,7 @@ public struct ConfigurationKey<Root> {
     let placeholder: String
     let isList: Bool
     private(set) var hasHeaders = false
+    private(set) var isSecret = false
     /// Whether the key has a value of its own and can be a flag. A list of mappings cannot.
     let isValue: Bool
     /// Whether the key is also a flag. Other processes can read the flags of a command.
@@ -80,6 +81,7 @@ extension ConfigurationKey {
         placeholder = type.placeholder
         isList = type.isList
         hasHeaders = type.hasHeaders
+        isSecret = type.isSecret
         isValue = true
         hasFlag = true
         takesNothing = type.takesNothing
@@ -111,8 +113,9 @@ extension ConfigurationKey {
         let access = access
         return ConfigurationKey<Outer>(
             path: name.isEmpty ? path : "\(name).\(path)", help: help, support: support, isLive: isLive,
-            unsetTexts: unsetTexts, placeholder: placeholder, isList: isList, hasHeaders: hasHeaders, isValue: isValue,
-            hasFlag: hasFlag, takesNothing: takesNothing, access: { access().under(keyPath()) }, shortFlag: nil)
+            unsetTexts: unsetTexts, placeholder: placeholder, isList: isList, hasHeaders: hasHeaders,
+            isSecret: isSecret, isValue: isValue, hasFlag: hasFlag, takesNothing: takesNothing,
+            access: { access().under(keyPath()) }, shortFlag: nil)
     }
 
     /// - Parameter help: explains why; nil keeps the existing help text.

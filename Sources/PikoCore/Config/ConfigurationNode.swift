@@ -44,6 +44,18 @@ public struct ConfigurationNode: Equatable, Sendable {
         }
     }
 
+    /// The paths of the keys that have a value.
+    var pathsWithValue: [String] { texts(at: "").filter { !$0.node.isBlank }.map(\.path) }
+
+    /// Whether the node is null, an empty text, or variables without a value.
+    var isBlank: Bool {
+        switch content {
+        case .null, .scalar(""): true
+        case .expanded(let text): text.text.isEmpty
+        default: false
+        }
+    }
+
     /// The error for the first variable whose value cannot be used.
     public var fault: ConfigurationError? {
         for (path, node) in texts(at: "") {
@@ -70,6 +82,8 @@ public struct ConfigurationNode: Equatable, Sendable {
                 guard let name = EnvironmentExpansion.variable(in: text) else { return nil }
                 let error = "\(path): the variable \(name) is replaced by its value only with --config.expand-env"
                 return ConfigurationWarning(.unexpandedVariable, error, line: node.line)
+            case .expanded(let text) where text.unreadable != nil:
+                return ConfigurationWarning(.unsetVariable, "\(path): \(text.unreadable ?? "")", line: node.line)
             case .expanded(let text) where text.isSigned(at: path):
                 let error = "\(path): ${NAME:-1} means -1 here; write ${NAME:--1} for -1, or ${NAME:1} for 1"
                 return ConfigurationWarning(.signedDefault, error, line: node.line)

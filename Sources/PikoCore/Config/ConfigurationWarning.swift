@@ -100,7 +100,7 @@ extension ServerConfiguration {
             return ConfigurationWarning(
                 .knownSecret, "\(name): everybody can forge \(forged) with this word; \(advice)")
         }
-        guard secret.utf8.count < SecretText.safeLength else { return nil }
+        guard SecretText.bytes(secret).count < SecretText.safeLength else { return nil }
         return ConfigurationWarning(
             .shortSecret,
             "\(name): \(forged) can be forged by guessing a secret of fewer than \(SecretText.safeLength) bytes; "

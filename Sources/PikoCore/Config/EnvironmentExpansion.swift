@@ -13,6 +13,10 @@ public struct ExpandedText: Equatable, Sendable {
     public var isWhole: Bool
     /// Why a variable has no value that could be used. An error wherever the text is needed.
     public var fault: String?
+    /// Why the file of a variable was not read. The variable counts as unset, which only some keys accept.
+    public var unreadable: String?
+    /// Whether the text is empty because its variables have an empty default, as in `${NAME:}`.
+    public var hasEmptyDefault = false
     /// The text with "-1" for `${VAR:-1}`, which meant that before compose files had their way.
     public var signed: String?
     /// The text as a part of the file's format, if it could be a list, a mapping or null. Keys with a single value
@@ -40,8 +44,8 @@ public struct EnvironmentExpansion {
     /// What a variable contains.
     public enum Value: Equatable, Sendable {
         case text(String)
-        /// It has a value that cannot be used. The text says why, after the name of the variable.
-        case fault(String)
+        /// Its file cannot be read. The text says why, after the name of the variable.
+        case unreadable(String)
     }
 
     private struct Insertion {
@@ -49,6 +53,9 @@ public struct EnvironmentExpansion {
         /// nil if the variable has neither a value nor a default.
         var text: String?
         var fault: String?
+        var unreadable: String?
+        /// The reference as the file has it, with its default.
+        var source = ""
         /// Replaces the text in the earlier meaning of `${VAR:-1}`.
         var signed: String?
     }
@@ -98,11 +105,28 @@ public struct EnvironmentExpansion {
                 names.append(value.name)
                 if value.text == nil { result.unset.append(value.name) }
                 result.fault = result.fault ?? value.fault
+                result.unreadable = result.unreadable ?? value.unreadable
                 if result.isWhole { result.signed = value.signed }
             }
         }
+        result.hasEmptyDefault = result.text.isEmpty && result.unset.isEmpty
         if result.text.isEmpty { result.unset = names }
         return result
+    }
+
+    /// Returns the names of the variables in a text of the parsed file, including those in defaults.
+    public func names(in text: String) -> [String] {
+        let parts = text.unicodeScalars.split(separator: Self.mark, omittingEmptySubsequences: false)
+        var names: [String] = []
+        for index in stride(from: 1, to: parts.count, by: 2) {
+            guard let number = Int(String(parts[index])), values.indices.contains(number) else { continue }
+            let source = values[number].source
+            for dollar in source.indices where source[dollar] == "$" {
+                var rest = source[dollar...].dropFirst()
+                if let reference = VariableReference(&rest) { names.append(reference.name) }
+            }
+        }
+        return names
     }
 
     private mutating func insert(_ insertion: Insertion) {
@@ -115,34 +139,37 @@ public struct EnvironmentExpansion {
         let whole = reference.wholeName.flatMap(variable)
         var insertion = Insertion(name: whole == nil ? reference.name : reference.wholeName ?? "")
         let value = whole ?? variable(reference.name)
-        if case .fault(let reason)? = value {
-            insertion.fault = "the variable \(insertion.name) \(reason)"
-            return insertion
-        }
+        insertion.source = "$" + reference.source
+        if case .unreadable(let reason)? = value { insertion.unreadable = "the variable \(insertion.name) \(reason)" }
         var text: String?
         if case .text(let found)? = value { text = SecretText.withoutFinalBreaks(found) }
         let isMissing = text == nil || text == "" && reference.emptyCounts
         switch reference.otherwise {
         case .nothing: insertion.text = isMissing ? nil : text
         case .text(let otherwise, let signed):
-            insertion.text = isMissing ? expanded(otherwise, of: reference) : text
+            insertion.text = text
+            if isMissing { expand(otherwise, of: reference, into: &insertion) }
             if isMissing { insertion.signed = signed }
         case .error(let message):
             insertion.text = isMissing ? nil : text
             if isMissing {
                 insertion.fault =
-                    "the variable \(reference.name) has no value" + (message.isEmpty ? "" : ": \(message)")
+                    insertion.unreadable
+                    ?? "the variable \(reference.name) has no value" + (message.isEmpty ? "" : ": \(message)")
             }
-        case .replacement(let replacement): insertion.text = isMissing ? "" : expanded(replacement, of: reference)
+        case .replacement(let replacement): expand(isMissing ? "" : replacement, of: reference, into: &insertion)
         }
         return insertion
     }
 
     /// A default may contain variables, as in `${A:-${B:-c}}`.
-    private func expanded(_ text: String, of reference: VariableReference) -> String {
-        guard text.contains(reference.isOfCompose ? "$" : "${") else { return text }
+    private func expand(_ text: String, of reference: VariableReference, into insertion: inout Insertion) {
+        insertion.text = text
+        guard text.contains(reference.isOfCompose ? "$" : "${") else { return }
         let inner = Self(text, variable)
-        return inner.expanded(inner.text)?.text ?? text
+        guard let expanded = inner.expanded(inner.text) else { return }
+        insertion.text = expanded.text
+        insertion.unreadable = insertion.unreadable ?? expanded.unreadable
     }
 
     /// Returns the name of the variable that an unexpanded value was probably meant to contain: `${NAME}` anywhere in

@@ -6,6 +6,7 @@
 public struct FileReader<Root> {
     private let keys: [ConfigurationKey<Root>]
     private let keyPrefix: String
+    private var omissions = Omissions()
 
     /// `keyPrefix` is the prefix for keys in errors: "listeners[0]" for an element, empty for the whole file.
     public init(_ keys: [ConfigurationKey<Root>], under keyPrefix: String = "") {
@@ -14,11 +15,19 @@ public struct FileReader<Root> {
     }
 
     /// Sets the values that the tree contains, and leaves all others unchanged.
-    public func read(_ node: ConfigurationNode, into root: inout Root) throws(ConfigurationError) {
-        try read(node, at: "", into: &root)
+    /// - Parameter flags: the paths of the keys that the command line sets afterwards.
+    public func read(_ node: ConfigurationNode, into root: inout Root, flags: [String] = [])
+        throws(ConfigurationError)
+    {
+        var reader = self
+        reader.omissions = Omissions(given: flags + node.pathsWithValue)
+        try reader.read(node, at: "", into: &root)
     }
 
     private func read(_ node: ConfigurationNode, at path: String, into root: inout Root) throws(ConfigurationError) {
+        if case .expanded(let text) = node.content, let reason = text.unreadable {
+            throw ConfigurationError("\(name(path)): \(reason)", line: node.line)
+        }
         let entries: [ConfigurationNode.Entry]
         switch node.content.asSection {
         // The file may have been cut off here, and the port would lose its protection.
@@ -69,6 +78,7 @@ public struct FileReader<Root> {
     private func assign(_ node: ConfigurationNode, to key: ConfigurationKey<Root>, in root: inout Root)
         throws(ConfigurationError)
     {
+        if omissions.permits(node, at: key.path) { return }
         let content = key.access()
         switch try settled(node.content, for: key) {
         case .null where key.takesNothing:
@@ -109,18 +119,25 @@ public struct FileReader<Root> {
         case .null where key.takesNothing: return .null
         case .list(let nodes) where key.isList: return .list(nodes)
         case .mapping(let entries) where !key.isValue: return .mapping(entries)
-        default: return .scalar(text.value(at: key.path))
+        default: return .scalar(SecretText.value(text.value(at: key.path), for: key.path))
         }
     }
 
     /// Whether the text is a variable without a value, so that the default applies. Throws if the key protects
     /// something and any of the variables has no value.
     private func isUnset(_ text: ExpandedText, _ key: ConfigurationKey<Root>) throws(ConfigurationError) -> Bool {
+        if let reason = text.unreadable, restricts(key) { throw ConfigurationError("\(name(key.path)): \(reason)") }
         if !key.takesNothing, let variable = text.unset.first {
             let hint = text.isUnset ? "" : "; $$ stands for a $"
             throw ConfigurationError("\(name(key.path)): the variable \(variable) has no value\(hint)")
         }
         return text.isUnset
+    }
+
+    /// Whether the key is a secret, or its default may permit more than the value that is missing.
+    private func restricts(_ key: ConfigurationKey<Root>) -> Bool {
+        key.isSecret || !key.takesNothing || ReloadPlan<Root>.isProtection(name(key.path))
+            || key.path.hasSuffix("bind_addr") || key.path.hasSuffix("block_list")
     }
 
     private func texts(_ nodes: [ConfigurationNode], _ key: ConfigurationKey<Root>) throws(ConfigurationError)
@@ -130,7 +147,8 @@ public struct FileReader<Root> {
         for node in nodes {
             switch node.content {
             case .scalar(let text): texts.append(text)
-            case .expanded(let text): if try !isUnset(text, key) { texts.append(text.text) }
+            case .expanded(let text):
+                if try !isUnset(text, key) { texts.append(SecretText.value(text.text, for: key.path)) }
             default: throw ConfigurationError("\(name(key.path)): expected a list of single values", line: node.line)
             }
         }

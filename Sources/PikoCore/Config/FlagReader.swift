@@ -21,6 +21,13 @@ public struct FlagSetting: Equatable, Sendable {
     }
 }
 
+extension FlagSetting {
+    /// A setting with a single value that is no file.
+    public init(_ path: String, _ text: String) {
+        self.init(path: path, texts: [text], isList: false, isBoolean: false, isFile: false)
+    }
+}
+
 /// The flags of one command line.
 public struct FlagReader<Root> {
     private let keys: [ConfigurationKey<Root>]

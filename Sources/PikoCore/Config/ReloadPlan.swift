@@ -28,7 +28,7 @@ public struct ReloadPlan<Root> {
     }
 
     /// Whether a key says who gets in and what, so that people should see its change first.
-    private static func isProtection(_ path: String) -> Bool {
+    static func isProtection(_ path: String) -> Bool {
         path.split { $0 == "." || $0 == "[" }.contains { protections.contains($0) }
     }
 

@@ -13,6 +13,8 @@ public struct ServerConfiguration: Equatable, Sendable {
     public var cluster = ClusterConfiguration()
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()
+    /// `stream.max_window_size`, which has no effect.
+    public var streamWindow = 262_144
     public var metrics = MetricsConfiguration()
     public var notify = NotifyConfiguration()
     /// The folder for what survives a restart of all nodes. Empty: what systemd names in $STATE_DIRECTORY, if anything.

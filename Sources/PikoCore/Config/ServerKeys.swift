@@ -12,6 +12,7 @@ extension ServerConfiguration {
             + SharedKeys.log.under("log", \.log)
             + metrics.under("metrics", \.metrics)
             + notify.under("notify", \.notify)
+            + [SharedKeys.streamWindow(\Self.streamWindow)]
             + AcmeConfiguration.keys.under("acme", \.acme)
             + LoginConfiguration.keys.under("login", \.login)
             + [domain, hosts, access, serve, ports, stateDir, SharedKeys.gracePeriod(\.gracePeriod)]

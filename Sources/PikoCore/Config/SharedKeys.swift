@@ -143,6 +143,14 @@ enum SharedKeys {
         ).live()
     }
 
+    /// A key of the versions of Piko after 0.9.
+    static func streamWindow<Root>(_ keyPath: WritableKeyPath<Root, Int>) -> ConfigurationKey<Root> {
+        ConfigurationKey(
+            "stream.max_window_size", keyPath, .integer(0...Int(UInt32.max)),
+            "No effect. The window of a stream grows by itself."
+        ).with(.noEffect)
+    }
+
     static func advertise<Root>(_ keyPath: WritableKeyPath<Root, HostPort?>) -> ConfigurationKey<Root> {
         ConfigurationKey(
             "advertise_addr", keyPath, .optionalAddress(0),

@@ -49,7 +49,7 @@ struct ConfigSurfaceTests {
             + below("upstream", port + upstream)
             + below("admin", port + ["hosts", "allow"]) + below("cluster", cluster) + [
                 "log.level", "log.format", "log.subsystems", "engine.loops", "grace_period", "metrics.endpoints",
-                "notify.url",
+                "notify.url", "stream.max_window_size",
                 "state_dir", "acme.directory", "acme.dns_hook", "acme.disable",
                 "acme.names_per_week", "acme.eab.id", "acme.eab.key",
                 "login.issuer", "login.client_id", "login.client_secret", "login.trust_email", "access", "serve", "ports",
@@ -70,7 +70,7 @@ struct ConfigSurfaceTests {
             below("connect", connect)
             + [
                 "listeners", "server.enabled", "server.bind_addr", "inspect.enabled", "inspect.bind_addr", "log.level",
-                "log.format", "log.subsystems", "engine.loops", "grace_period",
+                "log.format", "log.subsystems", "engine.loops", "grace_period", "stream.max_window_size",
             ]
         #expect(AgentConfiguration.keys.map(\.path).sorted() == expected.sorted())
         let client = ["keep_alive_timeout", "idle_conn_timeout", "max_idle_conns", "disable_compression"].map {

@@ -53,8 +53,8 @@ struct EnvironmentExpansionTests {
     func faults() {
         #expect(expanded("a${C:?set it}")?.fault == "the variable C has no value: set it")
         #expect(expanded("${C?}")?.fault == "the variable C has no value")
-        let expansion = EnvironmentExpansion("${A:-x}") { _ in .fault("is set twice") }
-        #expect(expansion.expanded(expansion.text)?.fault == "the variable A is set twice")
+        let expansion = EnvironmentExpansion("${A:-x}") { _ in .unreadable("has no file") }
+        #expect(expansion.expanded(expansion.text)?.unreadable == "the variable A has no file")
     }
 
     @Test("variables: ${NAME:-1} means 1, except for the key that has a meaning for -1")
