@@ -19,7 +19,8 @@ struct AgentInstall: ParsableCommand {
             usage: "agent install \(kind.rawValue) [ENDPOINT] ADDR [flags]",
             about: """
                 Starts 'piko agent \(kind.rawValue)' with these flags now and at each boot, as the systemd service
-                piko-agent@ENDPOINT. Its configuration is /etc/piko/agent-ENDPOINT.yaml. Needs root.
+                piko-agent@ENDPOINT. Its configuration is /etc/piko/agent-ENDPOINT.yaml. Waits a few seconds for the
+                tunnel. Run it again to change the service. Needs root.
                 """,
             usual: AgentLine.usualFlags(kind))
         let loaded = try AgentLine.one(kind) {
@@ -30,13 +31,18 @@ struct AgentInstall: ParsableCommand {
         try loaded.configuration.configuration.check()
         try NamedFiles.check(loaded.configuration.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
-        let settings = try loaded.installable()
+        var agent = loaded.configuration.configuration
+        try agent.takeProxy(from: .process)
+        var settings = try loaded.installable(proxy: agent.connect.proxyURL)
         let listener = loaded.configuration.listener
         let listenerPaths = Set(flags.map(\.path))
         // The agent of a device writes its own token into the folder.
-        let isDevice = listener.endpointID.contains("*")
-        let name = isDevice ? listener.endpointID.withoutPattern : listener.endpointID
-        try InstalledService(role: "agent", name: name, writesFiles: isDevice).install { copy in
+        let isDevice = DeviceFile.Given(file: agent.connect.tokenFile) != .ordinary
+        let service = InstalledService(role: "agent", name: listener.endpointID.serviceName, writesFiles: isDevice)
+        if isDevice, agent.connect.deviceID.isEmpty, let id = service.deviceID {
+            settings.append(FlagSetting("connect.device_id", id))
+        }
+        try service.install(serving: listener.endpointID) { copy in
             let own = YAMLNode.mapping(settings.filter { listenerPaths.contains($0.path) }.map(copy))
                 .adding("endpoint_id", .text(listener.endpointID)).adding("addr", .text(listener.addr))
                 .adding("protocol", .text(kind.rawValue))
@@ -51,8 +57,9 @@ struct AgentUninstall: ParsableCommand {
         commandName: "uninstall", abstract: "Remove the service of an agent.", version: CommandExit.version)
 
     @Argument(help: "The endpoint.") var endpoint: String
+    @Flag(help: "Also delete the identity of a device. It then enrols under a new name.") var purge = false
 
-    func run() throws { try InstalledService(role: "agent", name: endpoint).uninstall() }
+    func run() throws { try InstalledService(role: "agent", name: endpoint.serviceName).uninstall(purge: purge) }
 }
 
 struct ForwardInstall: KeyedCommand {
@@ -70,7 +77,7 @@ struct ForwardInstall: KeyedCommand {
         let loaded = try ForwardTCP.load(arguments, help)
         try NamedFiles.check(loaded.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
-        let settings = try loaded.installable()
+        let settings = try loaded.installable(proxy: loaded.configuration.connect.proxyURL)
         let port = loaded.configuration.ports[0]
         try InstalledService(role: "forward", name: port.endpointID).install { copy in
             let own = YAMLNode.mapping([])
@@ -118,7 +125,8 @@ struct ServerUninstall: ParsableCommand {
 
 extension String {
     /// The name of a service for `device-*` is `device`.
-    fileprivate var withoutPattern: String {
+    fileprivate var serviceName: String {
+        guard contains("*") else { return self }
         let name = split { $0 == "-" || $0 == "*" }.joined(separator: "-")
         return name.isEmpty ? "device" : name
     }
@@ -126,10 +134,12 @@ extension String {
 
 extension Loaded {
     /// The settings for the file of a service.
-    fileprivate func installable() throws -> [FlagSetting] {
+    /// - Parameter proxy: the outbound proxy in use. A service does not get the variables that may have named it.
+    fileprivate func installable(proxy: OutboundProxy? = nil) throws -> [FlagSetting] {
         guard file.path.isEmpty else {
             throw CommandExit.failure("--config.path: expected flags instead of a file; or copy the file to /etc/piko")
         }
-        return settings
+        guard let proxy, !settings.contains(where: { $0.path == "connect.proxy_url" }) else { return settings }
+        return settings + [FlagSetting("connect.proxy_url", proxy.text)]
     }
 }

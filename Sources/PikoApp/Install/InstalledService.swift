@@ -3,7 +3,6 @@
 // written to /etc/piko, where only root and the user piko can read it. Every step is printed. Main thread, as root.
 
 import Glibc
-import PikoControl
 import PikoCore
 
 /// A service of this machine: `piko-server`, `piko-agent@NAME` or `piko-forward@NAME`.
@@ -22,59 +21,92 @@ struct InstalledService {
     private var file: String { "\(base).yaml" }
     /// Copies of the files that the configuration names. The service cannot read home directories.
     private var copies: String { "\(base).files" }
+    /// The configuration before the last change.
+    private var backup: String { "\(file).old" }
 
-    /// Writes the configuration and starts the service, now and at each boot. `make`: returns the configuration, with
-    /// `copy` applied to each setting.
-    func install(_ make: ((FlagSetting) -> FlagSetting) throws -> YAMLNode) throws {
+    /// The `connect.device_id` with which the agent runs, or ran before `uninstall`.
+    var deviceID: String? { InstalledDevice.deviceID(in: access(file, F_OK) == 0 ? file : backup) }
+
+    /// Writes the configuration and starts the service, now and at each boot. An agent or a forward that exists is
+    /// changed.
+    /// - Parameters:
+    ///   - endpoint: that of an agent, whose tunnel is awaited.
+    ///   - make: returns the configuration, with `copy` applied to each setting.
+    func install(serving endpoint: String? = nil, _ make: ((FlagSetting) -> FlagSetting) throws -> YAMLNode) throws {
         try checkMachine()
-        guard access(file, F_OK) != 0 else {
-            let remove = (["piko", role, "uninstall"] + (name.map { [$0] } ?? [])).joined(separator: " ")
-            throw CommandExit.failure("\(file) exists already; change it, or remove the service with '\(remove)'")
+        let previous = try? YAMLFile.text(file)
+        // A server that lost a flag could be open to everybody.
+        guard access(file, F_OK) != 0 || name != nil && previous?.hasPrefix(Self.mark) == true else {
+            throw CommandExit.failure("\(file) exists already; change it, then run 'systemctl restart \(unit)'")
         }
         if getpwnam("piko") == nil {
             let shell = ["--no-create-home", "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin"]
             try run(["useradd", "--system", "--user-group"] + shell + ["piko"])
         }
         try run(["install", "-d", "-g", "piko", "-m", "750", Self.directory])
+        let device = InstalledDevice(folder: copies)
         var sources: [(from: String, to: String)] = []
         let configuration = try make { setting in
             guard setting.isFile, let path = setting.texts.last, !path.hasPrefix("/etc/") else { return setting }
-            sources.append((path, "\(copies)/\(setting.path)"))
-            return setting.with([sources[sources.count - 1].to])
+            let copy = "\(copies)/\(setting.path)"
+            sources += copy == device.tokenFile ? device.copies(of: path) : [(from: path, to: copy)]
+            return setting.with([copy])
         }
         if !sources.isEmpty { try run(["install", "-d", "-g", "piko", "-m", writesFiles ? "770" : "750", copies]) }
-        // A device that was tried in the terminal keeps its name.
-        let own = sources.map { (from: DeviceFile.path(beside: $0.from), to: DeviceFile.path(beside: $0.to)) }
-        sources += own.filter { writesFiles && access($0.from, R_OK) == 0 }
         for (from, to) in sources { try run(["install", "-g", "piko", "-m", "640", from, to]) }
-        try write(Self.mark + configuration.written())
-        try run(["systemctl", "enable", "--now", unit])
+        let text = Self.mark + configuration.written()
+        if text != previous {
+            if previous != nil { try run(["cp", "-p", file, backup]) }
+            try write(text)
+        }
+        try run(["systemctl", "enable", unit])
+        let start = ServiceStart(unit)
+        if let endpoint { try start.runAgent(serving: endpoint) } else { try start.run() }
         print("\(unit) runs now and after each boot. Its log: journalctl -u \(unit) -f")
     }
 
     /// Stops the service and removes what `install` has written.
-    func uninstall() throws {
+    /// - Parameter purge: whether the identity of a device goes, too.
+    func uninstall(purge: Bool = false) throws {
         try checkMachine()
-        guard let text = try? YAMLFile.text(file) else { throw CommandExit.failure("there is no \(file)") }
+        let device = InstalledDevice(folder: copies)
+        let text = try? YAMLFile.text(file)
+        guard text != nil || purge && (deviceID != nil || !device.identity.isEmpty) else {
+            throw CommandExit.failure("there is no \(file)")
+        }
         try run(["systemctl", "disable", "--now", unit])
-        guard text.hasPrefix(Self.mark) else { return print("kept \(file), which 'install' has not written") }
-        try run(["rm", "-rf", "--", file, copies])
+        if let text, !text.hasPrefix(Self.mark) { return print("kept \(file), which 'install' has not written") }
+        var kept = purge ? [] : device.identity
+        var removed = kept.isEmpty ? [copies] : device.files.filter { !kept.contains($0) }
+        if !purge, deviceID != nil {
+            try run(["mv", file, backup])
+            kept.append(backup)
+        } else {
+            removed += [file, backup]
+        }
+        try run(["rm", "-rf", "--"] + removed)
+        guard let name, !kept.isEmpty else { return }
+        print("kept the identity of this device, so that 'install' restores its name: \(kept.joined(separator: ", "))")
+        print("to delete it: piko agent uninstall \(name) --purge")
     }
 
     private func checkMachine() throws {
-        if let name, !name.utf8.allSatisfy({ $0 != UInt8(ascii: "~") && $0 != UInt8(ascii: "@") }) {
-            throw CommandExit.failure("ENDPOINT: expected no ~ or @ for a service, got \"\(name)\"")
+        if let name, name.contains(where: { "~@/".contains($0) }) {
+            throw CommandExit.failure("ENDPOINT: expected no ~, @ or / for a service, got \"\(name)\"")
         }
         if geteuid() != 0 { throw CommandExit.failure("only root can change services; use sudo") }
         if access("/run/systemd/system", F_OK) != 0 { throw CommandExit.failure("this machine does not run systemd") }
-        if Self.spawn(["systemctl", "cat", unit], isQuiet: true) != 0 {
+        if SystemCommand.output(["systemctl", "cat", unit]) == nil {
             throw CommandExit.failure(
                 "systemd does not know \(unit); install the package, or unpack the archive into /usr/local")
         }
     }
 
+    /// Replaces the configuration in one step, so that a power failure leaves the old one or the new one.
     private func write(_ text: String) throws {
-        let descriptor = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+        let new = "\(file).new"
+        unlink(new)
+        let descriptor = open(new, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else {
             throw CommandExit.failure("cannot write \(file): \(String(cString: strerror(errno)))")
         }
@@ -82,26 +114,15 @@ struct InstalledService {
         var text = text
         let isWritten = text.withUTF8 { Glibc.write(descriptor, $0.baseAddress, $0.count) == $0.count }
         guard isWritten, let group = getgrnam("piko"), fchown(descriptor, 0, group.pointee.gr_gid) == 0,
-            fchmod(descriptor, 0o640) == 0
+            fchmod(descriptor, 0o640) == 0, fsync(descriptor) == 0, rename(new, file) == 0
         else {
-            unlink(file)
+            unlink(new)
             throw CommandExit.failure("cannot write \(file)")
         }
         print("wrote \(file)")
     }
 
-    /// Prints a command and runs it.
-    private func run(_ words: [String]) throws {
-        print(words.joined(separator: " "))
-        fflush(nil)
-        let status = Self.spawn(words)
-        if status != 0 { throw CommandExit.failure("\(words[0]) failed with status \(status)") }
-    }
-
-    private static func spawn(_ words: [String], isQuiet: Bool = false) -> Int32 {
-        let child = try? ChildProcess.run(words, output: isQuiet ? .nowhere : .ours, hasOwnGroup: false)
-        return child?.collect(waiting: true) ?? 127
-    }
+    private func run(_ words: [String]) throws { try SystemCommand.run(words) }
 }
 
 extension YAMLNode {

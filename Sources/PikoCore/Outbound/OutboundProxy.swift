@@ -77,7 +77,7 @@ public struct OutboundProxy: Hashable, Sendable, CustomStringConvertible {
     static let expected = "an http, https or socks5 URL such as http://user:password@localhost:3128"
 
     /// A URL that is read as the same proxy. Contains the password.
-    var text: String {
+    public var text: String {
         let user = user.map { "\(PercentEncoding.pathSegment($0)):\(PercentEncoding.pathSegment(password))@" } ?? ""
         return "\(scheme.rawValue)://\(user)\(HostPort(host: host, port: port))"
     }

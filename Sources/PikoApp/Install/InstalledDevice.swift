@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// Finds the identity of a device among the files of an installed agent. Without it, the device enrols under a new name.
+// Main thread.
+
+import FoundationEssentials
+import PikoControl
+import PikoCore
+
+struct InstalledDevice {
+    /// The folder with the service's copies of files.
+    let folder: String
+
+    private static let tokenName = "connect.token_file"
+
+    var tokenFile: String { "\(folder)/\(Self.tokenName)" }
+
+    var files: [String] {
+        ((try? FileManager.default.contentsOfDirectory(atPath: folder)) ?? []).sorted().map { "\(folder)/\($0)" }
+    }
+
+    /// Whether the token file itself is the identity: version 0.1.0 replaced the key by the device's token.
+    var isInTokenFile: Bool { DeviceFile.Given(file: tokenFile) == .device }
+
+    /// The files that hold the identity.
+    var identity: [String] { files.filter { $0.hasPrefix("\(tokenFile).") || $0 == tokenFile && isInTokenFile } }
+
+    /// Returns what to copy for the token file of a command line. An identity that is already installed wins.
+    func copies(of source: String) -> [(from: String, to: String)] {
+        let given = DeviceFile.Given(file: source)
+        if given == .key, isInTokenFile { return [] }
+        guard given != .ordinary, identity.isEmpty else { return [(source, tokenFile)] }
+        // A device that was tried in the terminal keeps its name.
+        let own = [(from: DeviceFile.path(beside: source), to: DeviceFile.path(beside: tokenFile))]
+        return [(from: source, to: tokenFile)] + own.filter { FileManager.default.isReadableFile(atPath: $0.from) }
+    }
+
+    /// The `connect.device_id` of a configuration file, which is the identity of a device without storage.
+    static func deviceID(in file: String) -> String? {
+        guard let text = try? YAMLFile.text(file), let node = try? YAMLNode.read(text) else { return nil }
+        return node["connect"]?["device_id"]?.text
+    }
+}

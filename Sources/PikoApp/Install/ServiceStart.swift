@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: MIT
+// Starts an installed service with its new configuration, and reports the result in the service's own words. Main
+// thread, as root.
+
+import Glibc
+import PikoControl
+
+struct ServiceStart {
+    private let unit: String
+    /// The time before the start, as journalctl takes it.
+    private let since: String
+
+    /// Longer than the 10 seconds after which an agent reports a server that never answers.
+    private static let timeout = Duration.seconds(12)
+    /// How long an agent may retry after an error.
+    private static let retryTime = Duration.seconds(3)
+
+    init(_ unit: String) {
+        var now = timespec()
+        clock_gettime(CLOCK_REALTIME, &now)
+        self.unit = unit
+        since = "@\(now.tv_sec).\(String(1_000_000 + now.tv_nsec / 1000).dropFirst())"
+    }
+
+    private var log: StartupLog {
+        let words = ["journalctl", "-q", "--no-pager", "-o", "cat", "-n", "200", "-u", unit, "--since", since]
+        return StartupLog(SystemCommand.output(words) ?? "")
+    }
+
+    /// 0 while none runs.
+    private var process: Int {
+        let text = SystemCommand.output(["systemctl", "show", "-p", "MainPID", "--value", unit]) ?? ""
+        return Int(text.prefix(while: \.isNumber)) ?? 0
+    }
+
+    /// For a server or a forward, which is ready when its ports are open.
+    func run() throws {
+        do {
+            try SystemCommand.run(["systemctl", "restart", unit])
+        } catch {
+            guard let reason = log.error else { throw error }
+            throw CommandExit.failure("\(unit) does not start: \(reason). Its log: journalctl -u \(unit)")
+        }
+    }
+
+    /// Waits for the tunnel of an agent, and prints its endpoint.
+    func runAgent(serving endpoint: String) throws {
+        let previous = process
+        // systemd would wait 90 seconds for a device that gets no token.
+        try SystemCommand.run(["systemctl", "restart", "--no-block", unit])
+        let start = ContinuousClock.now
+        var readyPolls = 0
+        while true {
+            usleep(200_000)
+            let (log, current, waited) = (log, process, ContinuousClock.now - start)
+            // With another log level or format, only the status shows the tunnel.
+            let isReady = current != previous && StatusFile.all(.agent).contains { $0 == (current, "ready") }
+            readyPolls = isReady ? readyPolls + 1 : 0
+            if log.endpoint != nil || readyPolls == 5 { return print("connected as \(log.endpoint ?? endpoint)") }
+            guard waited >= (log.error == nil ? Self.timeout : Self.retryTime), !isReady else { continue }
+            if current == previous, current != 0 {
+                return print("the previous agent finishes its open connections; then the new one starts")
+            }
+            throw CommandExit.failure(
+                "\(unit) has no tunnel: \(log.error ?? "no answer in time"). It keeps trying; to change it, run "
+                    + "'install' again. Its log: journalctl -u \(unit)")
+        }
+    }
+}

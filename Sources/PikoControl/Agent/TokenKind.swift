@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: MIT
+// Tells commands whether a token file belongs to a device. Any thread.
+
+import PikoClient
+import PikoCore
+
+extension DeviceFile.Given {
+    /// What a file contains. One that cannot be read counts as ordinary.
+    public init(file: String) {
+        self = (try? TokenFile.read(file, otherwise: "")).map(DeviceToken.Claims.given) ?? .ordinary
+    }
+}
