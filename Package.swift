@@ -1,7 +1,7 @@
 // swift-tools-version: 6.2
 // SPDX-License-Identifier: MIT
 //
-// The targets and who may import whom (docs/architecture.md; scripts/check-layers checks it):
+// The targets and who may import whom (docs/development/architecture.md; scripts/check-layers checks it):
 // PikoApp -> PikoTools -> PikoControl -> PikoEngine -> CUV -> CWire; PikoCore and CWire import nothing of ours.
 // Piko is the SDK. Only it uses swift-log.
 // No unsafeFlags here: a package that has them cannot be depended on.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Sends the packets of UDP clients as encrypted datagrams between two processes, so that a lost packet delays no other.
-// docs/protocol.md has the format. Loop thread only.
+// docs/reference/protocol.md has the format. Loop thread only.
 //
 // A node sends an offer through the stream: keys and its address. The other side accepts it and tests whether datagrams
 // arrive. Each side sends datagrams as long as the other one answers its probes, and uses the stream otherwise.

@@ -15,7 +15,7 @@ findServices: true
 # docs/reference/configuration.md lists all keys. The agents notice changes within two minutes, without a restart.
 listeners: []
 
-# More keys for agent.yaml, as docs/reference/configuration.md lists them. They replace keys that the chart sets. Example:
+# More keys for agent.yaml, from docs/reference/configuration.md. They replace keys that the chart sets. Example:
 #   config:
 #     log: {level: debug}
 # $NAME stands for an environment variable, see extraEnv.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // A channel carries all UDP clients of a tunnel, with one pair of keys. Their packets take sealed datagrams if those
 // arrive. Otherwise they take the lanes, which are further connections between agent and node, or the channel's stream
-// in the tunnel. docs/protocol.md has the format. Loop thread only.
+// in the tunnel. docs/reference/protocol.md has the format. Loop thread only.
 #ifndef CUV_CHANNEL_H
 #define CUV_CHANNEL_H
 

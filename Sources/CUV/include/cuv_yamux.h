@@ -16,8 +16,8 @@ typedef struct cuv_yamux_events {
     /// Called when the peer opened a stream. Set an owner inside this call to accept the stream; otherwise the session
     /// refuses it with RST. Reading is off.
     void (*on_stream)(void *ctx, cuv_yamux *session, cuv_stream *stream);
-    /// Called when the peer accepts no new streams. `code` is the peer's reason (docs/protocol.md). Open streams
-    /// continue. May be NULL.
+    /// Called when the peer accepts no new streams. `code` is the peer's reason (docs/reference/protocol.md). Open
+    /// streams continue. May be NULL.
     void (*on_go_away)(void *ctx, cuv_yamux *session, uint32_t code);
     /// Called after cuv_yamux_go_away, when the peer has read the GO_AWAY and all streams have ended: the peer opens no
     /// more streams. May be NULL.
@@ -88,12 +88,13 @@ bool cuv_yamux_holds_ack(const cuv_stream *stream);
 /// Acknowledges the stream, or the one that it runs on. Call it before its data is passed on. Loop thread only.
 void cuv_yamux_ack(cuv_stream *stream);
 
-/// Sends GO_AWAY: the peer must not open new streams. `code` is the reason (docs/protocol.md). Open streams continue.
-/// Streams that the peer opens before it reads the GO_AWAY are still accepted. on_served follows. Loop thread only.
+/// Sends GO_AWAY: the peer must not open new streams. `code` is the reason (docs/reference/protocol.md). Open streams
+/// continue. Streams that the peer opens before it reads the GO_AWAY are still accepted. on_served follows.
+/// Loop thread only.
 void cuv_yamux_go_away(cuv_yamux *session, uint32_t code);
 
 /// Sends a GO_AWAY that is only a note: `code` says what the peer should know, and both sides go on. The peer must know
-/// the code (docs/protocol.md). Loop thread only.
+/// the code (docs/reference/protocol.md). Loop thread only.
 void cuv_yamux_note(cuv_yamux *session, uint32_t code);
 
 /// Closes the session gracefully: sends GO_AWAY, and closes the carrier after sending its queue. Streams that are still

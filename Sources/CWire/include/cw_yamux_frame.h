@@ -10,7 +10,7 @@
 enum { CW_YAMUX_DATA = 0, CW_YAMUX_WINDOW = 1, CW_YAMUX_PING = 2, CW_YAMUX_GO_AWAY = 3 };
 enum { CW_YAMUX_SYN = 1, CW_YAMUX_ACK = 2, CW_YAMUX_FIN = 4, CW_YAMUX_RST = 8 };
 enum { CW_YAMUX_NORMAL = 0, CW_YAMUX_PROTOCOL_ERROR = 1, CW_YAMUX_INTERNAL_ERROR = 2 };
-/// From this code on, a GO_AWAY is only a note, and both sides go on (docs/protocol.md).
+/// From this code on, a GO_AWAY is only a note, and both sides go on (docs/reference/protocol.md).
 enum { CW_YAMUX_FIRST_NOTE = 17 };
 enum { CW_YAMUX_HEADER_SIZE = 12, CW_YAMUX_INITIAL_WINDOW = 256 * 1024 };
 
