@@ -207,6 +207,33 @@ void peer_set_buffers(int fd, int bytes) {
     setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &bytes, sizeof bytes);
 }
 
+typedef struct filling {
+    cuv_stream *const *source, *const *sink;
+    uint64_t read;
+    size_t queued;
+} filling;
+
+static void measure_filling(void *ctx) {
+    filling *f = ctx;
+    f->read = cuv_stream_bytes_read(*f->source);
+    f->queued = cuv_stream_queued(*f->sink);
+}
+
+size_t peer_fill(int fd, cuv_loop *loop, cuv_stream *const *source, cuv_stream *const *sink) {
+    filling f = {.source = source, .sink = sink};
+    uint8_t piece[16 * 1024];
+    size_t sent = 0;
+    do {
+        if (f.read == sent) {
+            pattern(piece, sent, sizeof piece);
+            peer_send(fd, piece, sizeof piece);
+            sent += sizeof piece;
+        }
+        on_loop(loop, measure_filling, &f);
+    } while (f.queued < CUV_QUEUE_HIGH || f.read < sent);
+    return sent;
+}
+
 void pattern(uint8_t *out, size_t offset, size_t count) {
     for (size_t i = 0; i < count; i++) out[i] = (uint8_t)((offset + i) * 2654435761u >> 13);
 }

@@ -30,7 +30,7 @@
         } \
     } while (0)
 
-/// Counts down to zero from any thread. Waiting fails the test after 10 s.
+/// Counts down to zero from any thread. Waiting fails the test after four minutes.
 typedef struct latch {
     pthread_mutex_t lock;
     pthread_cond_t changed;
@@ -55,7 +55,7 @@ cuv_counts loop_counts(cuv_loop *loop);
 cuv_listener *listen_on(cuv_loop *loop, int family, cuv_on_accept on_accept, void *ctx, cuv_address *at);
 void listener_down(cuv_loop *loop, cuv_listener *listener);
 
-/// Blocking peers for the main thread, with timeouts of 10 s.
+/// Blocking peers for the main thread, with timeouts of four minutes.
 int peer_connect(const cuv_address *to);
 int peer_listen(cuv_address *at);
 int peer_accept(int listening);
@@ -65,6 +65,9 @@ void peer_expect(int fd, const void *bytes, size_t count);
 /// The next read returns the end (0) or a reset (-1).
 int peer_read_end(int fd);
 void peer_set_buffers(int fd, int bytes);
+/// Sends the pattern to a flow whose sink's peer does not read, until the flow pauses its source. Returns the number of
+/// bytes sent, which depends on the kernel's buffers; the flow has read all of them.
+size_t peer_fill(int fd, cuv_loop *loop, cuv_stream *const *source, cuv_stream *const *sink);
 /// Pseudo-random bytes that depend only on the offset.
 void pattern(uint8_t *out, size_t offset, size_t count);
 

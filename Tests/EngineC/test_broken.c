@@ -6,9 +6,7 @@
 
 #include "check.h"
 
-enum { TOTAL = 1024 * 1024, SLOW = 64 * 1024 };
-
-static uint8_t bytes[TOTAL];
+enum { LAST = 1024, SLOW = 64 * 1024 };
 
 // Copies from a service to a client. The flow's end decides how the client's connection ends.
 typedef struct download {
@@ -47,7 +45,7 @@ static void wait_until_arrived(int fd) {
     for (int left = 1; left > 0; usleep(1000)) CHECK(ioctl(fd, TIOCOUTQ, &left) == 0);
 }
 
-// The client reads nothing until the service is dead. By then, the data fills all buffers in between.
+// The client reads nothing until the service is dead. By then, the flow has paused its source.
 static void everything_arrives_before_the_break(cuv_loop *loop) {
     latch closed = LATCH(2);
     download d = {.ears = {{.closed = &closed}, {.closed = &closed}}};
@@ -55,13 +53,21 @@ static void everything_arrives_before_the_break(cuv_loop *loop) {
     int listening = peer_listen(&d.service);
     cuv_listener *listener = listen_on(loop, 4, on_accept, &d, &at);
     int client = peer_connect(&at), service = peer_accept(listening);
-    peer_send(service, bytes, TOTAL);
-    wait_until_arrived(service);
+    size_t total = peer_fill(service, loop, &d.source, &d.client) + 2 * LAST;
+    uint8_t *bytes = malloc(total);
+    pattern(bytes, 0, total);
+    // The paused source reads one more piece and keeps it. The next one stays in the kernel's receive buffer.
+    for (size_t left = 2 * LAST; left > 0; left -= LAST) {
+        peer_send(service, bytes + total - left, LAST);
+        wait_until_arrived(service);
+        loop_counts(loop);   // one iteration of the loop
+    }
     reset(service);
-    peer_expect(client, bytes, TOTAL);
+    peer_expect(client, bytes, total);
+    free(bytes);
     CHECK_EQUAL(peer_read_end(client), -1);
     latch_wait(&closed);
-    CHECK(d.result.end == CUV_FLOW_SOURCE_BROKE && d.result.error == CUV_E_RESET && d.result.bytes == TOTAL);
+    CHECK(d.result.end == CUV_FLOW_SOURCE_BROKE && d.result.error == CUV_E_RESET && d.result.bytes == total);
     close(client);
     close(listening);
     listener_down(loop, listener);
@@ -76,6 +82,8 @@ static void a_slow_reader_that_sends_gets_everything(cuv_loop *loop) {
     int listening = peer_listen(&d.service);
     cuv_listener *listener = listen_on(loop, 4, on_accept, &d, &at);
     int client = peer_connect(&at), service = peer_accept(listening);
+    static uint8_t bytes[SLOW];
+    pattern(bytes, 0, SLOW);
     peer_send(service, bytes, SLOW);
     close(service);
     for (size_t done = 0; done < SLOW; done += SLOW / 16) {
@@ -92,7 +100,6 @@ static void a_slow_reader_that_sends_gets_everything(cuv_loop *loop) {
 }
 
 int main(void) {
-    pattern(bytes, 0, TOTAL);
     cuv_loop *loop = loop_up("broken");
     everything_arrives_before_the_break(loop);
     a_slow_reader_that_sends_gets_everything(loop);

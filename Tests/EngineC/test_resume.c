@@ -3,21 +3,8 @@
 // reads.
 #include "cuv_resume.h"
 
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-
 #include "cw_resume.h"
 #include "tunnel_support.h"
-
-static time_t skipped;   // seconds
-
-// Replaces the function of the C library, also for libuv, so that tests can skip time.
-int clock_gettime(clockid_t clock, struct timespec *now) {
-    int error = (int)syscall(SYS_clock_gettime, clock, now);
-    now->tv_sec += skipped;
-    return error;
-}
 
 typedef struct world world;
 
@@ -164,12 +151,14 @@ static int all_bytes_arrive_although_the_carrier_breaks(uint64_t seed) {
     return losses;
 }
 
+static bool has_read_all(void *ctx) { return ((world *)ctx)->ends[1].read == 3000000; }
+
 static void the_writer_continues_while_nobody_reads(void) {
     world *w = begin(7, 3000000, 0);
     w->ends[0].take = 0;   // reads nothing, but its own bytes must arrive
     for (int i = 0; i < 2; i++) write_on(&w->ends[i]);
+    turn_until(w->loop, has_read_all, w, 20);
     turn_for(w->loop, 0.05);
-    CHECK_EQUAL(w->ends[1].read, 3000000);
     CHECK(w->ends[1].written < 2000000);   // a window and the queues
     w->ends[0].take = SIZE_MAX;
     cuv_stream_resume(w->ends[0].stream);
@@ -309,7 +298,7 @@ static void a_closed_stream_waits_for_a_slow_reader(void) {
     turn_until(w->loop, has_ended, w, 5);   // so it closes
     for (int minutes = 0; minutes < 4; minutes++) {
         turn_for(w->loop, 0.01);
-        skipped += 60;
+        skip_time(60);
     }
     turn_for(w->loop, 0.01);
     CHECK(w->ends[1].stream);

@@ -104,24 +104,27 @@ static size_t send_while_it_goes(int fd, size_t most) {
     return sent;
 }
 
-// Returns the bytes that left the peer and were not read, after a stream has read 512 KiB and stopped. Then reads the
-// rest.
-static size_t held(bool bounded) {
+static int option(const side *s, int name) {
+    int value;
+    socklen_t length = sizeof value;
+    CHECK_EQUAL(getsockopt(cuv_tcp_fd((const cuv_tcp *)s->stream), SOL_SOCKET, name, &value, &length), 0);
+    return value;
+}
+
+// Whether the kernel grows an unlocked buffer depends on how fast it is read, so the test checks the lock.
+static void reads_little_that_nobody_takes(bool bounded) {
     side s = {.bounded = bounded, .limit = TAKEN};
     begin(&s);
-    size_t sent = send_while_it_goes(s.peer, TOTAL), held = sent - TAKEN;
+    size_t initial = (size_t)option(&s, SO_RCVBUF), sent = 0;
+    while (sent < TAKEN) sent += send_while_it_goes(s.peer, TOTAL - sent);
+    CHECK_EQUAL(option(&s, SO_BUF_LOCK) != 0, bounded);
+    // The receive buffer, one read kept by the stream itself, and the contents of the sender's small buffer.
+    if (bounded) CHECK(sent - TAKEN <= initial + 384 * 1024);
     on_loop(s.loop, take_all, &s);
     while (sent < TOTAL) sent += send_while_it_goes(s.peer, TOTAL - sent);
     latch_wait(&s.all);
+    CHECK_EQUAL(option(&s, SO_BUF_LOCK), 0);
     end(&s);
-    return held;
-}
-
-static void reads_little_that_nobody_takes(void) {
-    size_t little = held(true), much = held(false);
-    // The initial buffer size, 64 KiB kept by the stream itself, and the contents of the sender's small buffer.
-    CHECK(little <= 512 * 1024);
-    CHECK(much > little);
 }
 
 static void write_much(void *ctx) {
@@ -164,7 +167,8 @@ static void holds_little_that_nobody_reads(void) {
 }
 
 int main(void) {
-    reads_little_that_nobody_takes();
+    reads_little_that_nobody_takes(true);
+    reads_little_that_nobody_takes(false);
     holds_little_that_nobody_reads();
     return 0;
 }

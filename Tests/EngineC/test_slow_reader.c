@@ -66,7 +66,7 @@ int main(void) {
             pthread_join(sender, NULL);
             close(client);
         } else {
-            peer_send(service, bytes, 1024 * 1024);
+            peer_fill(service, loop, &r.service, &r.client);
             struct linger at_once = {1, 0};
             setsockopt(client, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
             close(client);                       // a reset while bytes are queued for it

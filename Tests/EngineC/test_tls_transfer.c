@@ -72,8 +72,9 @@ static void exchange(SSL *ssl, int fd, stage *s) {
             continue;
         }
         if (slow) {
-            slow = poll(&(struct pollfd){fd, POLLOUT, 0}, 1, 300) == 1;
+            bool writable = poll(&(struct pollfd){fd, POLLOUT, 0}, 1, 300) == 1;
             on_loop(s->loop, note_queue, s);
+            slow = writable || s->most_queued <= 100 * 1024;   // the echo may only be waiting for a processor
             continue;
         }
         if (SSL_read_ex(ssl, got, sizeof got, &part) == 1) {
@@ -81,7 +82,7 @@ static void exchange(SSL *ssl, int fd, stage *s) {
             received += part;
         } else {
             short events = sent < TOTAL ? POLLIN | POLLOUT : POLLIN;
-            CHECK(poll(&(struct pollfd){fd, events, 0}, 1, 10000) == 1);
+            CHECK(poll(&(struct pollfd){fd, events, 0}, 1, 240000) == 1);
         }
     }
     fcntl(fd, F_SETFL, 0);

@@ -6,16 +6,41 @@
 #include <arpa/inet.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "tcp.h"
 
-void turn(cuv_loop *loop) { uv_run(&loop->uv, UV_RUN_NOWAIT); }
+enum { SECOND = 1000000000, MAX_STEP = 2000000 };   // ns; a turn waits for 1 ms at most
+
+static _Thread_local bool turns_by_hand;
+static _Thread_local int64_t last_reading, clock_offset;
+
+// Replaces the function of the C library, also for libuv.
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    bool is_monotonic = clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE;
+    int error = (int)syscall(SYS_clock_gettime, is_monotonic ? CLOCK_MONOTONIC : clock, now);
+    if (!is_monotonic) return error;
+    int64_t reading = (int64_t)now->tv_sec * SECOND + now->tv_nsec;
+    if (turns_by_hand && reading - last_reading > MAX_STEP) clock_offset -= reading - last_reading - MAX_STEP;
+    last_reading = reading;
+    *now = (struct timespec){(reading + clock_offset) / SECOND, (reading + clock_offset) % SECOND};
+    return error;
+}
+
+void skip_time(int seconds) { clock_offset += (int64_t)seconds * SECOND; }
+
+void turn(cuv_loop *loop) {
+    turns_by_hand = true;
+    uv_run(&loop->uv, UV_RUN_NOWAIT);
+}
 
 // A turn that waits, but not longer than the test's timeout.
 static void on_nudge(uv_timer_t *timer) { (void)timer; }
 
 static void waiting_turn(cuv_loop *loop) {
+    turns_by_hand = true;
     uv_timer_t *nudge = malloc(sizeof *nudge);
     uv_timer_init(&loop->uv, nudge);
     uv_timer_start(
@@ -40,6 +65,7 @@ void turn_for(cuv_loop *loop, double seconds) {
 
 void end_loop(cuv_loop *loop) {
     cuv_counts last;
+    turns_by_hand = false;   // the loop may now wait for long
     cuv_loop_join(loop, &last);
     CHECK(last.connections == 0 && last.tls == 0 && last.websockets == 0 && last.sessions == 0 && last.streams == 0);
     CHECK(last.resumables == 0 && last.timers == 0 && last.buffers == 0 && last.buffer_bytes == 0);

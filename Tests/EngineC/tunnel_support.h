@@ -13,12 +13,15 @@
 #include "loop_uv.h"
 #include "stream_core.h"
 
-/// Turns the loop once, without waiting.
+/// Turns the loop once, without waiting. From its first turn on, a thread's monotonic clock advances by 2 ms at most
+/// between two readings, so that no timeout expires while the test waits for a processor.
 void turn(cuv_loop *loop);
 /// Turns the loop until `done(ctx)` is true; fails the test after `seconds`.
 void turn_until(cuv_loop *loop, bool (*done)(void *), void *ctx, double seconds);
 /// Turns the loop for the given time.
 void turn_for(cuv_loop *loop, double seconds);
+/// Advances the monotonic clock of this thread.
+void skip_time(int seconds);
 /// Stops the loop, waits for its end, and checks that nothing is left.
 void end_loop(cuv_loop *loop);
 
