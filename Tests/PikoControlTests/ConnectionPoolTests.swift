@@ -50,7 +50,7 @@ import Testing
             held.value = place
             _ = pool.acquire(place.receiver, for: place.receiver)
         }
-        #expect(mainThread.wait(atMost: 5_000) { held.sync { $0.receiver.opened != nil } ?? false })
+        #expect(mainThread.wait(atMost: 60_000) { held.sync { $0.receiver.opened != nil } ?? false })
         let accepted = try service.accept()
         let isGivenOut = loop.sync { () -> Bool? in
             guard let place = held.value, let opened = place.receiver.opened else { return false }

@@ -25,18 +25,9 @@ import Testing
             + "X-Long: \(String(repeating: "l", count: bytes))\r\n\r\n"
     }
 
-    /// Whether the condition becomes true within five seconds.
-    private static func eventually(_ condition: () -> Bool) -> Bool {
-        for _ in 0..<5000 {
-            if condition() { return true }
-            usleep(1000)
-        }
-        return false
-    }
-
     /// Runs a test with a budget, and checks that all of it was given back.
     private static func run(
-        loops: Int = 1, timeout: UInt64 = 5000, headTimeout: UInt64 = 10_000, total: Int = total,
+        loops: Int = 1, timeout: UInt64 = Stage.never, headTimeout: UInt64 = Stage.never, total: Int = total,
         _ body: (Stage, ByteBudget) throws -> Void
     ) throws {
         let heads = ByteBudget(bytes: total)
@@ -74,16 +65,17 @@ import Testing
 
     @Test("receiving: a long head uses memory until its client disconnects or times out")
     func gathered() throws {
-        try Self.run(headTimeout: 1000) { stage, heads in
+        try Self.run { stage, heads in
             var client: TestSocket? = try stage.connect()
             try client?.send(String(Self.head(90_000).dropLast(2)))
-            #expect(Self.eventually { heads.rest <= Self.total - 90_000 })
+            #expect(comesTrue { heads.rest <= Self.total - 90_000 })
             client = nil
-            #expect(Self.eventually { heads.rest == Self.total })
-            let late = try stage.connect()
-            try late.send(String(Self.head(90_000).dropLast(2)))
+            #expect(comesTrue { heads.rest == Self.total })
+        }
+        try Self.run(headTimeout: 1000) { stage, heads in
+            let late = try stage.connect(sending: String(Self.head(90_000).dropLast(2)))
             #expect(try late.readToEnd().hasPrefix("HTTP/1.1 408 "))
-            #expect(Self.eventually { heads.rest == Self.total })
+            #expect(comesTrue { heads.rest == Self.total })
         }
     }
 
@@ -93,10 +85,10 @@ import Testing
             for (rest, status) in [(String(repeating: "l", count: 20_000), 431), ("\r\nno field\r\n\r\n", 400)] {
                 let client = try stage.connect()
                 try client.send(String(Self.head(90_000).dropLast(4)))
-                #expect(Self.eventually { heads.rest <= Self.total - 90_000 })
+                #expect(comesTrue { heads.rest <= Self.total - 90_000 })
                 try client.send(rest)
                 #expect(try client.read(until: "\r\n").hasPrefix("HTTP/1.1 \(status) "))
-                #expect(Self.eventually { heads.rest == Self.total })
+                #expect(comesTrue { heads.rest == Self.total })
             }
         }
     }
@@ -142,17 +134,19 @@ import Testing
         "held: memory is given back if the client leaves, the service disconnects or a timeout passes",
         arguments: ["client", "service", "time"])
     func broken(by what: String) throws {
-        try Self.run(timeout: what == "time" ? 300 : 5000) { stage, heads in
+        try Self.run(timeout: what == "time" ? 300 : Stage.never) { stage, heads in
             var client: TestSocket? = try stage.connect()
             try client?.send(Self.head(90_000))
             var service: TestSocket? = try stage.service.accept()
-            _ = try service?.read(until: "\r\n\r\n")
+            if what != "time" { _ = try service?.read(until: "\r\n\r\n") }
             switch what {
-            case "client": client = nil
+            case "client":
+                usleep(150_000)  // an earlier end would count as a half-close
+                client = nil
             case "service": service = nil
             default: #expect(try client?.read(until: "\r\n").hasPrefix("HTTP/1.1 504 ") == true)
             }
-            #expect(Self.eventually { heads.rest == Self.total })
+            #expect(comesTrue { heads.rest == Self.total })
         }
     }
 
@@ -185,10 +179,10 @@ import Testing
             let service = try stage.service.accept()
             _ = try service.read(until: "\r\n\r\n")
             try service.send("HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nX-Long: " + String(repeating: "l", count: 90_000))
-            #expect(Self.eventually { heads.rest <= Self.total - 90_000 })
+            #expect(comesTrue { heads.rest <= Self.total - 90_000 })
             try service.send("\r\n\r\nhello")
             _ = try client.read(until: "\r\n\r\nhello")
-            #expect(Self.eventually { heads.rest == Self.total })
+            #expect(comesTrue { heads.rest == Self.total })
         }
     }
 
@@ -200,7 +194,7 @@ import Testing
         try Self.run(total: total) { stage, heads in
             var first: TestSocket? = try stage.connect()
             try first?.send(String(Self.head(90_000).dropLast(2)))
-            #expect(Self.eventually { heads.rest <= total - 90_000 })
+            #expect(comesTrue { heads.rest <= total - 90_000 })
             for unfinished in [true, false] {
                 let second = try stage.connect()
                 try second.send(String(Self.head(98_000).dropLast(unfinished ? 2 : 0)))
@@ -217,7 +211,7 @@ import Testing
             try service.send(Self.answer)
             _ = try small.read(until: "hello")
             first = nil
-            #expect(Self.eventually { heads.rest == total })
+            #expect(comesTrue { heads.rest == total })
             try small.send(Self.head(40_000))
             _ = try service.read(until: "\r\n\r\n")
             try service.send(Self.answer)

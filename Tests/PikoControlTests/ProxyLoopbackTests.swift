@@ -51,9 +51,8 @@ import Testing
         ] {
             for cut in ["", "GET /z HT"] {
                 try Stage.run { stage in
-                    let client = try stage.connect()
-                    try client.send(Self.head + middle + "GET /y HTTP/1.1\r\nHost: my.example\r\n\r\n" + cut)
-                    client.shut()
+                    let requests = Self.head + middle + "GET /y HTTP/1.1\r\nHost: my.example\r\n\r\n" + cut
+                    let client = try stage.connect(sending: requests, halfClosing: true)
                     let service = try stage.service.accept()
                     #expect(try service.read(until: "\r\n\r\n").hasPrefix("GET /x"))
                     try service.send(Self.answer)
@@ -157,6 +156,7 @@ import Testing
             try client?.send(Self.head)
             let service = try stage.service.accept()
             _ = try service.read(until: "\r\n\r\n")
+            usleep(150_000)  // an earlier end would count as a half-close
             client = nil
             #expect(service.endsByReset())
         }
@@ -247,8 +247,7 @@ import Testing
             let silent = try stage.connect()
             #expect(try silent.readToEnd() == "")
             #expect(stage.faults(.silent) == 1)
-            let late = try stage.connect()
-            try late.send("GET ")
+            let late = try stage.connect(sending: "GET ")
             #expect(try late.readToEnd().hasPrefix("HTTP/1.1 408 "))
             #expect(stage.faults(.silent) == 1 && stage.requests["408 OTHER"] == 1)
         }
@@ -405,7 +404,7 @@ import Testing
 
     @Test("the client gets a 504 after the timeout, and the service's connection is reset")
     func timeout() throws {
-        try Stage.run(timeout: 100) { stage in
+        try Stage.run(timeout: 1000) { stage in
             let client = try stage.connect()
             try client.send(Self.head)
             let service = try stage.service.accept()
@@ -462,7 +461,7 @@ import Testing
 
     @Test("draining: requests in progress finish and idle connections are closed")
     func drain() throws {
-        try Stage.run { stage in
+        try Stage.run(drainIdleTimeout: 300) { stage in
             let idle = try stage.connect()
             try idle.send(Self.head)
             let service = try stage.service.accept()

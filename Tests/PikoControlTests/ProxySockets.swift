@@ -2,13 +2,30 @@
 // Blocking loopback sockets with which the test's thread plays clients and services. Every wait has a timeout of 30
 // seconds.
 
+import Dispatch
 import Glibc
+import PikoEngine
 import Testing
 
 struct SocketFailure: Error, CustomStringConvertible {
     let description: String
 
     init(_ call: String) { description = "\(call): \(String(cString: strerror(errno)))" }
+}
+
+extension EventLoop {
+    /// Blocks the loop while `body` runs, so that none of its timeouts can expire between the steps of `body`.
+    func whilePaused<Result>(_ body: () throws -> Result) rethrows -> Result {
+        let paused = DispatchSemaphore(value: 0)
+        let resumed = DispatchSemaphore(value: 0)
+        post {
+            paused.signal()
+            resumed.wait()
+        }
+        paused.wait()
+        defer { resumed.signal() }
+        return try body()
+    }
 }
 
 /// One end of a TCP connection, or a listening socket.

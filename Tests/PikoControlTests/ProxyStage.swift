@@ -19,20 +19,23 @@ final class Stage {
 
     var moves: Int { moved.value.load(ordering: .relaxed) }
 
+    /// A timeout in milliseconds that is longer than any test waits.
+    static let never: UInt64 = 600_000
+
     static func run(
-        loops: Int = 1, timeout: UInt64 = 5000, headTimeout: UInt64 = 10_000, servicePort: UInt16? = nil,
-        heads: ByteBudget = ByteBudget(bytes: SystemLimits.current.heads),
+        loops: Int = 1, timeout: UInt64 = never, headTimeout: UInt64 = never, drainIdleTimeout: UInt64 = never,
+        servicePort: UInt16? = nil, heads: ByteBudget = ByteBudget(bytes: SystemLimits.current.heads),
         policies: @escaping @Sendable (EventLoop) -> [any Policy] = { _ in [] }, _ body: (Stage) throws -> Void
     ) throws {
+        let timeouts = Timeouts(response: timeout, head: headTimeout, drainIdle: drainIdleTimeout)
         let stage = try Stage(
-            loops: loops, timeout: timeout, headTimeout: headTimeout, servicePort: servicePort, heads: heads,
-            policies: policies)
+            loops: loops, timeouts: timeouts, servicePort: servicePort, heads: heads, policies: policies)
         defer { stage.end() }
         try body(stage)
     }
 
     private init(
-        loops count: Int, timeout: UInt64, headTimeout: UInt64, servicePort: UInt16?, heads: ByteBudget,
+        loops count: Int, timeouts: Timeouts, servicePort: UInt16?, heads: ByteBudget,
         policies: @escaping @Sendable (EventLoop) -> [any Policy]
     ) throws {
         service = try TestSocket.listening()
@@ -46,8 +49,8 @@ final class Stage {
             try loops[index].start()
             let listening = loops[index].sync {
                 let corner = Corner(
-                    index: index, loop: loops[index], corners: corners, timeout: timeout, headTimeout: headTimeout,
-                    target: target, heads: heads, policies: policies(loops[index]), moved: moved)
+                    index: index, loop: loops[index], corners: corners, timeouts: timeouts, target: target,
+                    heads: heads, policies: policies(loops[index]), moved: moved)
                 corners[index].value = corner
                 return index == 0 ? corner.listen() : 0
             }
@@ -56,6 +59,16 @@ final class Stage {
     }
 
     func connect() throws -> TestSocket { try TestSocket.connected(to: port) }
+
+    /// Connects a client whose first bytes have arrived when the proxy accepts it and starts its timeouts.
+    func connect(sending text: String, halfClosing: Bool = false) throws -> TestSocket {
+        try loops[0].whilePaused {
+            let client = try connect()
+            try client.send(text)
+            if halfClosing { client.shut() }
+            return client
+        }
+    }
 
     /// Accepts the next connection from the proxy.
     func acceptFresh() throws -> TestSocket { try service.accept() }
@@ -93,6 +106,13 @@ final class Stage {
     }
 }
 
+/// In milliseconds.
+struct Timeouts {
+    let response: UInt64
+    let head: UInt64
+    let drainIdle: UInt64
+}
+
 final class Counter: Sendable {
     let value = Atomic<Int>(0)
 }
@@ -107,18 +127,18 @@ final class Corner {
     private let moved: Counter
 
     init(
-        index: Int, loop: EventLoop, corners: [LoopBound<Corner>], timeout: UInt64, headTimeout: UInt64, target: UInt16,
+        index: Int, loop: EventLoop, corners: [LoopBound<Corner>], timeouts: Timeouts, target: UInt16,
         heads: ByteBudget, policies: [any Policy], moved: Counter
     ) {
         self.loop = loop
         let log = Log(sink: LogSink(configuration: LogConfiguration()) { _ in true })
         pool = ConnectionPool(
-            ConnectionPoolSettings(host: "127.0.0.1", port: target, dialTimeout: 1000), loop: loop, log: log)
+            ConnectionPoolSettings(host: "127.0.0.1", port: target, dialTimeout: Stage.never), loop: loop, log: log)
         var settings = HTTPProxySettings()
-        settings.timeout = timeout
-        settings.readHeaderTimeout = headTimeout
+        settings.timeout = timeouts.response
+        settings.readHeaderTimeout = timeouts.head
         settings.headLimits = HeadLimits(bytes: 100_000)
-        settings.drainIdleTimeout = 300
+        settings.drainIdleTimeout = timeouts.drainIdle
         let provider: any UpstreamProvider =
             corners.count == 1 ? pool : RestlessProvider(pool, index: index, loops: corners.count)
         self.corners = corners

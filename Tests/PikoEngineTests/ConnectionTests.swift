@@ -229,7 +229,6 @@ import Testing
         defer { withExtendedLifetime(full) {} }
         try withLoops { loops in
             let (done, seen) = (Signal(), Seen())
-            let start = ContinuousClock.now
             loops[0].post {
                 let listener = try! Listener.listen(at: SocketAddress(host: "127.0.0.1", port: 0)!, on: loops[0]) {
                     let server = Script()
@@ -237,7 +236,8 @@ import Testing
                     $0.handler = server
                     $0.startReading()
                 }
-                Dialer.dial([swallowing, listener.address!], timeout: 5000, on: loops[0]) {
+                // The timeout is longer than the test waits, so the dialer must not wait for the first address.
+                Dialer.dial([swallowing, listener.address!], timeout: 600_000, on: loops[0]) {
                     if case .success(let connection) = $0 {
                         seen.text = connection.peerAddress?.description ?? ""
                         connection.close()
@@ -248,7 +248,7 @@ import Testing
                 }
             }
             #expect(done.wait())
-            #expect(seen.text == "127.0.0.1:\(seen.numbers[0])" && start.duration(to: .now) < .milliseconds(2000))
+            #expect(seen.text == "127.0.0.1:\(seen.numbers[0])")
         }
     }
 

@@ -6,12 +6,12 @@ import Dispatch
 import PikoEngine
 import Testing
 
-/// Waits on the test's thread for something on a loop; returns false after ten seconds.
+/// Waits on the test's thread for something on a loop; returns false after a minute.
 final class Signal: Sendable {
     private let semaphore = DispatchSemaphore(value: 0)
     func fire() { semaphore.signal() }
     func wait(_ count: Int = 1) -> Bool {
-        (0..<count).allSatisfy { _ in semaphore.wait(timeout: .now() + 10) == .success }
+        (0..<count).allSatisfy { _ in semaphore.wait(timeout: .now() + 60) == .success }
     }
 }
 

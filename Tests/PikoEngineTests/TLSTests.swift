@@ -146,25 +146,22 @@ struct TestCertificates {
         try withLoops { loops in
             let (done, seen) = (Signal(), Seen())
             loops[0].post {
-                let listener = try! listen(loops[0], server, timeout: 100) {
-                    seen.errors.append($0)
-                    done.fire()
-                }
-                for words in ["", "GET / HTTP/1.1\r\n\r\n"] {
+                for (words, timeout) in [("", UInt64(100)), ("GET / HTTP/1.1\r\n\r\n", 600_000)] {
+                    let listener = try! listen(loops[0], server, timeout: timeout) {
+                        seen.errors.append($0)
+                        done.fire()
+                    }
                     let script = Script.collecting(seen)
-                    script.onClose = { _ in done.fire() }
+                    script.onClose = { _ in
+                        listener.close()
+                        done.fire()
+                    }
                     script.onOpen = {
                         $0.startReading()
                         $0.write(words)
                     }
                     _ = try! Connection.dial(listener.address!, timeout: 5000, on: loops[0], handler: script)
                 }
-                let last = Box<PikoEngine.Timer>()
-                last.value = PikoEngine.Timer(on: loops[0]) {
-                    listener.close()
-                    last.value = nil
-                }
-                last.value?.arm(50)
             }
             #expect(done.wait(4))
             #expect(seen.text == "no\n")

@@ -51,7 +51,7 @@ import Testing
             }
             nest.kill(second)
             #expect(comesTrue { first.belief("second")?.status == .unreachable })
-            #expect(told.wait(timeout: .now() + 5) == .success)
+            #expect(told.wait(timeout: .now() + 60) == .success)
         }
     }
 
@@ -63,14 +63,14 @@ import Testing
             #expect(comesTrue { first.belief("second") != nil && second.belief("first") != nil })
             let left = DispatchSemaphore(value: 0)
             try nest.ask(second) { $0.leave { left.signal() } }
-            #expect(left.wait(timeout: .now() + 5) == .success)
+            #expect(left.wait(timeout: .now() + 60) == .success)
             #expect(first.belief("second")?.status == .left)
             #expect(second.belief("second")?.status == .left)
             try nest.ask(second) { $0.leave { left.signal() } }
-            #expect(left.wait(timeout: .now() + 5) == .success, "once more is no harm")
+            #expect(left.wait(timeout: .now() + 60) == .success, "once more is no harm")
             let alone = try nest.start("alone")
             try nest.ask(alone) { $0.leave { left.signal() } }
-            #expect(left.wait(timeout: .now() + 5) == .success)
+            #expect(left.wait(timeout: .now() + 60) == .success)
         }
     }
 
@@ -94,7 +94,7 @@ import Testing
             let began = EventLoop.nanoseconds
             try nest.ask(node) { $0.leave { left.signal() } }
             let taken = try silent.accept()
-            #expect(left.wait(timeout: .now() + 5) == .success)
+            #expect(left.wait(timeout: .now() + 60) == .success)
             #expect(EventLoop.nanoseconds - began >= 900_000_000)
             _ = taken
         }
@@ -112,7 +112,7 @@ import Testing
             for wrong in ["GET / HTTP/1.1\r\n\r\n", "\u{3}\u{1}", "\u{7f}\u{0}"] {
                 let other = try TestSocket.connected(to: node.port)
                 try other.send(wrong)
-                #expect((try? other.readToEnd()) ?? "" == "")
+                #expect((try? other.read(1)) == nil)
             }
             #expect(try nest.ask(node) { $0.counters.malformed } == 3)
         }
@@ -143,9 +143,9 @@ import Testing
     func crowd() throws {
         try GossipNest.run { nest in
             let node = try nest.start("node")
-            let crowd = try (0..<128).map { _ in try TestSocket.connected(to: node.port) }
-            let refused = try TestSocket.connected(to: node.port)
-            #expect(refused.endsByReset())
+            // All at once: after two seconds, the oldest connection would be closed instead.
+            let crowd = try nest.loop.whilePaused { try (0...128).map { _ in try TestSocket.connected(to: node.port) } }
+            #expect(crowd[128].endsByReset())
             #expect(try comesTrue { try nest.ask(node) { $0.counters.rejected } == [.bound: 1] })
             let second = try nest.start("second", joining: [node.address])
             #expect(comesTrue { second.belief("node") != nil }, "by packets")
@@ -185,10 +185,9 @@ import Testing
                 door.value = GossipDoor(on: loop) { over.signal() }
                 return door.value?.port ?? 0
             }
-            let caller = try TestSocket.connected(to: try #require(port))
-            try caller.send([3, 0])
+            let caller = try GossipDoor.connect(to: try #require(port), on: loop, sending: [3, 0])
             #expect(caller.endsByReset())
-            #expect(over.wait(timeout: .now() + 5) == .success)
+            #expect(over.wait(timeout: .now() + 60) == .success)
             #expect(door.sync { $0.seen } == [.late])
             loop.sync {
                 door.value?.close()
@@ -207,9 +206,9 @@ import Testing
                 door.value = GossipDoor(answering: [UInt8](repeating: 0, count: 32 << 20), on: loop) { over.signal() }
                 return door.value?.port ?? 0
             }
-            let caller = try TestSocket.connected(to: try #require(port))
-            try caller.send(GossipMessage.join(from: GossipPeer(id: "p", address: "127.0.0.1:1"), [], []).bytes)
-            #expect(over.wait(timeout: .now() + 10) == .success)
+            let join = GossipMessage.join(from: GossipPeer(id: "p", address: "127.0.0.1:1"), [], []).bytes
+            let caller = try GossipDoor.connect(to: try #require(port), on: loop, sending: join)
+            #expect(over.wait(timeout: .now() + 60) == .success)
             #expect(door.sync { $0.seen } == [.late])
             withExtendedLifetime(caller) {}
             loop.sync {
@@ -290,6 +289,15 @@ private final class GossipDoor {
                 onClosed()
             }
             stream.onRejected = { [unowned self] in seen.append($0) }
+        }
+    }
+
+    /// The bytes have arrived before the timeout begins.
+    static func connect(to port: UInt16, on loop: EventLoop, sending bytes: [UInt8]) throws -> TestSocket {
+        try loop.whilePaused {
+            let caller = try TestSocket.connected(to: port)
+            try caller.send(bytes)
+            return caller
         }
     }
 

@@ -42,7 +42,7 @@ import Testing
             held.value?.ask()
             held.value?.ask()
         }
-        #expect(mainThread.wait(atMost: 10_000) { seen.sync { $0.count } == 1 })
+        #expect(mainThread.wait(atMost: 60_000) { seen.sync { $0.count } == 1 })
         let answer = seen.sync { $0.first.map { ($0.addresses, $0.fresh) } } ?? nil
         #expect(answer?.0 == ["10.0.0.1:1", "[::1]:2"])
         #expect(answer?.1 == ["10.0.0.1:1", "[::1]:2"])

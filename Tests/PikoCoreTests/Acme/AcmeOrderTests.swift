@@ -153,7 +153,10 @@ struct AcmeOrderTests {
         #expect(talk.step == .wait(seconds: 7))
         talk.answer("order", status: 0, text: "ca: timed out")
         talk.problem("order", 409, "alreadyReplaced")
-        guard case .send(let last) = talk.step else { return }
+        guard case .send(let last) = talk.step else {
+            Issue.record("expected a request, got \(talk.step)")
+            return
+        }
         #expect(last.payload == "{\"identifiers\":[{\"type\":\"dns\",\"value\":\"a.example.com\"}]}")
         talk.makeOrder()
         talk.authorize("valid")

@@ -56,7 +56,8 @@ struct CertificateCareTests {
             world.run(seconds: 300)
             world.restart(0, politely: true)
         }
-        #expect(world.begun.isEmpty && world.reports.allSatisfy { $0.reason.contains("no space left") })
+        #expect(world.begun.isEmpty && !world.reports.isEmpty)
+        #expect(world.reports.allSatisfy { $0.reason.contains("no space left") })
         world.members[0].isDiskFull = false
         world.run(seconds: 1200)
         #expect(world.issued.count == 1)
