@@ -89,10 +89,10 @@ def test_three_nodes_find_each_other_through_one_seed(three):
 def test_every_node_knows_the_endpoint_and_upstream_counts_of_the_others(piko, three, service):
     agents = [piko.agent("http", three[0], "web", service.addr), piko.agent("tcp", three[0], "db", service.addr)]
     for node in three:
-        eventually(lambda: (listed(node, "one")["endpoints"], listed(node, "one")["upstreams"]) == (2, 2), 3)
+        eventually(lambda: (listed(node, "one")["endpoints"], listed(node, "one")["upstreams"]) == (2, 2))
     agents[1].stop()
     for node in three:
-        eventually(lambda: (listed(node, "one")["endpoints"], listed(node, "one")["upstreams"]) == (1, 1), 3)
+        eventually(lambda: (listed(node, "one")["endpoints"], listed(node, "one")["upstreams"]) == (1, 1))
 
 
 def test_a_killed_node_becomes_unreachable_and_can_rejoin_under_its_name(piko, three):
@@ -110,13 +110,13 @@ def test_a_node_that_stops_is_listed_as_left(three):
     one, two, ending = three
     ending.stop()
     for node in (one, two):
-        eventually(lambda: members(node)["three"] == "left", 2)
+        eventually(lambda: members(node)["three"] == "left")
 
 
 def test_a_node_that_left_can_rejoin_under_its_name(piko, three):
     one, two, ending = three
     ending.stop()
-    eventually(lambda: members(one)["three"] == "left", 2)
+    eventually(lambda: members(one)["three"] == "left")
     again = restart(piko, ending, "three", "--cluster.join", two.gossip)
     all_active([one, two, again])
 
@@ -140,7 +140,7 @@ def test_a_node_is_ready_once_it_has_joined(piko):
     )
     assert early.ask("/ready").status == 503
     piko.server("--cluster.gossip.bind-addr", gossip)
-    eventually(lambda: early.ready, 5)
+    eventually(lambda: early.ready)
 
 
 def listening(node):
@@ -286,14 +286,16 @@ def message(kind, *parts):
     return bytes([kind, 0]) + b"".join(msgpack.packb(part, use_bin_type=False) for part in parts)
 
 
-def recorded(name):
-    return bytes.fromhex(VECTORS[name]["hex"])
+def recorded(name, peer):
+    """A recorded message with the peer's address as its sender's. Both addresses have the same length."""
+    sender = {"node-a": b"127.0.0.1:28003", "node-b": b"127.0.0.1:28103"}[peer.name]
+    return bytes.fromhex(VECTORS[name]["hex"]).replace(sender, peer.addr.encode())
 
 
 def test_recorded_piko_0_9_messages_can_join_query_and_leave(piko):
     node = start(piko, "node-a")
-    with Peer("node-b", 28103) as peer:
-        _, (header, delta) = peer.ask(node, recorded("join request accepted by the Go node"))
+    with Peer("node-b", free_port()) as peer:
+        _, (header, delta) = peer.ask(node, recorded("join request accepted by the Go node", peer))
         assert header == {"node_id": "node-a", "addr": node.gossip}
         own = next(item for item in delta if item["id"] == "node-a")
         assert [entry["value"] for entry in own["entries"] if entry["key"] in ("proxy_addr", "admin_addr")] == [
@@ -307,8 +309,8 @@ def test_recorded_piko_0_9_messages_can_join_query_and_leave(piko):
             1,
             2,
         )
-        peer.prove(node, recorded("digest request answered by the Go node"))
-        peer.send(node, recorded("digest request answered by the Go node"))
+        peer.prove(node, recorded("digest request answered by the Go node", peer))
+        peer.send(node, recorded("digest request answered by the Go node", peer))
         delta = peer.hear(2, lambda values: len(values) > 1)
         assert delta[1]["node_id"] == "node-a" and [entry["key"] for entry in delta[2:4]] == [
             "proxy_addr",
@@ -328,9 +330,9 @@ def test_recorded_piko_0_9_messages_can_join_query_and_leave(piko):
 
 def test_recorded_piko_0_9_replies_are_understood(piko):
     """A node joins a peer that replies with recorded messages of Piko 0.9."""
-    with socket.create_server(("127.0.0.1", 28003)) as listener, Peer("node-a", 28003) as peer:
+    with Peer("node-a", free_port()) as peer, socket.create_server(address(peer.addr)) as listener:
         listener.settimeout(10)
-        node = start(piko, "node-b", "--cluster.join", "127.0.0.1:28003", wait=False)
+        node = start(piko, "node-b", "--cluster.join", peer.addr, wait=False)
         connection, _ = listener.accept()
         with connection:
             connection.settimeout(10)
@@ -344,16 +346,16 @@ def test_recorded_piko_0_9_replies_are_understood(piko):
                 and digest[0]["left"] is False
             )
             assert [entry["key"] for entry in delta[0]["entries"]][:2] == ["proxy_addr", "admin_addr"]
-            connection.sendall(recorded("join reply of the Go node"))
+            connection.sendall(recorded("join reply of the Go node", peer))
             assert connection.recv(1) == b""
         eventually(lambda: node.ready)
         known = listed(node, "node-a")
         assert (known["status"], known["proxy_addr"], known["endpoints"]) == ("active", "127.0.0.1:28000", 1)
         mine = {"id": "node-a", "addr": peer.addr, "version": 3, "left": False}
         assert peer.hear(1, lambda values: values[0]["request"] and mine in values)
-        peer.send(node, recorded("digest request"))
+        peer.send(node, recorded("digest request", peer))
         assert peer.hear(2)[0]["node_id"] == "node-b"
-        peer.ask(node, recorded("leave request"))
+        peer.ask(node, recorded("leave request", peer))
         assert members(node)["node-a"] == "left"
 
 
@@ -363,8 +365,8 @@ def test_a_node_with_rules_names_the_nodes_that_do_not_check_them(piko, tmp_path
     rules.write_text('access: [{endpoints: ["*"], allow: [everyone]}]\n')
     node = start(piko, "strict", "--config.path", rules)
     start(piko, "also-strict", "--config.path", rules, "--cluster.join", node.gossip)
-    with Peer("node-b", 28103) as original, Peer("first") as first:
-        original.ask(node, recorded("join request accepted by the Go node"))
+    with Peer("node-b", free_port()) as original, Peer("first") as first:
+        original.ask(node, recorded("join request accepted by the Go node", original))
         keys = {"proxy_addr": "127.0.0.1:1", "admin_addr": "127.0.0.1:2", "_internal:member": "x"}
         entries = [
             {"key": key, "value": value, "version": number, "internal": key.startswith("_"), "deleted": False}
