@@ -207,7 +207,7 @@ def test_frames_after_fin_do_no_harm(arena, what):
                 agent.session.send_frame(*more[what])
         except OSError:
             pass
-        finished(client)
+        assert finished(client) == 200
 
 
 @pytest.mark.parametrize(
@@ -362,7 +362,7 @@ def test_an_agent_that_never_grants_window_stalls_only_itself(arena):
         before = rss(arena.node.pid)
         clients = []
         for _ in range(8):
-            client = Client(arena.node.proxy, 3)
+            client = Client(arena.node.proxy)
             clients.append(client)
             client.send(b"POST / HTTP/1.1\r\nHost: a\r\nX-Piko-Endpoint: bad\r\nContent-Length: 100000000\r\n\r\n")
             client.wire.settimeout(0.3)
@@ -444,12 +444,12 @@ def test_a_response_head_that_arrives_too_slowly_is_a_504(piko):
         agent.session.wait(lambda: opened(agent))
         stream = opened(agent)[0]
         agent.session.send_frame(DATA, ACK, stream, body=b"HTTP/1.1 200 OK\r\n")
-        start = time.monotonic()
-        try:
-            while time.monotonic() - start < 3 and agent.session.send_frame(DATA, 0, stream, body=b"a: b\r\n") is None:
-                time.sleep(0.02)
-        except OSError:
-            pass
+
+        def is_reset():
+            agent.session.send_frame(DATA, 0, stream, body=b"a: b\r\n")
+            return any(frame.stream == stream and frame.flags & RST for frame in agent.session.frames)
+
+        eventually(is_reset, what="a timeout while header fields keep arriving")
         assert client.response().status == 504
     node.counts('piko_proxy_requests_total{status="504",method="GET"}')
 
@@ -483,18 +483,13 @@ def test_a_response_for_a_client_that_left_is_discarded(arena):
     with arena.bad() as agent:
         client, stream = arena.stream(agent)
         client.leave()
+        agent.session.wait(lambda: any(frame.stream == stream and frame.flags & RST for frame in agent.session.frames))
         other, fresh = arena.stream(agent)
-        try:
-            for _ in range(10):
-                agent.session.send_frame(DATA, ACK, stream, body=RESPONSE)
-            agent.session.send_frame(DATA, ACK | FIN, fresh, body=RESPONSE.replace(b"hello", b"fresh"))
-        except OSError:
-            pass
-        try:
-            answer = other.response().body
-            assert answer == b"fresh" or b"upstream unreachable" in answer
-        except (Ended, ConnectionError):
-            pass
+        assert fresh != stream
+        for _ in range(10):
+            agent.session.send_frame(DATA, ACK, stream, body=RESPONSE)
+        agent.session.send_frame(DATA, ACK | FIN, fresh, body=RESPONSE.replace(b"hello", b"fresh"))
+        assert other.response().body == b"fresh"
         arena.good()
 
 

@@ -43,7 +43,7 @@ class Arena:
             except TimeoutError:
                 raise
             except (Ended, OSError):
-                return self.session.wait_over(5)  # the tunnel was already closing
+                return self.session.wait_over()  # the tunnel was already closing
         eventually(attempt, 30, "the agent serving again")
 
     def close(self):
@@ -217,7 +217,6 @@ def test_a_text_message_ends_the_tunnel(arena):
 def test_malformed_websocket_frames_close_only_the_tunnel(arena, bytes):
     session = arena.session
     session.ws.send_raw(bytes)
-    session.ws.wire.shut()
     session.wait_over()
 
 
