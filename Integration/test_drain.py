@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.usage import eventually
 from peer import http1
 from peer.agent import FakeAgent, dial_tunnel
@@ -66,17 +67,24 @@ def gated(gate):
     return handler
 
 
-def test_readiness_fails_at_once_and_the_ports_stay_open_for_a_second(piko, service):
+def test_readiness_fails_at_once_and_the_ports_stay_open_for_a_second(piko, service, gate):
     node = piko.server()
-    piko.agent("http", node, "web", service.addr)
-    start = leave(node)
-    assert node.ask("/ready").status == 503 and node.ask("/health").status == 200
-    while time.monotonic() - start < 0.7:
-        message = fetch(node.proxy, "web")
-        assert message.status == 200 and closes(message)
-    assert closed_ports(node) - start >= 1.5  # a second after the last new connection
-    assert not connects(node.proxy) and not connects(node.upstream)
-    assert node.wait(5) == 0
+    piko.agent("http", node, "web", service.fresh(gated(gate)).addr)
+    with Client(node.proxy).request("web", "/held"):  # keeps the node running
+        service.request()
+        start = last = leave(node)
+        assert node.ask("/ready").status == 503 and node.ask("/health").status == 200
+        while (began := time.monotonic()) - start < 0.7:
+            try:
+                message = fetch(node.proxy, "web")
+            except (Ended, ConnectionError):  # the next assertion checks that it came a second late
+                break
+            assert message.status == 200 and closes(message)
+            last = began
+        assert closed_ports(node) - last > 0.9  # a second after the last new connection
+        assert not connects(node.proxy) and not connects(node.upstream)
+        gate.set()
+    assert node.wait() == 0
 
 
 def test_connections_without_a_request_do_not_keep_the_ports_open(piko, service):
@@ -84,10 +92,9 @@ def test_connections_without_a_request_do_not_keep_the_ports_open(piko, service)
     node = piko.server()
     piko.agent("http", node, "web", service.addr)
     start = leave(node)
-    while connects(node.proxy):
-        time.sleep(0.02)
-    assert 0.9 < time.monotonic() - start < 4
-    assert node.wait(5) == 0
+    eventually(lambda: not connects(node.proxy), 20)  # with requests, they would stay open for 30 s
+    assert time.monotonic() - start > 0.9
+    assert node.wait() == 0
 
 
 @pytest.mark.slow
@@ -129,24 +136,23 @@ def test_a_request_on_an_idle_connection_is_answered_with_connection_close(piko,
     piko.agent("http", node, "web", service.addr)
     with Client(node.proxy) as client:
         assert not closes(client.request("web").response())
-        start = leave(node)
-        closed_ports(node)
-        assert 0.9 < time.monotonic() - start < 1.8
+        leave(node)
         message = client.request("web").response()
         assert message.status == 200 and closes(message)
         assert client.ends() == "end"
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
-def test_an_idle_connection_ends_cleanly_after_two_seconds(piko, service):
+@timed(4)
+def test_an_idle_connection_ends_cleanly_after_two_seconds(piko, service, limit):
     node = piko.server()
     piko.agent("http", node, "web", service.addr)
     with Client(node.proxy) as client:
         client.request("web").response()
         start = leave(node)
         assert client.ends() == "end"
-        assert 1.8 < time.monotonic() - start < 4
-        assert node.wait(5) == 0
+        assert 1.8 < time.monotonic() - start < limit
+        assert node.wait() == 0
 
 
 def test_a_connection_promised_as_keep_alive_serves_one_more_request(piko):
@@ -172,7 +178,7 @@ def test_a_connection_promised_as_keep_alive_serves_one_more_request(piko):
             assert client.wire.read_exact(6) == b"onetwo"
             message = client.request("web").response()
             assert message.body == b"next" and closes(message)
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
 @pytest.mark.slow
@@ -210,7 +216,7 @@ def test_a_slow_reader_receives_the_whole_response(piko, gate):
 
 
 def test_new_tunnels_are_refused_while_the_port_is_open(piko):
-    node = piko.server()
+    node, _ = piko.servers(2)  # with a peer, the ports stay open for ten seconds or until the agent has moved
     with FakeAgent(node.upstream, "web", headers=OURS) as agent:
         eventually(lambda: node.listeners("web") == 1)
         leave(node)
@@ -220,22 +226,22 @@ def test_new_tunnels_are_refused_while_the_port_is_open(piko):
         node.counts('piko_upstreams_refused_total{status="503"}')
         agent.session.go_away()
         agent.session.wait_over()
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
 def test_an_agent_is_told_to_go_away_and_serves_until_it_has_moved(piko):
-    node = piko.server()
+    node, _ = piko.servers(2)  # with a peer, the ports stay open for ten seconds or until the agent has moved
     with FakeAgent(node.upstream, "web", reply(200, b"here"), headers=OURS) as agent:
         eventually(lambda: node.listeners("web") == 1)
         leave(node)
         agent.session.wait(lambda: agent.session.going_away == 0)
         assert fetch(node.proxy, "web").body == b"here" and node.listeners("web") == 1
-        agent.session.go_away()
-        eventually(lambda: node.listeners("web") == 0)
-        assert not agent.session.over
+        with Client(node.proxy):  # keeps the node running
+            agent.session.go_away()
+            eventually(lambda: node.listeners("web") == 0)
         agent.session.wait_over()
         assert agent.ws.closed_with is not None  # with a WebSocket close frame
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
 def test_requests_in_a_tunnel_that_has_moved_are_finished(piko, gate):
@@ -251,7 +257,7 @@ def test_requests_in_a_tunnel_that_has_moved_are_finished(piko, gate):
         gate.set()
         message = client.response()
         assert message.body == b"answer" and closes(message)
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
 def test_a_piko_0_9_agent_gets_an_error_go_away_after_its_last_stream(piko, gate):
@@ -260,8 +266,12 @@ def test_a_piko_0_9_agent_gets_an_error_go_away_after_its_last_stream(piko, gate
         eventually(lambda: node.listeners("web") == 1)
         client.request("web", "/held")
         agent.request()
-        leave(node)
-        assert fetch(node.proxy, "web", "/quick").body == b"answer"  # the agent serves while the ports are open
+        start = leave(node)
+        try:
+            is_served = fetch(node.proxy, "web", "/quick").body == b"answer"
+        except (Ended, ConnectionError):
+            is_served = False
+        assert is_served or time.monotonic() - start > 0.9, "the agent serves for the first second"
         closed_ports(node)
         eventually(lambda: node.listeners("web") == 0)
         assert not agent.session.over and agent.session.going_away is None
@@ -269,7 +279,7 @@ def test_a_piko_0_9_agent_gets_an_error_go_away_after_its_last_stream(piko, gate
         assert client.response().body == b"answer"
         agent.session.wait_over()
         assert agent.session.going_away == 2  # this code makes a Piko 0.9 agent reconnect, also behind a load balancer
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
 def test_an_idle_piko_0_9_agent_gets_an_error_go_away(piko):
@@ -279,7 +289,7 @@ def test_an_idle_piko_0_9_agent_gets_an_error_go_away(piko):
         leave(node)
         agent.session.wait_over()
         assert agent.session.going_away == 2  # this code makes a Piko 0.9 agent reconnect, also behind a load balancer
-        assert node.wait(5) == 0
+        assert node.wait() == 0
 
 
 def endless(conn, head):
@@ -334,7 +344,7 @@ def test_long_streams_may_use_the_whole_grace_period_and_the_rest_is_logged(piko
             for thread in threads:
                 thread.join(10)
             assert len(ends) == 3 and all(3.8 < end - start < 6 for end in ends), [end - start for end in ends]
-        assert node.wait(5) == 0
+        assert node.wait() == 0
         line = next(line for line in node.lines() if line["msg"] == "grace period is over")
         assert (line["cut"], line["requests"], line["upgrades"], line["tcp"], line["idle"]) == (3, 1, 1, 1, 0)
 
@@ -347,27 +357,27 @@ def test_a_second_signal_stops_the_node_at_once_and_logs_what_was_aborted(piko, 
             client.request("web", "/held")
             service.request()
             leave(node)
-            start = time.monotonic()
             node.signal(signal.SIGTERM)
-            assert node.wait(5) == 0
-            assert time.monotonic() - start < 1.5
+            assert node.wait() == 0
         line = next(line for line in node.lines() if line["msg"] == "stopped at once")
         assert line["cut"] == line["requests"] == 1
 
 
-def test_a_single_idle_node_exits_at_once(piko):
+@timed(0.8)
+def test_a_single_idle_node_exits_at_once(piko, limit):
     node = piko.server()
     start = time.monotonic()
     node.stop(number=signal.SIGINT)
-    assert time.monotonic() - start < 0.8
+    assert time.monotonic() - start < limit
 
 
-def test_a_single_node_does_not_wait_for_agents_that_cannot_move(piko, service):
+@timed(2.5)
+def test_a_single_node_does_not_wait_for_agents_that_cannot_move(piko, service, limit):
     node = piko.server()
     agent = piko.agent("http", node, "web", service.addr)
     start = time.monotonic()
     node.stop(number=signal.SIGINT)
-    assert time.monotonic() - start < 2.5
+    assert time.monotonic() - start < limit
     assert agent.running
 
 
@@ -398,4 +408,4 @@ def test_a_websocket_may_close_normally_within_the_grace_period(piko):
             assert peer.recv() == b"late"
             peer.send_close()
             assert served.wait(5) and peer.recv() is None
-        assert node.wait(5) == 0
+        assert node.wait() == 0

@@ -88,10 +88,10 @@ def test_agent_and_forward_send_their_tokens(bare, service):
 
 def test_a_fake_agent_is_disconnected_when_its_token_expires(bare):
     node = bare.server(*UPSTREAM, "--upstream.auth.leeway", "0s")
-    end = soon(1)
+    end = soon(3)
     with FakeAgent(node.upstream, "web", reply(), headers=[bearer(token(exp=end))]):
         eventually(lambda: node.listeners("web") == 1)
-        eventually(lambda: node.listeners("web") == 0, 6)
+        eventually(lambda: node.listeners("web") == 0)
         assert time.time() >= end - 0.05
     node.wait_line(lambda line: line["msg"] == "upstream token expired")
 
@@ -99,10 +99,10 @@ def test_a_fake_agent_is_disconnected_when_its_token_expires(bare):
 def test_leeway_puts_the_disconnect_off_and_a_flag_turns_it_off(bare):
     late = bare.server(*UPSTREAM, "--upstream.auth.leeway", "2s")
     never = bare.server(*UPSTREAM, "--upstream.auth.leeway", "0s", "--upstream.auth.disable-disconnect-on-expiry")
-    end = soon(1)
+    end = soon(3)
     with FakeAgent(late.upstream, "web", reply(), headers=[bearer(token(exp=end))]), \
             FakeAgent(never.upstream, "web", reply(), headers=[bearer(token(exp=end))]):
-        eventually(lambda: late.listeners("web") == 0 and time.time() > end, 8)
+        eventually(lambda: late.listeners("web") == 0 and time.time() > end)
         assert time.time() >= end + 1.95
         assert never.listeners("web") == 1
     assert refusal(never, bearer(token(exp=end))) == (401, "expired token")

@@ -84,17 +84,17 @@ def test_streams_and_upgrades_end_with_their_token(bare, streaming, nodes):
 def test_a_request_without_a_response_gets_a_401_when_its_token_expires(bare, streaming):
     node = bare.server(*PROXY)
     bare.agent("http", node, "web", streaming.addr)
-    answer = fetch(node.proxy, "web", "/silent", headers=[bearer(token(exp=soon(1)))])
+    answer = fetch(node.proxy, "web", "/silent", headers=[bearer(token(exp=soon(3)))])
     assert (answer.status, b"expired token" in answer.body) == (401, True)
     # A service may have acted on a POST, so its client must not believe that it can be repeated.
     with Client(node.proxy) as client, pytest.raises(Ended):
-        client.request("web", "/silent", "POST", [bearer(token(exp=soon(1)))], b"order").response()
+        client.request("web", "/silent", "POST", [bearer(token(exp=soon(3)))], b"order").response()
 
 
 def test_connections_outlive_their_token_if_the_port_allows_it(bare, streaming):
     node = bare.server(*PROXY, "--proxy.auth.disable-disconnect-on-expiry")
     bare.agent("http", node, "web", streaming.addr)
-    field = bearer(token(exp=soon(1)))
+    field = bearer(token(exp=soon(3)))
     with upgraded(node, field) as client:
         eventually(lambda: fetch(node.proxy, "web", "/", "HEAD", [field]).status == 401, 10)
         time.sleep(1.1)  # the connection is checked once in its first second
@@ -139,7 +139,7 @@ def test_a_forward_continues_its_connections_with_a_new_token(bare, service, tmp
     file = tmp_path / "token"
     file.write_text(token())
     forward = bare.forward(node, "db", "--connect.token-file", file)
-    file.write_text(token(exp=soon(2)))  # only now: a start can take longer than that
+    file.write_text(token(exp=soon(3)))  # only now: a start can take longer than that
     with Wire(connect(forward.addr)) as wire:
         wire.send(b"ping")
         number = wire.read_exact(4)

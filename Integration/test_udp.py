@@ -13,11 +13,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
+from harness.durations import timed
 from harness.piko import Node, Piko
 from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.tokens import SECRET, token
-from harness.usage import allocated, eventually, sockets
+from harness.usage import PATIENCE, allocated, eventually, sockets
 from peer.balancer import FakeBalancer
 from peer.client import fetch
 from peer.wire import address
@@ -84,13 +85,13 @@ def dropped(server: Node, reason: str) -> int:
 
 def answer(client: socket.socket, port: int, packet: bytes) -> bytes:
     """The first packets of a client may be lost while its way is made."""
-    client.settimeout(1)
+    client.settimeout(2)
     for _ in range(10):
         client.sendto(packet, ("127.0.0.1", port))
-        try:
-            return client.recv(65536)
-        except TimeoutError:
-            continue
+        with suppress(TimeoutError):
+            while client.recv(65536) != packet:  # a late answer to an earlier packet that was sent twice
+                pass
+            return packet
     raise AssertionError("no answer")
 
 
@@ -128,25 +129,22 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
     client.sendto(b"question", ("127.0.0.1", port))
     _, source = service.recvfrom(100)
 
+    packets = []
+
     def received() -> int:
-        client.settimeout(0.5)
-        count = 0
-        try:
-            while client.recv(2000):
-                count += 1
-        except TimeoutError:
-            return count
+        while select.select([client], [], [], 0)[0]:
+            packets.append(client.recv(2000))
+        return len(packets)
 
     for _ in range(50):
         service.sendto(b"x" * 1000, source)
-    count = received()
-    assert 1 <= count <= 4
-    eventually(lambda: dropped(server, "unproven") == 50 - count)
+    eventually(lambda: received() + dropped(server, "unproven") == 50)
+    assert 1 <= len(packets) <= 4
     client.sendto(b"thanks", ("127.0.0.1", port))
     assert service.recv(100) == b"thanks"
     for _ in range(50):
         service.sendto(b"x" * 1000, source)
-    assert received() > 20
+    eventually(lambda: received() > 25)
 
     # A forged second packet must not turn the service against the address either.
     client.setblocking(False)
@@ -241,7 +239,7 @@ def test_a_changed_rule_ends_the_sessions_that_it_no_longer_permits(piko: Piko, 
         ended.sendto(b"refused", ("127.0.0.1", port))
         kept.sendto(b"again", ("127.0.0.1", port))
         assert service.recvfrom(100) == (b"again", sources[1])
-        assert dropped(server, "refused") == 1
+        eventually(lambda: dropped(server, "refused") == 1)
         kept.sendto(bytes(100), address(server.upstream))
         eventually(lambda: dropped(server, "invalid") >= 1)
 
@@ -436,10 +434,11 @@ class Game:
         self.last = time.monotonic()
 
     def play(self, seconds: float) -> float:
-        """Returns the longest pause."""
-        self.longest = 0.0
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
+        """Plays for this long, and until the next answer. Returns the longest pause."""
+        self.longest, self.last = 0.0, time.monotonic()
+        end = self.last + seconds
+        while self.last < end:
+            assert time.monotonic() < end + PATIENCE, "no answer"
             self.socket.sendto(b"move", ("127.0.0.1", self.port))
             step = time.monotonic() + 0.02
             while time.monotonic() < step:
@@ -447,7 +446,7 @@ class Game:
                     self.socket.recv(100)
                     self.longest = max(self.longest, time.monotonic() - self.last)
                     self.last = time.monotonic()
-        return max(self.longest, time.monotonic() - self.last)
+        return self.longest
 
 
 def way(server: Node) -> list[str]:
@@ -455,7 +454,8 @@ def way(server: Node) -> list[str]:
     return [row["packets"] for row in json.loads(server.ask("/status/upstream/agents").body)]
 
 
-def test_packets_go_on_when_the_network_changes(piko: Piko, tmp_path) -> None:
+@timed(2)
+def test_packets_go_on_when_the_network_changes(piko: Piko, tmp_path, limit: float) -> None:
     port, upstream = free_port(), free_port()
     network = Network(upstream)
     config = with_port(tmp_path, port, "game")
@@ -466,27 +466,31 @@ def test_packets_go_on_when_the_network_changes(piko: Piko, tmp_path) -> None:
         with echo() as (service, seen):
             agent = piko.agent("udp", server, "game", service)
             game = Game(port)
-            game.play(0.5)
-            assert network.passed > 0
-            assert way(server) == ["udp"]
+
+            def takes(path: str) -> bool:
+                game.play(0.1)
+                return way(server) == [path]
+
+            eventually(lambda: takes("udp") and network.passed > 0)
             pauses = {}
             network.change_address()
             pauses["new address"] = game.play(2)
             network.is_blocked = True
             pauses["blocked"] = game.play(3)
             agent.wait_line(lambda line: line["msg"] == "packets take the tunnel")
-            assert way(server) == ["tunnel"]
+            eventually(lambda: takes("tunnel"))
             network.is_blocked, before = False, network.passed
             pauses["free again"] = game.play(2)
-            assert network.passed > before + 20
-            assert max(pauses.values()) <= 2, pauses
+            eventually(lambda: takes("udp") and network.passed > before + 20)
+            assert max(pauses.values()) <= limit, pauses
             assert len(seen) == 1, "it stays the same session"
     finally:
         network.close()
 
 
 @pytest.mark.parametrize("way", ["forward", "port"])
-def test_packets_go_on_when_a_node_is_killed(piko: Piko, tmp_path, way: str) -> None:
+@timed(2)
+def test_packets_go_on_when_a_node_is_killed(piko: Piko, tmp_path, way: str, limit: float) -> None:
     ports, nodes = [free_port(), free_port()], []
     for port in ports:
         config = tmp_path / f"{port}.yaml"
@@ -509,7 +513,7 @@ def test_packets_go_on_when_a_node_is_killed(piko: Piko, tmp_path, way: str) -> 
         nodes[0].checked = True
         if way == "port":
             game.port = ports[1]  # as a balancer would choose
-        assert game.play(4) <= 2
+        assert game.play(4) <= limit
 
 
 def test_a_forward_hears_that_the_agent_has_gone(piko: Piko) -> None:
@@ -523,7 +527,7 @@ def test_a_forward_hears_that_the_agent_has_gone(piko: Piko) -> None:
         agent.kill()
         agent.checked = True
         eventually(lambda: sum(line["msg"] == "connection ended" for line in forward.lines()) == 5)
-        server.stop(5)
+        server.stop()
 
 
 def test_a_port_leads_to_another_endpoint_after_a_reload(piko: Piko, tmp_path) -> None:
