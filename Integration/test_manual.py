@@ -14,6 +14,8 @@ import pytest
 import yaml
 from harness.certificates import Authority
 from harness.piko import ROOT, binary
+from harness.systemd import Machine
+from harness.tokens import SECRET
 
 pytestmark = [
     pytest.mark.plain("the pages have their own certificates"),
@@ -38,22 +40,13 @@ upstream: {auth: {hmac_secret_key: $AGENT_SECRET}}
 login: {issuer: https://accounts.google.com, client_id: piko, client_secret: $LOGIN_SECRET}
 access: [{endpoints: ["*"], allow: ["*@example.com"]}]
 """
-# As `piko agent install` writes it: the elements of a list are not indented.
-INSTALLED = """\
-connect:
-  url: https://piko.example.com
-  token_file: device.token
-listeners:
-- endpoint_id: device-*
-  addr: "3000"
-"""
+INSTALLED = "# /etc/piko/agent-device.yaml"
 # By the first line of a block: the command that reads the file, and what the file has before the block is pasted.
 FILES = {
     "# server.yaml": ("server", ""),
     "# server.yaml, with SSO": ("server", SSO),
     "# agent.yaml": ("agent start", 'listeners: [{endpoint_id: my-app, addr: "3000"}]\n'),
     "# forward.yaml": ("forward start", ""),
-    "# /etc/piko/agent-device.yaml": ("agent start", INSTALLED),
 }
 
 
@@ -95,7 +88,7 @@ def paste(block: str, file: str) -> str:
     return file + block
 
 
-@pytest.mark.parametrize("block", BLOCKS)
+@pytest.mark.parametrize("block", [block for block in BLOCKS if not block.values[0].startswith(INSTALLED)])
 def test_the_program_accepts_the_yaml_block(block: str, tmp_path: pathlib.Path, authority: Authority) -> None:
     name = block.partition("\n")[0]
     if name == "# compose.yaml":
@@ -122,6 +115,26 @@ def test_the_program_accepts_the_yaml_block(block: str, tmp_path: pathlib.Path, 
             [binary(), *command.split(), "--config.check"],
             check=False, cwd=tmp_path, env={**secrets, "NOTIFY_URL": url}, capture_output=True, text=True, timeout=50,
         )
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.namespaces
+@pytest.mark.usefixtures("own_tokens")
+@pytest.mark.parametrize("block", [block for block in BLOCKS if block.values[0].startswith(INSTALLED)])
+def test_the_yaml_block_works_in_the_file_that_install_writes(block: str, piko, service, tmp_path: pathlib.Path) -> None:
+    piko.tokens = None
+    (tmp_path / "key").write_text(piko.run("token", "--device", "device-*", "--hmac-secret-key", SECRET).out)
+    node = piko.server("--upstream.auth.hmac-secret-key", SECRET)
+    machine = Machine(tmp_path)
+    try:
+        flags = "--connect.url", node.upstream_url, "--connect.token-file", "key"
+        done = machine.piko("agent", "install", "http", "device-*", service.addr, *flags)
+        assert done.returncode == 0, done.stderr
+    finally:
+        machine.stop()
+    file = machine.files / "agent-device.yaml"
+    file.write_text(paste(block, file.read_text()))
+    done = machine.piko("agent", "start", "--config.path", "/etc/piko/agent-device.yaml", "--config.check")
     assert done.returncode == 0, done.stderr
 
 
