@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# The server of piko for Kubernetes. Agents run next to their services: see docs/kubernetes.md.
+# The server of piko for Kubernetes. Agents run next to their services: see docs/use-cases/kubernetes.md.
 apiVersion: v2
 name: piko
 description: A cluster of piko servers, which make services reachable that have no public address

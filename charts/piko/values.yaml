@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Default values of the chart, with all names of the chart of Piko 0.9. docs/kubernetes.md shows how to use them.
+# Default values of the chart, with all names of the chart of Piko 0.9. See docs/use-cases/kubernetes.md.
 
 # Number of nodes. With two or more, restarts and upgrades lose no request.
 replicaCount: 3
@@ -42,7 +42,7 @@ server:
   # For the other nodes, TCP and UDP.
   gossipPort: 8003
 
-# More keys for server.yaml, as docs/configuration.md lists them. They replace keys that the chart sets. Example:
+# More keys for server.yaml, from docs/reference/configuration.md. They replace keys that the chart sets. Example:
 #   config:
 #     log: {level: debug}
 #     proxy: {limits: {connections: 50000}}
