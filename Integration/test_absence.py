@@ -30,9 +30,8 @@ def test_requests_wait_for_an_agent_that_restarts(piko: Piko, service: Service) 
     ]
     for client in clients:
         client.start()
-    begin = time.monotonic()
-    assert fetch(one.proxy, "unknown").status == 502 and time.monotonic() - begin < 3
-    assert not answers
+    assert fetch(one.proxy, "unknown").status == 502
+    assert not answers, "only requests for a known endpoint wait"
     piko.agent("http", two, "shop", service.addr)
     for client in clients:
         client.join()

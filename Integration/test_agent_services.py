@@ -4,6 +4,7 @@
 
 import contextlib
 import os
+import signal
 import socket
 import threading
 import time
@@ -336,8 +337,10 @@ def test_a_client_that_half_closes_after_its_request_gets_its_response(piko):
         node = piko.server()
         piko.agent("http", node, "web", service.addr)
         with Client(node.proxy) as client:
+            node.signal(signal.SIGSTOP)  # an end that comes over 100 ms after the request counts as a disconnect
             client.request("web")
             client.wire.shut()
+            node.signal(signal.SIGCONT)
             closed.set()
             assert client.response().body == b"late"
             client.ends()

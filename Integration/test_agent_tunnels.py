@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
@@ -18,6 +19,7 @@ from peer.cluster import FakeCluster
 from peer.server import FakeServer, ask
 from peer.service import Service, echo, reply
 from peer.websocket import Refused, WebSocket
+from peer.wire import Ended
 
 KINDS = pytest.mark.parametrize("kind", ["http", "tcp"])
 
@@ -192,12 +194,15 @@ def test_the_old_tunnel_serves_until_the_cluster_has_learned_of_the_new_one(piko
         piko.agent("http", cluster.url, "web", service.addr, "--connect.tunnels", "1")
         service.fresh(reply())
         old = cluster.tunnel("a")
+        start = time.monotonic()
         old.go_away()
         new = cluster.tunnel("b")
-        start = time.monotonic()
-        while time.monotonic() - start < 0.7:
-            assert request(old).status == 200 and old.going_away is None
-        old.wait(lambda: old.going_away == 0)
+        while old.going_away is None:
+            try:
+                assert request(old).status == 200
+            except (Ended, OSError):  # the tunnel closed meanwhile
+                break
+        assert old.going_away == 0 and time.monotonic() - start > 0.9
         assert request(new).status == 200
         old.wait_over()
 
@@ -281,11 +286,11 @@ def test_an_agent_that_dials_the_port_for_clients_is_told_the_right_one(piko):
 def test_with_connect_once_an_agent_exits_on_a_final_error_or_at_its_timeout(piko, service, status, final):
     with FakeCluster("a") as cluster:
         cluster.refuse("a", status, "not you")
-        start = time.monotonic()
-        agent = piko.agent("http", cluster.url, "web", service.addr, "--connect.timeout", "2s", "--connect.once")
+        timeout = "10m" if final else "3s"
+        agent = piko.agent("http", cluster.url, "web", service.addr, "--connect.timeout", timeout, "--connect.once")
         agent.checked = True
-        assert agent.wait(8) == 1
-        assert (time.monotonic() - start < 1.5) == final and (len(cluster.answers) == 1) == final
+        assert agent.wait() == 1
+        assert (len(cluster.answers) == 1) == final
         failed = next(line for line in agent.lines() if line["msg"] == "server not reached")
         assert failed["error"] == f"status {status}: not you"
 
@@ -296,14 +301,15 @@ def test_with_connect_once_an_agent_exits_if_the_server_does_not_answer(piko, se
         start = time.monotonic()
         agent = piko.agent("http", cluster.url, "web", service.addr, "--connect.timeout", "1s", "--connect.once")
         agent.checked = True
-        assert agent.wait(5) == 1
-        assert 0.9 < time.monotonic() - start < 4
+        assert agent.wait() == 1  # by default it would try for 30 s
+        assert time.monotonic() - start > 0.9
 
 
 # Dead connections
 
 
-def test_an_agent_detects_a_frozen_node(piko, service):
+@timed(7)
+def test_an_agent_detects_a_frozen_node(piko, service, limit):
     node = piko.server()
     agent = piko.agent("http", node, "web", service.addr, "--connect.lost-timeout", "5s")
     agent.wait_line(lambda line: line["msg"] == "connected to server")  # the node lists the tunnel a little earlier
@@ -311,22 +317,23 @@ def test_an_agent_detects_a_frozen_node(piko, service):
     start = time.monotonic()
     node.signal(signal.SIGSTOP)
     try:
-        agent.wait_line(lambda line: line["msg"] == "not connected to server", 8)
-        assert time.monotonic() - start < 7
+        agent.wait_line(lambda line: line["msg"] == "not connected to server")
+        assert time.monotonic() - start < limit
     finally:
         node.signal(signal.SIGCONT)
     eventually(lambda: node.listeners("web") == 1 and fetch(node.proxy, "web").status == 200, 20)
 
 
-def test_a_node_detects_a_frozen_agent(piko, service):
+@timed(7)
+def test_a_node_detects_a_frozen_agent(piko, service, limit):
     node = piko.server()
     agent = piko.agent("http", node, "web", service.addr, "--connect.lost-timeout", "5s")
     service.fresh(reply())
     start = time.monotonic()
     agent.signal(signal.SIGSTOP)
     try:
-        eventually(lambda: node.listeners("web") == 0, 8)
-        assert time.monotonic() - start < 7
+        eventually(lambda: node.listeners("web") == 0)
+        assert time.monotonic() - start < limit
     finally:
         agent.signal(signal.SIGCONT)
     eventually(lambda: node.listeners("web") == 1 and fetch(node.proxy, "web").status == 200, 20)

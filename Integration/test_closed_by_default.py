@@ -171,6 +171,7 @@ def test_an_upgrade_to_h2c_never_reaches_a_service(piko, service):
     settings = [("Connection", "Upgrade, HTTP2-Settings"), ("Upgrade", "h2c"), ("HTTP2-Settings", "AAMAAABkAAQAAP__")]
     service.fresh(lambda conn, head: conn.reply(200, repr(head.fields).lower().encode()))
     seen = fetch(node.proxy, "web", headers=settings).body
+    assert b"x-piko-endpoint" in seen, "the service has answered"
     assert b"upgrade" not in seen and b"http2-settings" not in seen
 
 

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.piko import Piko
 from harness.tokens import SECRET, bearer, ec_key, forged, part, pem, rsa_key, token
 from harness.usage import eventually
@@ -174,11 +175,12 @@ GIANTS = {
 
 
 @pytest.mark.parametrize("name", GIANTS)
-def test_huge_and_deeply_nested_tokens_are_refused_cheaply(port, name):
+@timed(2)
+def test_huge_and_deeply_nested_tokens_are_refused_cheaply(port, name, limit):
     began = time.monotonic()
     status, _ = port.ask(bearer(GIANTS[name]))
     assert status == (431 if len(GIANTS[name]) > LONGEST[port.name] else 401)
-    assert time.monotonic() - began < 2
+    assert time.monotonic() - began < limit
 
 
 @pytest.mark.parametrize("query", ["access_token", "token", "authorization", "x-piko-authorization", "jwt"])

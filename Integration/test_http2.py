@@ -389,7 +389,7 @@ def idle_stream(piko, calls, timeout, seconds):
 
 
 def test_an_idle_grpc_stream_outlives_the_timeouts_for_http(piko, calls):
-    idle_stream(piko, calls, "300ms", 1.5)
+    idle_stream(piko, calls, "2s", 3)
 
 
 @pytest.mark.long
@@ -399,7 +399,7 @@ def test_a_grpc_stream_with_pings_may_be_idle_for_minutes(piko, calls):
 
 
 def test_a_grpc_client_may_pause_between_its_messages_but_not_within_one(piko):
-    node = piko.server("--proxy.http.idle-timeout", "300ms")
+    node = piko.server("--proxy.http.idle-timeout", "2s")
     with HTTP2Service(lambda request: [[(":status", "200")], request.body]) as service:
         piko.agent("http", node, "web", f"127.0.0.1:{service.port}", "--upstream-protocol", "h2c")
         browser = Browser(piko, node)

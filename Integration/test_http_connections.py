@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from peer import http1
 from peer.service import echo, reply
 from peer.wire import Ended, dressed
@@ -143,7 +144,7 @@ def test_an_agent_reuses_its_connections_to_the_service(http):
         client.request("web").response()
         before = http.service.count
         for _ in range(20):
-            client.request("web").response()
+            assert client.request("web").response().status == 200
     assert http.service.count - before <= 1
 
 
@@ -230,7 +231,8 @@ def test_bodies_in_both_directions_at_once(web):
 
 @pytest.mark.parametrize("how", ["close", "reset"])
 @pytest.mark.parametrize("stage", ["before the head", "in the body", "in the upload"])
-def test_a_client_that_leaves_closes_the_service_connection_within_a_second(web, stage, how):
+@timed(1)
+def test_a_client_that_leaves_closes_the_service_connection_within_a_second(web, stage, how, limit):
     started, ended = threading.Event(), []
 
     def handler(conn, head):
@@ -265,7 +267,7 @@ def test_a_client_that_leaves_closes_the_service_connection_within_a_second(web,
     left = time.monotonic()
     client.leave() if how == "close" else client.wire.reset()
     web.service.request()
-    assert ended[0] - left < 1.0
+    assert ended[0] - left < limit
 
 
 def test_one_client_that_leaves_does_not_disturb_another(web):

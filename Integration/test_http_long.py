@@ -21,9 +21,9 @@ BLOCK = os.urandom(MEBI)
 
 
 def events(web, seconds, gap):
-    """Server-sent events, one every `gap` seconds; each must arrive within half a second."""
+    """Server-sent events, one every `gap` seconds; each must arrive before the next one is sent."""
     count = int(seconds / gap)
-    sent = []
+    arrived = threading.Semaphore(0)
 
     def handler(conn, head):
         conn.send(
@@ -33,8 +33,8 @@ def events(web, seconds, gap):
         for number in range(count):
             time.sleep(gap)  # the pace of the events is what is tested
             event = b"id: %d\ndata: x\n\n" % number
-            sent.append(time.monotonic())
             conn.send(b"%x\r\n%s\r\n" % (len(event), event))
+            assert arrived.acquire(timeout=30)
         conn.send(b"0\r\n\r\n")
 
     web.serve(handler)
@@ -43,7 +43,7 @@ def events(web, seconds, gap):
         assert head.get("content-type") == b"text/event-stream"
         for number in range(count):
             assert http1.read_chunk(client.wire) == b"id: %d\ndata: x\n\n" % number
-            assert time.monotonic() - sent[number] < 0.5
+            arrived.release()
         assert http1.read_chunk(client.wire) == b""
 
 

@@ -80,7 +80,8 @@ REFUSED = [
 
 @pytest.mark.parametrize("head, status, method, path", REFUSED, ids=[str(number) for number in range(len(REFUSED))])
 def test_a_refused_head_is_logged_and_counted(piko, head, status, method, path):
-    node = piko.server("--proxy.http.max-header-bytes", "4096", "--proxy.http.read-header-timeout", "300ms")
+    timeout = "2s" if status == 408 else "10m"
+    node = piko.server("--proxy.http.max-header-bytes", "4096", "--proxy.http.read-header-timeout", timeout)
     with Wire(connect(node.proxy)) as wire:
         wire.send(head)
         assert wire.read_to_end().startswith(b"HTTP/1.1 %d " % status)
@@ -203,7 +204,7 @@ def test_control_characters_of_a_request_and_an_answer_are_escaped(piko):
 def test_the_access_log_can_be_turned_off(piko, service):
     node = piko.server("--proxy.access-log.disable")
     agent = piko.agent("http", node, "web", service.addr, "--access-log.disable")
-    fetch(node.proxy, "web", "/quiet")
+    assert fetch(node.proxy, "web", "/quiet").status == 200
     node.stop(), agent.stop()
     assert not any(line["msg"] == "request" for process in (node, agent) for line in process.lines())
 

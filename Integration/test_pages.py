@@ -15,6 +15,7 @@ import time
 import urllib.parse
 
 import pytest
+from harness.durations import timed
 from harness.people import Office
 from harness.ports import free_port
 from harness.process import PikoProcess
@@ -500,7 +501,8 @@ def test_the_keyboard_is_enough(inspected, service):
 
 
 @pytest.mark.tokenless("the page would ask for one")
-def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, browser):
+@timed(10)
+def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, browser, limit):
     nodes = [piko.server("--cluster.node-id", "one")]
     nodes += [piko.server("--cluster.node-id", name, "--cluster.join", nodes[0].gossip) for name in ("two", "three")]
     piko.until(nodes[0], lambda: all(node.active == 3 for node in nodes))
@@ -516,7 +518,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     nodes[1].checked = True
     start = time.monotonic()
     page.shows("The node two does not answer.")
-    assert time.monotonic() - start < 10
+    assert time.monotonic() - start < limit
     eventually(lambda: time.monotonic() - start > 5)
     assert "Round trip" in page.text and "127.0.0.1:" in page.text, "the agents are still shown after some updates"
     assert page.browser.execute_script("return String(getSelection())"), "a selected text can be copied"

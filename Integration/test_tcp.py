@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.piko import Piko, listening
 from harness.ports import free_port
 from harness.process import PikoProcess
@@ -208,7 +209,8 @@ def test_what_was_written_before_a_close_is_not_lost(path):
             assert wire.read_to_end() == data and wire.how == "end"
 
 
-def test_a_dial_that_fails_ends_the_clients_connection_at_once(piko):
+@timed(2)
+def test_a_dial_that_fails_ends_the_clients_connection_at_once(piko, limit):
     node = piko.server()
     agent = piko.agent("tcp", node, "gone", f"127.0.0.1:{free_port()}")
     forward = piko.forward(node, "gone")
@@ -218,13 +220,14 @@ def test_a_dial_that_fails_ends_the_clients_connection_at_once(piko):
             assert wire.read_to_end() == b""
     except ConnectionError:
         pass  # closed before connect had returned
-    assert time.monotonic() - start < 2 and agent.running
+    assert time.monotonic() - start < limit and agent.running
     line = forward.wait_line(lambda line: line["msg"] == "endpoint not reached")
     assert (line["endpoint_id"], line["error"]) == ("gone", "status 502: upstream unreachable")
     assert line["hint"] == "the agent cannot connect to its service: start the service"
 
 
-def test_an_endpoint_without_an_agent_ends_the_clients_connection_at_once(piko):
+@timed(2)
+def test_an_endpoint_without_an_agent_ends_the_clients_connection_at_once(piko, limit):
     node = piko.server()
     forward = piko.forward(node, "nobody")
     start = time.monotonic()
@@ -234,7 +237,7 @@ def test_an_endpoint_without_an_agent_ends_the_clients_connection_at_once(piko):
             assert wire.read_to_end() == b""
     except ConnectionError:
         pass  # closed before connect or send had returned
-    assert time.monotonic() - start < 2 and forward.running
+    assert time.monotonic() - start < limit and forward.running
 
 
 def test_a_forward_without_a_server_ends_the_clients_connection_and_goes_on(piko):
@@ -316,7 +319,8 @@ def test_short_connections_leave_the_forwards_ports_free(piko):
         assert dialled(node.proxy) == (0, 0)
 
 
-def test_a_reader_that_stops_does_not_stop_the_others(path):
+@timed(0.25)
+def test_a_reader_that_stops_does_not_stop_the_others(path, limit):
     block = b"z" * (1 << 20)
 
     def handler(conn):
@@ -336,7 +340,7 @@ def test_a_reader_that_stops_does_not_stop_the_others(path):
             other.send(b"ping")
             assert other.read_exact(4) == b"ping"
             times.append(time.monotonic() - start)
-        assert sorted(times)[297] < 0.25
+        assert sorted(times)[297] < limit
 
 
 def test_forward_start_and_agent_start_take_their_ports_from_files(piko, tmp_path):

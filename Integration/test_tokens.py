@@ -233,10 +233,10 @@ def test_clients_that_leave_during_token_verification_leak_nothing(guarded):
 
 def test_a_token_that_expires_closes_the_port_to_the_same_connection(strict):
     guarded = strict("--proxy.auth.leeway", "0s")
-    field = bearer(token(exp=soon(1)))
+    field = bearer(token(exp=soon(3)))
     with guarded.client() as client:
         assert client.request("web", headers=[field]).response().status == 200
-        eventually(lambda: client.request("web", headers=[field]).response().status == 401, 5)
+        eventually(lambda: client.request("web", headers=[field]).response().status == 401)
     assert told(guarded.fetch(field)) == (401, "expired token")
 
 

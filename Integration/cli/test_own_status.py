@@ -14,7 +14,6 @@ from harness.usage import eventually
 from peer.service import Service
 
 USER = types.SimpleNamespace(pw_uid=200_000 + os.getpid(), pw_gid=65534)
-pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root can be another user")
 
 
 def status(piko: Piko, kind: str) -> tuple[int, str]:

@@ -11,6 +11,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.piko import binary, listening
 from harness.ports import free_port
 from harness.usage import eventually
@@ -181,7 +182,8 @@ def test_agents_for_tcp_and_udp_of_one_name_show_their_own_ports_and_share_nothi
 
 
 @pytest.mark.parametrize("has_terminal", [True, False])
-def test_ctrl_c_ends_an_agent_within_two_seconds_and_says_what_it_cut(piko, held, terminal, has_terminal):
+@timed(2)
+def test_ctrl_c_ends_an_agent_within_two_seconds_and_says_what_it_cut(piko, held, terminal, has_terminal, limit):
     node = piko.server()
     if has_terminal:
         agent = terminal("agent", "http", "web", held.addr, "--connect.url", node.upstream_url)
@@ -199,10 +201,11 @@ def test_ctrl_c_ends_an_agent_within_two_seconds_and_says_what_it_cut(piko, held
             agent.signal(signal.SIGINT)
             code, seconds = agent.wait(), time.monotonic() - start
             assert next(line for line in agent.lines() if line["msg"] == "stopped at once")["cut"] == 1
-        assert code == 0 and seconds < 2
+        assert code == 0 and seconds < limit
 
 
-def test_ctrl_c_ends_a_forward_within_two_seconds(piko, terminal):
+@timed(2)
+def test_ctrl_c_ends_a_forward_within_two_seconds(piko, terminal, limit):
     with Service(raw=True, handler=lambda conn: conn.read_to_end()) as service:
         node = piko.server()
         piko.agent("tcp", node, "db", service.addr)
@@ -213,7 +216,7 @@ def test_ctrl_c_ends_a_forward_within_two_seconds(piko, terminal):
             wire.send(b"open")
             service.accepted.get(timeout=5)
             code, seconds = forward.stop()
-            assert code == 0 and seconds < 2
+            assert code == 0 and seconds < limit
         forward.shows(r"stopped at once: cut 1 request or connection")
 
 

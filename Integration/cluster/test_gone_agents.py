@@ -6,6 +6,7 @@ import threading
 import time
 
 import pytest
+from harness.durations import timed
 from harness.usage import eventually
 from peer.balancer import FakeBalancer
 from peer.service import Service
@@ -26,7 +27,8 @@ def session(forward):
 
 
 @pytest.mark.parametrize("power_cut", [False, True])
-def test_a_session_ends_when_its_agent_was_killed(piko, power_cut):
+@timed(15)
+def test_a_session_ends_when_its_agent_was_killed(piko, power_cut, limit):
     """Another agent of the endpoint does not help: it does not know the session. After a power cut, the nodes see that
     from the agent's next process."""
     with Service(raw=True, handler=echo) as service:
@@ -47,7 +49,7 @@ def test_a_session_ends_when_its_agent_was_killed(piko, power_cut):
             if power_cut:
                 victim.kill()
             print(f"ended after {took:.1f} s")
-            assert took < 15  # 5 on a machine that is not busy
+            assert took < limit
 
 
 @pytest.mark.long

@@ -13,6 +13,7 @@ import pytest
 from cluster.test_gossip_keys import OLD, Sealer, conversation, heard_of, keys, rejected
 from cluster.test_membership import all_active, members, start
 from harness.background import Background
+from harness.durations import timed
 from harness.usage import eventually
 from peer.wire import address
 
@@ -81,7 +82,8 @@ class SilentCrowd(Background):
         return self
 
 
-def test_a_node_can_join_despite_a_replay_flood_and_idle_connections(piko):
+@timed(10)
+def test_a_node_can_join_despite_a_replay_flood_and_idle_connections(piko, limit):
     """Replayed packets are rejected and counted; the oldest idle connection is closed for a new one."""
     node = start(piko, "node", *keys(OLD))
     with Sealer(bytes.fromhex(OLD)) as peer:
@@ -101,7 +103,7 @@ def test_a_node_can_join_despite_a_replay_flood_and_idle_connections(piko):
         began = time.monotonic()
         late = start(piko, "late", "--cluster.join", node.gossip, *keys(OLD))
         all_active([node, late])
-        assert time.monotonic() - began < 10
+        assert time.monotonic() - began < limit
         eventually(asked, 20, "a question by TCP answered")
         eventually(lambda: crowd.opened > 128, 20, "connections that gave way")
         assert flood.sent > 3000 and set(rejected(node)) <= {"replayed", "bound", "late"}

@@ -10,6 +10,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.usage import eventually
 from peer.agent import FakeAgent
 from peer.balancer import FakeBalancer
@@ -132,14 +133,15 @@ def test_a_leaving_node_waits_for_agents_that_are_slow_to_move(piko):
                 load.end()
 
 
-def test_a_leaving_node_stops_waiting_for_agents_that_do_not_move(piko):
+@timed(4.5)
+def test_a_leaving_node_stops_waiting_for_agents_that_do_not_move(piko, limit):
     leaver, other = piko.servers(2, flags=["--grace-period", "4s"])
     with FakeAgent(leaver.upstream, "web", reply(200, b"old"), headers=OURS) as old:
         eventually(serves(other.proxy, b"old"))
         start = time.monotonic()
         leaver.signal(signal.SIGTERM)
-        assert leaver.wait(8) == 0
-        assert 1.9 < time.monotonic() - start < 4.5
+        assert leaver.wait() == 0
+        assert 1.9 < time.monotonic() - start < limit
         old.session.wait_over()
         assert old.ws.closed_with is not None  # closed with a WebSocket close frame
     assert listed(other, leaver)["status"] == "left"

@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from harness.durations import timed
 from harness.usage import eventually
 from peer import http1
 from peer.agent import FakeAgent
@@ -410,11 +411,12 @@ def test_agents_on_several_loops_share_the_load(piko):
             each.close()
 
 
-def test_requests_pending_in_a_session_of_a_frozen_node_are_retried_on_another_node(three):  # noqa: F811
+@timed(6)
+def test_requests_pending_in_a_session_of_a_frozen_node_are_retried_on_another_node(three, limit):  # noqa: F811
     front, others, _, _ = three
     for _ in range(40):
         fetch(front.proxy, "web")
-    check_the_other_answers_while_one_stands_still(front, others[0])
+    check_the_other_answers_while_one_stands_still(front, others[0], limit)
 
 
 def test_a_leaving_node_announces_it_on_its_sessions_and_finishes_pending_requests(pair, service, loops):  # noqa: F811

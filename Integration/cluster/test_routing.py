@@ -13,6 +13,7 @@ import pytest
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from harness.durations import timed
 from harness.ports import free_port
 from harness.usage import eventually
 from peer.agent import FakeAgent
@@ -174,7 +175,7 @@ def test_no_request_fails_after_a_node_was_killed(three):
             assert (message.status, message.body) == (200, b"1"), number
 
 
-def check_the_other_answers_while_one_stands_still(front, frozen):
+def check_the_other_answers_while_one_stands_still(front, frozen, limit):
     """Freezes one node and checks that 20 concurrent requests are all answered in time by the service "1"."""
     frozen.signal(signal.SIGSTOP)
     try:
@@ -187,14 +188,15 @@ def check_the_other_answers_while_one_stands_still(front, frozen):
         threads = [threading.Thread(target=one) for _ in range(20)]
         [thread.start() for thread in threads]
         [thread.join(20) for thread in threads]
-        assert answers == [b"1"] * 20 and time.monotonic() - started < 6
+        assert answers == [b"1"] * 20 and time.monotonic() - started < limit
     finally:
         frozen.signal(signal.SIGCONT)
 
 
-def test_requests_pending_on_a_frozen_node_are_retried_on_another_node(three):
+@timed(6)
+def test_requests_pending_on_a_frozen_node_are_retried_on_another_node(three, limit):
     front, others, _, _ = three
-    check_the_other_answers_while_one_stands_still(front, others[0])
+    check_the_other_answers_while_one_stands_still(front, others[0], limit)
 
 
 def test_a_request_to_a_node_that_just_lost_its_tunnel_is_served_by_another_node(three):
