@@ -81,7 +81,8 @@ def test_a_device_gets_a_name_and_a_token_of_its_own_and_keeps_both(piko, node, 
     row = agents(node)[name]
     assert row["name"] == name and row["key"].startswith("token-")
     assert (audit(node, "device enrolled")["name"], audit(node, "device enrolled")["key"]) == (name, row["key"])
-    assert sorted(path.name for path in tmp_path.iterdir() if "token" in path.name) == ["token", "token.device"]
+    files = sorted(path.name for path in tmp_path.iterdir() if "token" in path.name)
+    assert files == ["token", "token.device", "token.device-copy"]
 
     agent.stop()
     start(piko, node, service, file)

@@ -43,8 +43,8 @@ final class AgentControl: EndingControl {
         device.start()
     }
 
-    /// The server has refused a tunnel because of the device's token.
-    func tokenWasRefused(for endpoint: String) { device?.wasRefused(endpoint) }
+    /// A node has accepted or refused the device's token.
+    func receive(_ outcome: DialOutcome) { device?.receive(outcome) }
 
     func start(_ services: ServiceWatcher) {
         self.services = services

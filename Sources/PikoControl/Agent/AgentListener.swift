@@ -168,6 +168,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode) {
         replaceOld()
         owner.onRefusal(configuration.endpointID, nil)
+        owner.onDial(.accepted)
         log.write(.info, .connected) {
             $0.add("endpoint_id", configuration.endpointID)
             $0.add("url", owner.configuration.connect.url.description)
@@ -246,7 +247,9 @@ final class AgentListener: UpstreamTunnelsHandler {
     func tunnels(_ tunnels: UpstreamTunnels, didMeet trouble: UpstreamTrouble) {
         if let failure = trouble.failure {
             owner.faults.count(failure)
-            if failure.concernsToken { owner.onRefusedToken(configuration.endpointID) }
+            if case .refused(let status, _) = failure, failure.concernsToken {
+                owner.onDial(status == 410 ? .outdated(endpoint: configuration.endpointID) : .refused)
+            }
             if !failure.isTransient { owner.onRefusal(configuration.endpointID, failure.description) }
         }
         let level = trouble.serving > 0 ? LogLevel.info : .warn

@@ -16,8 +16,8 @@ final class AgentLoop: EndingLoop {
     private var patterns: (configuration: AgentConfiguration, listeners: [ListenerConfiguration])
     /// The device that the agent runs on; nil if it has an ordinary token.
     private(set) var device: DeviceIdentity?
-    /// The server has refused a tunnel of this endpoint because of the device's token.
-    var onRefusedToken: (String) -> Void = { _ in }
+    /// A node has accepted or refused the device's token.
+    var onDial: (DialOutcome) -> Void = { _ in }
     /// The server does not let the agent serve this endpoint, and why; nil: it does now.
     var onRefusal: (_ endpoint: String, _ reason: String?) -> Void = { _, _ in }
     /// The memory limit for long HTTP heads, shared by the whole process.

@@ -36,6 +36,15 @@ struct DeviceIdentity: Equatable, Sendable {
     }
 }
 
+/// What a node has answered to a dial with the device's token.
+enum DialOutcome: Equatable, Sendable {
+    case accepted
+    /// 401: the token is invalid or has expired, at least for this node.
+    case refused
+    /// 410: the device needs a new token, and perhaps a new name, for this endpoint.
+    case outdated(endpoint: String)
+}
+
 /// Gets and renews the token.
 final class DeviceToken {
     /// What a token says about its use. Only the server can verify it.
@@ -46,12 +55,14 @@ final class DeviceToken {
         let isKey: Bool
         /// Seconds since 1970; 0: unknown.
         let issuedAt: Double
+        let expiry: Double
 
         init?(_ token: String) {
             guard let claims = JOSEText(Array(token.utf8))?.claims else { return nil }
             name = claims.piko?.key == nil ? nil : claims.sub
             isKey = claims.piko?.device != nil
             issuedAt = claims.iat ?? 0
+            expiry = claims.exp ?? .infinity
         }
 
         static func given(_ token: String) -> DeviceFile.Given {
@@ -60,6 +71,29 @@ final class DeviceToken {
         }
     }
 
+    /// One request for a token.
+    private enum Attempt: Equatable {
+        case renew(String)
+        /// Enrols with `connect.device_id`. The answer counts only if it has the device's present name.
+        case confirm
+        /// Asks with the operator's token, and accepts any name.
+        case start
+    }
+
+    /// Why the device may give up its token.
+    private struct Refusals {
+        /// Since when all nodes have refused it, in milliseconds of the loop's clock.
+        var since: UInt64?
+        /// The operator has given the device another key, perhaps that of another server.
+        var hasNewKey = false
+        /// A tunnel was refused, and the device has not reacted yet.
+        var isPending = false
+        /// The endpoint of a tunnel that got a 410, until the device has asked about it.
+        var endpoint: String?
+    }
+
+    /// Milliseconds of nothing but refusals before the device gives up its token. One node may have a wrong key.
+    private static let refusalTimeout: UInt64 = 600_000
     /// A clock that shows an earlier time was not set: the beginning of 2025.
     private static let firstTime = 1_735_689_600.0
     /// Seconds after which a token is renewed.
@@ -87,8 +121,7 @@ final class DeviceToken {
     private var kept: String?
     /// The server may not accept the token: it has refused a tunnel, or the operator's file has the key of another one.
     private var isDoubtful = false
-    /// The endpoint of a refused tunnel, until the device has asked about it.
-    private var refused: String?
+    private var refusals = Refusals()
     private var identity: DeviceIdentity?
     /// The random text while a token is on the disk that the server does not accept.
     private var spare: String?
@@ -100,6 +133,8 @@ final class DeviceToken {
     private var reported: Set<String> = []
 
     private var file: String { configuration.connect.tokenFile }
+    private var storage: DeviceStorage { DeviceStorage(file: file) }
+    private var hasDeviceID: Bool { !configuration.connect.deviceID.isEmpty }
 
     /// - Parameters:
     ///   - token: the content of `connect.token_file`.
@@ -131,7 +166,7 @@ final class DeviceToken {
 
     private func look() {
         readAgain()
-        if refused != nil { doubtToken() }
+        if refusals.isPending { doubtToken() } else if own == nil { readOwnFile() }
         guard !isOrdinary else {
             if reported.insert("replaced").inserted {
                 log.info("connect.token_file was replaced: this agent does not renew it")
@@ -140,7 +175,12 @@ final class DeviceToken {
             timer?.arm(Self.interval)
             return
         }
-        guard let own, let claims = Claims(own) else { return ask(with: given) }
+        guard let own, let claims = Claims(own) else {
+            guard hasDeviceID || !storage.isUnreadable else {
+                return fail("cannot read \(DeviceFile.path(beside: file)), which has its name", isFirst: true)
+            }
+            return ask([.start])
+        }
         // The server has told this time with the token. It counts only while the device's clock is not set: if the
         // server's clock was wrong that day, all certificates would seem to have expired.
         let isKnown = TokenClock.now < Self.firstTime && claims.issuedAt > 0 && claims.issuedAt < 1e12
@@ -155,25 +195,44 @@ final class DeviceToken {
             timer?.arm(Self.interval)
             return
         }
-        ask(with: kept ?? own)
+        // A device that may lose its token enrols again, so that the server records it before an old key is removed.
+        let confirms = isDoubtful && hasDeviceID && Claims.given(given) == .key
+        let tokens = kept == nil || kept == own ? [own] : [kept ?? own, own]
+        ask((confirms ? [.confirm] : []) + tokens.map(Attempt.renew))
     }
 
     /// Whether the device got no token for a month, or since its start.
     private var isMonthOver: Bool { renewedAt.map { Double(loop.now - $0) >= 1000 * Self.month } ?? true }
 
-    /// The server has refused a tunnel: the device is locked out, or another machine has its name.
-    func wasRefused(_ endpoint: String) {
+    func receive(_ outcome: DialOutcome) {
+        guard outcome != .accepted else {
+            (refusals.since, refusals.hasNewKey) = (nil, false)
+            return
+        }
         guard exchange == nil, own != nil else { return }
-        refused = endpoint
+        refusals.isPending = true
+        if case .outdated(let endpoint) = outcome { refusals.endpoint = endpoint }
         if loop.now < nextRequest { timer?.arm(nextRequest - loop.now) } else { look() }
     }
 
     private func doubtToken() {
         nextRequest = loop.now + 1_000
+        refusals.isPending = false
         let last = own
         // Another agent of this machine may have a newer token already.
         readOwnFile()
-        if own == last { isDoubtful = true } else { refused = nil }
+        if own == last { isDoubtful = true } else { refusals.endpoint = nil }
+    }
+
+    /// Whether to start over with the operator's token after a 401, which may cost the device its name.
+    private func givesUp(_ token: String, after fault: TokenFault?) -> Bool {
+        guard fault != .revoked, let claims = Claims(token), let other = Claims(given), other.name != claims.name else {
+            return false
+        }
+        let since = refusals.since ?? loop.now
+        refusals.since = since
+        let hasExpired = fault == .expired && TokenClock.now >= claims.expiry
+        return refusals.hasNewKey || hasExpired || loop.now - since >= Self.refusalTimeout
     }
 
     // MARK: The files
@@ -186,57 +245,61 @@ final class DeviceToken {
     }
 
     private func readOwnFile() {
-        let stored = DeviceFile(beside: file)
-        let id = JOSEText(Array(given.utf8)).map(TokenID.of) ?? ""
+        let (stored, id) = (storage.identity(given: given), DeviceStorage.id(of: given))
         let choice = stored.choice(given: Claims.given(given), id: id)
         // A token that came with the image of a container belongs to all of them.
-        let isOfImage = choice == .own && Claims.given(given) == .key && !configuration.connect.deviceID.isEmpty
-        if isOfImage, (try? stored.write(beside: file)) == nil { return }
+        let isOfImage = choice == .own && Claims.given(given) == .key && hasDeviceID
+        if isOfImage, (try? storage.write(stored)) == nil { return }
         isOrdinary = choice == .ordinary
         isDoubtful = choice == .own && stored.source != id
+        if isDoubtful { refusals.hasNewKey = true }
         switch choice {
-        case .own: (own, kept) = (stored.token, stored.token)
-        case .given: (own, kept) = (given, given)
+        case .own:
+            (own, kept) = (stored.token, stored.token)
+            storage.repair(stored)
+        case .given:
+            (own, kept) = (given, given)
+            if !stored.token.isEmpty { storage.repair(DeviceFile(token: given, source: id)) }
         case .none, .ordinary: break
         }
     }
 
     private func keep(_ token: String) throws(DurableFile.Failure) {
-        let source = JOSEText(Array(given.utf8)).map(TokenID.of) ?? ""
-        try DeviceFile(token: token, source: source).write(beside: file)
+        try storage.write(DeviceFile(token: token, source: DeviceStorage.id(of: given)))
         kept = token
     }
 
     /// Returns the same text until the device has its token, also after a loss of power. Empty if it cannot be written.
     private func random() -> String {
-        let stored = DeviceFile(beside: file)
+        let stored = storage.stored
         if !stored.secret.isEmpty { return stored.secret }
         let hasToken = !stored.token.isEmpty
         if hasToken, let spare { return spare }
         let random = (0..<4).map { _ in TokenID.random() }.joined()
         // The server may accept the token again, so it stays until there is another one.
         let next = hasToken ? stored : DeviceFile(secret: random)
-        guard (try? next.write(beside: file)) != nil else { return "" }
+        guard (try? storage.write(next)) != nil else { return "" }
         if hasToken { spare = random }
         return random
     }
 
-    /// The text from which the device's name follows. Empty if the device can keep nothing.
-    private var secret: String {
-        let id = configuration.connect.deviceID
-        if !id.isEmpty { return Machine.digest(id, for: "piko device") }
+    /// The text from which the device's name follows, and whether it is on the disk.
+    private var secret: (text: String, isStored: Bool) {
+        if hasDeviceID { return (Machine.digest(configuration.connect.deviceID, for: "piko device"), false) }
         let random = random()
         if random.isEmpty, reported.insert("nothing kept").inserted {
             log.warn("this device can keep nothing: others could take its name") {
                 $0.add("hint", "set connect.device_id to 32 random characters, other ones on each device")
             }
         }
-        return Machine.formerIdentity(random, file: file)
+        return (Machine.formerIdentity(random, file: file), !random.isEmpty)
     }
 
     // MARK: The server
 
-    private func ask(with token: String) {
+    /// Makes the attempts in turn, until one brings a token.
+    private func ask(_ attempts: [Attempt]) {
+        let token = if case .renew(let token) = attempts[0] { token } else { given }
         let connect = configuration.connect
         var request = PageRequest(url: connect.url, target: DeviceTokens.path, timeout: Self.timeout)
         request.method = "POST"
@@ -245,40 +308,47 @@ final class DeviceToken {
         request.longest = 64 << 10
         request.fields = [("authorization", "Bearer \(token)"), ("content-length", "0")]
         if !connect.tenantID.isEmpty { request.fields.append(("x-piko-tenant-id", connect.tenantID)) }
-        let isFirst = Claims(token)?.isKey == true
         request.fields.append(("x-piko-place", place))
-        if let refused { request.fields.append(("x-piko-taken", refused)) }
-        refused = nil
-        if isFirst {
-            request.fields.append((DeviceTokens.field, secret))
+        if attempts[0] != .confirm, let endpoint = refusals.endpoint {
+            request.fields.append(("x-piko-taken", endpoint))
+            refusals.endpoint = nil
+        }
+        if Claims(token)?.isKey == true {
+            let secret = secret
+            request.fields.append((DeviceTokens.field, secret.text))
             request.fields.append((DeviceTokens.machineField, Machine.formerIdentity("", file: file)))
+            request.fields.append(("x-piko-unsaved", secret.isStored ? "0" : "1"))
         } else if token == kept, (try? keep(token)) == nil {
             request.fields.append(("x-piko-unsaved", "1"))
         }
         exchange = PageExchange(request, on: loop) { [unowned self] in
             exchange = nil
-            take($0, asked: token, isFirst: isFirst)
+            take($0, to: attempts[0], next: Array(attempts.dropFirst()))
         }
         exchange?.start()
     }
 
-    private func take(_ answer: Result<PageReply, PageFailure>, asked: String, isFirst: Bool) {
+    private func take(_ answer: Result<PageReply, PageFailure>, to attempt: Attempt, next: [Attempt]) {
+        let isFirst = attempt == .start
         var reason: String
         switch answer {
         case .failure(let failure): reason = failure.reason
         case .success(let reply):
-            if reply.status == 200, let new = Self.token(reply.text), let name = Claims(new)?.name {
+            if reply.status == 200, let new = Self.token(reply.text), let name = Claims(new)?.name,
+                attempt != .confirm || name == own.flatMap(Claims.init)?.name
+            {
                 return take(new, name, isFirst: isFirst)
             }
             isDoubtful = false
             let text = ErrorText.read(reply.body)
             reason = "status \(reply.status)\(text.isEmpty ? "" : ": \(text)")"
-            // Another server, or a device that was switched off for a year. Who is locked out stays out.
-            let isOver = reply.status == 401 && TokenFault(text: text) != .revoked
-            if isOver, !isFirst, own == nil || own == asked, Claims.given(given) == .key { return ask(with: given) }
+            if reply.status == 401, next.isEmpty, case .renew(let token) = attempt,
+                givesUp(token, after: TokenFault(text: text))
+            {
+                return ask([.start])
+            }
         }
-        if let own, own != asked, !isFirst { return ask(with: own) }
-        fail(reason, isFirst: isFirst)
+        if next.isEmpty { fail(reason, isFirst: isFirst) } else { ask(next) }
     }
 
     private static func token(_ text: String) -> String? {
@@ -296,6 +366,7 @@ final class DeviceToken {
         reported = []
         renewedAt = loop.now
         isDoubtful = false
+        refusals = Refusals()
         if isFirst, own == nil, configuration.connect.deviceID.isEmpty {
             // Another agent of this machine may have been faster.
             readOwnFile()
@@ -344,16 +415,5 @@ final class DeviceToken {
         if let own { connect(with: own) }
         timer?.arm(.random(in: pause / 2...pause))
         pause = min(pause * 2, isFirst ? Self.longestPause : Self.interval)
-    }
-}
-
-extension DeviceFile {
-    /// Reads the device's own file beside the operator's. Empty if there is none.
-    init(beside file: String) {
-        self.init(text: SystemLimits.contents(Self.path(beside: file)) ?? "")
-    }
-
-    fileprivate func write(beside file: String) throws(DurableFile.Failure) {
-        try DurableFile.write(Array(text.utf8), to: Self.path(beside: file))
     }
 }

@@ -39,7 +39,7 @@ final class OwnDevice: Sendable {
                 "connect.device_id: expected random characters, got an id of this machine, which others may know")
         }
         let (server, loop) = (tls.server, control.loop)
-        loops.post { $0.onRefusedToken = { endpoint in control.post { $0.tokenWasRefused(for: endpoint) } } }
+        loops.post { $0.onDial = { outcome in control.post { $0.receive(outcome) } } }
         control.post { [self] control in
             let device = DeviceToken(token, configuration, tls: server, log: log, on: loop) { [self] new in
                 known.withLock { $0 = new }

@@ -17,8 +17,9 @@ public enum TokenID {
             guard let token = JOSEText(Array(text.utf8)) else {
                 throw DialFailure.token("--token-file: expected a JSON Web Token in \"\(path)\"")
             }
-            let own = DeviceFile(beside: path).token
-            return DeviceToken.Claims(text)?.name ?? DeviceToken.Claims(own)?.name ?? of(token)
+            let stored = DeviceStorage(file: path).identity(given: text)
+            let own = DeviceToken.Claims(stored.token)?.name
+            return (stored.source == of(token) ? own : nil) ?? DeviceToken.Claims(text)?.name ?? own ?? of(token)
         } catch {
             throw ConfigurationError(error.description)
         }

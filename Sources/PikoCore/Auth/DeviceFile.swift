@@ -27,9 +27,14 @@ public struct DeviceFile: Equatable, Sendable {
     public var token = ""
     /// The id of the operator's token when the device got its own.
     public var source = ""
+    /// In the copy only: a digest of the hardware on which it was written.
+    public var machine = ""
 
     /// The device's file beside the operator's.
     public static func path(beside file: String) -> String { "\(file).device" }
+
+    /// A copy of it. Version 0.1.0 deletes the device's file, and an A/B update may roll back to that version.
+    public static func copyPath(beside file: String) -> String { "\(file).device-copy" }
 
     public init(secret: String) { self.secret = secret }
 
@@ -38,7 +43,7 @@ public struct DeviceFile: Equatable, Sendable {
         self.source = source
     }
 
-    /// Two lines with a token and its source, or one with a random text.
+    /// Lines with a token, its source and perhaps the machine, or one with a random text.
     public init(text: String) {
         let lines = text.split(whereSeparator: \.isWhitespace).map(String.init)
         guard let first = lines.first else { return }
@@ -47,9 +52,12 @@ public struct DeviceFile: Equatable, Sendable {
             return
         }
         (token, source) = (first, lines.dropFirst().first ?? "")
+        machine = lines.dropFirst(2).first ?? ""
     }
 
-    public var text: String { token.isEmpty ? "\(secret)\n" : "\(token)\n\(source)\n" }
+    public var text: String {
+        token.isEmpty ? "\(secret)\n" : "\(token)\n\(source)\n" + (machine.isEmpty ? "" : "\(machine)\n")
+    }
 
     /// - Parameter id: that of the given token.
     public func choice(given: Given, id: String) -> Choice {
