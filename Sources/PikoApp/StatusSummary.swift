@@ -83,7 +83,7 @@ extension YAMLNode {
     /// The row of an agent without its node and its token, so that it fits into a terminal.
     fileprivate var withoutToken: YAMLNode {
         guard case .mapping(let pairs) = content else { return self }
-        let others = ["node_id", "name", "key", "last_seen"]
+        let others = ["node_id", "name", "key", "last_seen", "signed_by"]
         return YAMLNode(content: .mapping(pairs.filter { !others.contains($0.key.text ?? "") }))
     }
 }

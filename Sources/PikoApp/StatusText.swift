@@ -24,12 +24,15 @@ extension YAMLNode {
         }
     }
 
-    /// A list of mappings with the same keys: one line for each, below the names of the keys.
+    /// A list of mappings: one line for each, below the names of the keys.
     private var table: String {
-        guard case .sequence(let nodes) = content, case .mapping(let first)? = nodes.first?.content else {
-            return "none"
+        guard case .sequence(let nodes) = content, case .mapping? = nodes.first?.content else { return "none" }
+        var names: [String] = []
+        for case .mapping(let pairs) in nodes.map(\.content) {
+            names += pairs.map { $0.key.text ?? "" }.filter { !names.contains($0) }
         }
-        let names = first.map { $0.key.text ?? "" }
+        // The id of a key is for programs. The column OLD KEY has what follows from it.
+        names.removeAll { $0 == "signed_by" }
         let rows =
             [names.map { String($0.map { $0 == "_" ? " " : $0 }).uppercased() }]
             + nodes.map { node in names.map { node[$0]?.cell ?? "-" } }

@@ -27,7 +27,7 @@ struct Token: KeyedCommand {
         _ = try loaded.arguments()
         var configuration = loaded.configuration
         if !configuration.stateDir.isEmpty {
-            configuration.hmacSecretKey = try AgentSecret.read(in: configuration.stateDir)
+            configuration.hmacSecretKey = try AgentSecret.read(in: configuration.stateDir)[0]
         }
         let secret = FileVariables.environment(TokenConfiguration.variable)
         let auth = try configuration.auth(environment: secret)
@@ -36,6 +36,7 @@ struct Token: KeyedCommand {
         let expiry = Date().timeIntervalSince1970 + Double(configuration.expiry.wholeMilliseconds) / 1000
         var content = TokenContent(
             endpoints: configuration.endpoints.isEmpty ? nil : configuration.endpoints, expiry: UInt64(expiry))
+        if !configuration.name.isEmpty { content.subject = configuration.name }
         if !configuration.device.isEmpty {
             content.device = configuration.device
             content.issuedAt = UInt64(Date().timeIntervalSince1970)

@@ -38,7 +38,8 @@ final class AdminPages {
         if request.forward == nil, let file = WebFile.answer(to: request.path, page: .dashboard) { return answer(file) }
         switch AdminRoute(request, localID: node.id) {
         case .here(.metrics): metrics(answer)
-        case .here(.agents): agents(of: request.query["endpoint_id"]) { answer(.json($0.page)) }
+        case .here(.agents):
+            agents(of: request.query["endpoint_id"]) { [node] in answer(.json(node.markingOldKeys($0).page)) }
         case .here(.allAgents): allAgents(request, answer)
         case .here(.revocation(let name)): order(name, request, answer)
         case .here(.names(let name)): swapNames(name, request, answer)
@@ -130,7 +131,7 @@ final class AdminPages {
             guard missing == 0 else { return }
             let connected = Set(rows.map(\.identity))
             rows += node.agents.rows.filter { !connected.contains($0.identity) }
-            answer(.json(rows.page))
+            answer(.json(node.markingOldKeys(rows).page))
         }
         for other in others {
             var lookup = AdminRequest("/status/upstream/agents")
@@ -157,7 +158,7 @@ final class AdminPages {
         guard let by = request.by, request.method == .put else { return answer(.error(405, "method not allowed")) }
         askGossip({ $0?.sharesTable ?? false }, { [node] isShared in
             guard isShared else { return answer(.error(409, AdminOrders.needsKeys)) }
-            let fault = DeviceNaming(node: node).swap(name, request.query["with"] ?? "", by: by)
+            let fault = DeviceNaming.swap(name, request.query["with"] ?? "", on: node, by: by)
             answer(fault.map { .error(409, $0) } ?? .json(.object([("swapped", .flag(true))])))
         })
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The secret for the tokens of agents that a server with `domain` makes if it has none: otherwise everybody on the
-// internet could serve endpoints. It is a file in `state_dir`. Main thread.
+// internet could serve endpoints. It is a file in `state_dir`, with a line for each key during a rotation. Main thread.
 
 import FoundationEssentials
 import Glibc
@@ -10,23 +10,28 @@ import PikoEngine
 public enum AgentSecret {
     private static func file(in folder: String) -> String { "\(folder)/agents.secret" }
 
-    /// The secret of the server with this folder.
-    public static func read(in folder: String) throws(ConfigurationError) -> String {
+    /// The secrets of the server with this folder: at least one, and the first signs.
+    public static func read(in folder: String) throws(ConfigurationError) -> [String] {
         let path = file(in: folder)
         guard let text = FileStamp.read(path, atMost: 4096) else {
             let reason = isThere(in: folder) ? "only root and the user of the server can read it" : "there is none"
             throw ConfigurationError("\(path): expected the secret of a server, but \(reason)")
         }
-        let secret = text.filter { !" \t\r\n".utf8.contains($0) }
-        // A full disk, a loss of power and an unfinished restore leave such files.
-        guard secret.count >= shortest, secret.allSatisfy({ $0 > 0x20 && $0 < 0x7F }),
-            !SecretText.isVoid(String(decoding: secret, as: UTF8.self))
-        else {
+        let words = (FileText.decode(text) ?? "").split(whereSeparator: \.isWhitespace).map(String.init)
+        // Earlier versions joined all lines, so a wrapped secret of another form is still one secret.
+        let isList = words.contains { $0.count == 64 && $0.allSatisfy(\.isHexDigit) }
+        let secrets = isList ? words : [words.joined()]
+        guard secrets.allSatisfy(isIntact) else {
             throw ConfigurationError(
                 "\(path): expected the secret of the agents' tokens, but the file is empty or damaged: restore it, or "
                     + "remove it, and give all agents new tokens")
         }
-        return String(decoding: secret, as: UTF8.self)
+        return secrets
+    }
+
+    /// A full disk, a loss of power and an unfinished restore leave secrets that are not.
+    private static func isIntact(_ secret: String) -> Bool {
+        secret.utf8.count >= shortest && secret.utf8.allSatisfy { $0 > 0x20 && $0 < 0x7F } && !SecretText.isVoid(secret)
     }
 
     /// The server makes 64 hex digits.
@@ -39,8 +44,8 @@ public enum AgentSecret {
     }
 
     /// Reads the secret, and makes it at the first start.
-    /// - Parameter last: the secret that this process has used so far. It is written again if its file is gone.
-    static func keep(in folder: String?, last: String? = nil) throws(ConfigurationError) -> String {
+    /// - Parameter last: the secrets that this process has used so far. They are written again if the file is gone.
+    static func keep(in folder: String?, last: [String]? = nil) throws(ConfigurationError) -> [String] {
         guard let folder else {
             throw ConfigurationError(
                 "state_dir: expected a folder for the secret of the agents' tokens, such as /var/lib/piko; or set "
@@ -48,14 +53,14 @@ public enum AgentSecret {
         }
         if isThere(in: folder) { return try read(in: folder) }
         let digits = (0..<32).map { _ in String(UInt16(UInt8.random(in: 0...255)) | 0x100, radix: 16).dropFirst() }
-        let secret = last ?? digits.joined()
+        let secrets = last ?? [digits.joined()]
         do throws(DurableFile.Failure) {
             if mkdir(folder, 0o700) != 0, errno != EEXIST { throw DurableFile.Failure(folder, errno) }
-            try DurableFile.write(Array("\(secret)\n".utf8), to: file(in: folder))
+            try DurableFile.write(Array(secrets.map { "\($0)\n" }.joined().utf8), to: file(in: folder))
         } catch {
             throw ConfigurationError("state_dir: \(error)")
         }
-        return secret
+        return secrets
     }
 
     /// The command that makes a token, for the people who read the log of this server.

@@ -7,14 +7,10 @@ import PikoEngine
 
 /// What the nodes remember about the names of devices.
 struct DeviceNaming: Sendable {
-    /// The machine that has a name (DeviceMachine).
-    static let machines = "machines"
-    /// The changes of a name (NameChange).
-    static let changes = "device-names"
     /// Seconds until all nodes know who has a name.
     private static let timeToSpread: UInt64 = 5
-    /// Seconds for which a machine is remembered: as long as a device (AgentMemory).
-    private static let memory: UInt64 = 400 * 86_400
+    /// Seconds within which a device may dial with its old token although it has a newer one.
+    private static let timeToSwitch: UInt64 = 3
 
     /// An agent that asks for a name, and the endpoint where other machines with this name can be asked.
     struct Rivals {
@@ -28,20 +24,17 @@ struct DeviceNaming: Sendable {
     }
 
     let node: ServerNode
+    /// Empty for none.
+    var tenant = ""
 
-    func machine(of name: String) -> DeviceMachine? {
-        node.table[Self.machines, name].flatMap { DeviceMachine(text: $0.value) }
-    }
-
-    func changes(of name: String) -> [NameChange] {
-        node.table[Self.changes, name].map { NameChange.read($0.value) } ?? []
-    }
+    var table: DeviceTable { DeviceTable(node: node, tenant: tenant) }
+    var auth: AuthConfiguration { node.configuration.upstream.auth(of: tenant) }
 
     /// The bearer as it is called today, since an operator may have swapped the names of two devices. Its token counts
     /// as made when it got this name.
     func present(_ bearer: TokenBearer) -> TokenBearer {
         guard bearer.isDevice else { return bearer }
-        let last = NameChange.last(of: bearer.name, at: bearer.madeAt, changes)
+        let last = NameChange.last(of: bearer.name, at: bearer.madeAt, table.changes)
         var bearer = bearer
         (bearer.subject, bearer.issuedAt) = (last.name, Double(last.time))
         return bearer
@@ -51,17 +44,19 @@ struct DeviceNaming: Sendable {
     func isCurrent(_ bearer: TokenBearer, _ endpoint: String, at place: String?) -> Bool {
         guard bearer.isDevice, let name = bearer.subject else { return true }
         guard present(bearer).name == name else { return false }
-        guard let place, let machine = machine(of: name) else { return true }
+        guard let place, let machine = table.machine(of: name), !machine.place.isEmpty else { return true }
         return machine.place == place || machine.leavesRoom(for: place, at: endpoint)
     }
 
     /// Returns the machines that stand in the way of this one; nil if it can have the name.
-    /// - Parameter agent: its `device` is the name.
-    func rivals(of agent: AgentIdentity, at endpoint: String) -> Rivals? {
+    /// - Parameters:
+    ///   - agent: its `device` is the name.
+    ///   - renames: the agent gets another name if there are any.
+    func rivals(of agent: AgentIdentity, at endpoint: String, renames: Bool = false) -> Rivals? {
         guard let name = agent.device else { return nil }
         var facts = NameClaim.Facts()
-        facts.last = agent.saysPlace ? machine(of: name) : nil
-        facts.isNew = facts.last.map { TimeOfDay.seconds < $0.since + Self.timeToSpread } ?? false
+        facts.last = agent.saysPlace ? table.machine(of: name) : nil
+        facts.isNew = facts.last?.isNew(at: TimeOfDay.seconds, for: Self.timeToSpread) ?? false
         facts.isShared = !node.configuration.cluster.gossip.keys.isEmpty
         if let last = facts.last, let place = agent.place, last.leavesRoom(for: place, at: endpoint) { return nil }
         let asked = facts.last?.endpoint ?? endpoint
@@ -69,18 +64,27 @@ struct DeviceNaming: Sendable {
         facts.isServedHere = here != nil
         let isOwn = facts.last.map { $0.place == agent.place } ?? true
         facts.isServedElsewhere = node.cluster.remoteListeners(asked, excluding: isOwn ? agent.visited : []) > 0
+        // Unless the table names another machine, a tunnel to another node may be the device's own.
+        if renames, agent.saysPlace, facts.last?.place.isEmpty ?? true { facts.isServedElsewhere = false }
         guard NameClaim(of: agent.place ?? "", facts) == .taken else { return nil }
         return Rivals(agent: agent, endpoint: asked, address: here ?? facts.last?.address ?? "")
     }
 
     /// A machine opens a tunnel under the name.
     func note(_ agent: AgentIdentity, at endpoint: String) {
-        guard let bearer = agent.bearer, let name = agent.device, let place = agent.ownPlace else { return }
-        let last = machine(of: name)
+        guard let bearer = agent.bearer, let name = agent.device else { return }
+        guard let place = agent.ownPlace else {
+            // Addresses prove nothing behind a load balancer, so each replaced token is reported.
+            var renewal = renewal(of: bearer, agent)
+            renewal.isSameMachine = (table.newest(of: name)?.age ?? 0) < Self.timeToSwitch
+            if renewal.isCopy { reportOldToken(of: bearer, from: agent.address) }
+            return
+        }
+        let last = table.machine(of: name)
         guard last?.place != place, last?.leavesRoom(for: place, at: endpoint) != true else { return }
         if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.address) }
         let address = agent.address?.description ?? ""
-        write(
+        table.write(
             DeviceMachine(
                 place: place, since: TimeOfDay.seconds, renewed: last?.renewed ?? 0, address: address,
                 endpoint: endpoint),
@@ -102,29 +106,21 @@ struct DeviceNaming: Sendable {
     /// Machines that are refused come back every few minutes.
     private func noteTwins(_ name: String, _ peer: SocketAddress?, _ other: String) {
         let hosts = [peer?.host ?? "", Self.host(other)].filter { !$0.isEmpty }
-        node.troubles.notices.note("twins", name, hosts.joined(separator: " and "), for: 600)
-    }
-
-    /// Whether the device needs this token also after its end, because it cannot write a newer one.
-    private func isStillUsed(_ bearer: TokenBearer) -> Bool {
-        node.agents.isStillUsed(bearer) && (machine(of: bearer.name)?.renewed ?? 0) <= bearer.madeAt
-    }
-
-    private func write(_ machine: DeviceMachine, of name: String) {
-        let end = TimeOfDay.seconds + Self.memory
-        // A full table forgets nobody who is in it.
-        _ = try? node.table.write(Self.machines, name, value: machine.text, end: end)
+        // A revocation applies to all tenants, so the operator must see whose token it is.
+        let detail = hosts.joined(separator: " and ") + (tenant.isEmpty ? "" : ", as tenant \(tenant)")
+        node.troubles.notices.note("twins", name, detail, for: 600)
     }
 
     /// Gives two devices each other's name.
     /// - Returns: the time from which their tokens have the new names, in seconds since 1970.
     @discardableResult
     func swap(_ one: String, _ other: String) throws(TableFault) -> UInt64 {
-        let before = [one, other].map(changes)
-        let time = before.compactMap(\.last?.time).reduce(TimeOfDay.seconds) { max($0, $1) } + 1
+        let before = [one, other].map(table.changes)
+        // A node with a wrong clock may have dated their tokens in the future.
+        let times = before.compactMap(\.last?.time) + [one, other].compactMap { table.newest(of: $0)?.madeAt }
+        let time = times.reduce(TimeOfDay.seconds) { max($0, $1) } + 1
         for (name, changes) in zip([one, other], before) {
-            let all = changes + [NameChange(time: time, name: name == one ? other : one)]
-            try node.table.write(Self.changes, name, value: all.map(\.text).joined(separator: "\n"))
+            try table.write(changes + [NameChange(time: time, name: name == one ? other : one)], of: name)
         }
         return time
     }
@@ -134,18 +130,24 @@ extension DeviceNaming {
     /// A device asks for a token.
     struct TokenRequest {
         let agent: AgentIdentity
+        /// The token with which it asks.
+        let token: [UInt8]
         let secret: String?
         let machine: String?
         /// An endpoint that a node has refused to the device.
         let refused: String?
         /// The device will come back with the same token; nil: an older agent does not say it.
         let cannotWrite: Bool?
+        /// The device has stored its secret, and will store its token.
+        let hasStorage: Bool
 
-        init(_ fields: HeadFields, _ agent: AgentIdentity) {
+        init(_ head: RequestHead, _ agent: AgentIdentity) {
             func text(_ name: StaticString) -> String? {
-                fields.value(named: name).map { String(decoding: $0, as: UTF8.self) }
+                head.fields.value(named: name).map { String(decoding: $0, as: UTF8.self) }
             }
             self.agent = agent
+            token = (try? head.presentedToken()).map { Array($0.token) } ?? []
+            hasStorage = text("x-piko-unsaved") == "0"
             secret = text("x-piko-device")
             machine = text("x-piko-machine")
             refused = text("x-piko-taken")
@@ -162,14 +164,14 @@ extension DeviceNaming {
     }
 
     /// - Parameter awaits: asks others whether they are still there. Returns false if they are.
-    func answer(_ request: TokenRequest, _ auth: AuthConfiguration, awaits: (Rivals) -> Bool) -> Reply {
+    func answer(_ request: TokenRequest, awaits: (Rivals) -> Bool) -> Reply {
         let host = request.agent.address?.host ?? ""
-        let tokens = DeviceTokens(
-            auth: auth, now: TimeOfDay.seconds, changes: changes(of:),
-            lastHost: { node.agents.newest(of: $0).map { Self.host($0.address) } })
+        let tokens = tokens(for: request)
         var answer: DeviceTokens.Answer
         switch tokens.answer(to: request.agent.grant, secret: request.secret, machine: request.machine, host: host) {
-        case .failure(let refusal): return .refused(refusal)
+        case .failure(let refusal):
+            if refusal.lacksID { node.troubles.notices.note("device id", "", host, for: 600) }
+            return .refused(refusal)
         case .success(let first): answer = first
         }
         guard !isLockedOut(answer.name) else { return .lockedOut }
@@ -177,16 +179,54 @@ extension DeviceNaming {
         agent.device = answer.name
         // A device that renews its token has its tunnels, unless a node has refused one.
         let asksForName = answer.isFirst || request.refused != nil
-        let others = asksForName ? rivals(of: agent, at: request.refused ?? answer.name) : nil
+        let others = asksForName ? rivals(of: agent, at: request.refused ?? answer.name, renames: true) : nil
         if let others {
             if awaits(others) { return .wait }
+            // A node with a wrong clock discards entries of the table, so it may know an earlier machine only.
+            guard node.agreement.clocksAgree else { return .refused(.init(status: 503, text: Self.undecided)) }
             answer = tokens.answer(insteadOf: answer, place: agent.place ?? TokenID.random())
             guard !isLockedOut(answer.name) else { return .lockedOut }
         }
         if let ownName = answer.ownName, let time = try? swap(answer.name, ownName) { answer.since = time }
-        if let bearer = request.agent.bearer, !answer.isFirst { noteRenewal(of: present(bearer), request) }
+        if answer.isFirst {
+            // Otherwise its new token would count as a replaced one.
+            answer.since = max(answer.since, table.newest(of: answer.name)?.madeAt ?? 0)
+            recordEnrolment(answer, request)
+        } else if let bearer = request.agent.bearer {
+            noteRenewal(of: present(bearer), request)
+        }
         record(answer, request, copyOf: others)
         return .token(name: answer.name, tokens.token(for: answer))
+    }
+
+    static let undecided: StaticString = "token not accepted yet: keys or clocks of the nodes may differ"
+
+    private func tokens(for request: TokenRequest) -> DeviceTokens {
+        let (table, auth) = (table, auth)
+        var tokens = DeviceTokens(
+            auth: auth, now: TimeOfDay.seconds, changes: table.changes(of:),
+            lastHost: { table.newest(of: $0).map { Self.host($0.address) } })
+        tokens.recordedName = { table.record(.secret($0, pattern: $1))?.name.name }
+        tokens.returning = request.agent.ownPlace.flatMap(table.returning)?.name
+        tokens.admitsBare = node.configuration.upstream.allowDevicesWithoutID
+        tokens.signingSecret = node.agreedSecret(of: tenant) ?? request.agent.bearer.flatMap(auth.secret(of:))
+        tokens.lag = node.agreement.lag
+        return tokens
+    }
+
+    private func recordEnrolment(_ answer: DeviceTokens.Answer, _ request: TokenRequest) {
+        guard let name = answer.enrolledAs else {
+            if let place = request.agent.ownPlace { try? table.expect(nil, at: place) }
+            return
+        }
+        guard !request.hasStorage, let secret = request.secret, let grant = request.agent.grant,
+            let pattern = grant.device
+        else { return }
+        // With a key of another issuer, nothing has shown that the secret behind a new name is the right one.
+        guard answer.isRepeated || grant.bearer.signer != nil || node.agreedSecret(of: tenant) != nil else { return }
+        let isConfirmed = request.cannotWrite == true || answer.isBare || answer.isRepeated
+        let first = NameChange(time: 0, name: name)
+        record(.secret(secret, pattern: pattern), as: first, isConfirmed: isConfirmed, request)
     }
 
     private static func host(_ address: String) -> String {
@@ -195,16 +235,8 @@ extension DeviceNaming {
 
     private func isLockedOut(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
 
-    /// Whether a device may exchange a token that has expired.
-    func admitsExpired(_ request: TokenRequest) -> Bool {
-        guard let bearer = request.agent.bearer.map(present) else { return false }
-        if isStillUsed(bearer) { return true }
-        if renewal(of: bearer, request.agent).isCopy { reportOldToken(of: bearer, from: request.agent.address) }
-        return false
-    }
-
-    private func renewal(of bearer: TokenBearer, _ agent: AgentIdentity) -> TokenRenewal {
-        let (last, newest) = (machine(of: bearer.name), node.agents.newest(of: bearer.name))
+    func renewal(of bearer: TokenBearer, _ agent: AgentIdentity) -> TokenRenewal {
+        let (last, newest) = (table.machine(of: bearer.name), table.newest(of: bearer.name))
         let host = agent.address?.host ?? ""
         var renewal = TokenRenewal()
         renewal.madeAt = bearer.madeAt
@@ -215,7 +247,7 @@ extension DeviceNaming {
         } else {
             renewal.isSameMachine = newest.map { Self.host($0.address) == host } ?? true
         }
-        renewal.isStillUsed = isStillUsed(bearer)
+        renewal.isStillUsed = table.isStillUsed(bearer)
         return renewal
     }
 
@@ -223,23 +255,28 @@ extension DeviceNaming {
     private func noteRenewal(of bearer: TokenBearer, _ request: TokenRequest) {
         var renewal = renewal(of: bearer, request.agent)
         renewal.cannotWrite = request.cannotWrite
-        let last = machine(of: bearer.name)
-        if renewal.staysInUse { node.agents.noteUse(of: bearer) }
+        let last = table.machine(of: bearer.name)
+        if renewal.staysInUse { table.recordUse(of: bearer) }
+        // An older agent does not report whether it can store the new token.
+        if renewal.staysInUse || !renewal.isCopy && request.cannotWrite == nil, let sent = request.agent.bearer {
+            let name = NameChange(time: bearer.madeAt, name: bearer.name)
+            record(.subject(sent.name), as: name, isConfirmed: renewal.staysInUse, request)
+        }
         if renewal.isCopy {
             reportOldToken(of: bearer, from: request.agent.address)
         } else if renewal.madeAt > last?.renewed ?? 0 {
             var machine = last ?? DeviceMachine(place: "", address: "", endpoint: bearer.name)
             machine.renewed = renewal.madeAt
-            write(machine, of: bearer.name)
+            table.write(machine, of: bearer.name)
         }
     }
 
-    private func reportOldToken(of bearer: TokenBearer, from address: SocketAddress?) {
-        noteTwins(bearer.name, address, node.agents.newest(of: bearer.name)?.address ?? "")
+    func reportOldToken(of bearer: TokenBearer, from address: SocketAddress?) {
+        noteTwins(bearer.name, address, table.newest(of: bearer.name)?.address ?? "")
         node.audit.device(bearer.name, .warn, "an old token of a device is in use") {
             $0.add("name", bearer.name)
             $0.add("peer", address?.description ?? "")
-            $0.add("other_peer", node.agents.newest(of: bearer.name)?.address ?? "")
+            $0.add("other_peer", table.newest(of: bearer.name)?.address ?? "")
             $0.add("hint", "one of both is a copy: 'piko server revoke' locks them out")
         }
     }
@@ -272,16 +309,26 @@ extension DeviceNaming {
 
 extension DeviceNaming {
     /// Gives two devices each other's name, as an operator orders. Returns why that is impossible; nil if it is done.
-    func swap(_ one: String, _ other: String, by: AdminOperator) -> String? {
+    static func swap(_ one: String, _ other: String, on node: ServerNode, by: AdminOperator) -> String? {
+        let tenants = node.configuration.upstream.tenants
+        let owners = tenants.map(\.id).filter { id in
+            [one, other].contains(where: DeviceTable(node: node, tenant: id).owns) && tenants.permit(one, to: id.utf8)
+        }
+        guard owners.count <= 1 else { return "expected two devices of one tenant" }
+        return DeviceNaming(node: node, tenant: owners.first ?? "").swap(one, other, by: by)
+    }
+
+    private func swap(_ one: String, _ other: String, by: AdminOperator) -> String? {
         guard one != other, one.dropLast(TokenID.length) == other.dropLast(TokenID.length) else {
             return "expected two devices whose names begin alike"
         }
         for name in [one, other] {
             if isLockedOut(name) { return "\(name) is locked out: let it in again first" }
-            if node.agents.newest(of: name) == nil { return "no device of the name \(name) was here" }
+            if table.newest(of: name) == nil { return "no device of the name \(name) was here" }
         }
         // An older agent would not ask for its new name.
-        guard var first = machine(of: one), var second = machine(of: other), !first.place.isEmpty, !second.place.isEmpty
+        guard var first = table.machine(of: one), var second = table.machine(of: other), !first.place.isEmpty,
+            !second.place.isEmpty
         else { return "one of both has an agent of an earlier version" }
         do throws(TableFault) {
             try swap(one, other)
@@ -290,8 +337,8 @@ extension DeviceNaming {
         }
         (first.place, second.place) = (second.place, first.place)
         (first.address, second.address) = (second.address, first.address)
-        write(first, of: one)
-        write(second, of: other)
+        table.write(first, of: one)
+        table.write(second, of: other)
         node.audit.log.info("names swapped") {
             $0.add("name", one)
             $0.add("with", other)
@@ -316,9 +363,9 @@ extension ServerLoop {
 
     private func endOldNames() {
         nameCheck = nil
-        let naming = DeviceNaming(node: node)
         for tunnel in Array(tunnels.values) {
             guard let bearer = tunnel.agent.bearer else { continue }
+            let naming = DeviceNaming(node: node, tenant: tunnel.agent.tenant)
             if !naming.isCurrent(bearer, tunnel.endpoint, at: tunnel.agent.ownPlace) { tunnel.abort() }
         }
     }

@@ -20,6 +20,8 @@ struct DeviceTokens {
     struct Refusal: Error {
         let status: UInt16
         let text: StaticString
+        /// `upstream.allow_devices_without_id` would admit the device.
+        var lacksID = false
     }
 
     struct Answer: Equatable {
@@ -34,6 +36,11 @@ struct DeviceTokens {
         var isBare = false
         /// The name that follows from the device's secret, if it keeps an earlier one instead.
         var ownName: String?
+        /// The name that follows from the device's secret, before any swap; nil if the device has asked with its token,
+        /// or has returned after that expired.
+        var enrolledAs: String?
+        /// The device has enrolled with this secret before.
+        var isRepeated = false
     }
 
     /// The section whose secret signs the token.
@@ -44,6 +51,16 @@ struct DeviceTokens {
     let changes: (String) -> [NameChange]
     /// The host from which a device of this name came last; nil: there was none.
     let lastHost: (String) -> String?
+    /// The name that is recorded for a device's secret and a pattern.
+    var recordedName: (_ secret: String, _ pattern: String) -> String? = { _, _ in nil }
+    /// The device whose token has just expired at the place of the request.
+    var returning: NameChange?
+    /// `upstream.allow_devices_without_id`
+    var admitsBare = false
+    /// The secret that signs the token; nil: the section's first one.
+    var signingSecret: String?
+    /// Seconds by which the slowest clock of the cluster is behind `now`.
+    var lag: UInt64 = 0
 
     /// - Parameters:
     ///   - grant: what the token permits with which the device asks.
@@ -51,7 +68,7 @@ struct DeviceTokens {
     ///   - machine: the value of `machineField`.
     ///   - host: where the device is.
     func answer(to grant: TokenGrant?, secret: String?, machine: String?, host: String) -> Result<Answer, Refusal> {
-        guard let grant, !auth.hmacSecretKey.isEmpty else {
+        guard let grant, !auth.secrets.isEmpty else {
             return .failure(Refusal(status: 403, text: "no secret for tokens: set upstream.auth.hmac_secret_key"))
         }
         if let name = grant.bearer.subject, let key = grant.bearer.key {
@@ -64,35 +81,56 @@ struct DeviceTokens {
         guard let secret, Self.secretLength.contains(secret.utf8.count) else {
             return .failure(Refusal(status: 400, text: "x-piko-device missing"))
         }
-        let former = machine.map { deviceName($0, pattern) }.flatMap {
-            lastHost($0) != nil && changes($0).isEmpty ? $0 : nil
-        }
-        var answer = Answer(name: "", key: grant.bearer.tokenID, since: 0, isFirst: true)
-        if secret == machine {
-            guard let former else {
-                return .failure(Refusal(status: 403, text: "this device can keep nothing: set connect.device_id"))
-            }
-            (answer.name, answer.isBare) = (former, true)
+        let own = name(of: secret, pattern, grant.bearer)
+        var answer = Answer(name: own.name, key: grant.bearer.tokenID, since: 0, isFirst: true)
+        if let returning, !own.isKnown, returning.name.dropLast(TokenID.length) == pattern.dropLast() {
+            (answer.name, answer.since) = (returning.name, returning.time)
             return .success(answer)
         }
-        let last = NameChange.last(of: deviceName(secret, pattern), at: 0, changes)
+        (answer.enrolledAs, answer.isRepeated) = (own.name, lastHost(own.name) != nil)
+        if secret == machine {
+            // A change means that the device has a secret by now.
+            let isFree = changes(own.name).isEmpty
+            guard isFree, own.isKnown || admitsBare else {
+                return .failure(
+                    Refusal(status: 403, text: "this device can keep nothing: set connect.device_id", lacksID: isFree))
+            }
+            answer.isBare = true
+            return .success(answer)
+        }
+        let last = NameChange.last(of: own.name, at: 0, changes)
         (answer.name, answer.since) = (last.name, last.time)
-        if last.time == 0, let former, lastHost(former) == host { (answer.name, answer.ownName) = (former, last.name) }
+        if last.time == 0, let former = machine.map({ name(of: $0, pattern, grant.bearer).name }),
+            changes(former).isEmpty, lastHost(former) == host
+        {
+            (answer.name, answer.ownName) = (former, last.name)
+        }
         return .success(answer)
+    }
+
+    /// A new device is named with the secret that has signed its key, so the order of the secrets does not matter. A
+    /// known one keeps its name with any key.
+    private func name(of secret: String, _ pattern: String, _ key: TokenBearer) -> (name: String, isKnown: Bool) {
+        if let name = recordedName(secret, pattern) { return (name, true) }
+        let secrets = (auth.secret(of: key).map { [$0] } ?? []) + auth.secrets.reversed()
+        let names = secrets.map { deviceName(secret, pattern, with: $0) }
+        let known = names.first { lastHost($0) != nil || !changes($0).isEmpty }
+        return (known ?? names[0], known != nil)
     }
 
     /// The answer for a machine whose name another one has.
     /// - Parameter place: tells the machine from others.
     func answer(insteadOf taken: Answer, place: String) -> Answer {
         var answer = taken
-        answer.name = taken.ownName ?? deviceName("\(taken.name) \(place)", "\(taken.name.dropLast(TokenID.length))*")
+        let pattern = "\(taken.name.dropLast(TokenID.length))*"
+        answer.name = taken.ownName ?? deviceName("\(taken.name) \(place)", pattern, with: auth.secrets.last ?? "")
         (answer.ownName, answer.isBare) = (nil, false)
         return answer
     }
 
     /// With the secret of the server, so that no device can choose its name.
-    private func deviceName(_ secret: String, _ pattern: String) -> String {
-        let purpose = "piko device \(SecretText.lossy(auth.hmacSecretKey))"
+    private func deviceName(_ secret: String, _ pattern: String, with serverSecret: String) -> String {
+        let purpose = "piko device \(SecretText.lossy(serverSecret))"
         return pattern.dropLast() + TokenID.shortName(of: Array(secret.utf8), for: purpose)
     }
 
@@ -103,8 +141,9 @@ struct DeviceTokens {
         var content = TokenContent(endpoints: [answer.name, "\(answer.name)-*"], expiry: now + Self.life)
         content.subject = answer.name
         content.key = answer.key
-        content.issuedAt = now
-        return TokenMaker.token(content, for: auth)
+        // A date in the future would stay with all later tokens of the device.
+        content.issuedAt = max(self.now - min(lag, self.now), answer.since)
+        return TokenMaker.token(content, for: auth, secret: signingSecret)
     }
 }
 

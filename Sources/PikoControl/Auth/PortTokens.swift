@@ -153,6 +153,7 @@ final class NodeTokens: Sendable {
     let upstream: PortTokens
     let admin: PortTokens
     let counters = TokenCounters()
+    let signing = SigningKeys()
 
     /// - Throws: an error that names the key, if a configured key is invalid.
     init(_ configuration: ServerConfiguration, log: Log) throws(ConfigurationError) {
@@ -168,6 +169,7 @@ final class NodeTokens: Sendable {
         proxy = try tokens("proxy", configuration.proxy.auth)
         upstream = try tokens("upstream", configuration.upstream.auth, configuration.upstream.tenants)
         admin = try tokens("admin", configuration.admin.auth, areForPeople: !configuration.admin.allow.isEmpty)
+        signing.configure(configuration.upstream)
     }
 
     var all: [PortTokens] { [proxy, upstream, admin] }
@@ -184,6 +186,7 @@ final class NodeTokens: Sendable {
             proxy.adopt(forProxy, on: loop)
             upstream.adopt(forUpstream, on: loop)
             admin.adopt(forAdmin, on: loop)
+            signing.configure(configuration.upstream)
         }
     }
 

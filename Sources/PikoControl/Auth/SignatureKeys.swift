@@ -21,8 +21,11 @@ private struct SignatureKey: Sendable {
 
     let material: Material
     var algorithms: [TokenAlgorithm]
+    /// As `TokenBearer.signer`.
+    var signer: String?
 
-    init(secret: [UInt8]) {
+    init(secret: [UInt8], signer: String? = nil) {
+        self.signer = signer
         material = .secret(secret)
         algorithms = [.hs256, .hs384, .hs512]
     }
@@ -66,8 +69,9 @@ extension TokenAlgorithm {
 
 /// A set of keys that verify signatures.
 struct SignatureKeys: Sendable {
-    enum Finding {
-        case good, bad
+    enum Finding: Equatable {
+        case good(signer: String?)
+        case bad
         /// The key that signed the token is not in this set.
         case unknownKey
     }
@@ -86,7 +90,7 @@ struct SignatureKeys: Sendable {
         guard let keys = configured ?? keys(of: token.header.kid) else {
             return token.header.kid == nil ? .bad : .unknownKey
         }
-        if keys.contains(where: { $0.verifies(token, by: algorithm) }) { return .good }
+        if let key = keys.first(where: { $0.verifies(token, by: algorithm) }) { return .good(signer: key.signer) }
         // The token names no key, so the set's only key was tried. The issuer may have replaced that key since.
         return configured == nil && token.header.kid == nil ? .unknownKey : .bad
     }
@@ -103,11 +107,12 @@ extension SignatureKeys {
     /// - Parameter name: the section's name, for errors.
     init(_ auth: AuthConfiguration, name: String) throws(ConfigurationError) {
         var keys: [SignatureKey] = []
-        if !auth.hmacSecretKey.isEmpty {
+        for secret in auth.secrets {
             // Who signs with the same file may have kept the line break at its end. Within quotes, YAML makes it a
             // blank.
-            keys = ["", "\n", " "].map { SignatureKey(secret: SecretText.bytes(auth.hmacSecretKey + $0)) }
-            if let former = SecretText.formerKey(auth.hmacSecretKey) { keys.append(SignatureKey(secret: former)) }
+            let signer = SigningKeys.id(of: secret)
+            keys += ["", "\n", " "].map { SignatureKey(secret: SecretText.bytes(secret + $0), signer: signer) }
+            if let former = SecretText.formerKey(secret) { keys.append(SignatureKey(secret: former, signer: signer)) }
         }
         if !auth.rsaPublicKey.isEmpty {
             guard let key = PublicKey(pem: auth.rsaPublicKey), key.kind == .rsa else {

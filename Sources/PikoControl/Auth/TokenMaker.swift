@@ -40,11 +40,13 @@ public struct TokenContent: Sendable {
 
 public enum TokenMaker {
     /// Returns a token that the given section of a server's configuration accepts, signed with its secret.
-    public static func token(_ content: TokenContent, for auth: AuthConfiguration) -> String {
+    /// - Parameter secret: nil: the section's first one.
+    public static func token(_ content: TokenContent, for auth: AuthConfiguration, secret: String? = nil) -> String {
+        let secret = secret ?? auth.secrets.first ?? ""
         let header = JSONValue.object([("alg", .text("HS256")), ("typ", .text("JWT"))])
         let parts = [header, content.claims(for: auth)]
         let text = parts.map { Base64URL.encode(Array($0.text.utf8)) }.joined(separator: ".")
-        let signature = Digest.sha256.authenticate(Array(text.utf8), secret: SecretText.bytes(auth.hmacSecretKey))
+        let signature = Digest.sha256.authenticate(Array(text.utf8), secret: SecretText.bytes(secret))
         return "\(text).\(Base64URL.encode(signature))"
     }
 }

@@ -26,6 +26,7 @@ struct TokenVerifier: Sendable {
         // A token for others is refused whatever its key is, so it does not wait for newer keys.
         if finding == .unknownKey { return rules.fits(claims) ? .unknownKey : .refused(.invalid) }
         claims.bearer.tokenID = TokenID.of(text)
+        if case .good(let signer) = finding { claims.bearer.signer = signer }
         switch rules.grant(claims, now: now) {
         case .success(let grant): return .granted(grant)
         case .failure(let fault): return .refused(fault)
@@ -34,7 +35,7 @@ struct TokenVerifier: Sendable {
 }
 
 extension TokenClaims {
-    fileprivate init(_ claims: JOSEText.Claims) {
+    init(_ claims: JOSEText.Claims) {
         self.init()
         expiry = claims.exp
         notBefore = claims.nbf

@@ -61,6 +61,6 @@ extension ServerLoop {
         let bearer = tunnel.agent.bearer
         node.agents.note(
             AgentRow(tunnel, node: node.id), isDevice: bearer?.isDevice == true, isOpen: isOpen, end: tunnel.expiry)
-        if isOpen { node.agents.noteToken(of: tunnel.agent) }
+        if isOpen { DeviceTable(node: node, tenant: tunnel.agent.tenant).recordToken(of: tunnel.agent) }
     }
 }

@@ -28,6 +28,11 @@ final class Readiness: Sendable {
         return cluster.gossip.keys.isEmpty || cluster.join.isEmpty
     }
 
+    /// Whether peers that this node has not found may still be there: it has started within the last hour.
+    func expectsPeers(_ cluster: ClusterConfiguration) -> Bool {
+        !cluster.join.isEmpty && !isOlder(than: 3_600_000_000_000)
+    }
+
     /// Whether a load balancer may send clients and agents.
     func isForClients(_ tokens: NodeTokens) -> Bool {
         guard isServing.load(ordering: .relaxed), hasCluster.load(ordering: .relaxed) else { return false }

@@ -79,7 +79,7 @@ final class ServerNode: Sendable {
         for kind in [Revocations.kind, Revocations.logouts] {
             self.table.watch(kind) { [loops] _ in loops.post { $0.endRefused() } }
         }
-        for kind in [DeviceNaming.machines, DeviceNaming.changes] {
+        for kind in [DeviceTable.machines, DeviceTable.changes] {
             self.table.watch(kind) { [loops] _ in loops.post { $0.checkNames() } }
         }
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)

@@ -14,8 +14,8 @@ public final class ServerProcess {
     private let mainThread = MainThread()
     private var lock: StateLock?
     private var predecessor: Predecessor?
-    /// The secret that the server has made for itself.
-    private var agentSecret: String?
+    /// The secrets in `agents.secret`, if the server uses that file.
+    private var agentSecrets: [String]?
 
     /// Checks the token settings of a configuration by creating their keys.
     /// - Throws: errors that only show when the keys are created.
@@ -89,9 +89,9 @@ public final class ServerProcess {
     private func completed(_ configuration: ServerConfiguration) throws(ConfigurationError) -> ServerConfiguration {
         guard configuration.lacksAgentSecret else { return configuration }
         var configuration = configuration
-        let secret = try AgentSecret.keep(in: configuration.stateFolder, last: agentSecret)
-        agentSecret = secret
-        configuration.upstream.auth.hmacSecretKey = secret
+        let secrets = try AgentSecret.keep(in: configuration.stateFolder, last: agentSecrets)
+        agentSecrets = secrets
+        configuration.upstream.auth.hmacSecretKeys = secrets
         return configuration
     }
 
@@ -120,7 +120,8 @@ public final class ServerProcess {
         let errorPage = try NamedFiles.errorPage(configuration)
         if plan.changes("hosts") { try store.lend(configuration.hosts, on: node.tls.certificates) }
         let keys = ["proxy.auth", "upstream.auth", "upstream.tenants", "admin.auth", "admin.allow"]
-        if keys.contains(where: plan.changes) {
+        // The plan does not cover `agents.secret`.
+        if keys.contains(where: plan.changes) || configuration.upstream.auth != node.configuration.upstream.auth {
             try node.tokens.replace(configuration, on: control.loop)
         }
         try replacePorts(node, by: configuration.ports)

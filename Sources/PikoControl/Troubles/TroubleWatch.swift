@@ -100,6 +100,7 @@ final class TroubleWatch {
         own.certificates = node.endingCertificates(now)
         own.notices = node.troubles.notices.current
         own.tokens = tokens.ending
+        own.agentKeys = node.tokens.signing.fingerprints
         own.lost = overview.gone.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.suffix(100).map {
             .init($0.key, since: $0.value)
         }

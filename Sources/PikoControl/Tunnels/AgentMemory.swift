@@ -152,7 +152,8 @@ final class AgentMemory: Sendable {
     /// The tunnels of other machines that serve an endpoint under the name of the same device.
     private func copies(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> [Tunnel] {
         others(than: agent, endpoint, on: node).filter {
-            $0.agent.device == agent.device && ($0.agent.place == nil || $0.agent.place != agent.place)
+            $0.agent.device == agent.device && $0.agent.tenant == agent.tenant
+                && ($0.agent.place == nil || $0.agent.place != agent.place)
         }
     }
 
@@ -303,10 +304,6 @@ final class AgentMemory: Sendable {
     }
 
     private static let kind = "agents"
-    /// The newest token that each device has used, by the time when it was made, and its address.
-    private static let devices = "devices"
-    /// Tokens that a device still uses although it got newer ones, because it cannot write them.
-    private static let oldTokens = "old-tokens"
     /// Seconds after which an agent that connects again is written again.
     private static let day: UInt64 = 86_400
     /// Seconds within which an agent that connects and disconnects is written once.
@@ -322,8 +319,11 @@ final class AgentMemory: Sendable {
         guard row.name != nil else { return }
         let now = TimeOfDay.seconds
         let last = table[Self.kind, row.identity].map { $0.version / 1_000_000 } ?? 0
-        guard now > last + (isOpen ? Self.day : Self.pause) else { return }
+        let signer = renewedSigner(of: row)
+        let hasNewSigner = isOpen && row.key != row.name && signer != row.signedBy
+        guard hasNewSigner || now > last + (isOpen ? Self.day : Self.pause) else { return }
         var row = row
+        if !isOpen, let signer { row.signedBy = signer }
         row.lastSeen = AgentRow.text(Double(now))
         (row.since, row.requests, row.open, row.roundTrip) = (nil, nil, nil, nil)
         let isNamed = row.name != row.key
@@ -333,31 +333,12 @@ final class AgentMemory: Sendable {
         _ = try? table.write(Self.kind, row.identity, value: row.json.text, end: expiry)
     }
 
-    /// A device has connected with this token.
-    func noteToken(of agent: AgentIdentity) {
-        guard let bearer = agent.bearer, bearer.isDevice, bearer.madeAt > newest(of: bearer.name)?.madeAt ?? 0 else {
-            return
-        }
-        let end = TimeOfDay.seconds + Self.memory
-        let value = "\(bearer.madeAt) \(agent.address?.description ?? "")"
-        _ = try? table.write(Self.devices, bearer.name, value: value, end: end)
+    /// The secret with which this agent has connected last. A device may have renewed its token since it opened the
+    /// row's tunnel; its `key` stays the same.
+    func renewedSigner(of row: AgentRow) -> String? {
+        guard row.key != row.name, let last = table[Self.kind, row.identity] else { return nil }
+        return AgentRow.read(last.value).first { $0.key == row.key }?.signedBy
     }
-
-    /// The newest token that was used under a device's name, and from where; nil: none.
-    func newest(of name: String) -> (madeAt: UInt64, address: String)? {
-        guard let parts = table[Self.devices, name]?.value.split(separator: " ", maxSplits: 1) else { return nil }
-        let madeAt = parts.first.flatMap { Double($0) }.map { UInt64(min(max($0, 0), 1e11)) } ?? 0
-        return (madeAt, parts.count > 1 ? String(parts[1]) : "")
-    }
-
-    /// The device needs this token also after its end.
-    func noteUse(of bearer: TokenBearer) {
-        let end = TimeOfDay.seconds + Self.memory
-        _ = try? table.write(Self.oldTokens, bearer.tokenID, value: "1", end: end)
-    }
-
-    /// Whether a device may renew this token after its end: it has done so before, and cannot write a newer one.
-    func isStillUsed(_ bearer: TokenBearer) -> Bool { bearer.isDevice && table[Self.oldTokens, bearer.tokenID] != nil }
 
     /// The last row of each agent.
     var rows: [AgentRow] { table.entries(of: Self.kind).flatMap { AgentRow.read($0.value) } }

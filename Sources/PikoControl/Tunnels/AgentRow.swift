@@ -26,6 +26,15 @@ struct AgentRow: Decodable, Sendable {
     var tenant: String?
     /// Which way the packets of UDP clients take: "udp" or "tunnel"; nil: there are none.
     var packets: String?
+    /// The id of the secret that has signed its token, or `otherSigner`; nil without a token, and from older nodes.
+    var signedBy: String?
+    /// Whether it depends on a secret other than the first, and whether the table records it as a device without
+    /// persistent storage. The node that answers works both out.
+    var needsOldKey = false
+    var isRecorded = false
+
+    /// Stands for public keys, key sets and logins.
+    static let otherSigner = "other"
 
     private enum CodingKeys: String, CodingKey {
         case endpoint = "endpoint_id"
@@ -36,6 +45,7 @@ struct AgentRow: Decodable, Sendable {
         case lastSeen = "last_seen"
         case tenant = "tenant_id"
         case packets
+        case signedBy = "signed_by"
     }
 
     init(endpoint: String) { self.endpoint = endpoint }
@@ -54,6 +64,7 @@ struct AgentRow: Decodable, Sendable {
         name = tunnel.agent.bearer?.name
         key = tunnel.agent.bearer.flatMap { $0.firstKey.isEmpty ? nil : $0.firstKey }
         tenant = tunnel.permit.tenant
+        signedBy = tunnel.agent.bearer.map { $0.signer ?? Self.otherSigner }
     }
 
     static func text(_ seconds: Double) -> String { Date(timeIntervalSince1970: seconds).formatted(.iso8601) }
@@ -64,16 +75,18 @@ struct AgentRow: Decodable, Sendable {
     var json: JSONValue {
         func text(_ text: String?) -> JSONValue { text.map { .text($0) } ?? .null }
         func number(_ number: UInt64?) -> JSONValue { number.map { .number($0) } ?? .null }
-        let others = [("tenant_id", tenant), ("packets", packets)].compactMap { name, value in
+        let others = [("tenant_id", tenant), ("packets", packets), ("signed_by", signedBy)].compactMap { name, value in
             value.map { (name, JSONValue.text($0)) }
         }
+        let flags = [("old_key", needsOldKey), ("recorded", isRecorded)].filter(\.1)
+            .map { ($0.0, JSONValue.flag(true)) }
         return .object(
             [
                 ("endpoint_id", .text(endpoint)), ("addr", .text(addr ?? "")), ("version", .text(version ?? "")),
                 ("since", text(since)), ("requests", number(requests)), ("open", number(open)),
                 ("round_trip_ms", roundTrip.map { .decimal($0) } ?? .null), ("node_id", text(node)),
                 ("name", text(name)), ("key", text(key)), ("last_seen", text(lastSeen)),
-            ] + others)
+            ] + others + flags)
     }
 
     /// Reads a list of rows, or a single one; none if the text is neither.

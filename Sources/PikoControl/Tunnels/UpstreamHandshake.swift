@@ -91,7 +91,13 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         switch enter() {
         case nil: return 0
-        case .failure(.expired)? where asksForToken && renewsOldToken(): break
+        case .failure(let fault)? where asksForToken:
+            let former = fault == .expired ? server.upstreamGate.formerGrant(head) : nil
+            switch naming.admission(of: .init(head, agent), fault: fault, former: former) {
+            case .granted(let admitted): grant = admitted
+            case .refused: return refuse(connection, fault, bytes.count)
+            case .undecided: return refuse(connection, 503, DeviceNaming.undecided, bytes.count)
+            }
         case .failure(let fault)?: return refuse(connection, fault, bytes.count)
         case .success?: break
         }
@@ -105,7 +111,7 @@ final class UpstreamHandshake: ConnectionHandler {
         case .failure(let refusal):
             if let rivals = refusal.rivals {
                 if awaits(rivals) { return 0 }
-                DeviceNaming(node: server.node).report(rivals, connection.peerAddress)
+                naming.report(rivals, connection.peerAddress)
                 if rivals.sharesName {
                     sharesName = true
                     return didReadHead(connection, bytes, count)
@@ -236,24 +242,30 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private var peer: SocketAddress? { shared?.agent.address ?? connection?.peerAddress }
 
+    private var naming: DeviceNaming {
+        DeviceNaming(node: server.node, tenant: String(decoding: tenant, as: UTF8.self))
+    }
+
     /// Why the device cannot have the name in its token; nil if it has it from now on.
     private func objectionToName(at endpoint: String) -> Refusal? {
-        let (naming, agent) = (DeviceNaming(node: server.node), agent)
+        let (naming, agent) = (naming, agent)
         guard let bearer = agent.bearer, agent.device != nil else { return nil }
         guard naming.isCurrent(bearer, endpoint, at: nil) else {
             return Refusal(status: 410, text: "this device has a new name")
         }
-        guard agent.place != nil, !sharesName else { return nil }
-        if let rivals = naming.rivals(of: agent, at: endpoint) {
+        if agent.place != nil, !sharesName, let rivals = naming.rivals(of: agent, at: endpoint) {
             return Refusal(status: 410, text: "another machine has the name of this device", rivals: rivals)
         }
         naming.note(agent, at: endpoint)
-        return nil
+        // Agents that send a place ask for a new token after a 410. Older ones renew theirs monthly.
+        let renews = agent.saysPlace && head.fields.value(named: "x-piko-lane") == nil
+        guard renews, server.node.demandsRenewal(of: bearer, tenant: agent.tenant) else { return nil }
+        return Refusal(status: 410, text: "the token key was rotated: renew the token")
     }
 
     private func objection(to purpose: Purpose) -> Objection? {
         var asker = Asker(grant, from: location)
-        asker.names = grant.map { DeviceNaming(node: server.node).present($0.bearer).names }
+        asker.names = grant.map { naming.present($0.bearer).names }
         return server.access.objection(to: asker, purpose)
     }
 
@@ -471,23 +483,10 @@ final class UpstreamHandshake: ConnectionHandler {
         tell(former) { $0.wasReplaced() }
     }
 
-    /// Whether the device has an expired token only because it cannot write a newer one.
-    private func renewsOldToken() -> Bool {
-        guard let former = server.upstreamGate.formerGrant(head) else { return false }
-        let agent = AgentIdentity(head.fields, former, from: peer)
-        guard DeviceNaming(node: server.node).admitsExpired(.init(head.fields, agent)) else { return false }
-        grant = former
-        return true
-    }
-
     /// A device asks for a token of its own, or for a newer one.
     private func giveToken(_ connection: Connection, _ count: Int) -> Int {
         guard head.traits.method == .post else { return refuse(connection, 405, "method not allowed", count) }
-        let upstream = server.node.configuration.upstream
-        let auth = upstream.tenants.first { tenant.elementsEqual($0.id.utf8) }?.auth ?? upstream.auth
-        let request = DeviceNaming.TokenRequest(head.fields, agent)
-        let naming = DeviceNaming(node: server.node)
-        switch naming.answer(request, auth, awaits: awaits) {
+        switch naming.answer(DeviceNaming.TokenRequest(head, agent), awaits: awaits) {
         case .wait: return 0
         case .refused(let refusal): return refuse(connection, refusal.status, refusal.text, count)
         case .lockedOut: return refuse(connection, .revoked, count)

@@ -30,6 +30,9 @@ public struct DeviceMachine: Equatable, Sendable {
         self.init(place: parts[0], since: since, renewed: renewed, address: parts[3], endpoint: parts[4])
     }
 
+    /// Whether it got the name within the last seconds. A time in the future comes from a wrong clock.
+    public func isNew(at now: UInt64, for seconds: UInt64) -> Bool { max(now, since) - min(now, since) < seconds }
+
     public func isSameMachine(as place: String) -> Bool {
         self.place.prefix { $0 != "-" } == place.prefix { $0 != "-" }
     }

@@ -13,6 +13,8 @@ public struct TokenBearer: Equatable, Sendable {
     public var key: String?
     /// When the token was made, in seconds since 1970; nil: unknown.
     public var issuedAt: Double?
+    /// The id of the configured HMAC secret that has verified the token; nil for all other keys.
+    public var signer: String?
 
     public init() {}
 

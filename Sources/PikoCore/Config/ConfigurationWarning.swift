@@ -46,10 +46,11 @@ extension ServerConfiguration {
     public var warnings: [ConfigurationWarning] {
         var sections = [("proxy", proxy.auth), ("upstream", upstream.auth), ("admin", admin.auth)]
         sections += upstream.tenants.enumerated().map { ("upstream.tenants[\($0)]", $1.auth) }
-        var warnings = sections.compactMap { section, auth in
-            Self.warning(
-                of: auth.hmacSecretKey, at: "\(section).auth.hmac_secret_key", "tokens",
-                "make one with 'openssl rand -hex 32'")
+        var warnings = sections.flatMap { section, auth in
+            let listed = auth.hmacSecretKeys.enumerated().map { ("hmac_secret_keys[\($0)]", $1) }
+            return (listed + [("hmac_secret_key", auth.hmacSecretKey)]).compactMap { key, secret in
+                Self.warning(of: secret, at: "\(section).auth.\(key)", "tokens", "make one with 'openssl rand -hex 32'")
+            }
         }
         let open = upstream.tenants.filter(\.endpoints.isEmpty).map(\.id)
         if !open.isEmpty {

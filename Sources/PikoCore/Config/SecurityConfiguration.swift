@@ -5,6 +5,7 @@
 /// `…auth.*`: how tokens are verified. If no key is set, no token is required.
 public struct AuthConfiguration: Equatable, Sendable {
     public var hmacSecretKey = ""
+    public var hmacSecretKeys: [String] = []
     public var rsaPublicKey = ""
     public var ecdsaPublicKey = ""
     public var audience = ""
@@ -20,7 +21,13 @@ public struct AuthConfiguration: Equatable, Sendable {
 
     /// Whether a key is configured, so that tokens are required.
     public var isEnabled: Bool { hasOwnKey || !jwks.endpoint.isEmpty }
-    var hasOwnKey: Bool { !hmacSecretKey.isEmpty || !rsaPublicKey.isEmpty || !ecdsaPublicKey.isEmpty }
+    /// All HMAC secrets. The first signs, and all verify.
+    public var secrets: [String] {
+        hmacSecretKey.isEmpty || hmacSecretKeys.contains(hmacSecretKey)
+            ? hmacSecretKeys : hmacSecretKeys + [hmacSecretKey]
+    }
+
+    var hasOwnKey: Bool { !secrets.isEmpty || !rsaPublicKey.isEmpty || !ecdsaPublicKey.isEmpty }
 }
 
 /// `…auth.jwks.*`.

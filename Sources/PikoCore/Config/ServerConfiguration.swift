@@ -72,6 +72,8 @@ public struct UpstreamConfiguration: Equatable, Sendable {
     /// Origins of the web pages that may register endpoints.
     public var allowedOrigins: [String] = []
     public var limits = UpstreamLimits()
+    /// Devices with neither persistent storage nor `connect.device_id` get a name from their hardware.
+    public var allowDevicesWithoutID = false
 
     public init() {}
 }

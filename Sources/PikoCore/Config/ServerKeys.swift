@@ -91,7 +91,10 @@ extension ServerConfiguration {
             "tenants", \UpstreamConfiguration.tenants, of: tenant, empty: TenantConfiguration(),
             "Tenants and their tokens."
         ).neverEmpty().unset(by: "[]")
-        return keys
+        let devices = ConfigurationKey(
+            "allow_devices_without_id", \UpstreamConfiguration.allowDevicesWithoutID, .boolean,
+            "Name read-only devices without connect.device_id after their hardware, which others may guess.")
+        return keys + [devices.live()]
             + limits.live().under("limits", \.limits)
             + rebalance.live().under("rebalance", \.rebalance)
             + SharedKeys.auth.under("auth", \.auth)

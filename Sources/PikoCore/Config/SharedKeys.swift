@@ -52,6 +52,9 @@ enum SharedKeys {
                 "hmac_secret_key", \.hmacSecretKey, .secret("a secret"),
                 "Secret that verifies tokens signed with HS256, HS384 or HS512."),
             .init(
+                "hmac_secret_keys", \.hmacSecretKeys, .secrets,
+                "Secrets for key rotation. The first signs, all verify. hmac_secret_key counts as the last one."),
+            .init(
                 "rsa_public_key", \.rsaPublicKey, .pem,
                 "PEM public key that verifies tokens signed with RS256, RS384 or RS512."),
             .init(

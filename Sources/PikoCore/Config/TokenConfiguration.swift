@@ -11,6 +11,8 @@ public struct TokenConfiguration: Equatable, Sendable {
     public var endpoints: [String] = []
     /// The names of the devices that can exchange the token for one of their own. Empty: it is an ordinary token.
     public var device = ""
+    /// The subject of the token. Empty: none.
+    public var name = ""
     /// The folder of a server that has made its secret itself. Empty: none.
     public var stateDir = ""
     public var expiry: Duration = .seconds(30 * 86400)
@@ -37,6 +39,9 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "device", \.device, .devices,
                 "Names of devices, such as device-*. Each device exchanges this token for one of its own."),
+            .init(
+                "name", \.name, .subject,
+                "Subject of the token, such as acme. Lists and the audit log show it. Default: the token's id."),
             .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h or 30d."),
             .init(
                 "port", \.port, .optionalWord("PORT"),
@@ -71,7 +76,8 @@ public struct TokenConfiguration: Equatable, Sendable {
                 throw ConfigurationError("--port: expected proxy, upstream or admin, since --config.path is set")
             }
         }
-        if !hmacSecretKey.isEmpty { auth.hmacSecretKey = hmacSecretKey }
+        auth.hmacSecretKey = hmacSecretKey.isEmpty ? auth.secrets.first ?? "" : hmacSecretKey
+        auth.hmacSecretKeys = []
         if auth.hmacSecretKey.isEmpty { auth.hmacSecretKey = SecretText.withoutFinalBreaks(secret ?? "") }
         guard SecretText.isVoid(auth.hmacSecretKey) else { return auth }
         if let port, server != ServerConfiguration() {

@@ -334,6 +334,25 @@ extension ValueType {
     }
 }
 
+extension ValueType<[String]> {
+    /// Secret keys. Errors never show them.
+    static var secrets: Self { Self.texts("a list of secrets") { !SecretText.isVoid($0) }.neverEmpty().secret() }
+}
+
+extension ValueType<String> {
+    /// The subject of a token. `piko server revoke` must accept it, so it is neither a pattern nor a group.
+    static var subject: Self {
+        let read = { (text: String) -> String? in
+            let name = text.trimmed
+            let isPrintable = name.unicodeScalars.allSatisfy { $0.properties.generalCategory != .control }
+            let isOne = !name.contains("*") && !name.lowercased().hasPrefix("group:")
+            return isPrintable && isOne && name.utf8.count <= 255 ? name : nil
+        }
+        let expected = "a name of up to 255 bytes, without *, control characters or a leading group:"
+        return Self("NAME", expected, read: read, write: { $0 }).neverEmpty()
+    }
+}
+
 extension ValueType<[GossipSecret]> {
     /// The secrets of a cluster. Errors never show them.
     static var gossipSecrets: Self {

@@ -104,6 +104,8 @@ public struct NodeFacts: Codable, Equatable, Sendable {
     @Listed public var notices: [Notice]
     @Listed public var tokens: [Token]
     @Listed public var lost: [Loss]
+    /// nil for older versions.
+    public var agentKeys: KeyFingerprints?
 
     public init(id: String, version: String, time: Double, started: Double? = nil) {
         (self.id, self.version, self.time, self.started) = (id, version, time, started ?? time)

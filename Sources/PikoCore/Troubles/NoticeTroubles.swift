@@ -101,6 +101,13 @@ extension Troubles {
             trouble.advice =
                 "Look at the service and its log. Until it is well, other agents of the endpoint get its requests."
             return trouble
+        case "device id":
+            var trouble = Trouble(.deviceRefused, "", .now, "Devices without persistent storage are refused.")
+            trouble.why = "They have no connect.device_id. The last one connected from \(notice.detail)."
+            trouble.advice =
+                "Set connect.device_id on each. If you cannot reach them, set upstream.allow_devices_without_id on all "
+                + "nodes. Any holder of the device key who knows their hardware can then take their names."
+            return trouble
         case "twins":
             var trouble = Trouble(
                 .identityShared, notice.subject, .soon, "Two machines use the token of \(notice.subject).")

@@ -14,6 +14,7 @@ public struct Trouble: Equatable, Sendable {
         case diskFull = "disk_full"
         case limitReached = "limit_reached"
         case tokenKeysMissing = "token_keys_missing"
+        case deviceRefused = "device_refused"
         /// Comes after the kinds that can cause it.
         case requestsFail = "requests_fail"
         case filesRefused = "files_refused"

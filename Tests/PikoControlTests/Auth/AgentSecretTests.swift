@@ -14,22 +14,23 @@ struct AgentSecretTests {
         let folder = FileManager.default.temporaryDirectory.appending(path: name)
         defer { try? FileManager.default.removeItem(at: folder) }
         let file = folder.appending(path: "agents.secret")
-        let secret = try AgentSecret.keep(in: folder.path())
+        let secrets = try AgentSecret.keep(in: folder.path())
+        let secret = try #require(secrets.first)
         #expect(secret.utf8.count == 64)
         let damaged = [
             Data(), Data("\n".utf8), Data(count: 64), Data(repeating: 0x30, count: 64), Data(secret.utf8.prefix(20)),
-            Data(secret.utf8.prefix(40)) + Data(count: 24),
+            Data(secret.utf8.prefix(40)) + Data(count: 24), Data("\(secret)\n\(secret.prefix(20))".utf8),
         ]
         for content in damaged {
             try content.write(to: file)
-            #expect(throws: ConfigurationError.self) { try AgentSecret.keep(in: folder.path(), last: secret) }
+            #expect(throws: ConfigurationError.self) { try AgentSecret.keep(in: folder.path(), last: secrets) }
             #expect(throws: ConfigurationError.self) { try AgentSecret.read(in: folder.path()) }
             // Data(contentsOf:) leaks memory if the file is empty.
             #expect(try FileHandle(forReadingFrom: file).readToEnd() ?? Data() == content)
         }
         try FileManager.default.removeItem(at: file)
-        #expect(try AgentSecret.keep(in: folder.path(), last: secret) == secret)
-        #expect(try AgentSecret.read(in: folder.path()) == secret)
+        #expect(try AgentSecret.keep(in: folder.path(), last: secrets) == secrets)
+        #expect(try AgentSecret.read(in: folder.path()) == secrets)
         try FileManager.default.removeItem(at: file)
         try FileManager.default.createSymbolicLink(atPath: file.path(), withDestinationPath: "/nowhere/secret")
         #expect(throws: ConfigurationError.self) { try AgentSecret.keep(in: folder.path()) }

@@ -26,7 +26,7 @@ import Testing
         #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\nx-piko-place: \(place)\r\n\r\n") { head.parse($0) } == nil)
         let agent = AgentIdentity(head.fields, grant, from: nil)
         DeviceNaming(node: node).note(agent, at: grant.bearer.name)
-        node.agents.noteToken(of: agent)
+        DeviceTable(node: node, tenant: "").recordToken(of: agent)
     }
 
     @Test("an old token on another machine is reported, unless its device cannot write newer ones")
@@ -37,7 +37,7 @@ import Testing
                 try open(grant(name), at: "a", on: stage.node)
                 try open(grant(name, months: 2), at: "a", on: stage.node)
             }
-            stage.node.agents.noteUse(of: try grant(Self.one, months: 2).bearer)
+            DeviceTable(node: stage.node, tenant: "").recordUse(of: try grant(Self.one, months: 2).bearer)
             #expect(!capture.lines.contains { $0.contains("an old token") }, "its renewal has failed")
             for name in [Self.one, Self.other] { try open(grant(name, months: 2), at: "b", on: stage.node) }
             let lines = capture.lines.filter { $0.contains("an old token") }

@@ -40,7 +40,7 @@ struct WycheproofTests {
         guard let keys = try? SignatureKeys(keySet: test.keySet), let token = JOSEText(Array(test.token.utf8)) else {
             return false
         }
-        return keys.check(token) == .good
+        return keys.check(token) == .good(signer: nil)
     }
 
     @Test("each signature is accepted or rejected as its case says")

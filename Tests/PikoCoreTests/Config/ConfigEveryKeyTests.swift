@@ -143,7 +143,7 @@ struct ConfigEveryKeyTests {
     private static let protection =
         [
             "auth.hmac_secret_key", "auth.rsa_public_key", "auth.ecdsa_public_key", "auth.audience", "auth.issuer",
-            "auth.jwks.endpoint",
+            "auth.jwks.endpoint", "auth.hmac_secret_keys",
         ]
         + ["tls.cert", "tls.key", "tls.client_cas", "tls.client.cert", "tls.client.key", "tls.client.root_cas"]
 
@@ -195,7 +195,8 @@ struct ConfigEveryKeyTests {
         let tenant = Self.protection.filter { $0.hasPrefix("auth.") }
         refuseNothing(ServerConfiguration.tenant, TenantConfiguration(), tenant + ["endpoints"])
         refuseNothing(HostConfiguration.keys, HostConfiguration(), ["tls.cert", "tls.key"])
-        refuseNothing(TokenConfiguration.keys, TokenConfiguration(), ["hmac_secret_key", "endpoint", "state_dir"])
+        refuseNothing(
+            TokenConfiguration.keys, TokenConfiguration(), ["hmac_secret_key", "endpoint", "state_dir", "name"])
         let connect = ["token", "token_file", "tls.cert", "tls.key", "tls.root_cas"].map { "connect.\($0)" }
         refuseNothing(AgentConfiguration.keys, AgentConfiguration(), connect + ["connect.device_id"])
         refuseNothing(ForwardConfiguration.keys, ForwardConfiguration(), connect)
@@ -209,7 +210,9 @@ struct ConfigEveryKeyTests {
         "keys: a secret of blanks, quotes or zeros is an error, as files and variables have it after a mistake",
         arguments: ["\n", " \t", "\"\"", "''", "0", "\0\0", "\u{FEFF}\n", String(repeating: "0", count: 64)])
     func voidSecrets(_ text: String) {
-        let secrets = ["proxy.auth.hmac_secret_key", "login.client_secret", "cluster.gossip.keys"]
+        let secrets = [
+            "proxy.auth.hmac_secret_key", "proxy.auth.hmac_secret_keys", "login.client_secret", "cluster.gossip.keys",
+        ]
         for key in ServerConfiguration.keys where secrets.contains(key.path) {
             for content in [ConfigurationNode.Content.scalar(text), .expanded(ExpandedText(text))] {
                 let said = error(for: content, key, ServerConfiguration.keys, ServerConfiguration())
@@ -228,7 +231,7 @@ struct ConfigEveryKeyTests {
             let said = message { () throws(ConfigurationError) in
                 try FileReader([key]).read(node(of: .list([]), at: key.path), into: &root)
             }
-            let permitsAll = ["cluster.gossip.keys", "admin.allow"].contains(key.path)
+            let permitsAll = ["gossip.keys", "admin.allow", "hmac_secret_keys"].contains { key.path.hasSuffix($0) }
             #expect((said != nil) == permitsAll, "\(key.path)")
         }
     }

@@ -8,7 +8,7 @@ import Testing
 struct ConfigSurfaceTests {
     private static let auth = [
         "hmac_secret_key", "rsa_public_key", "ecdsa_public_key", "audience", "issuer", "disable_disconnect_on_expiry",
-        "leeway", "require_endpoints",
+        "leeway", "require_endpoints", "hmac_secret_keys",
         "jwks.endpoint", "jwks.cache_ttl", "jwks.timeout",
     ].map { "auth.\($0)" }
     private static let serverTLS = [
@@ -33,7 +33,7 @@ struct ConfigSurfaceTests {
         let proxyLimits = ["connections", "connections_per_ip", "requests_per_second_per_ip"].map { "limits.\($0)" }
         let upstream = [
             "rebalance.threshold", "rebalance.shed_rate", "rebalance.min_conns", "tenants", "limits.sessions",
-            "limits.streams_per_session", "allowed_origins",
+            "limits.streams_per_session", "allowed_origins", "allow_devices_without_id",
         ]
         let cluster = [
             "node_id", "node_id_prefix", "join", "join_timeout", "abort_if_join_fails", "gossip.bind_addr",

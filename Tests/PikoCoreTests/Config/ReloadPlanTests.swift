@@ -43,7 +43,7 @@ struct ReloadPlanTests {
         "log.level", "log.subsystems", "grace_period", "cluster.gossip.keys", "proxy.auth.", "upstream.auth.",
         "upstream.tenants", "admin.auth.", "proxy.domains", "proxy.public_url", "proxy.allowed_origins",
         "proxy.tcp_must_be_declared", "proxy.error_page", "proxy.trusted_proxies", "proxy.proxy_protocol",
-        "upstream.allowed_origins",
+        "upstream.allowed_origins", "upstream.allow_devices_without_id",
         "admin.hosts", "admin.allow", "cluster.gossip.accept_unsealed", "access", "serve", "hosts", "ports", "acme.names_per_week",
         "acme.eab.", "notify.url",
     ]

@@ -17,13 +17,13 @@ proxy:
   public_url: https://*.${DOMAIN}
   domains: $DOMAIN
   trusted_proxies: $INGRESS
-  auth: {hmac_secret_key: $PROXY_KEYS}
+  auth: {hmac_secret_keys: $PROXY_KEYS}
 upstream:
-  auth: {hmac_secret_key: $UPSTREAM_KEYS}
+  auth: {hmac_secret_keys: $UPSTREAM_KEYS}
 admin:
   advertise_addr: ${NODE_ADDRESS}:8002
   allow: ["group:operators"]
-  auth: {hmac_secret_key: $ADMIN_KEYS}
+  auth: {hmac_secret_keys: $ADMIN_KEYS}
 
 cluster:
   node_id: $NODE_ID

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: MIT
+// Decides about a device that asks for a token with one that this node does not accept. Agents in the field enrol again
+// after a 401, which gives them a new name, so a node sends that status only if it is final. Any thread.
+
+import PikoCore
+
+enum DeviceAdmission {
+    case granted(TokenGrant)
+    case refused
+    /// Another node may accept the token. The device must ask again.
+    case undecided
+}
+
+extension DeviceNaming {
+    /// Seconds until the other nodes expect a returning device.
+    private static let timeToExpect: UInt64 = 2
+
+    /// - Parameters:
+    ///   - request: its agent has no grant.
+    ///   - former: what the token permitted until it expired; nil if it is refused for another reason.
+    func admission(of request: TokenRequest, fault: TokenFault, former: TokenGrant?) -> DeviceAdmission {
+        guard [.invalid, .expired, .unknownTenant].contains(fault), let text = JOSEText(request.token),
+            var claims = text.claims.map(TokenClaims.init)
+        else { return .refused }
+        claims.bearer.tokenID = TokenID.of(text)
+        var agent = request.agent
+        agent.grant = former
+        if let former, admitsExpired(present(former.bearer), agent) { return .granted(former) }
+        if fault != .unknownTenant, isRecorded(claims, request),
+            case .success(let grant) = TokenRules(auth).grant(claims, now: nil)
+        {
+            return .granted(former ?? grant)
+        }
+        guard claims.bearer.isDevice else { return .refused }
+        let hasPeers = !node.otherNodes.isEmpty
+        guard node.agreement.isComplete, hasPeers || !node.readiness.expectsPeers(node.configuration.cluster) else {
+            return .undecided
+        }
+        guard let bearer = former.map({ present($0.bearer) }), !renewal(of: bearer, agent).isCopy else {
+            return .refused
+        }
+        return expects(bearer, agent, on: hasPeers) ? .refused : .undecided
+    }
+
+    /// Whether a device may exchange a token that has expired.
+    private func admitsExpired(_ bearer: TokenBearer, _ agent: AgentIdentity) -> Bool {
+        if table.isStillUsed(bearer) { return true }
+        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.address) }
+        return false
+    }
+
+    /// Whether the table has this exact token, which proves that a node has verified it.
+    private func isRecorded(_ claims: TokenClaims, _ request: TokenRequest) -> Bool {
+        let key: DeviceTable.RecordKey
+        if claims.bearer.isDevice {
+            let bearer = present(claims.bearer)
+            let hasExpired = claims.expiry.map { $0 <= TokenClock.now } ?? false
+            guard hasExpired ? table.isStillUsed(bearer) : !table.wasReplaced(bearer) else { return false }
+            key = .subject(claims.bearer.name)
+        } else {
+            guard let secret = request.secret, let pattern = claims.device else { return false }
+            key = .secret(secret, pattern: pattern)
+        }
+        return table.record(key)?.credentials.contains(DeviceTable.credential(request.token)) == true
+    }
+
+    /// The expired token proves the device's name, and the key with which it enrols next proves that it may connect.
+    /// Returns whether all nodes are ready to give it this name.
+    private func expects(_ bearer: TokenBearer, _ agent: AgentIdentity, on hasPeers: Bool) -> Bool {
+        guard let place = agent.ownPlace else { return true }
+        if let expected = table.returning(at: place) {
+            // Two devices with their files in one folder take turns.
+            return expected.name.name == bearer.name && (!hasPeers || expected.age >= Self.timeToExpect)
+        }
+        let isWritten = (try? table.expect(NameChange(time: bearer.madeAt, name: bearer.name), at: place)) != nil
+        return !isWritten || !hasPeers
+    }
+
+    /// Records the token with which a device starts if it cannot store a newer one.
+    func record(_ key: DeviceTable.RecordKey, as name: NameChange, isConfirmed: Bool, _ request: TokenRequest) {
+        var record = table.record(key) ?? DeviceRecord(name)
+        record.name = name
+        record.isConfirmed = record.isConfirmed || isConfirmed
+        record.add(DeviceTable.credential(request.token))
+        guard (try? table.write(record, key)) == nil else { return }
+        node.audit.device(name.name, .warn, "device not recorded: the shared table is full") {
+            $0.add("name", name.name)
+            $0.add("hint", "keep the secret that has signed its credential in hmac_secret_keys")
+        }
+    }
+}

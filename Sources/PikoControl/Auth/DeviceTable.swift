@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: MIT
+// What the nodes remember about the devices of one tenant, in their shared table. Each tenant signs its own tokens and
+// can put any name into them, so no tenant reads what another has written. Any thread.
+
+import PikoCore
+import PikoEngine
+
+struct DeviceTable: Sendable {
+    /// The machine that has a name (DeviceMachine).
+    static let machines = "machines"
+    /// The changes of a name (NameChange).
+    static let changes = "device-names"
+    /// The newest token that each device has used, by the time when it was made, and its address.
+    private static let devices = "devices"
+    /// Tokens that a device still uses although it got newer ones, because it cannot write them.
+    private static let oldTokens = "old-tokens"
+    /// Devices without persistent storage (DeviceRecord). These entries never expire.
+    private static let records = "device-records"
+    /// The name of a device whose token has expired, by its place, until it enrols again.
+    private static let returns = "device-returns"
+    /// Seconds for which devices are remembered. One may be switched off for a year.
+    private static let memory: UInt64 = 400 * 86_400
+    /// Seconds within which a device with an expired token enrols again.
+    private static let timeToReturn: UInt64 = 600
+
+    let node: ServerNode
+    /// Empty for none.
+    let tenant: String
+
+    private func scoped(_ name: String) -> String { tenant.isEmpty ? name : "\(tenant)\n\(name)" }
+
+    /// Earlier versions write entries without a tenant. They count until the tenant has a newer one.
+    private func entry(_ kind: String, _ name: String) -> TableEntry? {
+        let own = node.table[kind, scoped(name)]
+        guard !tenant.isEmpty, let earlier = node.table[kind, name] else { return own }
+        guard let own else { return earlier }
+        let isFromFuture = earlier.version > TimeOfDay.microseconds + 60_000_000
+        return earlier.version > own.version && !isFromFuture ? earlier : own
+    }
+
+    private func write(_ kind: String, _ name: String, _ value: String, end: UInt64) throws(TableFault) {
+        // During a rolling upgrade, an older node would take a rebooted device for a copy.
+        if !tenant.isEmpty, node.agreement.hasOlderPeer { try node.table.write(kind, name, value: value, end: end) }
+        try node.table.write(kind, scoped(name), value: value, end: end)
+    }
+
+    /// Seconds between the last change of an entry and now, in either direction: the writer's clock may be wrong.
+    private func age(of entry: TableEntry) -> UInt64 {
+        let (now, then) = (TimeOfDay.seconds, entry.version / 1_000_000)
+        return max(now, then) - min(now, then)
+    }
+
+    // MARK: Names and machines
+
+    func machine(of name: String) -> DeviceMachine? {
+        entry(Self.machines, name).flatMap { DeviceMachine(text: $0.value) }
+    }
+
+    func write(_ machine: DeviceMachine, of name: String) {
+        // A full table keeps the entries that it has.
+        try? write(Self.machines, name, machine.text, end: TimeOfDay.seconds + Self.memory)
+    }
+
+    func changes(of name: String) -> [NameChange] { entry(Self.changes, name).map { NameChange.read($0.value) } ?? [] }
+
+    func write(_ changes: [NameChange], of name: String) throws(TableFault) {
+        try write(Self.changes, name, changes.map(\.text).joined(separator: "\n"), end: .max)
+    }
+
+    /// Whether a device of this tenant has connected under the name. Entries of earlier versions do not count.
+    func owns(_ name: String) -> Bool {
+        [Self.devices, Self.machines].contains { node.table[$0, scoped(name)] != nil }
+    }
+
+    // MARK: Tokens
+
+    /// A device has connected with this token.
+    func recordToken(of agent: AgentIdentity) {
+        guard let bearer = agent.bearer, bearer.isDevice, bearer.madeAt > newest(of: bearer.name)?.madeAt ?? 0 else {
+            return
+        }
+        let value = "\(bearer.madeAt) \(agent.address?.description ?? "")"
+        try? write(Self.devices, bearer.name, value, end: TimeOfDay.seconds + Self.memory)
+    }
+
+    /// The newest token that was used under a device's name, from where, and how many seconds ago it was first used.
+    func newest(of name: String) -> (madeAt: UInt64, address: String, age: UInt64)? {
+        guard let entry = entry(Self.devices, name) else { return nil }
+        let parts = entry.value.split(separator: " ", maxSplits: 1)
+        let madeAt = parts.first.flatMap { Double($0) }.map { UInt64(min(max($0, 0), 1e11)) } ?? 0
+        return (madeAt, parts.count > 1 ? String(parts[1]) : "", age(of: entry))
+    }
+
+    /// The device needs this token also after it expires.
+    func recordUse(of bearer: TokenBearer) {
+        // `isStillUsed` enforces the time limit. If the entry expired then, a wrong clock would delete it for good.
+        try? write(Self.oldTokens, bearer.tokenID, "1", end: TimeOfDay.seconds + 25 * Self.memory)
+    }
+
+    /// Whether a device may renew this token after it expires: it has done so before, and cannot write a newer one.
+    func isStillUsed(_ bearer: TokenBearer) -> Bool {
+        guard bearer.isDevice, let entry = entry(Self.oldTokens, bearer.tokenID) else { return false }
+        return TimeOfDay.seconds < entry.version / 1_000_000 + Self.memory && !wasReplaced(bearer)
+    }
+
+    /// Whether the device has exchanged a newer token than this one, so it has stored that.
+    func wasReplaced(_ bearer: TokenBearer) -> Bool { (machine(of: bearer.name)?.renewed ?? 0) > bearer.madeAt }
+
+    // MARK: Devices without persistent storage
+
+    /// What a record is found by.
+    enum RecordKey {
+        /// The device enrols at each start, with this value of `x-piko-device` and a key for this pattern.
+        case secret(String, pattern: String)
+        /// The disk became read-only when it held a token with this subject.
+        case subject(String)
+
+        fileprivate var digest: String {
+            switch self {
+            case .secret(let secret, let pattern): Machine.digest("\(pattern) \(secret)", for: "piko device record")
+            case .subject(let name): Machine.digest(name, for: "piko token record")
+            }
+        }
+    }
+
+    /// Covers the signature, so only the exact token matches.
+    static func credential(_ token: some Collection<UInt8>) -> String {
+        Machine.digest(String(decoding: token, as: UTF8.self), for: "piko credential")
+    }
+
+    func record(_ key: RecordKey) -> DeviceRecord? {
+        node.table[Self.records, scoped(key.digest)].flatMap { DeviceRecord(text: $0.value) }
+    }
+
+    func write(_ record: DeviceRecord, _ key: RecordKey) throws(TableFault) {
+        guard record != self.record(key) else { return }
+        try node.table.write(Self.records, scoped(key.digest), value: record.text)
+    }
+
+    /// The present names of the devices that are known to have no storage.
+    var recordedNames: Set<String> {
+        let own = node.table.entries(of: Self.records).filter { $0.name == scoped(String($0.name.suffix(64))) }
+        let records = own.compactMap { DeviceRecord(text: $0.value) }.filter(\.isConfirmed)
+        return Set(records.map { NameChange.last(of: $0.name.name, at: $0.name.time, changes).name })
+    }
+
+    // MARK: Devices whose token has expired
+
+    /// The device that is about to enrol again from this place, and for how many seconds that has been known.
+    func returning(at place: String) -> (name: NameChange, age: UInt64)? {
+        guard let entry = node.table[Self.returns, scoped(place)], age(of: entry) < Self.timeToReturn else {
+            return nil
+        }
+        return NameChange.read(entry.value).first.map { ($0, age(of: entry)) }
+    }
+
+    /// - Parameter name: nil when the device has returned.
+    func expect(_ name: NameChange?, at place: String) throws(TableFault) {
+        let end = TimeOfDay.seconds + Self.timeToReturn
+        try node.table.write(Self.returns, scoped(place), value: name?.text ?? "", end: end)
+    }
+}

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: MIT
+// Key rotation on the upstream port: which secret signs a device's next token, and when a device must renew the one
+// that it has. A new key signs only when all nodes sign with it. Any thread.
+
+import PikoCore
+import PikoEngine
+import Synchronization
+
+/// The secrets with which a node signs the tokens of devices.
+final class SigningKeys: Sendable {
+    /// Maximum number of fingerprints, which must fit into gossip.
+    private static let maxPublished = 2_000
+    private static let maxRenewals = 100_000
+    /// Seconds for which all dials with an old token are refused, so that each listener returns with the new one.
+    private static let refusal: UInt64 = 5
+    /// Seconds until the next refusal. A device that cannot renew its token stays reachable meanwhile.
+    private static let interval: UInt64 = 3_600
+
+    private let published = Mutex(KeyFingerprints(signing: [], all: ""))
+    /// When each token was refused first, in seconds of a monotonic clock.
+    private let renewals = Mutex<[String: UInt64]>([:])
+
+    /// Identifies a secret. It is too short to confirm a guess of the secret.
+    static func id(of secret: String, tenant: String = "") -> String {
+        String(TokenID.shortName(of: Array("piko key id \(tenant)".utf8), for: secret).prefix(6))
+    }
+
+    var fingerprints: KeyFingerprints { published.withLock { $0 } }
+
+    func configure(_ upstream: UpstreamConfiguration) {
+        let tenants = upstream.tenants.map { (tenant: $0.id, auth: $0.auth) }.sorted { $0.tenant < $1.tenant }
+        let sections = [(tenant: "", auth: upstream.auth)] + tenants
+        // Sections in a rotation come first, in case there are too many.
+        let signing = (sections.filter { $0.auth.secrets.count > 1 } + sections.filter { $0.auth.secrets.count == 1 })
+            .prefix(Self.maxPublished).map { Self.id(of: $0.auth.secrets[0], tenant: $0.tenant) }
+        let all = sections.flatMap { [$0.tenant, $0.auth.audience, $0.auth.issuer] + $0.auth.secrets.sorted() }
+        published.withLock { $0 = KeyFingerprints(signing: signing, all: Self.id(of: all.joined(separator: "\n"))) }
+    }
+
+    /// Whether to refuse a dial with this token now, which makes its device renew it.
+    func demandsRenewal(of tokenID: String) -> Bool {
+        let now = EventLoop.nanoseconds / 1_000_000_000
+        return renewals.withLock { renewals in
+            if let first = renewals[tokenID], now < first + Self.interval { return now < first + Self.refusal }
+            if renewals.count >= Self.maxRenewals { renewals = [:] }
+            renewals[tokenID] = now
+            return true
+        }
+    }
+}
+
+extension AuthConfiguration {
+    /// The secret that has verified the bearer's token; nil if it is none of this section's.
+    func secret(of bearer: TokenBearer) -> String? { secrets.first { SigningKeys.id(of: $0) == bearer.signer } }
+}
+
+extension UpstreamConfiguration {
+    /// - Parameter tenant: empty for none.
+    func auth(of tenant: String) -> AuthConfiguration { tenants.first { $0.id == tenant }?.auth ?? auth }
+}
+
+extension ServerNode {
+    /// Includes unreachable peers, which return with the keys that they had.
+    var agreement: NodeAgreement {
+        let peers = cluster.nodes.filter { $0.id != id && $0.status != .left }
+        return NodeAgreement(own: tokens.signing.fingerprints, peers: peers.map { troubles.facts(of: [$0.id]).first })
+    }
+
+    /// The tenant's first secret if all nodes sign with it; otherwise nil.
+    func agreedSecret(of tenant: String) -> String? {
+        configuration.upstream.auth(of: tenant).secrets.first.flatMap {
+            agreement.allSign(with: SigningKeys.id(of: $0, tenant: tenant)) ? $0 : nil
+        }
+    }
+
+    /// Whether a device must exchange its token for one of the new key before it gets a tunnel.
+    func demandsRenewal(of bearer: TokenBearer, tenant: String) -> Bool {
+        guard let signer = bearer.signer, configuration.upstream.auth(of: tenant).secrets.count > 1,
+            let secret = agreedSecret(of: tenant), SigningKeys.id(of: secret) != signer
+        else { return false }
+        return tokens.signing.demandsRenewal(of: bearer.tokenID)
+    }
+
+    /// Marks the agents that the removal of an old key would lock out.
+    func markingOldKeys(_ rows: [AgentRow]) -> [AgentRow] {
+        let upstream = configuration.upstream
+        let sections = [("", upstream.auth)] + upstream.tenants.map { ($0.id, $0.auth) }
+        let ids = Dictionary(sections.map { ($0.0, $0.1.secrets.map { SigningKeys.id(of: $0) }) }) { first, _ in first }
+        var recorded: [String: Set<String>] = [:]
+        return rows.map { row in
+            var row = row
+            let tenant = row.tenant ?? ""
+            guard let name = row.name, let keys = ids[tenant], let first = keys.first else { return row }
+            // An older node does not report the key, so it may be any of them.
+            let signer = agents.renewedSigner(of: row) ?? row.signedBy ?? keys[keys.count - 1]
+            let isOld = signer != first && signer != AgentRow.otherSigner
+            guard isOld || keys.count > 1 else { return row }
+            if recorded[tenant] == nil { recorded[tenant] = DeviceTable(node: self, tenant: tenant).recordedNames }
+            row.isRecorded = recorded[tenant]?.contains(name) == true
+            row.needsOldKey = isOld && !row.isRecorded && !revocations.isLockedOut([BearerName(name)])
+            return row
+        }
+    }
+}

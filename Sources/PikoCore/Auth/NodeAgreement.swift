@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: MIT
+// Whether the nodes of a cluster judge the tokens of agents alike. A node with a wrong key or clock cannot tell that it
+// is the wrong one, so no node makes a permanent decision about a device while they differ. Pure.
+
+/// What a node publishes about its keys for agents. Short digests, never the keys.
+public struct KeyFingerprints: Codable, Equatable, Sendable {
+    /// One for the signing key of `upstream.auth` and of each tenant.
+    public var signing: [String]
+    /// Covers all keys and rules of the upstream port.
+    public var all: String
+
+    public init(signing: [String], all: String) { (self.signing, self.all) = (signing, all) }
+}
+
+/// This node compared with its peers.
+public struct NodeAgreement: Sendable {
+    /// Seconds by which clocks may differ. Tokens of devices are valid for a year.
+    private static let clockTolerance = 3_600.0
+
+    private let own: KeyFingerprints
+    private let peers: [NodeFacts?]
+
+    /// - Parameter peers: the facts of each peer; nil if it has sent none.
+    public init(own: KeyFingerprints, peers: [NodeFacts?]) { (self.own, self.peers) = (own, peers) }
+
+    public var clocksAgree: Bool { peers.allSatisfy { abs($0?.lead ?? 0) < Self.clockTolerance } }
+
+    /// Whether each peer would refuse a token that this node refuses.
+    public var isComplete: Bool { clocksAgree && peers.allSatisfy { $0?.agentKeys?.all == own.all } }
+
+    /// Whether a peer runs a version that does not store devices by tenant.
+    public var hasOlderPeer: Bool { peers.contains { $0 != nil && $0?.agentKeys == nil } }
+
+    /// Seconds by which the slowest clock is behind that of this node.
+    public var lag: UInt64 { clocksAgree ? 0 : UInt64(min(peers.reduce(0) { max($0, -($1?.lead ?? 0)) }, 1e11)) }
+
+    /// Whether all peers sign with the key that has this fingerprint.
+    public func allSign(with key: String) -> Bool { peers.allSatisfy { $0?.agentKeys?.signing.contains(key) == true } }
+}
