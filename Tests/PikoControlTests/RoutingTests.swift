@@ -184,11 +184,14 @@ import Testing
             try next.send(Self.answer)
             #expect(try client.read(Self.answer.utf8.count) == Self.answer)
 
-            // Without another node, the client waits for one.
+            // Without another node, the client waits for one. Then it selects among all nodes again, by their weights.
             stage.set("second", .unreachable)
+            stage.node.cluster.apply(.endpoint(id: "first", endpoint: "my", listeners: 1))
+            stage.node.cluster.apply(.endpoint(id: "second", endpoint: "my", listeners: 1 << 24))
             client = try stage.connect()
             try client.send(Self.get)
             try peer.serve(Self.refusal)
+            for _ in 0..<2 { _ = stage.busyCount }  // after a full iteration, the loop has read the refusal
             stage.set("second", .active)
             try second.accept().serve(Self.answer)
             #expect(try client.read(Self.answer.utf8.count) == Self.answer)
