@@ -170,5 +170,7 @@ class Service(Script):
     def __enter__(self):
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, failure, *_):
+        errors = [error for error in self.errors if isinstance(error, AssertionError)]
         self.close()
+        assert failure or not errors, f"the service's handler failed: {errors}"
