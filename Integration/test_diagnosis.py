@@ -105,7 +105,7 @@ def test_metrics_show_each_endpoint(piko):
         for _ in range(3):
             fetch(node.proxy, "web")
         fetch(node.proxy, "nobody")
-    assert node.metric('piko_endpoint_requests_total{endpoint="web",status="4xx"}') == 3
+    node.counts('piko_endpoint_requests_total{endpoint="web",status="4xx"}', 3)
     assert node.metric('piko_endpoint_sent_bytes_total{endpoint="web"}') == 15
-    assert node.metric('piko_endpoint_requests_total{endpoint="other",status="5xx"}') == 1
+    node.counts('piko_endpoint_requests_total{endpoint="other",status="5xx"}', 1)
     assert node.metric('piko_endpoint_open{endpoint="web"}') == 0

@@ -156,7 +156,7 @@ def test_orders_need_admin_auth_and_a_token_of_an_operator(piko, node):
     assert order(headers=[operator()])[0] == 200
     line = audit(node, "refused")
     assert line["error"] == "missing authorization" and line["peer"]
-    for _ in range(15):
+    for _ in range(100):
         order()
     refusals = [line for line in node.lines() if line["msg"] == "refused"]
     assert len(refusals) <= 20, "a stranger cannot fill the disk"

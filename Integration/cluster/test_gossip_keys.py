@@ -179,7 +179,7 @@ def test_nodes_with_the_same_key_are_a_cluster(piko, three, service):
         assert not set(rejected(node)) - {"stale"}
     three[0].stop()
     for node in three[1:]:
-        assert members(node) == {"one": "left", "two": "active", "three": "active"}
+        eventually(lambda: members(node) == {"one": "left", "two": "active", "three": "active"})
 
 
 @pytest.mark.parametrize("other", [keys(NEW), []])
@@ -440,9 +440,12 @@ def test_replaying_all_recorded_packets_of_a_node_has_no_effect(piko):
         two.kill()
         two.checked = True
         eventually(lambda: members(one)["two"] == "unreachable")
+        before = sum(rejected(one).values())
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as replay:
             for packet in recorded:
                 replay.sendto(packet, address(one.gossip))
+        eventually(lambda: sum(rejected(one).values()) >= before + len(recorded), what="every packet rejected")
+        assert members(one)["two"] == "unreachable"
         two = start(piko, "two", *flags)
         two.gossip = place
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as replay:

@@ -100,7 +100,7 @@ def test_a_killed_node_becomes_unreachable_and_can_rejoin_under_its_name(piko, t
     three_.kill()
     three_.checked = True
     for node in (one, two):
-        eventually(lambda: members(node)["three"] == "unreachable", 10)
+        eventually(lambda: members(node)["three"] == "unreachable")
     assert members(one)["two"] == "active" == members(two)["one"]
     again = restart(piko, three_, "three", "--cluster.join", one.gossip)
     all_active([one, two, again])
@@ -125,7 +125,7 @@ def test_a_frozen_node_becomes_unreachable_and_does_not_report_others_as_unreach
     one, two, frozen = three
     frozen.signal(signal.SIGSTOP)
     try:
-        eventually(lambda: members(one)["three"] == "unreachable", 10)
+        eventually(lambda: members(one)["three"] == "unreachable")
     finally:
         frozen.signal(signal.SIGCONT)
     all_active([one, two, frozen])

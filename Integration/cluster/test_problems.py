@@ -8,8 +8,9 @@ import time
 
 import pytest
 from harness.background import Background
+from harness.durations import timed
 from harness.piko import Node
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.client import fetch
 from peer.service import Service, reply
 
@@ -26,7 +27,9 @@ def names(node, text, within=10):
     return eventually(lambda: next((one for one in problems(node) if text in one["problem"]), None), within, text)
 
 
-def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, authority, tmp_path):
+@timed(10)
+def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, authority, tmp_path, limit):
+    within = min(limit, PATIENCE)
     rules = tmp_path / "access.yaml"
     rules.write_text('access: [{endpoints: ["*"], allow: [everyone]}]\n')
     strict = ["--config.path", rules]
@@ -36,7 +39,7 @@ def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, auth
     third = piko.server("--cluster.node-id", "third", *strict, *join)
     piko.until(first, lambda: all(node.active == 3 for node in (first, second, third)))
     for node in (first, second, third):
-        names(node, "No agent is connected.")
+        names(node, "No agent is connected.", within)
     piko.agent("http", first, "web", service.addr)
     eventually(lambda: problems(second) == [], what="nothing is wrong")
     summary = piko.run("server", "status", "problems", "--server.url", second.admin_url, *piko.asking)
@@ -45,16 +48,16 @@ def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, auth
     service.fresh(reply(500))
     for _ in range(6):
         fetch(second.proxy, "web")
-    entry = names(third, "6 of 6 requests to web failed")
+    entry = names(third, "6 of 6 requests to web failed", within)
     assert entry["level"] == "now" and entry["why"] == "The service answers with errors."
 
     piko.server("--cluster.node-id", "open", *join)
-    names(third, "open lets everybody in.")
+    names(third, "open lets everybody in.", within)
 
     third.kill()
     third.checked = True
     for node in (first, second):
-        assert names(node, "The node third does not answer.")["advice"]
+        assert names(node, "The node third does not answer.", within)["advice"]
     answer = piko.run("server", "status", "problems", "--server.url", second.admin_url, *piko.asking)
     assert answer.child.returncode == 1 and "now: The node third does not answer." in answer.out
     assert node.metric('piko_problems{kind="node_silent",level="now"}') == 1
