@@ -63,6 +63,14 @@ def test_a_second_install_changes_the_service_and_uninstall_leaves_nothing(machi
     assert not list(machine.files.iterdir())
 
 
+def test_a_second_install_keeps_listeners_that_were_added_to_the_file(machine, node, service):
+    connected(install(machine, node.upstream_url, "web", service, "token"))
+    with (machine.files / "agent-web.yaml").open("a") as file:
+        file.write(f"- {{endpoint_id: added, addr: '{service.addr}'}}\n")
+    connected(install(machine, node.upstream_url, "web", service, "token"))
+    eventually(lambda: [fetch(node.proxy, name).status for name in ("web", "added")] == [200, 200])
+
+
 def test_install_does_not_replace_a_file_of_the_user_or_of_the_server(machine, node, service):
     assert machine.piko("server", "install", "--upstream.auth.hmac-secret-key", SECRET).returncode == 0
     (machine.files / "agent-web.yaml").write_text("# mine\n")

@@ -42,12 +42,14 @@ struct AgentInstall: ParsableCommand {
         if isDevice, agent.connect.deviceID.isEmpty, let id = service.deviceID {
             settings.append(FlagSetting("connect.device_id", id))
         }
+        // One that was added to the file may be the only way to the machine, such as SSH.
+        let others = service.listeners.filter { $0["endpoint_id"]?.text != listener.endpointID }
         try service.install(serving: listener.endpointID) { copy in
             let own = YAMLNode.mapping(settings.filter { listenerPaths.contains($0.path) }.map(copy))
                 .adding("endpoint_id", .text(listener.endpointID)).adding("addr", .text(listener.addr))
                 .adding("protocol", .text(kind.rawValue))
             return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
-                .adding("listeners", YAMLNode(content: .sequence([own])))
+                .adding("listeners", YAMLNode(content: .sequence([own] + others)))
         }
     }
 }

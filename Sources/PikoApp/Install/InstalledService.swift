@@ -27,6 +27,14 @@ struct InstalledService {
     /// The `connect.device_id` with which the agent runs, or ran before `uninstall`.
     var deviceID: String? { InstalledDevice.deviceID(in: access(file, F_OK) == 0 ? file : backup) }
 
+    /// The listeners that the agent has now.
+    var listeners: [YAMLNode] {
+        guard let text = try? YAMLFile.text(file), let node = try? YAMLNode.read(text),
+            case .sequence(let listeners)? = node["listeners"]?.content
+        else { return [] }
+        return listeners
+    }
+
     /// Writes the configuration and starts the service, now and at each boot. An agent or a forward that exists is
     /// changed.
     /// - Parameters:
