@@ -121,6 +121,13 @@ def test_a_device_keeps_its_name_until_it_is_purged(machine, node, service, tmp_
     assert name() != first
 
 
+def test_a_device_that_was_tried_in_the_terminal_keeps_its_name(piko, machine, node, service, tmp_path):
+    agent = piko.agent("http", node, "device-*", service.addr, "--connect.token-file", tmp_path / "key", wait=False)
+    name = agent.wait_line(lambda line: line["msg"] == "connected to server")["endpoint_id"]
+    agent.stop()
+    assert connected(install(machine, node.upstream_url, "device-*", service, "key")) == name
+
+
 def test_a_device_whose_token_replaced_its_key_keeps_its_name(machine, node, service):
     """Version 0.1.0 wrote the token of the device over the key."""
     name = connected(install(machine, node.upstream_url, "device-*", service, "key"))
