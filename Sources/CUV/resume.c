@@ -9,6 +9,7 @@
 #include "cuv_yamux.h"
 #include "cw_resume.h"
 #include "loop_uv.h"
+#include "path_watch.h"
 #include "stream_core.h"
 #include "yamux_window.h"
 
@@ -31,6 +32,7 @@ typedef struct resumable {
     yamux_growth growth;
     uint64_t measured_ns;      // when the last ping was sent
     cuv_timer *timer;          // exists only while an ACK or the peer's end is due
+    path_watch *watch;         // only at the end that dials
     const cuv_resume_events *events;
     void *events_ctx;
     bool was_heard;            // the peer has sent something
@@ -154,7 +156,9 @@ static bool send_batch(resumable *r, bool more) {
         spans[at] = (cuv_span){head, cw_resume_put_data(&r->end, head, (uint32_t)count)};
     }
     if (cw_resume_is_end_due(&r->end)) spans[used++] = (cuv_span){end, cw_resume_put_end(&r->end, end)};
-    if (used > 0) cuv_stream_write_spans(r->base.carrier, spans, used, more);
+    if (used == 0) return false;
+    path_watch_sent(r->watch, r->end.sent - r->end.acked);
+    cuv_stream_write_spans(r->base.carrier, spans, used, more);
     return has_data;
 }
 
@@ -210,6 +214,7 @@ static void end_exchange(resumable *r, int reason) {
     if (is_accepted && reason >= 0) send_number(carrier, CW_RESUME_RESET, (uint64_t)reason);
     if (is_accepted && r->end.told != r->end.received) send_ack(r);
     r->base.carrier = NULL;
+    path_watch_use(r->watch, NULL);
     if (carrier) (is_accepted ? end_carrier : dismiss)(carrier);
     drop_timer(r);
     cuv_queue_clear(r->base.loop, &r->kept);
@@ -246,6 +251,7 @@ static void on_timer(void *ctx) {
 // Receiving.
 
 static void take_data(resumable *r, const cw_resume_event *event) {
+    path_watch_received(r->watch, event->count);
     yamux_window_receive(&r->window, (uint32_t)event->count);
     if (cuv_stream_deliver(&r->base, event->bytes, event->count)) fail(r, CUV_E_NO_MEMORY, CW_RESUME_ABORTED);
 }
@@ -264,6 +270,7 @@ static void take_reset(resumable *r, uint64_t reason) {
 
 static void take_ack(resumable *r, size_t count) {
     cuv_queue_drop(r->base.loop, &r->kept, count);
+    if (count > 0 || r->end.sent == r->end.acked) path_watch_acked(r->watch, r->end.sent - r->end.acked);
     make_room(r);
     if (r->is_closed && count > 0) linger(r);
     flush(r, false);
@@ -322,6 +329,7 @@ static size_t carrier_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes,
 
 static void lose(resumable *r, int error, bool was_accepted) {
     r->base.carrier = NULL;
+    path_watch_use(r->watch, NULL);
     drop_timer(r);
     cw_resume_restart(&r->end);
     r->base.queued = waiting(r);
@@ -375,6 +383,8 @@ void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier) {
     cw_resume_restart(&r->end);
     yamux_growth_move(&r->growth);
     take_over(r, carrier);
+    path_watch_use(r->watch, carrier);
+    path_watch_sent(r->watch, 0);   // the peer begins each carrier with an ACK
     send_ack(r);
     r->has_told = false;
     if (r->leaves) tell_leave(r);
@@ -389,6 +399,12 @@ void cuv_resume_leave(cuv_stream *stream) {
 }
 
 void cuv_resume_give_up(cuv_stream *stream, int error, int reason) { fail(of(stream), error, reason); }
+
+void cuv_resume_watch(cuv_stream *stream, void (*on_stall)(void *ctx, bool is_stalled)) {
+    resumable *r = of(stream);
+    if (!r->watch) r->watch = path_watch_new(stream->loop, on_stall, r->events_ctx);
+    path_watch_use(r->watch, stream->carrier);
+}
 
 void cuv_resume_preface(cuv_stream *stream, const uint8_t *bytes, size_t count) {
     if (cuv_stream_deliver(stream, bytes, count)) fail(of(stream), CUV_E_NO_MEMORY, CW_RESUME_ABORTED);
@@ -469,6 +485,7 @@ static void release(cuv_stream *stream) {
     const cuv_resume_events *events = r->events;
     void *ctx = r->events_ctx;
     drop_timer(r);
+    path_watch_free(r->watch);
     yamux_window_end(&r->window, &r->growth);
     yamux_growth_give(&r->growth, r->room - CW_RESUME_WINDOW);
     cuv_loop_tally(stream->loop)->resumables -= 1;

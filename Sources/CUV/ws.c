@@ -330,6 +330,7 @@ static size_t take_control(ws_stream *ws, const uint8_t *bytes, size_t count) {
     ws->in_frame = false;
     ws->left = 0;
     if (ws->frame.opcode == CW_WS_PING) answer_ping(ws, payload, length);
+    if (ws->frame.opcode == CW_WS_PONG) ws->pongs += 1;
     if (ws->frame.opcode == CW_WS_CLOSE) take_close(ws, payload, length);
     return length;
 }
@@ -389,6 +390,15 @@ static const cuv_stream_ops ws_ops = {
     .abort = cuv_carrier_abort,
     .release = release,
 };
+
+bool ws_is(const cuv_stream *stream) { return stream->ops == &ws_ops; }
+
+uint32_t ws_pongs(const cuv_stream *stream) { return ((const ws_stream *)stream)->pongs; }
+
+uint32_t ws_ping(cuv_stream *stream) {
+    if (!stream->dead) send_frame((ws_stream *)stream, CW_WS_PING, NULL, 0);
+    return ws_pongs(stream);
+}
 
 static void carrier_drained(void *ctx, cuv_stream *carrier) {
     ws_stream *ws = ctx;

@@ -16,6 +16,7 @@ typedef struct ws_stream {
     // The part of an incomplete header that was received, and its length in bytes.
     uint8_t head[CW_WS_HEADER_MAX];
     uint8_t head_count;
+    uint32_t pongs;            // number of pongs received
     bool in_frame;             // `frame` is valid, and its payload is not complete
     bool in_message;           // a fragment was received, but not the last one of the message
     bool message_empty;        // the current message has no payload so far
@@ -25,5 +26,10 @@ typedef struct ws_stream {
     bool close_taken;          // received bytes are ignored: the peer sent a close frame, or did not answer ours
     bool end_sent;             // our empty message for the half-close was sent
 } ws_stream;
+
+bool ws_is(const cuv_stream *stream);
+/// Sends a ping. Returns what ws_pongs returns until a pong arrives.
+uint32_t ws_ping(cuv_stream *stream);
+uint32_t ws_pongs(const cuv_stream *stream);
 
 #endif

@@ -9,11 +9,6 @@ import PikoEngine
 public final class EndpointConnector {
     public typealias Completion = (Result<Connection, DialFailure>) -> Void
 
-    /// Milliseconds after which unacknowledged data means that the network has changed. Longer than a server needs to
-    /// take 256 KiB if the agent has a thin uplink.
-    private static let silence: UInt64 = 20_000
-    /// Seconds without traffic until the system asks whether the server is still there.
-    private static let probeIdle: UInt64 = 20
     /// The longest pause between two dials, in milliseconds.
     private static let longestPause: UInt64 = 1000
 
@@ -29,8 +24,10 @@ public final class EndpointConnector {
     private var isShutOut = false
     /// The agent's listener that holds the other end.
     private var listener = ""
-    /// When the connection lost its carrier; nil while it has one.
+    /// When the connection lost its carrier, or that stalled; nil while it works.
     private var lostAt: UInt64?
+    /// The connection keeps a stalled carrier until a new one is open.
+    private var isStalled = false
     /// Whether `onInterruption` was called for this interruption.
     private var hasTold = false
     /// When it last continued, and when it had been lost before.
@@ -91,11 +88,11 @@ public final class EndpointConnector {
     private func open(_ socket: Connection, _ listener: String?) -> Result<Connection, DialFailure> {
         guard let listener, settings.resumeTimeout > 0 else { return .success(socket) }
         self.listener = listener
-        watch(socket)
         do throws(EngineError) {
             let resumable = try ResumableConnection.start(on: socket)
             resumable.onLoss = { [self] _ in didLose() }
             resumable.onClose = { [self] in end() }
+            resumable.watchPath { [self] in $0 ? didStall() : didRecover() }
             self.resumable = resumable
             resumable.greet()
             return .success(resumable.connection)
@@ -105,19 +102,13 @@ public final class EndpointConnector {
         }
     }
 
-    /// Notices a changed network early, because a lost connection costs nothing but a dial.
-    private func watch(_ socket: Connection) {
-        socket.setLostTimeout(milliseconds: Self.silence)
-        socket.setProbeIdle(seconds: Self.probeIdle)
-    }
-
     // MARK: Dialling again
 
     /// Ends the connection if it has lost its carrier, now or later, because this process is about to end. The agent is
     /// told that, so that it does not wait either.
     public func stopResuming() {
         settings.resumeTimeout = 0
-        if lostAt != nil { resumable?.giveUp(.expired) } else { resumable?.leave() }
+        if lostAt != nil, !isStalled { resumable?.giveUp(.expired) } else { resumable?.leave() }
     }
 
     /// Runs `body` when the agent has learned that the connection has closed, or cannot be reached for a second. The
@@ -128,10 +119,30 @@ public final class EndpointConnector {
 
     /// A path that breaks at once is not better than none: the limit and the pauses continue.
     private func didLose() {
+        if isStalled { return isStalled = false }  // it dials already
         if let resumed, loop.now &- resumed.at < Self.longestPause {
             lostAt = resumed.lostAt
             return retry()
         }
+        beginDialling()
+    }
+
+    private func didStall() {
+        guard settings.resumeTimeout > 0 else { return }
+        isStalled = true
+        beginDialling()
+    }
+
+    private func didRecover() {
+        guard isStalled else { return }
+        dial?.cancel()
+        dial = nil
+        timer?.disarm()
+        if hasTold, let lostAt { onResume(loop.now &- lostAt) }
+        (isStalled, isShutOut, hasTold, lostAt) = (false, false, false, nil)
+    }
+
+    private func beginDialling() {
         lostAt = loop.now
         lastFailure = nil
         backoff.reset()
@@ -145,9 +156,10 @@ public final class EndpointConnector {
         dialAgent(timeout: min(settings.timeout, limit - waited, 5000)) { [self] in
             guard let socket = $0 else {
                 if isAgentGone { return giveUp() }
-                return isShutOut ? resumable?.giveUp(.expired) ?? () : retry()
+                // A token that opens no new connection may still keep the stalled one.
+                return isShutOut && !isStalled ? resumable?.giveUp(.expired) ?? () : retry()
             }
-            watch(socket)
+            isStalled = false
             resumable?.resume(on: socket)
             hasTold = false
             if let lostAt {

@@ -261,13 +261,6 @@ public final class Connection {
         cuv_tcp_set_probe_idle(stream, UInt32(clamping: seconds))
     }
 
-    /// Closes the connection when the peer has not acknowledged data for this long. For connections that are easily
-    /// replaced. Has no effect for carriers other than TCP.
-    public func setLostTimeout(milliseconds: UInt64) {
-        guard let stream else { return }
-        cuv_tcp_set_lost_timeout(stream, UInt32(clamping: milliseconds))
-    }
-
     /// Lets the peer send the rest of its message at once. Many programs write head and body separately, and their
     /// system sends the second part only when the first was acknowledged, which ours delays by 40 ms.
     public func askForMore() {

@@ -11,6 +11,7 @@ public final class ResumableConnection {
     public let connection: Connection
     /// Called when the carrier broke: call `resume(on:)` later, or `giveUp`.
     public var onLoss: (EngineError) -> Void = { _ in }
+    fileprivate var onStall: (Bool) -> Void = { _ in }
     /// Called once, when the connection has closed.
     public var onClose: () -> Void = {}
 
@@ -43,6 +44,12 @@ public final class ResumableConnection {
         carrier.handOver()
         guard let stream = connection.stream else { return cuv_resume_refuse(below, Int32(CW_RESUME_UNKNOWN)) }
         cuv_resume_continue(stream, below)
+    }
+
+    /// Calls `onStall` with true when a carrier that is a WebSocket has stalled, and with false when it works again.
+    public func watchPath(_ onStall: @escaping (Bool) -> Void) {
+        self.onStall = onStall
+        connection.stream.map { cuv_resume_watch($0) { resumable($0).onStall($1) } }
     }
 
     /// Tells the peer that this process is about to end. From now on, the peer does not wait if the carrier breaks.
@@ -102,6 +109,7 @@ nonisolated(unsafe) private let resumeTable: UnsafePointer<cuv_resume_events> = 
             let onClose = this.onClose
             this.onClose = {}
             this.onLoss = { _ in }
+            this.onStall = { _ in }
             onClose()
             Unmanaged.passUnretained(this).release()
         }

@@ -36,6 +36,10 @@ void cuv_resume_leave(cuv_stream *stream);
 /// a carrier. Loop thread only.
 void cuv_resume_give_up(cuv_stream *stream, int error, int reason);
 
+/// Watches the path of each carrier that is a WebSocket. `on_stall` gets the events' context, and runs when the path
+/// has stalled, and when it works again. The stream keeps its carrier meanwhile. Loop thread only.
+void cuv_resume_watch(cuv_stream *stream, void (*on_stall)(void *ctx, bool is_stalled));
+
 /// Passes bytes to the reader before those of the peer. Call it right after cuv_resume_new. Loop thread only.
 void cuv_resume_preface(cuv_stream *stream, const uint8_t *bytes, size_t count);
 

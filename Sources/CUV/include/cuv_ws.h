@@ -17,7 +17,7 @@ typedef struct cuv_ws_config {
 /// Creates a WebSocket stream that owns `carrier`. The carrier must be open and its upgrade head consumed; its buffered
 /// bytes are the first frames. The WebSocket replaces the carrier's reader, writer and owner. Closing one of the two
 /// streams closes the other. Returns NULL only when out of memory; the caller then keeps the carrier. Loop thread only.
-/// Each write becomes one binary message. The WebSocket answers pings and ignores pongs. A text message or a malformed
+/// Each write becomes one binary message. The WebSocket answers pings and counts pongs. A text message or a malformed
 /// frame is CUV_E_PROTOCOL. A close frame is answered and counts as EOF. EOF of the carrier without a close frame
 /// counts as EOF too, but is CUV_E_TRUNCATED with `half_close`, unless the peer has half-closed before. A reset of the
 /// carrier is an error. The WebSocket has no queue of its own: the carrier queues the bytes.

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: MIT
+// Detects that the path of a resumable stream has stalled: a node lost its power, or a firewall drops the connection.
+// No reset arrives then, and an ingress in between still acknowledges every byte. So this end sends WebSocket pings,
+// which the node with the agent's tunnel answers. That node watches the tunnel itself, so a slow link to the agent is
+// no stall. Loop thread only.
+#ifndef PATH_WATCH_H
+#define PATH_WATCH_H
+
+#include "stream_core.h"
+
+typedef struct path_watch path_watch;
+
+/// `on_change` runs when the path stalls, and when it works again. Returns NULL only when out of memory.
+path_watch *path_watch_new(cuv_loop *loop, void (*on_change)(void *ctx, bool is_stalled), void *ctx);
+/// All functions below accept NULL.
+void path_watch_free(path_watch *watch);
+
+/// Watches this WebSocket from now on; NULL: none. The new path does not count as stalled.
+void path_watch_use(path_watch *watch, cuv_stream *carrier);
+/// Something was sent that the peer must acknowledge. `unacked`: all bytes that wait for that now.
+void path_watch_sent(path_watch *watch, uint64_t unacked);
+/// The peer has acknowledged something.
+void path_watch_acked(path_watch *watch, uint64_t unacked);
+/// The peer has sent data.
+void path_watch_received(path_watch *watch, size_t count);
+
+#endif
