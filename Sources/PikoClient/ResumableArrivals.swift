@@ -12,28 +12,31 @@ final class ResumableArrivals {
         var latest: UInt32 = 0
         /// Runs while the connection waits for its forward.
         var timer: Timer?
+        /// Whether it has waited for longer than `pause`.
+        var isLate = false
     }
 
-    /// The maximum number of connections that wait for their forwards for longer than `pause`. A waiting database
-    /// session may hold locks.
-    private static let maxWaiting = 100
     /// Milliseconds within which forwards return when a node restarts or fails. It loses all its connections at once.
     private static let pause: UInt64 = 10_000
 
     private let loop: EventLoop
     /// Milliseconds for which a connection waits for its forward.
     var timeout: UInt64
+    /// The maximum number of connections that wait for longer than `pause`. A waiting database session may hold locks.
+    var limit: Int
+    /// Called when a connection is reset because of `limit`.
+    var onLimit: () -> Void = {}
     private var entries: [ResumptionID: Entry] = [:]
-    /// The connections that wait for longer than `pause`, the oldest first.
-    private var waiting: [ResumptionID] = []
+    private var lateCount = 0
     /// Whether no more streams arrive, so that lost connections cannot be continued.
     private var isClosed = false
     private let onNew: (Connection) -> Void
 
     /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:) does.
-    init(on loop: EventLoop, timeout: UInt64, onNew: @escaping (Connection) -> Void) {
+    init(on loop: EventLoop, timeout: UInt64, limit: Int, onNew: @escaping (Connection) -> Void) {
         self.loop = loop
         self.timeout = timeout
+        self.limit = limit
         self.onNew = onNew
     }
 
@@ -67,8 +70,8 @@ final class ResumableArrivals {
             if let self { wait(for: id) } else { resumable.giveUp(.expired) }
         }
         resumable.onClose = { [weak self] in
-            self?.entries[id] = nil
             self?.stopWaiting(id)
+            self?.entries[id] = nil
         }
         if isClosed { resumable.leave() }
         onNew(resumable.connection)
@@ -95,18 +98,25 @@ final class ResumableArrivals {
     private func timerDidFire(_ id: ResumptionID) {
         guard let entry = entries[id] else { return }
         // A forward that was never heard may not know that the agent has accepted its connection.
-        guard timeout > Self.pause, !waiting.contains(id), entry.connection.hasHeardPeer else {
+        guard timeout > Self.pause, !entry.isLate, entry.connection.hasHeardPeer else {
             return entry.connection.giveUp(.expired)
         }
+        guard lateCount < limit else {
+            onLimit()
+            return entry.connection.giveUp(.crowded)
+        }
         entry.timer?.arm(timeout - Self.pause)
-        waiting.append(id)
-        if waiting.count > Self.maxWaiting { entries[waiting.removeFirst()]?.connection.giveUp(.crowded) }
+        entries[id]?.isLate = true
+        lateCount += 1
     }
 
     /// Whether connections wait for their forwards.
     var areAwaited: Bool { entries.values.contains { $0.timer != nil } }
 
-    private func stopWaiting(_ id: ResumptionID) { waiting.removeAll { $0 == id } }
+    private func stopWaiting(_ id: ResumptionID) {
+        if entries[id]?.isLate == true { lateCount -= 1 }
+        entries[id]?.isLate = false
+    }
 
     /// No more streams arrive. Ends the connections that wait for their forwards, and tells the other forwards that
     /// they cannot return.

@@ -27,6 +27,8 @@ public struct UpstreamTunnelSettings: Sendable {
     public var lostTimeout: UInt64 = 60_000
     /// Milliseconds for which a TCP connection waits for its forward after the network or a node failed; 0: it ends.
     public var resumeTimeout: UInt64 = 0
+    /// The maximum number of connections that wait for their forwards for a long time.
+    public var resumeLimit = AgentConnectConfiguration().resumeLimit
     /// What the service speaks. If it is HTTP, the agent parses it itself. Services then cannot forge the agent's own
     /// answers, so a node can trust the field `x-piko-refused`.
     public var service = ServiceProtocol.tcp
@@ -158,6 +160,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     /// A tunnel has closed, for any reason; `error` is nil for a clean close. Other calls about its consequences
     /// follow.
     func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?)
+    /// A connection that waited for its forward was reset because of `resumeLimit`.
+    func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels)
     /// The first dial failed permanently; there are no retries.
     func tunnels(_ tunnels: UpstreamTunnels, didFail failure: DialFailure)
     /// The first tunnel serves, or the last one no longer does.
@@ -174,6 +178,7 @@ extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?) {}
+    public func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels) {}
     public func tunnelsDidServe(_ tunnels: UpstreamTunnels) {}
     public func tunnelsDidChange(_ tunnels: UpstreamTunnels) {}
 }

@@ -32,7 +32,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// Changes apply to later dials, except that the number of tunnels is fixed at the start.
     public var settings: UpstreamTunnelSettings {
-        didSet { resumables.timeout = settings.resumeTimeout }
+        didSet { (resumables.timeout, resumables.limit) = (settings.resumeTimeout, settings.resumeLimit) }
     }
     /// Whether the service can answer. The nodes send its requests to others until then.
     public var health = ServiceHealth.well {
@@ -68,9 +68,13 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private static let maxReported = 16
     private var lastFailure = DialFailure.transport(.timeout)
     private var startedAt: UInt64 = 0
-    private lazy var resumables = ResumableArrivals(on: loop, timeout: settings.resumeTimeout) { [unowned self] in
-        handler.tunnels(self, didAccept: $0)
-    }
+    private lazy var resumables = {
+        let arrivals = ResumableArrivals(on: loop, timeout: settings.resumeTimeout, limit: settings.resumeLimit) {
+            [unowned self] in handler.tunnels(self, didAccept: $0)
+        }
+        arrivals.onLimit = { [unowned self] in handler.tunnelsDidReachResumeLimit(self) }
+        return arrivals
+    }()
 
     /// - Parameters:
     ///   - shared: connections of this loop that carry the tunnels; nil: each has a connection of its own.

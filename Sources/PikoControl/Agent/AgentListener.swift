@@ -16,6 +16,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var health: HealthCheck?
     private var hasToldOfSharing = false
     private var hasToldOfCertificate = false
+    private var nextLimitWarning: UInt64 = 0
     /// Whether the listener was removed from the configuration. It then accepts no new streams and ends after its last
     /// one.
     private(set) var isLeaving = false
@@ -103,6 +104,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         if configuration.protocol != .http { settings.proxyProtocol = configuration.proxyProtocol }
         settings.lostTimeout = connect.lostTimeout.wholeMilliseconds
         settings.resumeTimeout = connect.resume.wholeMilliseconds
+        settings.resumeLimit = connect.resumeLimit
         settings.once = connect.once && mayFail
         settings.firstTimeout = connect.timeout.wholeMilliseconds
         settings.attemptTimeout = min(settings.attemptTimeout, settings.firstTimeout)
@@ -272,6 +274,16 @@ final class AgentListener: UpstreamTunnelsHandler {
             return "upgrade the server: it does not know parts of endpoints"
         }
         return failure.hint(owner.configuration.connect.url, .upstream, owner.names)
+    }
+
+    func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels) {
+        guard owner.loop.now >= nextLimitWarning else { return }
+        nextLimitWarning = owner.loop.now + 10_000
+        log.warn("too many connections wait to resume: resetting further ones") {
+            $0.add("endpoint_id", configuration.endpointID)
+            $0.add("limit", tunnels.settings.resumeLimit)
+            $0.add("hint", "raise connect.resume_limit above the size of the connection pools")
+        }
     }
 
     func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) { owner.faults.count(SessionFault.frame) }

@@ -141,6 +141,8 @@ public struct AgentConnectConfiguration: ServerConnection, Equatable, Sendable {
     public var lostTimeout: Duration = .seconds(60)
     /// How long a TCP connection waits for its forward after the network or a node failed. 0: it ends.
     public var resume: Duration = .seconds(120)
+    /// How many TCP connections of a listener may wait for their forwards for longer than 10 s.
+    public var resumeLimit = 2_000
     /// Number of tunnels per listener, each to a different node if the cluster has enough nodes.
     public var tunnels = 2
     /// Whether all listeners use the same connection to a node.

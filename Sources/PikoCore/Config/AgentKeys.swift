@@ -43,6 +43,10 @@ extension AgentConfiguration {
                 "resume", \.resume, .duration,
                 "How long TCP connections survive the loss of a node or the network. 0 disables this."
             ).live(),
+            ConfigurationKey(
+                "resume_limit", \.resumeLimit, .integer(0...1_000_000),
+                "Maximum number of TCP connections per listener that wait over 10s to resume. More are reset."
+            ).live(),
             .init(
                 "tunnels", \.tunnels, .integer(1...8),
                 "Number of tunnels per listener. Each goes to another node of the cluster."),
