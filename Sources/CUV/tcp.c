@@ -197,6 +197,11 @@ uint32_t cuv_tcp_unheard_ms(const cuv_stream *stream) {
     return tcp ? cuv_tcp_fd_unheard_ms(cuv_tcp_fd(tcp)) : 0;
 }
 
+uint32_t cuv_tcp_silent_ms(const cuv_stream *stream) {
+    const cuv_tcp *tcp = open_below(stream);
+    return tcp ? cuv_tcp_fd_silent_ms(cuv_tcp_fd(tcp)) : 0;
+}
+
 static int address_of(
     const cuv_stream *stream, int (*get)(const uv_tcp_t *, struct sockaddr *, int *), cuv_address *out) {
     struct sockaddr_storage address;

@@ -13,6 +13,7 @@
 
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged);
 uint32_t cuv_tcp_fd_unheard_ms(int fd);
+uint32_t cuv_tcp_fd_silent_ms(int fd);
 size_t cuv_tcp_fd_unacknowledged(int fd);
 void cuv_tcp_fd_acknowledge(int fd);
 
@@ -46,6 +47,17 @@ uint32_t cuv_tcp_fd_unheard_ms(int fd) {
     socklen_t length = sizeof info;
     if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0) return 0;
     return info.tcpi_unacked > 0 ? info.tcpi_last_ack_recv : 0;
+#else
+    (void)fd;
+    return 0;
+#endif
+}
+
+uint32_t cuv_tcp_fd_silent_ms(int fd) {
+#ifdef __linux__
+    struct tcp_info info = {0};
+    socklen_t length = sizeof info;
+    return getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0 ? 0 : info.tcpi_last_data_recv;
 #else
     (void)fd;
     return 0;

@@ -13,6 +13,8 @@ struct KnownClient: Sendable {
     var hasEnded = false
     /// The client, if the connection carries a stream of its HTTP/2 connection.
     var origin: HTTP2Client.Origin?
+    /// The id of the node that has opened the connection; nil for other clients, and for nodes of Piko 0.9.
+    var node: String?
 }
 
 /// A client connection: on a server from the internet or from another node, on an agent a stream of its tunnel.

@@ -4,6 +4,15 @@
 
 import PikoCore
 
+extension ClientConnection {
+    /// The connection of its own on which the request comes from another node, or goes to one.
+    var peerConnection: PeerConnection? {
+        if let node = known.node, state != .over { return PeerConnection(node: node, connection: downstream) }
+        guard let node = upstream.pool?.settings.node, !upstream.isShared else { return nil }
+        return upstream.connection.map { PeerConnection(node: node, connection: $0) }
+    }
+}
+
 extension ServerPhases {
     /// Finds out whether another node forwarded the request, and whether it may be forwarded again.
     func recognizeMember(_ head: RequestHead, _ client: ClientConnection) {
@@ -25,6 +34,7 @@ extension ServerPhases {
             return false
         }
         client.isMember = true
+        if client.known.node == nil { client.known.node = head.fields.value(of: .xPikoNode).flatMap(NodeTrail.sender) }
         return true
     }
 

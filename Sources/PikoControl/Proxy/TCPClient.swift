@@ -101,6 +101,8 @@ extension ServerPhases {
             if client.origin != nil { server.clientDidEnd() }
             return client.handle(.clientGone)
         }
+        // The WebSocket has replaced the client's connection.
+        let peer = client.known.node.map { PeerConnection(node: $0, connection: socket) } ?? client.peerConnection
         let request = client.request
         let asker = client.asker
         // From now on `server.join` counts the connection for its endpoint.
@@ -113,7 +115,7 @@ extension ServerPhases {
         }
         server.join(
             socket, stream, endpoint: request.endpoint, client: asker,
-            isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user,
+            isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
             resumables: listener == nil ? nil : tunnel?.resumables)
     }
 }

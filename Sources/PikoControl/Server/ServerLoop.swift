@@ -28,6 +28,7 @@ final class ServerLoop: EndingLoop {
         loop: loop, log: node.log.named("proxy"), tls: node.tls, streamsPerSession: node.tunnelSettings.maxStreams,
         faults: node.refusals.nodeFaults, proof: { [unowned self] in membership.proof(to: $0) })
     private(set) lazy var memberSessions = MemberSessions(server: self)
+    private lazy var silentPeers = SilentPeers(server: self)
     private(set) var isDraining = false
     var listeners: [Listener] = []
     let publicPorts = PublicPorts()
@@ -87,6 +88,7 @@ final class ServerLoop: EndingLoop {
     /// Handles a status change of another node; nil: the node was removed. If the node is unreachable, requests that
     /// wait for it fail.
     func nodeDidChange(_ id: String, _ status: NodeStatus?) {
+        silentPeers.nodeDidChange(id, status)
         guard let gone = otherNodes.nodeDidChange(id, status) else { return }
         gone.failDials()
         proxy.giveUp(on: gone)
@@ -235,7 +237,7 @@ final class ServerLoop: EndingLoop {
     ///   - resumables: those of the tunnel, if the forward continues the connection on another path when this one ends.
     func join(
         _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, isForwarded: Bool,
-        isUDP: Bool, user: String, resumables: OpenConnections?
+        isUDP: Bool, user: String, peer: PeerConnection?, resumables: OpenConnections?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
         counters?.open += 1
@@ -268,7 +270,7 @@ final class ServerLoop: EndingLoop {
             }
         }
         relays[ObjectIdentifier(relay)] = OpenRelay(
-            relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP)
+            relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer)
         let end = client.grant?.disconnect ?? .infinity
         expiryWatch = TokenExpiry(at: end, on: loop) { [weak relay, log = proxy.log] in
             log.peer(.info, "client token expired") { $0.add("endpoint_id", endpoint) }
@@ -456,6 +458,7 @@ final class ServerLoop: EndingLoop {
         openConnections.abortAll()
         proxy.abortAll()
         otherNodes.end()
+        silentPeers.stop()
         memberSessions.close()
         for tunnel in Array(tunnels.values) { tunnel.end() }
         for connection in Array(sharedConnections.values) { connection.end() }
@@ -504,6 +507,8 @@ struct OpenRelay {
     let endpoint: String
     let isForwarded: Bool
     let isUDP: Bool
+    /// nil if neither end is another node.
+    let peer: PeerConnection?
 }
 
 /// The connections and requests that a server's loop carries.

@@ -233,11 +233,12 @@ final class AgentMemory: Sendable {
     }
 
     /// A forward asks for a listener that has no tunnel here. Returns whether its agent is gone for good.
-    func isGone(_ listener: ListenerName, now: UInt64) -> Bool {
+    /// - Parameter isPartitioned: some peers are unreachable, so that a search without result proves nothing.
+    func isGone(_ listener: ListenerName, isPartitioned: Bool, now: UInt64) -> Bool {
         if table[Self.gone, listener.text] != nil { return true }
         return state.withLock {
             $0.search.miss(listener, now: now)
-            return $0.search.isGone(listener, now: now)
+            return !isPartitioned && $0.search.isGone(listener, now: now)
         }
     }
 

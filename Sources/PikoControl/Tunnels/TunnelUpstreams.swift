@@ -107,7 +107,8 @@ final class TunnelUpstreams: UpstreamProvider {
 
     /// Whether the agent that holds a TCP connection has ended for good.
     private func isGone(_ holder: ListenerName) -> Bool {
-        node.agents.tunnel(toHolder: holder) == nil && node.agents.isGone(holder, now: server.loop.now)
+        node.agents.tunnel(toHolder: holder) == nil
+            && node.agents.isGone(holder, isPartitioned: node.troubles.areNodesApart, now: server.loop.now)
     }
 
     /// Why a client of TCP or UDP could not connect to the endpoint now; nil if it probably can. Opens no stream. What

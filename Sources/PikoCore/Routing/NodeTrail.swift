@@ -8,6 +8,13 @@ public enum NodeTrail {
     /// Maximum length in bytes. A longer list is treated as a forwarding loop.
     static let longest = 512
 
+    /// The node that has forwarded the request.
+    public static func sender(_ list: UnsafeRawBufferPointer) -> String? {
+        var (nodes, last) = (TokenList(list), UnsafeRawBufferPointer?.none)
+        while let node = nodes.next() { last = node }
+        return last.map { String(decoding: $0, as: UTF8.self) }
+    }
+
     /// Returns whether node `id` must not forward a request that came through the nodes in the list.
     public static func ends(_ list: UnsafeRawBufferPointer, at id: String) -> Bool {
         if list.count > longest { return true }
