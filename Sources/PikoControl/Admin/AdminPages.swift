@@ -63,11 +63,17 @@ final class AdminPages {
         case .revoked: .json(orders.list)
         case .problems: .json(JSONValue(node.troubles.list))
         case .login: operators.logIn(request)
-        case .ready: .text(node.readiness.isForClients(node.tokens) ? 200 : 503)
+        case .ready: ready(request)
         case .endpoints: .json(JSONValue(node.registry.listeners))
         case .clusterNodes: clusterNodes
         case .clusterNode(let id): clusterNode(id == "local" ? node.id : id)
         }
+    }
+
+    private func ready(_ request: AdminRequest) -> AdminAnswer {
+        var answer = AdminAnswer.text(node.readiness.isForClients(node.tokens) ? 200 : 503)
+        answer.fields = PartitionCheck.fields(for: request.query, on: node)
+        return answer
     }
 
     private var clock: WallClock { WallClock(loopNow: loop.now) }

@@ -13,6 +13,7 @@ final class ControlLoop: EndingControl {
     private let replacement: SignalWatch
     private let port: AdminPort
     private let rebalancer: Rebalancer
+    private let partition: PartitionCheck
     private let troubles: TroubleWatch
     private let pages: AdminPages
     private let loginCheck: ProviderDialogue?
@@ -39,6 +40,7 @@ final class ControlLoop: EndingControl {
             audit.refused($0.path.joined(separator: " "), $1.text, name: $1.name, from: $2)
         }
         rebalancer = Rebalancer(node, on: loop)
+        partition = PartitionCheck(node, on: loop)
         troubles = TroubleWatch(
             node, gossip: gossip, overview: pages.overview, refusedOperators: port.refused, on: loop)
         loginCheck = node.logins.map { LoginCheck.ask($0.provider, on: loop) }
@@ -85,6 +87,7 @@ final class ControlLoop: EndingControl {
         gossip.stop()
         node.tokens.end()
         pages.end()
+        partition.stop()
         troubles.end()
         port.end()
         node.certificates?.end()

@@ -12,6 +12,8 @@ final class Readiness: Sendable {
     let hasCluster = Atomic<Bool>(false)
     /// The other nodes know that this node is leaving.
     let hasLeft = Atomic<Bool>(false)
+    /// A larger part of the cluster is ready, and this node cannot reach it.
+    let isInMinority = Atomic<Bool>(false)
     private let startedAt = EventLoop.nanoseconds
 
     /// Nanoseconds after which agents get in although no other node has answered: all others may be gone.
@@ -36,6 +38,7 @@ final class Readiness: Sendable {
     /// Whether a load balancer may send clients and agents.
     func isForClients(_ tokens: NodeTokens) -> Bool {
         guard isServing.load(ordering: .relaxed), hasCluster.load(ordering: .relaxed) else { return false }
+        if isInMinority.load(ordering: .relaxed) { return false }
         return tokens.proxy.haveKeys && tokens.upstream.haveKeys || isOlder(than: Self.keyTime)
     }
 }

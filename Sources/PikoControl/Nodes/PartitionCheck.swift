@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: MIT
+// Takes a node out of its load balancer while it is in the smaller part of a partitioned cluster, where it could only
+// answer 502 for the endpoints of the others. Control loop only. PartitionState decides.
+
+import PikoCore
+import PikoEngine
+
+final class PartitionCheck {
+    /// Milliseconds for one round of requests.
+    private static let interval: UInt64 = 1_000
+    /// The round in which agents are asked to move. Load balancers have noticed the 503 by then.
+    private static let evacuationRound = 5
+    private static let sizeField = "x-piko-nodes"
+
+    private let node: ServerNode
+    private let loop: EventLoop
+    private let seeds: [String]
+    private var state = PartitionState()
+    private var timer: Timer?
+    private var exchanges: [PageExchange] = []
+    private var ready: [PartitionState.Target: Int] = [:]
+    private var roundsInMinority = 0
+
+    init(_ node: ServerNode, on loop: EventLoop) {
+        self.node = node
+        self.loop = loop
+        // The nodes of a cluster usually have the same admin port, unless they share a machine.
+        let configuration = node.configuration
+        seeds = configuration.cluster.join.map { HostPort($0)?.host ?? $0 }
+            .filter { $0 != "localhost" && NumericAddress($0)?.isLoopback != true }
+            .map { HostPort(host: $0, port: configuration.admin.bindAddr.port).description }
+        timer = Timer(on: loop) { [unowned self] in nextRound() }
+        timer?.arm(Self.interval)
+    }
+
+    func stop() {
+        timer = nil
+        cancelRequests()
+    }
+
+    /// The header lines of `/ready`. Only a peer that asks for this node gets the size of its group.
+    static func fields(for query: QueryFields, on node: ServerNode) -> String {
+        guard let asker = query["from"], asker != node.id, let wanted = query["to"], wanted.isEmpty || wanted == node.id
+        else { return "" }
+        return "\(sizeField): \(1 + node.otherNodes.count { $0.id != asker })\r\n"
+    }
+
+    private func cancelRequests() {
+        for exchange in exchanges { exchange.cancel() }
+        exchanges = []
+    }
+
+    private func nextRound() {
+        timer?.arm(Self.interval)
+        cancelRequests()
+        state.record(ready: ready, now: loop.now)
+        ready = [:]
+        apply()
+        let peers = node.cluster.nodes.filter { $0.id != node.id }
+        let hasJoined = node.readiness.hasCluster.load(ordering: .relaxed)
+        for target in state.targets(peers: peers, seeds: hasJoined ? seeds : [], now: loop.now) { ask(target) }
+    }
+
+    private func ask(_ target: PartitionState.Target) {
+        guard let address = HostPort(target.adminAddress), !address.host.isEmpty else { return }
+        let tls = node.tls.admins
+        let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: address.host, port: address.port)
+        let query = "from=\(PercentEncoding.pathSegment(node.id))&to=\(PercentEncoding.pathSegment(target.id))"
+        var request = PageRequest(url: url, target: "/ready?\(query)", timeout: Self.interval)
+        (request.tls, request.longest) = (tls, 4096)
+        let exchange = PageExchange(request, on: loop) { [weak self] in
+            guard case .success(let reply) = $0, reply.status == 200 else { return }
+            self?.ready[target] = reply.fields[Self.sizeField].flatMap { Int($0) }
+        }
+        exchanges.append(exchange)
+        exchange.start()
+    }
+
+    private func apply() {
+        let isInMinority = state.isInMinority
+        roundsInMinority = isInMinority ? roundsInMinority + 1 : 0
+        // An agent whose only tunnel ends here could no longer be reached at all.
+        if roundsInMinority == Self.evacuationRound {
+            node.loops.post { for tunnel in $0.tunnels.values { tunnel.askToMove(.tooManyHere) } }
+        }
+        guard node.readiness.isInMinority.exchange(isInMinority, ordering: .relaxed) != isInMinority else { return }
+        guard isInMinority else { return node.log.info("node is no longer in a minority") { _ in } }
+        node.log.warn("node is not ready: a larger part of the cluster is ready without it") {
+            $0.add("hint", "check the gossip port (TCP and UDP) between the nodes, and cluster.gossip.keys")
+        }
+    }
+}
