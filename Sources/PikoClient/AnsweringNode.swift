@@ -41,6 +41,8 @@ public struct AnsweringNode: Equatable, Sendable {
     var hasChannels = false
     /// Whether the node wants to know if the service is ill (ServiceHealth).
     var takesHealth = false
+    /// Whether it also wants to know when the service restarts (ServiceOutage).
+    var takesOutages = false
     /// Whether the node checks whom the agent lets in (AllowedClients). Older nodes let in everybody.
     var checksAllow = false
     /// The groups of the agent's list that no rule of the server names.
@@ -85,6 +87,7 @@ public struct AnsweringNode: Equatable, Sendable {
         sendsPreambles = text("x-piko-resume") != nil
         hasChannels = text("x-piko-channel") != nil
         takesHealth = text("x-piko-health") != nil
+        takesOutages = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 2 } ?? false
         let allow = text("x-piko-allow")
         checksAllow = allow != nil
         unknownGroups = allow.map { AllowedClients.unknownGroups($0) } ?? []

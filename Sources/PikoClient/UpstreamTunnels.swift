@@ -15,6 +15,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let sendsPreambles: Bool
         let hasChannels: Bool
         let takesHealth: Bool
+        let takesOutages: Bool
         let address: SocketAddress?
         var saidGoAway = false
         /// Whether the tunnel has finished after a go away and can receive no more streams.
@@ -278,7 +279,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             tunnels.append(
                 Tunnel(
                     number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
-                    hasChannels: node.hasChannels, takesHealth: node.takesHealth, address: node.address))
+                    hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
+                    address: node.address))
             if health != .well { tunnels.last.map(tellHealth) }
         } catch {
             socket.abort()
@@ -292,6 +294,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if timer?.isArmed == false { timer = nil }
         handler.tunnels(self, didConnectTo: node)
         take(.connected(lastNumber, node))
+    }
+
+    /// Lets the nodes queue requests while the service restarts.
+    public func report(_ outage: ServiceOutage) {
+        for tunnel in tunnels where tunnel.takesOutages { tunnel.session.note(code: outage.code) }
     }
 
     private func tellHealth(_ tunnel: Tunnel) {

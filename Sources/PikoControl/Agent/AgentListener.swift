@@ -50,6 +50,9 @@ final class AgentListener: UpstreamTunnelsHandler {
     func start() {
         tunnels = UpstreamTunnels(
             settings, in: owner.sharedConnections, after: owner.dials, on: owner.loop, handler: self)
+        service.outages = configuration.service.map {
+            OutageMonitor($0.hostPort, on: owner.loop) { [weak self] in self?.tunnels?.report($0) }
+        }
         tunnels?.start()
         checkHealth()
     }
@@ -137,6 +140,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     func end() {
         replacement = nil
         health?.end()
+        service.outages?.stop()
         tunnels?.stop()
         service.end()
     }
@@ -310,6 +314,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnelsDidEnd(_ tunnels: UpstreamTunnels) {
         self.tunnels = nil
+        service.outages?.stop()
         owner.listenerDidEnd(self)
     }
 }

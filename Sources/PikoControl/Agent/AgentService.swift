@@ -14,6 +14,8 @@ protocol AgentService: AnyObject {
     func drain()
     /// Closes all connections immediately, including idle ones.
     func end()
+    /// Reports restarts of the service to the nodes. A service without connections has none.
+    var outages: OutageMonitor? { get set }
     /// The number of streams that have not closed yet.
     var count: Int { get }
 }

@@ -17,6 +17,7 @@ final class HTTPService: AgentService {
     private let url: ConfiguredURL
     private let tls: TLSIdentity?
     private unowned let owner: AgentLoop
+    var outages: OutageMonitor?
     private var parts: Parts?
     /// Serves health checks like clients, but no policy, log or metric knows of them.
     private var checks: Parts?
@@ -41,6 +42,7 @@ final class HTTPService: AgentService {
 
     private func makeChecks() -> Parts {
         let pool = ConnectionPool(pooling, loop: owner.loop, log: .quiet)
+        pool.outages = outages
         let proxy = HTTPProxy(
             settingsOfChecks, phases: AgentPhases(behind: url.path), loop: owner.loop, index: owner.index,
             provider: pool, heads: owner.heads, owner: self, log: .quiet, metrics: nil, accessLog: nil)
@@ -58,6 +60,7 @@ final class HTTPService: AgentService {
         let log = owner.log.named("proxy")
         let pool = ConnectionPool(pooling, loop: owner.loop, log: log)
         pool.names = owner.names
+        pool.outages = outages
         pool.onUnreached = { [unowned owner, endpoint = configuration.endpointID] in
             owner.faults.countService(of: endpoint)
         }

@@ -17,6 +17,7 @@ final class TCPService: AgentService {
     /// nil if connections are not logged.
     private var accessLevel: LogLevel?
     private unowned let owner: AgentLoop
+    var outages: OutageMonitor?
 
     init(_ configuration: ListenerConfiguration, url: ConfiguredURL, owner: AgentLoop) {
         self.url = url
@@ -60,6 +61,7 @@ final class TCPService: AgentService {
 
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
         owner.openConnections.remove(served)
+        outages?.didUse()
         accessLog.connection(accessLevel, to: endpoint, end)
     }
 }
@@ -91,8 +93,11 @@ private final class ServedStream: ConnectionHandler {
         let dialer = Dialer.dial(host: host, port: port, timeout: timeout, on: loop) { [self] in
             cancelDial = nil
             switch $0 {
-            case .success(let connection): join(connection)
+            case .success(let connection):
+                service.outages?.didConnect()
+                join(connection)
             case .failure(let error):
+                service.outages?.didFail(error)
                 stream.abort()
                 service.didNotReach(self, error)
             }

@@ -18,6 +18,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private let log: Log
     private let accessLog: Log
     private unowned let owner: AgentLoop
+    var outages: OutageMonitor?
     private var channels: [ObjectIdentifier: (channel: PacketChannel, lanes: ChannelLanes)] = [:]
     /// The clients of older nodes, which open a stream for each.
     private let relays = OpenConnections()

@@ -67,6 +67,8 @@ final class ConnectionPool {
     var onTLSFailure: (() -> Void)?
     /// Called when a connection for a request could not be opened.
     var onUnreached: (() -> Void)?
+    /// nil for a node.
+    var outages: OutageMonitor?
     /// How the user names the settings of the service; nil for a node.
     var names: SettingNames?
     var tlsProbe = TLSProbe()
@@ -158,6 +160,7 @@ final class ConnectionPool {
     ///   - reusable: the connection may carry another request; otherwise it is closed.
     ///   - idleTimeout: seconds the peer keeps an idle connection open, if it announced them.
     func release(_ connection: Connection, reusable: Bool, idleTimeout: UInt32? = nil) {
+        outages?.didUse()
         let isFull = settings.maxIdle >= 0 && idle.count >= settings.maxIdle
         let keepsNone = isClosed || isFull || excess.verdict == .sendsMore
         guard reusable, !keepsNone, !connection.hasEnded, !connection.isClosing else {
@@ -199,6 +202,7 @@ final class ConnectionPool {
         switch result {
         case .success(let connection):
             isUnreached = false
+            outages?.didConnect()
             connection.handler = dial.handler
             // If clients read slowly, long responses should wait in the service, not in this machine's TCP buffers.
             if !isOfNode { connection.boundReceiving() }
@@ -222,6 +226,7 @@ final class ConnectionPool {
     func didFail(_ error: EngineError) {
         report(error)
         onUnreached?()
+        outages?.didFail(error)
         if error.isTLS { onTLSFailure?() }
     }
 
@@ -279,7 +284,9 @@ final class ConnectionPool {
     }
 
     private func forget(_ connection: Connection) {
-        if let index = idle.lastIndex(where: { $0.connection === connection }) { idle.remove(at: index) }
+        guard let index = idle.lastIndex(where: { $0.connection === connection }) else { return }
+        idle.remove(at: index)
+        if idle.isEmpty { outages?.didCloseIdle() }
     }
 }
 

@@ -35,6 +35,8 @@ struct HTTPProxySettings: Sendable {
     var tcpMustBeDeclared = false
     /// Milliseconds until the response head arrives; 0: no limit. The following timeouts use the same units.
     var timeout: UInt64 = 30_000
+    /// Until an agent has accepted a TCP connection.
+    var connectTimeout: UInt64 = 10_000
     /// For the request head, from its first byte, or from the opening of a new connection.
     var readHeaderTimeout: UInt64 = 10_000
     /// Between requests. A request whose body stalls, with no data moving in either direction, is aborted after one to

@@ -112,11 +112,16 @@ struct Attempts: Sendable {
     var reachedAgent = false
     /// A TCP connection that its forward continues through another node if this one ends it.
     var isResumable = false
-    /// Until when the request may wait for an agent that was here a moment ago; nil: it has not waited.
-    var waitsUntil: UInt64?
+    /// An upstream has refused the request because its service restarts.
+    var metRestart = false
+    /// nil if the request has not waited.
+    var wait: UpstreamWait?
     /// The request was tried over a session to another node. A retry uses a connection, which reaches all loops of a
     /// node.
     var usedSession = false
+
+    /// The service may be back, so every tunnel is worth another try.
+    mutating func forgetRefusals() { (tunnels, moves, reachedAgent, metRestart) = ([], 0, false, false) }
 }
 
 /// A request as it is sent, for as long as it may be sent again.

@@ -203,7 +203,7 @@ extension ClientConnection {
 
     /// Milliseconds; 0: no limit.
     private var responseTimeout: UInt64 {
-        request.tcp == nil ? (isUntimed ? 0 : proxy.settings.timeout) : TCPClient.timeout
+        request.tcp == nil ? (isUntimed ? 0 : proxy.settings.timeout) : proxy.settings.connectTimeout
     }
 
     private func selectUpstream() {
@@ -223,9 +223,9 @@ extension ClientConnection {
         case .pending(let pool):
             upstream.pool = pool
             isSelecting = true
-        case .later(let end):
+        case .later(let wait):
             isSelecting = true
-            request.attempts.waitsUntil = end
+            request.attempts.wait = wait
         case .elsewhere(let tunnel): leave(for: tunnel)
         case .none(let error): handle(.refused(error))
         }
@@ -253,6 +253,7 @@ extension ClientConnection {
     func selectAgain() {
         isSelecting = false
         request.attempts.nodes = []
+        if request.attempts.wait?.reason == .service { request.attempts.forgetRefusals() }
         selectUpstream()
     }
 
@@ -271,10 +272,11 @@ extension ClientConnection {
         upstream.pool = nil
     }
 
-    /// An agent or a node has not passed the request on.
+    /// An agent or a node has not passed the request on, or a node has lost its agent.
     private func noteRefusal(_ error: ProxyError) {
         proxy.phases.serviceDidFail(self)
-        if error.kind != .noUpstreams { request.attempts.reachedAgent = true }
+        if error == .restarting { request.attempts.metRestart = true }
+        if error.kind != .noUpstreams, error != .lost { request.attempts.reachedAgent = true }
         noteTried()
     }
 
@@ -642,12 +644,13 @@ extension ClientConnection {
         }
         if !request.attempts.tunnels.isEmpty { request.tcp?.refusals.add(String(response.status)) }
         if response.status >= 400 {
-            logFailure(error.source == .client ? .debug : .warn, response.text, response.cause)
+            logFailure(error.source == .client || error == .restarting ? .debug : .warn, response.text, response.cause)
         }
         if response.status == 401 || response.status == 403 { proxy.phases.refused(self, response.text) }
         // A node can send a refused request elsewhere.
         response.tellsCause = request.isForwarded || isTunnelStream
         response.isRefusal = response.tellsCause && error.reachedNoService
+        if request.isForwarded, error == .lost { response.lines += "x-piko-lost: 1\r\n" }
         // The engine turns this response into HTTP_1_1_REQUIRED.
         if error == .http1Required { response.upgrade = "HTTP/1.1" }
         // Other nodes pass such an error on as it is, and make pages for all others themselves.

@@ -158,7 +158,9 @@ final class ServerPhases: RequestPhases {
 
     func serviceDidFail(_ client: ClientConnection) {
         guard let server, let tunnel = client.upstream.tunnel else { return }
-        server.tunnels[tunnel.session]?.condition.didFail(client.sender, on: server.loop)
+        guard let condition = server.tunnels[tunnel.session]?.condition else { return }
+        if condition.isRestarting { return client.request.attempts.metRestart = true }
+        condition.didFail(client.sender, on: server.loop)
     }
 
     func refused(_ client: ClientConnection, _ error: StaticString) {

@@ -8,9 +8,6 @@ import PikoEngine
 
 /// A client that wants to connect to a TCP endpoint. `piko forward` opens a WebSocket for each connection.
 final class TCPClient: Sendable {
-    /// Milliseconds until an agent has accepted the connection.
-    static let timeout: UInt64 = 10_000
-
     private let key: String
     private let offersHalfClose: Bool
     /// The client's address, and the one that it has connected to, for services that want the PROXY protocol.

@@ -72,7 +72,7 @@ struct UpstreamLeg {
         case incomplete(taken: Int)
         /// `proxy.responseHead` has parsed a head of `count` bytes.
         case head(HeadReader.Bytes, count: Int)
-        /// The upstream did not forward the request to any service.
+        /// The upstream did not forward the request to any service, or it is a node that has lost its agent.
         case refused(HeadReader.Bytes, count: Int, ProxyError)
         /// A node reports that its own upstream is silent, in an interim head of `count` bytes.
         case silent(HeadReader.Bytes, count: Int)
@@ -142,6 +142,11 @@ struct UpstreamLeg {
         if isNode { learnLoops(of: endpoint, proxy.responseHead) }
         if response.isRefused, let error = refusal(cause(in: proxy.responseHead)) {
             return .refused(bytes, count: count, error)
+        }
+        if response.status == 502, isNode, cause(in: proxy.responseHead) == .closed,
+            proxy.responseHead.fields.value(named: "x-piko-lost") != nil
+        {
+            return .refused(bytes, count: count, .lost)
         }
         if response.isInterim, isNode, proxy.responseHead.fields.value(of: .xPikoSilence) != nil {
             return .silent(bytes, count: count)

@@ -126,9 +126,17 @@ enum UpstreamAnswer {
     case pending(ConnectionPool)
     /// The tunnel lives on another loop: the caller moves there and asks again, with this tunnel as `selected`.
     case elsewhere(TunnelID)
-    /// An agent may be back soon: the receiver is told to select again until this time, unless it cancels first.
-    case later(UInt64)
+    /// An agent or a service may be back soon: the receiver is told to select again, unless it cancels first.
+    case later(UpstreamWait)
     case none(ProxyError)
+}
+
+/// What a request waits for, and until when by the loop's clock.
+struct UpstreamWait: Sendable {
+    enum Reason { case agent, service }
+
+    let reason: Reason
+    let end: UInt64
 }
 
 /// Receives the result of a pending request for an upstream: exactly one of these calls, once.

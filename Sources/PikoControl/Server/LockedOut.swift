@@ -46,6 +46,7 @@ extension ServerLoop {
         node.audit.log.info("disconnected") { tunnel.agent.add(to: &$0, tunnel.endpoint) }
         noteEnd(objection, of: tunnel.agent.grant, \.agents)
         if let listener = tunnel.resumes, tunnel.resumables.count > 0 { node.agents.noteGone(listener) }
+        node.agents.noteGone(ListenerName(endpoint: tunnel.endpoint))
         tunnel.abort()
     }
 

@@ -81,7 +81,7 @@ final class ServerLoop: EndingLoop {
         keep(configuration.ports)
         proxy.configure(HTTPProxySettings(configuration, node), policies: policies(configuration))
         proxy.accessLog?.configure(configuration.proxy.accessLog)
-        upstreams.configure(configuration.proxy.loadBalancing)
+        upstreams.configure(configuration.proxy)
         endRefused()
     }
 
@@ -323,6 +323,10 @@ final class ServerLoop: EndingLoop {
             node.registry.set(tunnel.id, isIll: tunnel.condition.isIll)
             noteHealth(of: tunnel)
         }
+        tunnel.condition.onOutage = { [unowned self, unowned tunnel] in
+            tunnel.condition.expectRestart(within: $0.wait(timeout: upstreams.queueTimeout), on: loop)
+        }
+        node.agents.noteBack(ListenerName(endpoint: tunnel.endpoint))
         tunnel.onSilence = { [unowned self, id = tunnel.id] in proxy.isSilent(id) }
         if let bearer = tunnel.agent.bearer {
             remember(tunnel, isOpen: true)
@@ -553,6 +557,7 @@ extension HTTPProxySettings {
         takesAgents = !server.domain.isEmpty && server.upstream.tls.clientCAs.isEmpty
         redirectsToTLS = configuration.redirectAddr != nil
         timeout = configuration.timeout.wholeMilliseconds
+        connectTimeout = max(connectTimeout, configuration.queueTimeout.wholeMilliseconds)
         readHeaderTimeout = http.readHeaderTimeout.wholeMilliseconds
         idleTimeout = http.idleTimeout.wholeMilliseconds
         drainIdleTimeout = max(1, min(drainIdleTimeout, server.gracePeriod.wholeMilliseconds / 2))

@@ -220,6 +220,7 @@ final class AgentMemory: Sendable {
     private static let timeToSearch: UInt64 = 600
 
     /// Tells all nodes that the agent's TCP connections cannot continue, so that their clients need not wait.
+    /// Without an id, the name stands for an endpoint whose agent was revoked: no request waits for that.
     func noteGone(_ listener: ListenerName) {
         let end = TimeOfDay.seconds + Self.timeToSearch
         _ = try? table.write(Self.gone, listener.text, value: "1", end: end)
@@ -289,9 +290,11 @@ final class AgentMemory: Sendable {
     func wasServed(_ endpoint: String) -> Bool { state.withLock { $0.gone[endpoint] != nil } }
 
     /// Whether the endpoint had an agent a moment ago, which may only have restarted.
-    func mayReturn(_ endpoint: String, on node: ServerNode) -> Bool {
+    /// - Parameter timeout: milliseconds for which an agent may be offline.
+    func mayReturn(_ endpoint: String, within timeout: UInt64, on node: ServerNode) -> Bool {
+        if table[Self.gone, ListenerName(endpoint: endpoint).text] != nil { return false }
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
-        if let goneAt { return TokenClock.now - goneAt < Double(AwaitedAgents.patience) / 1000 }
+        if let goneAt { return TokenClock.now - goneAt < Double(timeout) / 1000 }
         // The agent may have left just now, before gossip or `noteTunnels` has recorded that.
         return wasServed || node.cluster.isServed(endpoint)
     }

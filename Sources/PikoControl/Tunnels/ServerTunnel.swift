@@ -233,6 +233,7 @@ final class ServerTunnel: TunnelSessionHandler {
 
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
         if let health = ServiceHealth(code: code) { return condition.take(health) }
+        if let outage = ServiceOutage(code: code) { return condition.onOutage(outage) }
         retire()
         log.peer(.debug, "upstream going away") {
             $0.add("endpoint_id", endpoint)

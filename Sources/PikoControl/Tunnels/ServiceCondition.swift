@@ -10,10 +10,15 @@ final class ServiceCondition {
     private var failures = FailedClients()
     /// Runs while the service comes last, because it has refused or broken off connections of several clients.
     private var avoidance: Timer?
+    /// Runs while requests wait for the service.
+    private var restart: Timer?
+    /// Called with what the agent reports about a restart.
+    var onOutage: (ServiceOutage) -> Void = { _ in }
     /// Called when the service becomes ill or well.
     var onChange: () -> Void = {}
 
-    var isIll: Bool { health != .well || avoidance != nil }
+    var isIll: Bool { health != .well || avoidance != nil || isRestarting }
+    var isRestarting: Bool { restart != nil }
 
     /// Why requests should go to others; nil: they need not.
     var illness: String? {
@@ -24,6 +29,13 @@ final class ServiceCondition {
     func take(_ health: ServiceHealth) {
         guard self.health != health else { return }
         self.health = health
+        onChange()
+    }
+
+    /// Requests wait for the service for so many milliseconds from now; 0: no longer.
+    func expectRestart(within time: UInt64, on loop: EventLoop) {
+        restart = time == 0 ? nil : Timer(on: loop) { [unowned self] in expectRestart(within: 0, on: loop) }
+        restart?.arm(time)
         onChange()
     }
 
@@ -45,6 +57,7 @@ final class ServiceCondition {
     /// The agent has gone, so its service is no news any more.
     func end() {
         avoidance = nil
+        restart = nil
         health = .well
         onChange()
     }

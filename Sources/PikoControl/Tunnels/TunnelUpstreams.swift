@@ -14,7 +14,9 @@ final class TunnelUpstreams: UpstreamProvider {
     /// Index of the loop within the process.
     private let loop: Int
     /// Whether requests are balanced over all tunnels of the cluster, instead of preferring those of this node.
-    private var spreads: Bool
+    private var spreads = false
+    /// Milliseconds for which a request waits for an agent or a service that restarts.
+    private(set) var queueTimeout: UInt64 = 0
     /// A fast generator: a system call per selection would cost as much as the selection.
     private var random = GossipRandom(seed: .random(in: 0 ... .max))
 
@@ -23,26 +25,36 @@ final class TunnelUpstreams: UpstreamProvider {
         node = server.node
         otherNodes = server.otherNodes
         loop = server.index
-        spreads = server.node.configuration.proxy.loadBalancing == .cluster
+        configure(server.node.configuration.proxy)
     }
 
-    func configure(_ loadBalancing: LoadBalancing) { spreads = loadBalancing == .cluster }
+    func configure(_ proxy: ProxyConfiguration) {
+        spreads = proxy.loadBalancing == .cluster
+        queueTimeout = proxy.queueTimeout.wholeMilliseconds
+    }
 
     private lazy var awaited = AwaitedAgents(on: server.loop) { [unowned self] endpoint, nodes in
         node.registry.count(endpoint: endpoint) > 0
             || node.cluster.remoteListeners(endpoint, excluding: nodes) > 0
-            || !node.agents.mayReturn(endpoint, on: node)
+            || !node.agents.mayReturn(endpoint, within: queueTimeout, on: node)
     }
 
     func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
         let answer = find(request, for: receiver)
-        guard case .none(let error) = answer, error.kind == .noUpstreams, !request.localOnly,
-            request.tcp?.holder == nil,
-            !request.attempts.reachedAgent, node.agents.mayReturn(request.endpoint, on: node),
-            !isOnUnfitNode(request.endpoint)
-        else { return answer }
-        let end = request.attempts.waitsUntil ?? server.loop.now &+ AwaitedAgents.patience
-        return awaited.add(receiver, for: request, until: end) ? .later(end) : answer
+        guard case .none(let error) = answer, let reason = reasonToWait(request, after: error) else { return answer }
+        let wait = UpstreamWait(reason: reason, end: request.attempts.wait?.end ?? server.loop.now &+ queueTimeout)
+        // A request waits at the node that its client has connected to, which can try all others.
+        if !request.localOnly, awaited.add(receiver, for: request, wait) { return .later(wait) }
+        return reason == .service ? .none(.restarting) : answer
+    }
+
+    private func reasonToWait(_ request: UpstreamRequest, after error: ProxyError) -> UpstreamWait.Reason? {
+        guard request.tcp?.holder == nil else { return nil }
+        if error == .restarting || request.attempts.metRestart { return .service }
+        guard error.kind == .noUpstreams, !request.localOnly, !request.attempts.reachedAgent,
+            node.agents.mayReturn(request.endpoint, within: queueTimeout, on: node), !isOnUnfitNode(request.endpoint)
+        else { return nil }
+        return .agent
     }
 
     /// Whether an agent is connected to a node whose certificate, or ours, is not trusted. Waiting does not help then.
@@ -87,6 +99,8 @@ final class TunnelUpstreams: UpstreamProvider {
             case .success(let opened): return .opened(opened)
             case .failure(let error): failure = error
             }
+            // Such tunnels come last, so no better one is left.
+            if failure == .restarting { break }
             tried.append(choice)
         }
         return .none(failure)
@@ -144,7 +158,8 @@ final class TunnelUpstreams: UpstreamProvider {
         if let allowed = tunnel.permit.allowed, !request.isPreflight, !allowed.admit(request.grant) {
             return .failure(.refusedByPolicy)
         }
-        if request.attempts.waitsUntil != nil, !node.agents.isBack(tunnel) { return .failure(.noUpstreams) }
+        if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .failure(.restarting) }
+        if request.attempts.wait?.reason == .agent, !node.agents.isBack(tunnel) { return .failure(.noUpstreams) }
         do throws(EngineError) {
             let stream = try tunnel.open(for: request.tcp, handler: request.handler)
             node.upstreamRequests.add(1, ordering: .relaxed)

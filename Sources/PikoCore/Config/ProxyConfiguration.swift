@@ -11,6 +11,8 @@ public struct ProxyConfiguration: Equatable, Sendable {
     public var advertiseAddr: HostPort?
     /// Timeout for the response head of an upstream.
     public var timeout: Duration = .seconds(300)
+    /// How long a request waits for an agent or a service that restarts. 0: it does not wait.
+    public var queueTimeout: Duration = .seconds(10)
     public var accessLog = AccessLogConfiguration()
     public var auth = AuthConfiguration()
     public var http = HTTPServerConfiguration()
@@ -87,6 +89,9 @@ extension ProxyConfiguration {
             .init(
                 "timeout", \.timeout, .duration,
                 "Timeout until a service starts its response. 0 disables it."),
+            .init(
+                "queue_timeout", \.queueTimeout, .duration,
+                "How long requests wait while their agent or service restarts. 0: they get a 502 at once."),
             .init(
                 "load_balancing", \.loadBalancing, .word("WHERE"),
                 "local: prefer tunnels of this node. cluster: use all tunnels of the cluster equally."),

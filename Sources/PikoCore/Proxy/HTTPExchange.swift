@@ -162,6 +162,8 @@ extension HTTPExchange {
     }
 
     private mutating func lost(_ error: ProxyError) -> Directives {
+        // A node that only reports a restart has tried nothing. The queue timeout limits these rounds.
+        if error == .restarting { attempts -= 1 }
         guard canSendAgain(after: error) else { return fail(refusal?.retry == .idempotent ? .lost : error) }
         // Once a service may have seen the request, the error has to say so, whatever happens on later attempts.
         if refusal?.retry != .idempotent { refusal = error }
@@ -169,9 +171,10 @@ extension HTTPExchange {
         return Directives(.abortUpstream, .select)
     }
 
-    /// The error to show if no further upstream is left: the first one, unless the others are only busy.
+    /// The error to show if no further upstream is left: the first one, unless the others are busy or restart.
     private func last(_ error: ProxyError) -> ProxyError {
-        guard let refusal, refusal.retry == .idempotent || error != .overloaded else { return error }
+        let isTemporary = error == .overloaded || error == .restarting
+        guard let refusal, refusal.retry == .idempotent || !isTemporary else { return error }
         return refusal
     }
 

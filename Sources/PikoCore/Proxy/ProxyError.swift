@@ -79,11 +79,14 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case noNode, nodesApart, noAgent, noEndpoint
         /// The next node or agent would share a connection on which a client has logged in.
         case sharesLogins
+        /// The service has stopped accepting connections a moment ago.
+        case restarting
 
         /// Lower case ASCII without quotes. Travels in `x-piko-cause`.
         public var text: StaticString {
             switch self {
             case .refused: "the service refused the connection"
+            case .restarting: "the service is restarting"
             case .unresolved: "the name of the service does not resolve"
             case .noRoute: "no route to the service"
             case .dialTimeout: "connecting to the service timed out"
@@ -144,6 +147,8 @@ extension ProxyError {
     public static let unreachable = ProxyError(.unreachable, source: .upstream, retry: .always)
     /// The agent did not accept a TCP connection.
     public static let refusedByAgent = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .declined)
+    /// The request may wait for the service.
+    public static let restarting = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .restarting)
     /// The upstream was lost after it may have seen the request.
     public static let lost = ProxyError(.unreachable, source: .upstream, retry: .idempotent, cause: .closed)
     /// Another node had no upstream for the request, or no capacity, and did not forward it.
