@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: MIT
+# docker/production as its page describes it. The reference deployment runs the same files without containers.
+
+import re
+import shutil
+import subprocess
+
+import pytest
+from harness.piko import ROOT
+from harness.usage import eventually
+
+pytestmark = [pytest.mark.plain("it has its own certificate"), pytest.mark.tokenless("it has its own tokens")]
+
+DOMAIN = "piko.localhost"
+ARGUMENTS = [DOMAIN, "https://sso.localhost:9", "piko"]
+
+
+@pytest.fixture
+def folder(tmp_path):
+    ignored = shutil.ignore_patterns("secrets", ".env")
+    return shutil.copytree(ROOT / "docker/production", tmp_path / "production", ignore=ignored)
+
+
+def init(folder, *arguments, secret="the client secret of the identity provider\n"):
+    command = [folder / "init", *arguments]
+    return subprocess.run(command, input=secret, capture_output=True, text=True, timeout=60, check=False)
+
+
+def secrets(folder):
+    return {file.name: file.read_text() for file in (folder / "secrets").iterdir()}
+
+
+def test_init_creates_different_secrets_and_keeps_them(folder):
+    assert init(folder, *ARGUMENTS).returncode == 0
+    first = secrets(folder)
+    assert len(set(first.values())) == 6 and (folder / "secrets").stat().st_mode & 0o077 == 0
+    with open(folder / ".env", "a") as file:
+        file.write("PIKO_IMAGE=piko:mine\n")
+    assert init(folder, DOMAIN, "https://other.localhost", "piko", secret="").returncode == 0
+    assert secrets(folder) == first
+    assert {"PIKO_IMAGE=piko:mine", "LOGIN_ISSUER=https://other.localhost"} < set((folder / ".env").read_text().split())
+
+
+@pytest.mark.parametrize(
+    ("arguments", "secret", "message"),
+    [
+        ([DOMAIN], "x", "expected DOMAIN ISSUER CLIENT-ID"),
+        ([f"https://{DOMAIN}", *ARGUMENTS[1:]], "x", f"https://{DOMAIN}: expected a domain"),
+        (ARGUMENTS, "", "expected the OIDC client secret"),
+    ],
+)
+def test_init_names_a_mistake_and_writes_nothing(folder, arguments, secret, message):
+    done = init(folder, *arguments, secret=secret)
+    assert done.returncode == 1 and message in done.stderr and done.stderr.count("\n") == 1
+    assert not (folder / ".env").exists() and not list(folder.glob("secrets/*"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_compose_file_serves_an_agent_and_keeps_a_revocation(containers, image, folder, piko, service):
+    def compose(*words):
+        command = ["podman-compose", "-p", "piko-production-test", "-f", folder / "compose.yaml", *words]
+        return containers.run(*command, timeout=200, env={"PIKO_IMAGE": image})
+
+    def in_node(*words):
+        return containers.run("podman", "exec", "piko-production-test_node-1_1", "/piko", *words)
+
+    def token(port, *flags):
+        return in_node("token", "--config.path", "/etc/piko/server.yaml", "--config.expand-env", "--port", port, *flags)
+
+    def curl(url, *flags):
+        command = ["curl", "-s", "--max-time", "5", "--cacert", certificate, *flags, url]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+    def await_ready():
+        for port in (8002, 8012, 8022):
+            status = ("-w", "%{http_code}")
+            eventually(lambda port=port, status=status: curl(f"http://127.0.0.1:{port}/ready", *status) == "200", 60)
+
+    assert init(folder, *ARGUMENTS).returncode == 0
+    certificate = folder / "secrets/certificate.pem"
+    haproxy = re.search(r"image: (\S+/haproxy:\S+)", (folder / "compose.yaml").read_text())[1]
+    containers.pack(haproxy, "/usr/sbin/haproxy", command="haproxy -db -f /usr/local/etc/haproxy/haproxy.cfg")
+    try:
+        compose("up", "-d")
+        await_ready()
+        trust = ["--connect.tls.root-cas", certificate, "--connect.token", token("upstream", "--endpoint", "web")]
+        piko.agent("http", f"https://{DOMAIN}", "web", service.addr, *trust)
+        client = ["-H", f"x-piko-authorization: Bearer {token('proxy')}"]
+        eventually(lambda: curl(f"https://web.{DOMAIN}/", *client) == "hello", 60, "the page")
+        assert "hello" not in curl(f"https://web.{DOMAIN}/")
+        operator = ["--server.token", token("admin")]
+        in_node("server", "revoke", "lost-laptop", *operator)
+        compose("down", "-t", "5")
+        compose("up", "-d")
+        await_ready()
+        assert "lost-laptop" in in_node("server", "revoke", *operator)
+    finally:
+        compose("down", "-t", "5", "--volumes")
+        containers.run("podman", "network", "rm", "piko-production-test_cluster")
+        containers.run("podman", "image", "rm", haproxy)
