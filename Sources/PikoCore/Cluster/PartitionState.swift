@@ -46,7 +46,8 @@ public struct PartitionState: Sendable {
             missing[Target(id: peer.id, adminAddress: peer.adminAddress)] = now
         }
         if !missing.isEmpty {
-            let (ids, addresses) = (Set(peers.filter { $0.status != .unreachable }.map(\.id)), active.map(\.adminAddress))
+            let ids = Set(peers.filter { $0.status != .unreachable }.map(\.id))
+            let addresses = Set(active.map(\.adminAddress))
             missing = missing.filter {
                 now &- $0.value < Self.memory && !ids.contains($0.key.id) && !addresses.contains($0.key.adminAddress)
             }

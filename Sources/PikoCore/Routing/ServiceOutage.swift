@@ -37,7 +37,7 @@ public enum ServiceOutage: Equatable, Sendable {
 
 /// Decides what an agent reports, and when it probes its service with a connection.
 public struct OutageTracker: Sendable {
-    /// A service that has closed its last idle connection is probed once after this time, to see whether it has stopped.
+    /// A service that has closed its last idle connection is probed once after this time: it may have stopped.
     public static let idleProbeDelay: UInt64 = 5_000
     /// For how long a use of the service shows that a following outage is new.
     private static let freshness: UInt64 = 10_000

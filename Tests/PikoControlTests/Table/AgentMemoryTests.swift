@@ -36,9 +36,9 @@ import Testing
     func justLost() throws {
         try NodeStage.run(log: Log(sink: LoggingCapture().sink())) { stage in
             let agents = stage.node.agents
-            #expect(!agents.mayReturn("web", on: stage.node))
+            #expect(!agents.mayReturn("web", within: 10_000, on: stage.node))
             _ = agents.lost(besides: ["web"], now: 0)
-            #expect(agents.mayReturn("web", on: stage.node))
+            #expect(agents.mayReturn("web", within: 10_000, on: stage.node))
         }
     }
 }

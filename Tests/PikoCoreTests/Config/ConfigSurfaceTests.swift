@@ -41,7 +41,7 @@ struct ConfigSurfaceTests {
             "gossip.interval", "gossip.max_packet_size", "gossip.keys", "gossip.accept_unsealed",
         ]
         let own = [
-            "redirect_addr", "timeout", "load_balancing", "domains", "public_url", "trusted_proxies", "proxy_protocol", "allowed_origins",
+            "redirect_addr", "timeout", "queue_timeout", "load_balancing", "domains", "public_url", "trusted_proxies", "proxy_protocol", "allowed_origins",
             "tcp_must_be_declared", "error_page",
         ]
         let expected =
@@ -63,6 +63,7 @@ struct ConfigSurfaceTests {
         let connect =
             [
                 "url", "token", "token_file", "device_id", "tenant_id", "timeout", "once", "lost_timeout", "resume",
+                "resume_limit",
                 "tunnels", "share", "proxy_url",
             ]
             + Self.clientTLS

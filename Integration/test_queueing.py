@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: MIT
+# Requests wait for a service that restarts, and only as long as that makes sense. test_absence.py has agents that
+# restart. With a queue timeout of minutes, a request that waits by mistake runs into its client's timeout.
+
+import concurrent.futures
+import time
+
+import pytest
+from harness.ports import free_port
+from harness.tokens import SECRET, bearer, token
+from harness.usage import eventually
+from peer.client import fetch
+from peer.service import Service, echo, reply
+from peer.wire import Wire, connect
+
+LONG = ["--proxy.queue-timeout", "5m"]
+REFUSED = b"the service refused the connection"
+
+
+def pair(piko, *flags):
+    """A node for the agent, and another one."""
+    return piko.servers(2, ["--cluster.gossip.keys", "a5" * 32, "--grace-period", "1s", *flags])
+
+
+def serve(piko, nodes, kind, address, *flags):
+    agent = piko.agent(kind, nodes[0], "shop", address, "--connect.tunnels", "1", *flags)
+    piko.until(nodes[1], lambda: any(peer["upstreams"] for peer in nodes[1].nodes))
+    return agent
+
+
+@pytest.mark.parametrize("entry", [0, 1], ids=["the agent's node", "another node"])
+@pytest.mark.parametrize("kind", ["http", "tcp"])
+def test_a_post_waits_each_time_its_service_restarts(piko, kind, entry):
+    nodes, port = pair(piko, *LONG), free_port()
+    agent = serve(piko, nodes, kind, f"127.0.0.1:{port}")
+    proxy = nodes[entry].proxy
+    address = piko.forward(nodes[entry], "shop").addr if kind == "tcp" else proxy
+
+    def post(body):
+        return fetch(address, "shop", "/hook", "POST", [("Connection", "close")], body, timeout=60)
+
+    def answer(conn, head):
+        echo(conn, head)
+        conn.close()
+
+    def refusals():
+        return sum(line["msg"] == "service not reached" for line in agent.lines())
+
+    with Service(answer, port=port):
+        assert post(b"first").body == b"first"
+    with concurrent.futures.ThreadPoolExecutor() as client:
+        for body in (b"second", b"third"):
+            eventually(lambda: not nodes[0].metric("piko_proxy_requests_in_flight"))
+            before = refusals()
+            response = client.submit(post, body)
+            eventually(lambda before=before: refusals() > before, what="a refused connection")
+            time.sleep(1)
+            assert not response.done()
+            with Service(answer, port=port) as service:
+                assert response.result().body == body
+                assert service.requests.qsize() == 1
+
+
+def test_a_service_that_was_never_up_gets_its_502_at_once(piko):
+    nodes = pair(piko, *LONG)
+    serve(piko, nodes, "http", f"127.0.0.1:{free_port()}")
+    for node in nodes:
+        response = fetch(node.proxy, "shop")
+        assert response.status == 502 and REFUSED in response.body
+
+
+@pytest.mark.parametrize("timeout", ["0", "1s"])
+def test_after_the_queue_timeout_clients_get_the_real_cause(piko, timeout):
+    nodes = pair(piko, "--proxy.queue-timeout", timeout)
+    with Service(reply(headers=[("Connection", "close")]), port=free_port()) as service:
+        serve(piko, nodes, "http", service.addr)
+        assert fetch(nodes[1].proxy, "shop").status == 200
+    for node in reversed(nodes):
+        response = fetch(node.proxy, "shop", timeout=8)
+        assert response.status == 502 and REFUSED in response.body
+
+
+@pytest.mark.alone
+def test_a_service_that_stopped_long_before_the_request_gets_its_502_at_once(piko):
+    nodes = pair(piko)
+    with Service(port=free_port()) as service:
+        serve(piko, nodes, "http", service.addr)
+        assert fetch(nodes[1].proxy, "shop").status == 200
+        connection = service.accepted.get()
+        connection.wake()
+    time.sleep(11)
+    assert REFUSED in fetch(nodes[1].proxy, "shop", timeout=1).body
+
+
+@pytest.mark.parametrize("entry", [0, 1], ids=["the agent's node", "another node"])
+def test_a_get_whose_agent_dies_is_repeated_and_a_post_is_not(piko, held, entry):
+    nodes = pair(piko, *LONG)
+    agent = serve(piko, nodes, "http", held.addr)
+    with concurrent.futures.ThreadPoolExecutor() as clients:
+        get = clients.submit(fetch, nodes[entry].proxy, "shop", "/held", timeout=60)
+        post = clients.submit(fetch, nodes[entry].proxy, "shop", "/held", "POST", body=b"", timeout=60)
+        held.request(), held.request()
+        agent.checked = True
+        agent.kill()
+        assert post.result().status == 502 and post.result().get("x-piko-lost") is None
+        held.gate.set()
+        piko.agent("http", nodes[0], "shop", held.addr, wait=False)
+        assert get.result().body == b"finished"
+
+
+@pytest.mark.tokenless("the test makes its own tokens")
+@pytest.mark.usefixtures("own_tokens")
+def test_no_request_waits_for_a_revoked_agent(piko, service):
+    piko.tokens = None
+    keys = ["--upstream.auth.hmac-secret-key", SECRET, "--admin.auth.hmac-secret-key", SECRET]
+    flags = [*LONG, *keys, "--cluster.gossip.keys", "a5" * 32]
+    home = piko.server(*flags)
+    other = piko.server(*flags, "--cluster.join", home.gossip)
+    piko.agent("http", home, "shop", service.addr, "--connect.token", token(sub="ann"), wait=False)
+    eventually(lambda: fetch(other.proxy, "shop").status == 200)
+    assert fetch(other.admin, "admin", "/revoked/ann", "PUT", [bearer(token())], b"").status == 200
+    for node in (other, home):
+        eventually(lambda node=node: fetch(node.proxy, "shop").status == 502)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("limit", "survivors"), [([], 200), (["--connect.resume-limit", "50"], 50)])
+def test_a_pool_waits_for_a_node_that_is_down_for_12_seconds(piko, limit, survivors):
+    def works(client):
+        try:
+            client.send(b"x")
+            return client.read_some() == b"x"
+        except OSError:
+            return False
+
+    def repeat(conn):
+        while data := conn.read_some():
+            conn.send(data)
+
+    node = piko.server()
+    with Service(repeat, raw=True) as service:
+        agent = piko.agent("tcp", node, "db", service.addr, *limit)
+        forward = piko.forward(node, "db")
+        pool = [Wire(connect(forward.addr, 60)) for _ in range(200)]
+        assert all(map(works, pool))
+        node.checked = True
+        node.kill()
+        time.sleep(12)
+        piko.server("--proxy.bind-addr", node.proxy, "--upstream.bind-addr", node.upstream)
+        assert sum(map(works, pool)) == survivors
+        assert ("connect.resume_limit" in agent.log) == bool(limit)
+        for client in pool:
+            client.close()

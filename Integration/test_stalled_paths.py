@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: MIT
+# A forward resumes its sessions on another connection when the path stalls without a reset. A slow link is no stall.
+
+import os
+import queue
+import threading
+
+import pytest
+from peer.link import Link
+from peer.service import Service
+from peer.wire import Wire, connect
+
+pytestmark = pytest.mark.plain("the relay does not speak TLS")
+
+
+def echo(conn):
+    while data := conn.read_some():
+        conn.send(data)
+
+
+def session(piko, node, link, service):
+    piko.agent("tcp", node, "db", service.addr, "--grace-period", "1s")
+    forward = piko.forward(f"http://{link.addr}", "db", "--grace-period", "1s")
+    return Wire(connect(forward.addr, 60))
+
+
+@pytest.mark.parametrize("direction", ["upstream", "downstream"])
+def test_a_session_resumes_when_a_firewall_drops_one_direction_twice(piko, direction):
+    node = piko.server("--grace-period", "1s")
+    with Service(echo, raw=True) as service, Link(node.proxy) as link:
+        client = session(piko, node, link, service)
+        for message in (b"first", b"second", b"third"):
+            client.send(message)
+            assert client.read_exact(len(message)) == message
+            link.forget(upstream=direction == "upstream", downstream=direction == "downstream")
+        client.close()
+
+
+def test_a_client_that_only_listens_gets_its_notification_after_a_stall(piko):
+    sessions = queue.Queue()
+
+    def notify(conn):
+        conn.read_exact(6)
+        conn.send(b"listening")
+        sessions.put(conn)
+        conn.read_to_end()
+
+    node = piko.server("--grace-period", "1s")
+    with Service(notify, raw=True) as service, Link(node.proxy) as link:
+        client = session(piko, node, link, service)
+        client.send(b"listen")
+        assert client.read_exact(9) == b"listening"
+        link.forget()
+        sessions.get().send(b"changed")
+        assert client.read_exact(7) == b"changed"
+        client.close()
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("slow", ["agent", "forward"])
+def test_a_transfer_over_128_kbit_per_second_keeps_its_connection(piko, slow):
+    """With the slow link at the agent, the second session waits behind the first one for longer than a stall takes."""
+    node = piko.server("--grace-period", "1s")
+    rates = {"agent": None, "forward": None, slow: 16_000}
+    with (
+        Service(echo, raw=True) as service,
+        Link(node.upstream, rates["agent"]) as far,
+        Link(node.proxy, rates["forward"]) as near,
+    ):
+        piko.agent("tcp", f"http://{far.addr}", "db", service.addr)
+        piko.until(node, lambda: node.listeners("db"))
+        forward = piko.forward(f"http://{near.addr}", "db")
+        bulk, short = (Wire(connect(forward.addr, 60)) for _ in range(2))
+        for client in (bulk, short):
+            client.send(b"x")
+            assert client.read_exact(1) == b"x"
+        connections, data = near.count, os.urandom(200_000)
+        threading.Thread(target=bulk.send, args=(data,), daemon=True).start()
+        assert bulk.read_exact(1) == data[:1]
+        short.send(b"query")
+        assert short.read_exact(5) == b"query"
+        assert bulk.read_exact(len(data) - 1) == data[1:]
+        assert near.count == connections
+        bulk.close()
+        short.close()
+        piko.stop()

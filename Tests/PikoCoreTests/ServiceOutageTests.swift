@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: MIT
+// What an agent reports when its service refuses connections, and how long requests then wait.
+
+import PikoCore
+import Testing
+
+struct ServiceOutageTests {
+    @Test(arguments: [
+        (isProbe: false, after: UInt64(2_000), wait: UInt64(10_000)),
+        (isProbe: true, after: 5_000, wait: 5_000),
+        (isProbe: false, after: 3_600_000, wait: 3_000),
+    ])
+    func requestsWaitForWhatIsLeftOfTheTimeout(isProbe: Bool, after: UInt64, wait: UInt64) throws {
+        var tracker = OutageTracker()
+        _ = tracker.didConnect(at: 0)
+        let (first, second) = (tracker.didFail(isProbe: isProbe, at: after), tracker.didFail(isProbe: false, at: after))
+        let received = try #require(first.flatMap { ServiceOutage(code: $0.code) })
+        #expect(received.wait(timeout: 10_000) == wait)
+        #expect(received.wait(timeout: 0) == 0)
+        #expect(second == nil, "a further failure must not prolong the wait")
+    }
+}
