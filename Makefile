@@ -64,15 +64,16 @@ build:
 	@scripts/static/libraries $(STATIC)
 	@$(RELEASE) --product piko
 
-# Integration tests mostly wait, but some measure times. So the unit tests have a lower priority, and the tests in C
-# start at once, while the program is built.
+# Integration tests mostly wait, so the unit tests are compiled beside them, with a lower priority. The tests in C start
+# at once, while the program is built.
 test:
 	@scripts/install-deps build
 	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-unit engine
 test-processes: programs test-check
 	@$(MAKE) --no-print-directory processes
 test-unit: programs
-	@nice $(MAKE) --no-print-directory unit
+	@nice $(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)
+	@$(MAKE) --no-print-directory unit
 test-check:
 	@scripts/install-deps test
 	@$(MAKE) --no-print-directory check compiled
