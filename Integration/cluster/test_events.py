@@ -44,7 +44,6 @@ FORWARD_RESTART = Row(events.forward_restart, pause=3, detection=1, breaks=("idl
 NODE_FAULT = {"breaks": WEB_STREAMS, "problem": "node-"}
 STOPS_EARLY = "a process that stops refuses new clients while it waits for the old ones"
 ONE_NODE_DIFFERS = "nodes do not compare their configurations"
-SILENT_PATH = "sessions wait for a silent node"
 
 ROWS = {
     "nodes restart by Docker": Row(events.rolling_restart, pause=3),
@@ -61,11 +60,11 @@ ROWS = {
         fails_today="behind an ingress, the sessions of a dead agent wait for connect.resume",
     ),
     "a node loses power": Row(
-        events.power_loss, pause=10, paused=RESUMABLE, detection=5, **NODE_FAULT, fails_today=SILENT_PATH
+        events.power_loss, pause=10, paused=RESUMABLE, detection=5, **NODE_FAULT
     ),
     # The node cannot tell a partition from the loss of its peers, so it stays ready.
     "a node is partitioned": Row(
-        events.partition, pause=10, paused=RESUMABLE, detection=events.OUTAGE + 5, **NODE_FAULT, fails_today=SILENT_PATH
+        events.partition, pause=10, paused=RESUMABLE, detection=events.OUTAGE + 5, **NODE_FAULT
     ),
     "the office's link stalls for 3.5 s": Row(events.stall("office", 3.5), pause=8),
     "the laptop's link stalls for 3.5 s": Row(events.stall("laptop", 3.5), pause=8),
