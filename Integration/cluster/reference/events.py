@@ -82,7 +82,7 @@ def reload(deployment):
         assert agent.reload()["msg"] == "configuration read again"
 
 
-def other_key(port):
+def other_key(port, meanwhile=lambda: None):
     """One node runs with another token key for a port."""
 
     def event(deployment):
@@ -92,6 +92,7 @@ def other_key(port):
         right, node.env[variable] = node.env[variable], str(wrong)
         node.restart()
         eventually(lambda: deployment.ingress.up(node), what="the node gets requests")
+        meanwhile()
         time.sleep(OUTAGE)
         node.env[variable] = right
         node.restart()
