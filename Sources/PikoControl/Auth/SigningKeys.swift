@@ -92,8 +92,8 @@ extension ServerNode {
             let tenant = row.tenant ?? ""
             guard let name = row.name, let keys = ids[tenant], let first = keys.first else { return row }
             // An older node does not report the key, so it may be any of them.
-            let signer = agents.renewedSigner(of: row) ?? row.signedBy ?? keys[keys.count - 1]
-            let isOld = signer != first && signer != AgentRow.otherSigner
+            let signer = row.signedBy ?? keys[keys.count - 1]
+            let isOld = signer != first && signer != AgentRow.otherSigner && agents.renewedSigner(of: row) != first
             guard isOld || keys.count > 1 else { return row }
             if recorded[tenant] == nil { recorded[tenant] = DeviceTable(node: self, tenant: tenant).recordedNames }
             row.isRecorded = recorded[tenant]?.contains(name) == true
