@@ -26,7 +26,8 @@ final class SilentPeers {
     /// - Parameter status: nil if the peer was removed.
     func nodeDidChange(_ id: String, _ status: NodeStatus?) {
         guard let status else { return }
-        guard status == .unreachable else { return _ = unreachable.remove(id) }
+        unreachable.remove(id)
+        guard status == .unreachable else { return }
         unreachable.insert(id)
         check()
     }
