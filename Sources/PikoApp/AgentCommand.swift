@@ -84,7 +84,8 @@ struct AgentLine {
         var loaded = try load()
         if loaded.rest.count == 1, ListenerConfiguration.isService(loaded.rest[0], serviceProtocol) {
             loaded.rest.insert(
-                loaded.file.check ? EndpointName.random() : name(loaded.rest[0], loaded.configuration.configuration),
+                loaded.file.isOnlyChecked
+                    ? EndpointName.random() : name(loaded.rest[0], loaded.configuration.configuration),
                 at: 0)
             // Nobody wants to share a random name.
             loaded.configuration.listener.exclusive = true

@@ -64,8 +64,8 @@ struct Loaded<Configuration> {
     /// Ends the command here if `--config.check` was given.
     /// - Parameter log: gets the warnings, except for those that are errors then.
     func endIfOnlyChecked(_ log: Log? = nil) throws {
-        guard file.check else { return }
-        try endIfMistaken()
+        guard file.isOnlyChecked else { return }
+        if file.check { try endIfMistaken() }
         if let log { warn(log) }
         throw CommandExit.text("the configuration is valid")
     }

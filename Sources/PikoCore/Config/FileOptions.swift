@@ -7,9 +7,13 @@ public struct FileOptions: Equatable, Sendable {
     public var path = ""
     public var expandEnv = false
     public var check = false
+    public var checkStart = false
     public var watch = false
 
     public init() {}
+
+    /// Whether the command only checks its configuration.
+    public var isOnlyChecked: Bool { check || checkStart }
 
     public static var keys: [ConfigurationKey<Self>] {
         [
@@ -20,6 +24,9 @@ public struct FileOptions: Equatable, Sendable {
             .init(
                 "check", \.check, .boolean,
                 "Check the configuration and the files that it names, then exit with status 0 or 1."),
+            .init(
+                "check_start", \.checkStart, .boolean,
+                "Like --config.check, but exit with 1 only for a mistake that would stop a start."),
             .init("watch", \.watch, .boolean, "Read the file again when it changes, as after SIGHUP."),
         ]
     }
