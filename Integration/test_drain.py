@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # A server node that shuts down (SIGTERM) finishes everything that fits into its grace period. These tests check the
-# steps, their order, and what clients and agents see. One node; clusters are tested in cluster/.
+# steps, their order, and what clients and agents see. A node has a peer where it needs a replacement;
+# clusters are tested in cluster/.
 
 import signal
 import socket
@@ -68,10 +69,11 @@ def gated(gate):
 
 
 def test_readiness_fails_at_once_and_the_ports_stay_open_for_a_second(piko, service, gate):
-    node = piko.server()
-    piko.agent("http", node, "web", service.fresh(gated(gate)).addr)
+    node, peer = piko.servers(2)
+    piko.agent("http", peer, "web", service.fresh(gated(gate)).addr)
+    eventually(lambda: fetch(node.proxy, "web").status == 200)
     with Client(node.proxy).request("web", "/held"):  # keeps the node running
-        service.request()
+        eventually(lambda: service.request() == b"/held")
         start = last = leave(node)
         assert node.ask("/ready").status == 503 and node.ask("/health").status == 200
         while (began := time.monotonic()) - start < 0.7:
@@ -100,8 +102,9 @@ def test_connections_without_a_request_do_not_keep_the_ports_open(piko, service)
 @pytest.mark.slow
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_a_keep_alive_client_loses_no_requests(piko, service, method):
-    node = piko.server()
-    piko.agent("http", node, "web", service.addr)
+    node, peer = piko.servers(2)
+    piko.agent("http", peer, "web", service.addr)
+    eventually(lambda: fetch(node.proxy, "web").status == 200)
     body = b"some" if method == "POST" else None
     answers, told = 0, []
     client = Client(node.proxy)
@@ -168,7 +171,7 @@ def test_a_connection_promised_as_keep_alive_serves_one_more_request(piko):
             conn.reply(200, b"next")
 
     with Service(handler) as service:
-        node = piko.server()
+        node, _ = piko.servers(2)
         piko.agent("http", node, "web", service.addr)
         with Client(node.proxy) as client:
             client.request("web", "/slow")
@@ -188,13 +191,16 @@ def test_a_slow_reader_receives_the_whole_response(piko, gate):
     body = bytes(range(256)) * 2000
 
     def handler(conn, head):
+        if head.target == b"/probe":
+            return conn.reply(200, b"")
         conn.service.requests.put(head.target)
         gate.wait(10)
         conn.reply(200, body)
 
     with Service(handler) as service:
-        node = piko.server()
-        piko.agent("http", node, "web", service.addr)
+        node, peer = piko.servers(2)
+        piko.agent("http", peer, "web", service.addr)
+        eventually(lambda: fetch(node.proxy, "web", "/probe").status == 200)
         sock = socket.socket()
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16384)
         sock.settimeout(10)
@@ -245,7 +251,7 @@ def test_an_agent_is_told_to_go_away_and_serves_until_it_has_moved(piko):
 
 
 def test_requests_in_a_tunnel_that_has_moved_are_finished(piko, gate):
-    node = piko.server()
+    node, _ = piko.servers(2)
     with FakeAgent(node.upstream, "web", gated(gate), headers=OURS) as agent, Client(node.proxy) as client:
         eventually(lambda: node.listeners("web") == 1)
         client.request("web", "/held")
@@ -261,7 +267,7 @@ def test_requests_in_a_tunnel_that_has_moved_are_finished(piko, gate):
 
 
 def test_a_piko_0_9_agent_gets_an_error_go_away_after_its_last_stream(piko, gate):
-    node = piko.server()
+    node, _ = piko.servers(2)
     with FakeAgent(node.upstream, "web", gated(gate), headers=ORIGINAL) as agent, Client(node.proxy) as client:
         eventually(lambda: node.listeners("web") == 1)
         client.request("web", "/held")
@@ -403,7 +409,6 @@ def test_a_websocket_may_close_normally_within_the_grace_period(piko):
             assert client.head().status == 101
             peer = WebSocket(client.wire, True)
             leave(node)
-            closed_ports(node)
             peer.send(b"late")
             assert peer.recv() == b"late"
             peer.send_close()

@@ -5,6 +5,7 @@
 import json
 import signal
 import threading
+import time
 
 import pytest
 from harness.usage import eventually
@@ -128,6 +129,7 @@ def test_a_client_that_leaves_before_an_agent_accepts_it_leaves_no_connection_be
                                    if frame.stream == stream and frame.flags & (FIN | RST)])
 
 
+@pytest.mark.slow
 def test_a_connection_that_opens_while_the_node_drains_is_served_to_its_end(piko):
     node = piko.server()
     with agent(node, manual=True) as late:
@@ -136,9 +138,10 @@ def test_a_connection_that_opens_while_the_node_drains_is_served_to_its_end(piko
         dial.start()
         stream = opened(late)
         node.signal(signal.SIGTERM)
-        eventually(lambda: not node.ready)
+        node.wait_line(lambda line: line["msg"] == "stopping")
         late.session.send_frame(WINDOW, ACK, stream, 0)
         dial.join(10)
+        time.sleep(2.5)  # later work would have been aborted
         late.session.send_frame(0, 0, stream, body=b"late")
         assert answers[0].recv() == b"late"
         answers[0].close()

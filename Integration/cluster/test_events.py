@@ -40,20 +40,22 @@ class Row:
 
 # An idle connection notices only at its next query that its agent or forward has stopped.
 AGENT_RESTART = Row(events.agent_restart, pause=10, detection=0, breaks=("idle pool",), grace=20)
-FORWARD_RESTART = Row(events.forward_restart, pause=3, detection=1, breaks=("idle pool", "udp"), grace=20)
+# The pause of the idle pool is the time of its new logins.
+FORWARD_RESTART = Row(
+    events.forward_restart, pause=3, paused=("forward", "tcp", "postgres", "udp"), detection=1,
+    breaks=("idle pool", "udp"), grace=20,
+)
 NODE_FAULT = {"breaks": WEB_STREAMS, "problem": "node-"}
-STOPS_EARLY = "a process that stops refuses new clients while it waits for the old ones"
 ONE_NODE_DIFFERS = "nodes do not compare their configurations"
 
 ROWS = {
     "nodes restart by Docker": Row(events.rolling_restart, pause=3),
-    "nodes restart by systemd": Row(
-        events.rolling_restart, pause=3, supervisor="systemd", fails_today="the new process finds its state_dir locked"
-    ),
-    "the agent restarts by Docker": replace(AGENT_RESTART, fails_today=STOPS_EARLY),
-    "the agent restarts by systemd": replace(AGENT_RESTART, supervisor="systemd", fails_today=STOPS_EARLY),
-    "the forward restarts by Docker": replace(FORWARD_RESTART, fails_today=STOPS_EARLY),
-    "the forward restarts by systemd": replace(FORWARD_RESTART, supervisor="systemd", fails_today=STOPS_EARLY),
+    "nodes restart by systemd": Row(events.rolling_restart, pause=3, supervisor="systemd"),
+    # Docker kills the agent before its grace period is over. The nodes learn of that a moment later.
+    "the agent restarts by Docker": replace(AGENT_RESTART, detection=1),
+    "the agent restarts by systemd": replace(AGENT_RESTART, supervisor="systemd"),
+    "the forward restarts by Docker": FORWARD_RESTART,
+    "the forward restarts by systemd": replace(FORWARD_RESTART, supervisor="systemd"),
     "kill -9 of a node": Row(events.node_crash, pause=5, detection=1, **NODE_FAULT),
     "kill -9 of the agent": Row(
         events.agent_crash, pause=10, detection=1, breaks=("websocket", *RESUMABLE),

@@ -15,6 +15,7 @@ class Load:
     def __init__(self, proxy: str) -> None:
         self.proxy = proxy
         self.results: list[tuple[float, int, float]] = []
+        self.refused = 0
         self.is_over = threading.Event()
         self.pacer = threading.Thread(target=self.run)
 
@@ -22,7 +23,8 @@ class Load:
         begin = time.monotonic()
         try:
             status = fetch(self.proxy, "shop", timeout=20).status
-        except (OSError, Ended):
+        except (OSError, Ended) as error:
+            self.refused += isinstance(error, ConnectionRefusedError)
             status = 0
         self.results.append((begin, status, time.monotonic() - begin))
 

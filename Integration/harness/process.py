@@ -41,7 +41,7 @@ class Process:
 
     death = signal.SIGTERM
 
-    def __init__(self, command, directory, name, descriptor_limit=None, user=None, env=None, cwd=None):
+    def __init__(self, command, directory, name, descriptor_limit=None, user=None, env=None, cwd=None, pass_fds=()):
         self.command = [str(part) for part in command]
         self.name = name
         self.log_path = pathlib.Path(directory) / f"{name}.err"
@@ -51,7 +51,7 @@ class Process:
             self.child = subprocess.Popen(
                 [*launcher(descriptor_limit, self.death), *self.command], stdin=subprocess.DEVNULL, stdout=out,
                 stderr=err, cwd=cwd, env={**os.environ, **(env or {})}, user=user and user.pw_uid,
-                group=user and user.pw_gid)
+                group=user and user.pw_gid, pass_fds=pass_fds)
 
     @property
     def pid(self):

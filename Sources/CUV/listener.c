@@ -13,7 +13,7 @@
 #include <uv.h>
 
 #include "cuv_unix.h"
-#include "handover.h"
+#include "fd_store.h"
 #include "tcp.h"
 
 enum {
@@ -43,6 +43,7 @@ struct cuv_listener {
     int handles;       // libuv handles that are still to be closed
     bool ending;       // the listener accepts the last waiting connections
     bool closing;
+    bool is_stored;    // the service manager has the socket, too
     uint64_t refused;
     cuv_on_accept on_accept;
     void (*on_closed)(void *ctx);
@@ -201,7 +202,6 @@ static void on_readable(uv_poll_t *poll, int status, int events) {
 
 // Accepts the connections that the system has already established. Closing the socket would reset them.
 static void take_last(cuv_listener *listener) {
-    if (cuv_handover_leaves_waiting()) return;
     for (int i = 0; i < LAST && accept_next(listener); i++) {}
 }
 
@@ -225,14 +225,14 @@ static int bound_socket(const cuv_address *at, bool shared, int *error) {
     fcntl(fd, F_SETFD, FD_CLOEXEC);
     fcntl(fd, F_SETFL, O_NONBLOCK);
     *error = set_up(fd, at, shared);
+    if (*error == UV_EADDRINUSE && cuv_fd_store_release_port(at->port)) *error = set_up(fd, at, shared);
     if (*error == 0) return fd;
     close(fd);
     return -1;
 }
 
 static int listening_socket(const cuv_address *at, int backlog, bool shared, int *error) {
-    int fd = cuv_handover_socket(at, SOCK_STREAM, true);
-    if (fd < 0) fd = bound_socket(at, shared, error);
+    int fd = bound_socket(at, shared, error);
     if (fd < 0 || listen(fd, backlog) == 0) return fd;
     *error = -errno;
     close(fd);
@@ -248,7 +248,7 @@ static int address_of(int fd, cuv_address *out) {
 
 int cuv_listen_probe(const cuv_address *at, cuv_address *bound) {
     int error;
-    if (cuv_handover_socket(at, SOCK_STREAM, false) >= 0) {
+    if (cuv_fd_store_has(at)) {
         *bound = *at;
         return 0;
     }
@@ -274,7 +274,8 @@ static void close_handles(cuv_listener *listener) {
     uv_close((uv_handle_t *)&listener->pause, on_handle_closed);
     uv_close((uv_handle_t *)&listener->turn, on_handle_closed);
     while (listener->line.count > 0) close(first_in_line(listener));
-    close(listener->fd);
+    if (listener->is_stored) cuv_fd_store_close(listener->fd);
+    else close(listener->fd);
     if (listener->spare >= 0) close(listener->spare);
 }
 
@@ -305,8 +306,12 @@ static cuv_listener *watch(cuv_loop *loop, int fd, cuv_on_accept on_accept, void
 
 cuv_listener *cuv_listen(
     cuv_loop *loop, const cuv_address *at, int backlog, bool shared, cuv_on_accept on_accept, void *ctx, int *error) {
-    int fd = listening_socket(at, backlog, shared, error);
-    return fd < 0 ? NULL : watch(loop, fd, on_accept, ctx, error);
+    int fd = cuv_fd_store_take(at);
+    bool is_adopted = fd >= 0;
+    if (!is_adopted) fd = listening_socket(at, backlog, shared, error);
+    cuv_listener *listener = fd < 0 ? NULL : watch(loop, fd, on_accept, ctx, error);
+    if (listener) listener->is_stored = is_adopted || (shared && cuv_fd_store_add(fd));
+    return listener;
 }
 
 cuv_listener *cuv_unix_listen(

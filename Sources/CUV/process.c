@@ -17,6 +17,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "fd_store.h"
 #include "loop_uv.h"
 #include "tcp.h"
 #include "tls_memory.h"
@@ -120,23 +121,41 @@ int cuv_memory_file(const char *name) {
 #endif
 }
 
-void cuv_notify_manager(const char *state) {
+bool cuv_notify_with_descriptor(const char *state, int fd) {
 #ifdef __linux__
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     size_t length = path ? strlen(path) : 0;
-    if (length < 2 || length >= sizeof address.sun_path) return;
+    if (length < 2 || length >= sizeof address.sun_path) return false;
     memcpy(address.sun_path, path, length);
     if (address.sun_path[0] == '@') address.sun_path[0] = 0;   // a name without a file
-    int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    if (fd < 0) return;
-    socklen_t size = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + length);
-    (void)!sendto(fd, state, strlen(state), MSG_NOSIGNAL, (struct sockaddr *)&address, size);
-    close(fd);
+    struct iovec text = {.iov_base = (void *)(uintptr_t)state, .iov_len = strlen(state)};
+    struct msghdr message = {.msg_name = &address, .msg_iov = &text, .msg_iovlen = 1,
+        .msg_namelen = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + length)};
+    union {
+        char bytes[CMSG_SPACE(sizeof fd)];
+        struct cmsghdr header;
+    } control = {0};
+    if (fd >= 0) {
+        control.header.cmsg_len = CMSG_LEN(sizeof fd);
+        control.header.cmsg_level = SOL_SOCKET;
+        control.header.cmsg_type = SCM_RIGHTS;
+        memcpy(control.bytes + CMSG_LEN(0), &fd, sizeof fd);
+        message.msg_control = control.bytes;
+        message.msg_controllen = sizeof control.bytes;
+    }
+    int sender = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (sender < 0) return false;
+    bool is_sent = sendmsg(sender, &message, MSG_NOSIGNAL) >= 0;
+    close(sender);
+    return is_sent;
 #else
-    (void)state;
+    (void)state, (void)fd;
+    return false;
 #endif
 }
+
+void cuv_notify_manager(const char *state) { cuv_notify_with_descriptor(state, -1); }
 
 // Signals on a loop, with libuv, which supports several loops and several watchers for one signal. Loop thread only.
 typedef struct cuv_signal {

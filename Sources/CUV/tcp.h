@@ -82,8 +82,6 @@ size_t cuv_tcp_fd_unacknowledged(int fd);
 /// Returns the file descriptor of a socket that listens at `path`, or an error (< 0). Replaces a socket whose process
 /// has ended.
 int cuv_unix_listening_socket(const char *path, int backlog);
-/// Returns the file descriptor of a socket that is connected to the one at `path`, or an error (< 0). Does not block.
-int cuv_unix_connected_socket(const char *path);
 
 // address.c
 /// Converts an address to a socket address. Returns its length, or 0 if the address has no family.

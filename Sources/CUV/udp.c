@@ -17,7 +17,6 @@
 #include <uv.h>
 
 #include "cuv_udp.h"
-#include "handover.h"
 #include "tcp.h"
 
 #ifndef UDP_SEGMENT
@@ -321,9 +320,7 @@ static int set_up(int fd, const cuv_address *at, uint32_t members) {
 static int bound_socket(const cuv_address *at, uint32_t members, int *error) {
     *error = UV_EAFNOSUPPORT;
     if (at->family != 4 && at->family != 6) return -1;
-    int fd = cuv_handover_socket(at, SOCK_DGRAM, true);
-    if (fd >= 0) return fd;
-    fd = socket(at->family == 4 ? AF_INET : AF_INET6, SOCK_DGRAM, 0);
+    int fd = socket(at->family == 4 ? AF_INET : AF_INET6, SOCK_DGRAM, 0);
     *error = fd < 0 ? -errno : 0;
     if (fd < 0) return -1;
     *error = set_up(fd, at, members);

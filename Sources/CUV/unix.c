@@ -24,7 +24,7 @@ static int new_socket(const char *path, struct sockaddr_un *address) {
     return fd;
 }
 
-int cuv_unix_connected_socket(const char *path) {
+static int connected_socket(const char *path) {
     struct sockaddr_un address;
     int fd = new_socket(path, &address);
     if (fd < 0 || connect(fd, (struct sockaddr *)&address, sizeof address) == 0) return fd;
@@ -45,7 +45,7 @@ static cuv_stream *open_stream(cuv_loop *loop, int fd, int *error) {
 }
 
 cuv_stream *cuv_unix_dial(cuv_loop *loop, const char *path, int *error) {
-    int fd = cuv_unix_connected_socket(path);
+    int fd = connected_socket(path);
     if (fd >= 0) fd = cuv_descriptor_to_dial(fd);
     *error = fd;
     return fd < 0 ? NULL : open_stream(loop, fd, error);
@@ -95,7 +95,7 @@ cuv_stream *cuv_unix_pair(cuv_loop *loop, cuv_stream **other, int *error) {
 static void remove_stale(const char *path) {
     struct stat status;
     if (lstat(path, &status) < 0 || !S_ISSOCK(status.st_mode)) return;
-    int fd = cuv_unix_connected_socket(path);
+    int fd = connected_socket(path);
     if (fd >= 0) close(fd);
     else if (fd == -ECONNREFUSED) unlink(path);
 }

@@ -80,6 +80,9 @@ public final class Relay: ConnectionHandler, FlowHandler {
         if flows[Self.forth] == nil || flows[Self.back] == nil { abort() }
     }
 
+    /// Whether the first connection has ended its direction, all of it was passed on, and the other is still open.
+    public var isHalfClosedByFirst: Bool { !isEnding && flows[Self.forth] == nil && second.queued == 0 }
+
     /// Aborts both connections.
     public func abort() { fail(.aborted) }
 

@@ -64,6 +64,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// The last nodes that had a tunnel, without duplicates.
     private var visited: [String] = []
     private var hasConnected = false
+    private var isStopAnnounced = false
     /// The reasons that were reported since the last tunnel opened.
     private var reported: Set<String> = []
     private static let maxReported = 16
@@ -106,6 +107,14 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// read the go away yet.
     public var busyCount: Int {
         tunnels.reduce(0) { $0 + max($1.session.streamCount, $1.saidGoAway && !$1.isServed ? 1 : 0) }
+    }
+
+    /// Asks the nodes to send streams here only if the endpoint has no other agent. Connections no longer resume: a
+    /// supervisor may kill the process, and their forwards must not wait for it then.
+    public func announceStop() {
+        isStopAnnounced = true
+        resumables.close()
+        if stage == .running { tunnels.forEach(tellHealth) }
     }
 
     /// Drains all tunnels: asks the servers to open no new streams. Open streams continue; each tunnel closes after its
@@ -281,7 +290,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
                     address: node.address))
-            if health != .well { tunnels.last.map(tellHealth) }
+            if health != .well || isStopAnnounced { tunnels.last.map(tellHealth) }
         } catch {
             socket.abort()
             return didFail(.transport(error), node)
@@ -302,7 +311,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        if tunnel.takesHealth { tunnel.session.note(code: health.code) }
+        // Nodes that know no outages would take this code for a go away.
+        let state = isStopAnnounced && tunnel.takesOutages ? ServiceHealth.stopping : health
+        if tunnel.takesHealth { tunnel.session.note(code: state.code) }
     }
 
     private func didFail(_ failure: DialFailure, _ node: AnsweringNode) {

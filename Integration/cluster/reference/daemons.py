@@ -2,8 +2,10 @@
 # A piko process under its supervisor, which stops and restarts it as Docker or systemd does.
 
 import contextlib
+import fcntl
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -23,6 +25,9 @@ class Docker:
         self.timeout = timeout
         self.environment = {}
 
+    def descriptors(self):
+        return [], []
+
     def before_restart(self, process):
         pass
 
@@ -34,10 +39,12 @@ class Docker:
 
 
 class Systemd:
-    """Follows the unit of the package for a command: its environment, ExecStop, timeouts and Type=notify."""
+    """Follows the unit of the package for a command, or the text `unit`: its environment, ExecStop, timeouts,
+    Type=notify and file descriptor store."""
 
-    def __init__(self, command):
-        self.unit = (ROOT / "scripts/package" / UNITS[command]).read_text()
+    def __init__(self, command, unit=None):
+        self.unit = unit or (ROOT / "scripts/package" / UNITS[command]).read_text()
+        self.stored = {}
         self.timeout = float(self.setting("TimeoutStopSec"))
         self.pause = float(self.setting("RestartSec"))
         address = f"/tmp/piko-notify-{uuid.uuid4().hex}"
@@ -51,6 +58,33 @@ class Systemd:
         found = re.search(rf"^{key}=(.*)$", self.unit, re.MULTILINE)
         return found[1] if found else ""
 
+    def receive(self):
+        """Returns the next notification, and stores its descriptors."""
+        message, descriptors, _, _ = socket.recv_fds(self.inbox, 4096, 16)
+        fields = dict(line.split("=", 1) for line in message.decode().splitlines())
+        for descriptor in descriptors:
+            if "FDSTORE" in fields and len(self.stored) < int(self.setting("FileDescriptorStoreMax") or 0):
+                self.stored[fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, 500)] = fields["FDNAME"]
+            os.close(descriptor)
+        return fields
+
+    def descriptors(self):
+        """Returns the stored descriptors, and a command prefix that passes them as sd_listen_fds(3) expects."""
+        with contextlib.suppress(TimeoutError):
+            while True:
+                self.receive()
+        hangups = select.poll()
+        for descriptor in self.stored:
+            hangups.register(descriptor, 0)
+        for descriptor, _ in hangups.poll(0):
+            del self.stored[descriptor]
+            os.close(descriptor)
+        if not self.stored:
+            return [], []
+        moves = " ".join(f"{3 + index}<&{descriptor}-" for index, descriptor in enumerate(self.stored))
+        variables = f"LISTEN_PID=$$ LISTEN_FDS={len(self.stored)} LISTEN_FDNAMES={':'.join(self.stored.values())}"
+        return list(self.stored), ["bash", "-c", f'{variables} exec "$@" {moves}', "systemd"]
+
     def before_restart(self, process):
         if "kill -URG" in self.setting("ExecStop"):
             process.signal(signal.SIGURG)
@@ -60,11 +94,13 @@ class Systemd:
         deadline = time.monotonic() + 90
         while process.running and time.monotonic() < deadline:
             with contextlib.suppress(TimeoutError):
-                if b"READY=1" in self.inbox.recv(4096):
+                if "READY" in self.receive():
                     return True
         return False
 
     def close(self):
+        for descriptor in self.stored:
+            os.close(descriptor)
         os.unlink(self.inbox.getsockname())
         self.inbox.close()
 
@@ -86,7 +122,9 @@ class Daemon:
 
     def launch(self):
         env = {**self.env, **self.supervisor.environment}
-        self.process = self.piko.start(self.kind, self.name, self.command, prefix=self.prefix, env=env)
+        descriptors, passing = self.supervisor.descriptors()
+        prefix = [*self.prefix, *passing]
+        self.process = self.piko.start(self.kind, self.name, self.command, prefix=prefix, env=env, pass_fds=descriptors)
 
     def start(self):
         """Starts the process, and again after the supervisor's pause if it fails to start."""

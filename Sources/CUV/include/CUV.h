@@ -17,7 +17,7 @@
 #include "cuv_tcp.h"
 #include "cuv_listener.h"
 #include "cuv_unix.h"
-#include "cuv_handover.h"
+#include "cuv_fd_store.h"
 #include "cuv_udp.h"
 #include "cuv_packets.h"
 #include "cuv_channel.h"

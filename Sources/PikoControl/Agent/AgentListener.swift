@@ -121,6 +121,8 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// The number of open HTTP streams. TCP streams are counted by the loop.
     var openCount: Int { service.count }
 
+    func openCount(begunBy time: UInt64) -> Int { (service as? HTTPService)?.count(begunBy: time) ?? 0 }
+
     /// Whether requests can reach the service.
     var isConnected: Bool { (tunnels?.servingCount ?? 0) > 0 }
 
@@ -129,6 +131,8 @@ final class AgentListener: UpstreamTunnelsHandler {
         isLeaving = true
         drain()
     }
+
+    func announceStop() { tunnels?.announceStop() }
 
     func drain() {
         health?.end()

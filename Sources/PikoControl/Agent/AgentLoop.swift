@@ -37,6 +37,7 @@ final class AgentLoop: EndingLoop {
     let dials: DialQueue?
     private var listeners: [AgentListener] = []
     private var openListeners = 0
+    private var isStopping = false
     private var isDraining = false
     /// The first listeners were started. Only they can end the process (`connect.once`).
     private(set) var isConfigured = false
@@ -83,7 +84,7 @@ final class AgentLoop: EndingLoop {
     }
 
     private func apply() {
-        guard !isDraining else { return }
+        guard !isStopping, !isDraining else { return }
         configuration = device?.applied(to: patterns.configuration) ?? patterns.configuration
         let wanted = patterns.listeners.map { device?.applied(to: $0) ?? $0 }
         var others = listeners.filter { !$0.isLeaving }
@@ -136,6 +137,12 @@ final class AgentLoop: EndingLoop {
     /// Whether an endpoint has a tunnel.
     var isConnected: Bool { listeners.contains { $0.isConnected && !$0.isLeaving } }
 
+    /// Asks the nodes to prefer other agents.
+    func announceStop() {
+        isStopping = true
+        for listener in listeners { listener.announceStop() }
+    }
+
     /// Stops accepting new streams; open streams continue.
     func drain() {
         isDraining = true
@@ -146,6 +153,10 @@ final class AgentLoop: EndingLoop {
     var busyCount: Int { listeners.reduce(openConnections.count) { $0 + $1.busyCount } }
 
     var openCount: Int { listeners.reduce(openConnections.count) { $0 + $1.openCount } }
+
+    func openCount(begunBy time: UInt64) -> Int {
+        listeners.reduce(openConnections.count(begunBy: time)) { $0 + $1.openCount(begunBy: time) }
+    }
 
     /// Aborts the open streams and closes the tunnels.
     func end() {

@@ -145,6 +145,8 @@ final class HTTPService: AgentService {
     }
 
     var count: Int { parts?.proxy.connectionCount ?? 0 }
+
+    func count(begunBy time: UInt64) -> Int { parts?.proxy.work(begunBy: time).earlier ?? 0 }
 }
 
 extension HTTPService: ProxyOwner {

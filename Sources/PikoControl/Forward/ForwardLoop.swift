@@ -30,6 +30,7 @@ final class ForwardLoop: EndingLoop {
     private var nextProbe: Timer?
     /// The paths of Unix sockets, which are deleted when draining.
     private var sockets: [SocketFile] = []
+    private var isStopping = false
 
     init(
         loop: EventLoop, configuration: ForwardConfiguration, tls: TLSIdentity, log: Log, names: SettingNames,
@@ -116,6 +117,12 @@ final class ForwardLoop: EndingLoop {
         nextProbe?.arm(Self.pause)
     }
 
+    /// Connections no longer resume. A supervisor may kill the process, and the agent must not wait for them then.
+    func announceStop() {
+        isStopping = true
+        for connection in forwarded.values { connection.drain() }
+    }
+
     /// Stops accepting connections; open ones continue, except those that are interrupted.
     func drain() {
         probe?.cancel()
@@ -128,11 +135,15 @@ final class ForwardLoop: EndingLoop {
         packetPorts = []
         for socket in sockets { socket.remove() }
         sockets = []
-        for connection in forwarded.values { connection.drain() }
     }
 
     /// The number of open connections.
     var busyCount: Int { openConnections.count }
+
+    /// UDP clients never finish, so nothing waits for them.
+    func openCount(begunBy time: UInt64) -> Int {
+        max(0, openConnections.count(begunBy: time) - packetClients.count(begunBy: time))
+    }
 
     /// Aborts all open connections.
     func end() { openConnections.abortAll() }
@@ -181,7 +192,7 @@ final class ForwardLoop: EndingLoop {
         settings.timeout = connect.timeout.wholeMilliseconds
         settings.service = service
         // Packets that are old are worth nothing.
-        settings.resumeTimeout = service == .udp ? 0 : connect.resume.wholeMilliseconds
+        settings.resumeTimeout = service == .udp || isStopping ? 0 : connect.resume.wholeMilliseconds
         return settings
     }
 

@@ -45,7 +45,8 @@ public final class ForwardProcess {
                     loops.post { $0.configure(configuration) }
                 }
             } drain: { _ in
-                frame.finish(loops, interrupted: .milliseconds(500))
+                // Clients are refused from then until the next process listens, which should be less than a second.
+                frame.finish(loops, interrupted: .milliseconds(500), closing: 500)
             }
         }
     }

@@ -45,6 +45,7 @@ public enum LogEvent: String, Sendable {
     case portsClosed = "ports closed"
     case stoppedAtOnce = "stopped at once"
     case gracePeriodOver = "grace period is over"
+    case laterWorkCut = "not waiting for later work"
     case stopped
 }
 

@@ -71,7 +71,7 @@ struct LogText: Sendable {
         case .upstreamRefused: yellow("agent\(Self.from(fields)) refused: \(error)") + " \(dim(name))"
         case .stopping: stopping(fields)
         case .portsClosed: "ports closed, \(Self.count(fields["clients"], "client", "clients")) left"
-        case .stoppedAtOnce, .gracePeriodOver:
+        case .stoppedAtOnce, .gracePeriodOver, .laterWorkCut:
             yellow(
                 "\(event.rawValue): cut "
                     + Self.count(fields["cut"], "request or connection", "requests or connections"))

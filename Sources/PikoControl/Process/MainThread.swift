@@ -11,7 +11,6 @@ package final class MainThread: Sendable {
     private let signals = Atomic<Int>(0)
     private let interrupts = Atomic<Int>(0)
     private let hangups = Atomic<Int>(0)
-    private let replacement = Atomic<Bool>(false)
     private let failure = Atomic<Bool>(false)
 
     package init() {}
@@ -37,19 +36,12 @@ package final class MainThread: Sendable {
         wake()
     }
 
-    /// Reports that the service manager will soon start another process in place of this one. Any thread.
-    func replaced() {
-        replacement.store(true, ordering: .sequentiallyConsistent)
-        wake()
-    }
-
     /// Reports that the process cannot continue. Any thread.
     package func fail() {
         failure.store(true, ordering: .sequentiallyConsistent)
         wake()
     }
 
-    var isReplaced: Bool { replacement.load(ordering: .sequentiallyConsistent) }
     package var hasFailed: Bool { failure.load(ordering: .sequentiallyConsistent) }
     /// Whether a SIGINT has arrived: somebody is waiting for the process to end.
     var wasInterrupted: Bool { interrupts.load(ordering: .sequentiallyConsistent) > 0 }

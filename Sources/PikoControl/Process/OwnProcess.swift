@@ -15,7 +15,6 @@ public enum OwnProcess {
     /// Makes the process ignore SIGPIPE, and raises its limit for file descriptors as far as the system allows. A
     /// SIGHUP during the start waits until the command can reload.
     public static func prepare() {
-        if arguments.first == "server" { HandoverPort.guardProcess() }
         if let command = arguments.first, staying.contains(command) {
             ProcessSignals.holdHangups()
         } else {

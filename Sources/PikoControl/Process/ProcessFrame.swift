@@ -12,12 +12,16 @@ import PikoEngine
 
 /// A command's state on one worker loop, as seen by the shutdown. Loop-confined.
 package protocol EndingLoop: AnyObject, SendableMetatype {
+    /// Tells peers that the process will stop. It still accepts new work.
+    func announceStop()
     /// Stops accepting new work; active connections continue.
     func drain()
     /// The number of active connections or streams.
     var busyCount: Int { get }
     /// The number of requests and connections that an end would cut. At most `busyCount`.
     var openCount: Int { get }
+    /// Those of them that began by this time of the loops' clock.
+    func openCount(begunBy time: UInt64) -> Int
     /// Closes everything, cleanly where possible.
     func end()
     /// Aborts whatever `end` has not closed yet.
@@ -27,7 +31,9 @@ package protocol EndingLoop: AnyObject, SendableMetatype {
 }
 
 extension EndingLoop {
+    package func announceStop() {}
     package var openCount: Int { busyCount }
+    package func openCount(begunBy time: UInt64) -> Int { openCount }
 }
 
 /// A command's state on the control loop. Loop-confined.
@@ -121,8 +127,7 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
             failure = error
         }
         if failure == nil {
-            // By then, the next process may be the one that the service manager listens to.
-            if !mainThread.isReplaced { EventLoop.notifyManager("STOPPING=1") }
+            EventLoop.notifyManager("STOPPING=1")
             drain(control)
         } else {
             // There is nothing to wait for, and the error should be the only line in the log.
@@ -143,7 +148,7 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     /// Blocks until a signal or a failure ends the process.
     private func wait(_ tls: TLSStore, reload: () -> Void) {
         var reloads = 0
-        let isOver = { mainThread.signalCount > 0 || mainThread.hasFailed || mainThread.isReplaced }
+        let isOver = { mainThread.signalCount > 0 || mainThread.hasFailed }
         let isDue = { isOver() || mainThread.hangupCount > reloads }
         // Wait a second, so that the code for the first connections has run as well.
         _ = mainThread.wait(atMost: 1000, until: isDue)
@@ -170,9 +175,13 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
         if let failure = failure ?? EngineError.closed { throw failure }
     }
 
-    /// Drains the worker loops until the grace period has passed or a second signal arrives, then ends them.
-    /// - Parameter interrupted: the grace period after SIGINT; nil: the usual one.
-    package func finish(_ loops: LoopGroup<Member>, interrupted: Duration? = nil) {
+    /// Keeps serving until the work that began before the signal is done, or the grace period is nearly over. Then
+    /// drains the worker loops, and ends them. A second signal ends them at once.
+    /// - Parameters:
+    ///   - interrupted: the grace period after SIGINT; nil: the usual one.
+    ///   - closing: milliseconds from the last accepted client to the end. Later work has this long to finish.
+    package func finish(_ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: UInt64 = DrainPlan.closing) {
+        let began = Self.now
         var gracePeriod = gracePeriod()
         if let interrupted, mainThread.wasInterrupted { gracePeriod = min(gracePeriod, interrupted) }
         if mainThread.hasFailed { gracePeriod = .zero }
@@ -182,17 +191,33 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
             $0.add("grace_period", gracePeriod.configured)
             $0.add("open", open)
         }
+        let grace = gracePeriod.wholeMilliseconds
+        let earlier = { loops.sync { $0.openCount(begunBy: began) }.reduce(0, +) }
+        let remaining = { loops.sync { $0.openCount }.reduce(0, +) }
+        let isIdle = { loops.sync { $0.busyCount }.allSatisfy { $0 == 0 } }
+        loops.post { $0.announceStop() }
+        poll(until: began + grace - min(closing, grace)) { earlier() == 0 }
         loops.post { $0.drain() }
-        let finished = mainThread.wait(atMost: gracePeriod.wholeMilliseconds) {
-            mainThread.signalCount > 1 || loops.sync { $0.busyCount }.allSatisfy { $0 == 0 }
-        }
-        if !finished {
+        poll(until: min(Self.now + closing, began + grace), unless: isIdle)
+        // Tunnels may still deliver the last bytes of finished work.
+        poll(until: began + grace) { isIdle() || remaining() > 0 && earlier() == 0 }
+        if !isIdle() {
             let isUrged = mainThread.wasInterrupted || mainThread.signalCount > 1
-            log.write(.warn, isUrged ? .stoppedAtOnce : .gracePeriodOver) {
-                $0.add("cut", loops.sync { $0.openCount }.reduce(0, +))
-            }
+            let event: LogEvent = isUrged ? .stoppedAtOnce : Self.now < began + grace ? .laterWorkCut : .gracePeriodOver
+            log.write(.warn, event) { $0.add("cut", remaining()) }
         }
         end(loops)
+    }
+
+    private static var now: UInt64 { EventLoop.nanoseconds / 1_000_000 }
+
+    /// Blocks until the deadline or a second signal.
+    private func poll(until deadline: UInt64, unless isDone: () -> Bool) {
+        while mainThread.signalCount < 2, !isDone() {
+            let now = Self.now
+            guard now < deadline else { return }
+            mainThread.rest(atMost: Int(min(deadline - now, 50)))
+        }
     }
 
     /// Closes everything on the loops, and aborts whatever does not close in time.

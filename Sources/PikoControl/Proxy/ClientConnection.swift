@@ -9,6 +9,8 @@ import PikoEngine
 struct KnownClient: Sendable {
     /// How many of its requests have ended.
     var requests: UInt64 = 0
+    /// When its last request began, or else the connection, by the loop's clock.
+    var beganAt: UInt64 = 0
     /// The client half-closed its connection. Requests that it sent before are still answered.
     var hasEnded = false
     /// The client, if the connection carries a stream of its HTTP/2 connection.
@@ -78,6 +80,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
 
     init(_ downstream: Connection?, proxy: HTTPProxy, isTunnelStream: Bool, of origin: HTTP2Client.Origin? = nil) {
         known.origin = origin
+        known.beganAt = proxy.loop.now
         self.downstream = downstream
         self.proxy = proxy
         self.isTunnelStream = isTunnelStream

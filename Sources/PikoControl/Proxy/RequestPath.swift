@@ -117,7 +117,8 @@ extension ClientConnection {
         }
         if settings.writeTimeout > 0 { request.deadlines.write = now &+ settings.writeTimeout }
         if request.tokenEnd < .infinity { request.deadlines.token = now &+ Self.tokenGrace }
-        if known.requests == 0, !request.isForwarded { proxy.arrivals &+= 1 }
+        known.beganAt = now
+        if known.requests == 0, !request.isForwarded, request.carries != .udp { proxy.arrivals &+= 1 }
         return buffered
     }
 }

@@ -9,7 +9,7 @@ import PikoEngine
 /// A client that wants to connect to a TCP endpoint. `piko forward` opens a WebSocket for each connection.
 final class TCPClient: Sendable {
     private let key: String
-    private let offersHalfClose: Bool
+    let offersHalfClose: Bool
     /// The client's address, and the one that it has connected to, for services that want the PROXY protocol.
     private let address: ProxyProtocol.End?
     private let localAddress: SocketAddress?
@@ -113,6 +113,7 @@ extension ServerPhases {
         server.join(
             socket, stream, endpoint: request.endpoint, client: asker,
             isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
+            halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
             resumables: listener == nil ? nil : tunnel?.resumables)
     }
 }

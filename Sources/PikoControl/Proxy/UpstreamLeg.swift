@@ -34,6 +34,8 @@ struct UpstreamLeg {
 
     private var reader = HeadReader()
     private(set) var response = ResponseTraits()
+    /// The response is an event stream. Only known while the proxy drains.
+    private(set) var isEventStream = false
     /// Total length of the interim heads.
     private var interimBytes = 0
 
@@ -134,6 +136,7 @@ struct UpstreamLeg {
     ) -> Reading {
         reader.reset()
         response = proxy.responseHead.traits
+        isEventStream = proxy.isDraining && proxy.responseHead.startsEvents
         if response.asksForLogin { isPrivate = true }
         // Programs that would share the connection refuse the login.
         if response.status == 417, request.logsIn, !request.expectsContinue, understandsExpectation {

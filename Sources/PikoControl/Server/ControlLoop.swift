@@ -2,15 +2,12 @@
 // The server's control loop: signals, the admin port and rebalancing. Loop-confined. It queries the worker loops and
 // gossip but never accesses their state directly.
 
-import Glibc
 import PikoCore
 import PikoEngine
 
 /// The parts of a server node that live on the control loop.
 final class ControlLoop: EndingControl {
     private let signals: ProcessSignals
-    /// The unit sends it before a restart. Earlier versions ignore it.
-    private let replacement: SignalWatch
     private let port: AdminPort
     private let rebalancer: Rebalancer
     private let partition: PartitionCheck
@@ -25,7 +22,6 @@ final class ControlLoop: EndingControl {
 
     init(loop: EventLoop, node: ServerNode, mainThread: MainThread) throws(EngineError) {
         signals = try ProcessSignals(on: loop, mainThread: mainThread)
-        replacement = try SignalWatch(SIGURG, on: loop) { _ in mainThread.replaced() }
         self.loop = loop
         self.node = node
         let gossip = LoopBound<GossipShell>(on: try EventLoop(name: "gossip"))
@@ -72,16 +68,9 @@ final class ControlLoop: EndingControl {
 
     var ownLoops: [EventLoop] { [gossip.loop] }
 
-    /// Another process of this node answers operators and other nodes now.
-    func leavePorts() {
-        port.end()
-        _ = gossip.sync { $0.end() }
-    }
-
     /// Stops everything on the loop, and gossip.
     func end() {
         signals.end()
-        replacement.cancel()
         loginCheck?.cancel()
         _ = gossip.sync { $0.end() }
         gossip.stop()

@@ -10,7 +10,7 @@ struct ServerDrain {
     let node: ServerNode
     let control: LoopBound<ControlLoop>
     let frame: ProcessFrame<ServerLoop, ControlLoop>
-    let successor: Successor?
+    let signalledAt = ServerDrain.now
 
     /// Maximum milliseconds between checks. The loops wake the thread earlier when something ends.
     private static let interval = 50
@@ -19,9 +19,14 @@ struct ServerDrain {
 
     /// Blocks until the node has shut down.
     func run() {
-        node.readiness.isServing.store(false, ordering: .sequentiallyConsistent)
         let gracePeriod = frame.gracePeriod()
-        let open = load().open
+        let grace = frame.mainThread.hasFailed ? 0 : gracePeriod.wholeMilliseconds
+        var load = self.load()
+        var plan = DrainPlan(grace: grace, now: signalledAt, arrivals: load.arrivals)
+        var steps = plan.look(at: counts(load), now: Self.now)
+        // /ready has changed by the time the log says "stopping".
+        if steps.first == .drain { carryOut(steps.removeFirst(), load) }
+        let open = load.open
         // People need the line if they have to wait: for open requests, or for agents that move to other nodes.
         log.write(open > 0 || node.otherNodes.count > 0 ? .info : log.detail, .stopping) {
             $0.add("grace_period", gracePeriod.configured)
@@ -29,45 +34,55 @@ struct ServerDrain {
         }
         // Another node, or the next start, goes on with its orders.
         node.certificates?.end()
-        let began = Self.now
-        node.loops.post { $0.drain() }
-        let grace = frame.mainThread.hasFailed ? 0 : gracePeriod.wholeMilliseconds
-        var plan = DrainPlan(grace: grace, now: began, arrivals: load().arrivals)
         while true {
-            let load = load()
-            for step in plan.look(at: counts(load), now: Self.now) {
-                carryOut(step, load)
+            for step in steps {
+                carryOut(step, load, isGraceOver: Self.now &- signalledAt >= grace)
                 if step == .end { return }
             }
-            frame.mainThread.rest(atMost: Self.interval)
-            successor?.look()
+            if steps.isEmpty { frame.mainThread.rest(atMost: Self.interval) }
+            load = self.load()
+            steps = plan.look(at: counts(load), now: Self.now)
         }
     }
 
     private static var now: UInt64 { EventLoop.nanoseconds / 1_000_000 }
 
+    /// A client that is on its way to another loop is missed once.
     private func load() -> ServerLoad {
-        node.loops.sync { $0.load }.reduce(into: ServerLoad()) { $0.add($1) }
+        let first = sumOfLoops()
+        return first.clients > 0 ? first : sumOfLoops()
+    }
+
+    private func sumOfLoops() -> ServerLoad {
+        node.loops.sync { [signalledAt] in $0.load(signalledAt: signalledAt) }
+            .reduce(into: ServerLoad()) { $0.add($1) }
     }
 
     private func counts(_ load: ServerLoad) -> DrainCounts {
         var counts = DrainCounts()
         counts.arrivals = load.arrivals
         counts.clients = load.clients
+        counts.idle = load.idle
+        counts.earlier = load.earlier
+        counts.laterRequests = load.laterRequests
         counts.listed = node.registry.tunnelCount
         counts.stuck = node.agents.tunnels(refused: DrainPlan.refusals).count(where: node.registry.isListed)
         counts.tunnels = load.tunnels
         counts.otherNodes = node.otherNodes.count
-        counts.hasSuccessor = successor?.isReady ?? false
         counts.isUrged = frame.mainThread.signalCount > 1
         counts.hasLeft = node.readiness.hasLeft.load(ordering: .sequentiallyConsistent)
         return counts
     }
 
-    private func carryOut(_ step: DrainStep, _ load: ServerLoad) {
+    private func carryOut(_ step: DrainStep, _ load: ServerLoad, isGraceOver: Bool = false) {
         switch step {
+        case .drain:
+            node.readiness.isServing.store(false, ordering: .sequentiallyConsistent)
+            node.loops.post { $0.drain() }
         case .retireOriginals: node.loops.post { $0.retireOriginals() }
         case .stopListening:
+            // The clients of a single server wait for its next process. Those of a cluster must find another node.
+            SocketStore.retain(node.otherNodes.isEmpty)
             node.loops.post { $0.stopListening() }
             log.write(log.detail, .portsClosed) {
                 $0.add("clients", load.clients)
@@ -75,7 +90,7 @@ struct ServerDrain {
             }
         case .leave: leave()
         case .end:
-            if load.clients > 0 { report(load) }
+            if load.clients > 0 { report(load, isGraceOver ? .gracePeriodOver : .laterWorkCut) }
             frame.end(node.loops)
         }
     }
@@ -91,8 +106,8 @@ struct ServerDrain {
     }
 
     /// Logs what is aborted because it did not finish.
-    private func report(_ load: ServerLoad) {
-        log.write(.warn, frame.mainThread.signalCount > 1 ? .stoppedAtOnce : .gracePeriodOver) {
+    private func report(_ load: ServerLoad, _ reason: LogEvent) {
+        log.write(.warn, frame.mainThread.signalCount > 1 ? .stoppedAtOnce : reason) {
             $0.add("cut", load.clients)
             $0.add("requests", load.requests)
             $0.add("upgrades", load.upgrades)

@@ -234,10 +234,13 @@ final class ServerLoop: EndingLoop {
     ///   - client: who has opened the connection.
     ///   - isForwarded: the client has connected to another node.
     ///   - user: the account or the token's subject; empty if unknown.
+    ///   - halfCloses: the client can still receive after it has ended its direction. Those of Piko 0.9 cannot.
+    ///   - beganAt: when the client asked for the connection, by the loop's clock.
     ///   - resumables: those of the tunnel, if the forward continues the connection on another path when this one ends.
     func join(
         _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, isForwarded: Bool,
-        isUDP: Bool, user: String, peer: PeerConnection?, resumables: OpenConnections?
+        isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: UInt64,
+        resumables: OpenConnections?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
         counters?.open += 1
@@ -270,7 +273,8 @@ final class ServerLoop: EndingLoop {
             }
         }
         relays[ObjectIdentifier(relay)] = OpenRelay(
-            relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer)
+            relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer,
+            isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt)
         let end = client.grant?.disconnect ?? .infinity
         expiryWatch = TokenExpiry(at: end, on: loop) { [weak relay, log = proxy.log] in
             log.peer(.info, "client token expired") { $0.add("endpoint_id", endpoint) }
@@ -278,7 +282,7 @@ final class ServerLoop: EndingLoop {
         }
         openConnections.add(relay) { [weak relay] in relay?.abort() }
         resumables?.add(relay) { [weak relay] in relay?.abort() }
-        if resumables != nil || isUDP, isDraining, isUDP || listeners.isEmpty { relay.abort() }
+        if resumables != nil || isUDP, isDraining, listeners.isEmpty { relay.abort() }
     }
 
     /// Whether an agent, of this node or another one, serves the endpoint.
@@ -395,7 +399,6 @@ final class ServerLoop: EndingLoop {
     /// close. The ports stay open.
     func drain() {
         isDraining = true
-        endPackets()
         proxy.drain()
         memberSessions.goAway()
         for connection in sharedConnections.values { connection.goAway() }
@@ -444,12 +447,16 @@ final class ServerLoop: EndingLoop {
     var busyCount: Int { openConnections.count + proxy.busyCount }
 
     /// What this loop carries, for deciding the next step of a drain.
-    var load: ServerLoad {
+    /// - Parameter signalledAt: by the loop's clock.
+    func load(signalledAt: UInt64) -> ServerLoad {
+        let work = proxy.work(begunBy: signalledAt)
+        let earlierRelays = relays.values.count { $0.beganAt <= signalledAt && $0.holdsStop }
         let idle = proxy.idleCount
         let upgraded = proxy.upgradedCount
         return ServerLoad(
             arrivals: proxy.arrivals, idle: idle, requests: proxy.busyCount - idle - upgraded, upgrades: upgraded,
-            relays: openConnections.count, tunnels: tunnels.count)
+            relays: openConnections.count, tunnels: tunnels.count, earlier: work.earlier + earlierRelays,
+            laterRequests: work.laterRequests)
     }
 
     /// Number of tunnels that are serving and were not told to move.
@@ -513,6 +520,12 @@ struct OpenRelay {
     let isUDP: Bool
     /// nil if neither end is another node.
     let peer: PeerConnection?
+    let isResumable: Bool
+    let halfCloses: Bool
+    let beganAt: UInt64
+
+    /// Whether the node's end would cost its client anything that waiting can save.
+    var holdsStop: Bool { !isUDP && !isResumable && (halfCloses || !relay.isHalfClosedByFirst) }
 }
 
 /// The connections and requests that a server's loop carries.
@@ -527,6 +540,9 @@ struct ServerLoad: Sendable {
     /// TCP connections.
     var relays = 0
     var tunnels = 0
+    /// As in DrainCounts.
+    var earlier = 0
+    var laterRequests = 0
 
     var clients: Int { idle + open }
     /// Requests and connections that somebody is waiting for.
@@ -539,6 +555,8 @@ struct ServerLoad: Sendable {
         upgrades += other.upgrades
         relays += other.relays
         tunnels += other.tunnels
+        earlier += other.earlier
+        laterRequests += other.laterRequests
     }
 }
 

@@ -13,7 +13,6 @@ public final class ServerProcess {
     private let log: Log
     private let mainThread = MainThread()
     private var lock: StateLock?
-    private var predecessor: Predecessor?
     /// The secrets in `agents.secret`, if the server uses that file.
     private var agentSecrets: [String]?
 
@@ -38,7 +37,9 @@ public final class ServerProcess {
         )
         return frame.status {
             live.show()
-            try takeFolder()
+            // Clients of a cluster node are better refused than kept waiting: other nodes serve them.
+            let isRestarted = SocketStore.open(storesNew: configuration.cluster.join.isEmpty)
+            try lockFolder()
             configuration = try completed(configuration)
             let table = try sharedTable()
             let tokens = try NodeTokens(configuration, log: log)
@@ -46,36 +47,26 @@ public final class ServerProcess {
             let node = try ServerNode(
                 configuration: configuration, tokens: tokens, tls: files.tls, errorPage: files.errorPage, table: table,
                 log: log, mainThread: mainThread)
-            predecessor?.announce(to: node)
+            if isRestarted { node.agents.expectAll() }
             let mainThread = self.mainThread
-            let reload = { (control: LoopBound<ControlLoop>) in
-                // Read the key set again even if the configuration is unchanged, because a key may have been revoked.
-                // Do so before the new configuration is applied: a key set that it adds is read anyway.
-                control.loop.post { tokens.readAgain() }
-                self.live.reload { plan throws(ConfigurationError) in try self.apply(plan, node, control, store) }
-                self.predecessor?.reload()
-            }
             return try frame.serve(on: node.loops, tls: store) { loop throws(EngineError) in
                 try ControlLoop(loop: loop, node: node, mainThread: mainThread)
             } start: { control in
                 try start(node, control)
             } reload: { control in
-                reload(control)
+                // Read the key set again even if the configuration is unchanged, because a key may have been revoked.
+                // Do so before the new configuration is applied: a key set that it adds is read anyway.
+                control.loop.post { tokens.readAgain() }
+                live.reload { plan throws(ConfigurationError) in try apply(plan, node, control, store) }
             } drain: { control in
-                let successor = Successor(to: node, control, lock: lock) { reload(control) }
-                successor?.wait()
-                ServerDrain(node: node, control: control, frame: frame, successor: successor).run()
+                ServerDrain(node: node, control: control, frame: frame).run()
             }
         }
     }
 
-    /// Locks `state_dir`, or gets it from a process that is about to end, with the node's id.
-    private func takeFolder() throws(ConfigurationError) {
+    private func lockFolder() throws(ConfigurationError) {
         guard let path = configuration.stateFolder else { return }
-        let folder = TableFolder(path: path)
-        predecessor = Predecessor(in: folder)
-        if let predecessor, configuration.cluster.nodeID.isEmpty { configuration.cluster.nodeID = predecessor.nodeID }
-        if let predecessor { lock = predecessor.lock } else { lock = try StateLock(folder, log: log.named("cluster")) }
+        lock = try StateLock(TableFolder(path: path), log: log.named("cluster"))
     }
 
     /// The shared table, from `state_dir` or from the folder that systemd has made for the service.
@@ -188,7 +179,9 @@ public final class ServerProcess {
         try ControlLoop.start(gossip, node, proxy: proxy[0], admin: admin[0])
         openDatagrams(on: node)
         node.readiness.isServing.store(true, ordering: .sequentiallyConsistent)
-        predecessor?.confirm(node)
+        // Until here, a failed start leaves the sockets to the next one. From now on, a reload can close a port.
+        SocketStore.releaseUnused()
+        SocketStore.retain(false)
         log.write(.info, .serverStarted) {
             $0.add("node_id", node.id)
             $0.add("proxy_addr", configuration.proxy.bindAddr.description)

@@ -45,7 +45,7 @@ final class ServerChannel: PacketChannelHandler {
 
     /// Leaves a client of a public port to the engine. Returns false for other clients, which need a relay.
     func join(_ client: Connection, _ accepted: Connection) -> Bool {
-        guard !server.isDraining, PacketChannel.join(accepted, client) else { return false }
+        guard PacketChannel.join(accepted, client) else { return false }
         counters?.open += 1
         return true
     }

@@ -1,26 +1,34 @@
 // SPDX-License-Identifier: MIT
 // Keeps a second server away from a `state_dir`, because each would overwrite what the other has stored. The lock
-// belongs to an open file: it ends with the process, however that ends, and who is given the descriptor has it, too.
+// belongs to an open file: it ends with the process, however that ends.
 
 import Glibc
 import PikoCore
 
 /// The lock of a folder. Any thread.
 final class StateLock: Sendable {
-    /// Whoever has it open has the lock.
-    let descriptor: Int32
-    let folder: TableFolder
+    private let descriptor: Int32
 
-    /// The lock of a process that has passed it on.
-    init(_ folder: TableFolder, held descriptor: Int32) { (self.folder, self.descriptor) = (folder, descriptor) }
+    /// Seconds to wait for the lock. The units of earlier releases (PIKO_GUARD=1) start this process while an earlier
+    /// version still drains, and give it 90 seconds to start.
+    private static var timeout: Int { getenv("PIKO_GUARD").map { String(cString: $0) } == "1" ? 80 : 0 }
+
+    private static func lock(_ descriptor: Int32) -> Bool {
+        var attempts = timeout * 20
+        while flock(descriptor, LOCK_EX | LOCK_NB) != 0 {
+            guard errno == EWOULDBLOCK, attempts > 0 else { return false }
+            attempts -= 1
+            usleep(50_000)
+        }
+        return true
+    }
 
     /// Returns nil if the folder cannot be written, or if its file system has no locks.
     /// - Throws: if another server uses the folder.
     init?(_ folder: TableFolder, log: Log) throws(ConfigurationError) {
-        self.folder = folder
         mkdir(folder.path, 0o700)
         descriptor = open("\(folder.path)/lock", O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0o600)
-        if descriptor >= 0, flock(descriptor, LOCK_EX | LOCK_NB) == 0 { return }
+        if descriptor >= 0, Self.lock(descriptor) { return }
         let code = errno
         if descriptor >= 0, code == EWOULDBLOCK {
             throw ConfigurationError("state_dir: expected a folder of its own, but another server uses \(folder.path)")

@@ -41,6 +41,8 @@ final class AgentMemory: Sendable {
         var cuts = ConnectionCuts()
         /// Whose agent was the last one on this node.
         var last: [String: String] = [:]
+        /// When this process took the sockets of its predecessor, in seconds since 1970.
+        var restartedAt: Double?
     }
 
     let table: NodeTable
@@ -295,17 +297,17 @@ final class AgentMemory: Sendable {
         if table[Self.gone, ListenerName(endpoint: endpoint).text] != nil { return false }
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
         if let goneAt { return TokenClock.now - goneAt < Double(timeout) / 1000 }
+        if let restartedAt = state.withLock({ $0.restartedAt }),
+            TokenClock.now - restartedAt < Double(timeout) / 1000
+        {
+            return true
+        }
         // The agent may have left just now, before gossip or `noteTunnels` has recorded that.
         return wasServed || node.cluster.isServed(endpoint)
     }
 
-    /// The endpoints that have agents on this node.
-    var endpoints: [String] { state.withLock { $0.tunnels.keys.map(\.endpoint).filter { !$0.isEmpty } } }
-
-    /// These endpoints will soon have agents again.
-    func expect(_ endpoints: [String]) {
-        state.withLock { state in for name in endpoints { state.gone[name] = TokenClock.now } }
-    }
+    /// The server has restarted, and does not know which agents will reconnect.
+    func expectAll() { state.withLock { $0.restartedAt = TokenClock.now } }
 
     private static let kind = "agents"
     /// Seconds after which an agent that connects again is written again.

@@ -20,9 +20,9 @@ final class ServiceCondition {
     var isIll: Bool { health != .well || avoidance != nil || isRestarting }
     var isRestarting: Bool { restart != nil }
 
-    /// Why requests should go to others; nil: they need not.
+    /// What is wrong with the service; nil: nothing. A stop is no fault.
     var illness: String? {
-        if health != .well { return health.text }
+        if health != .well, health != .stopping { return health.text }
         return avoidance == nil ? nil : "it has refused or broken off connections of several clients"
     }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Decides how a server node drains before it stops, based on the remaining connections and the time. A plain value
-// without clock or sockets; PikoControl calls it repeatedly and carries out the returned steps. Before it creates the
-// plan, the caller reports the node as not ready, stops accepting tunnels, asks agents to move to other nodes, and adds
-// `Connection: close` to every response.
+// without clock or sockets; PikoControl calls it repeatedly and carries out the returned steps.
+//
+// A node keeps serving while it waits for the work that began before the signal, unless other nodes serve its clients.
 
 /// The remaining connections and tunnels of a draining node.
 public struct DrainCounts: Equatable, Sendable {
@@ -11,6 +11,12 @@ public struct DrainCounts: Equatable, Sendable {
     public var arrivals: UInt64 = 0
     /// Number of client connections: idle, with a request, upgraded (such as WebSockets), and TCP.
     public var clients = 0
+    /// Number of those that are between requests. They close by themselves soon.
+    public var idle = 0
+    /// Number of requests and connections that began before the signal, and that an end would break.
+    public var earlier = 0
+    /// Number of later requests, without upgrades and event streams.
+    public var laterRequests = 0
     /// Number of tunnels that are still selected because their agents have not moved yet.
     public var listed = 0
     /// Number of those tunnels whose agents looked for another node but reached this one again, at least
@@ -20,8 +26,6 @@ public struct DrainCounts: Equatable, Sendable {
     public var tunnels = 0
     /// Number of other active nodes.
     public var otherNodes = 0
-    /// Whether another process has the ports and will get the agents.
-    public var hasSuccessor = false
     /// Whether a second signal asked the node to stop at once.
     public var isUrged = false
     /// Whether the other nodes know that this node leaves.
@@ -32,7 +36,10 @@ public struct DrainCounts: Equatable, Sendable {
 
 /// One step of draining.
 public enum DrainStep: Equatable, Sendable {
+    /// Report the node as not ready, refuse new tunnels, ask agents to move, and add `Connection: close` to responses.
+    case drain
     /// Stop selecting the tunnels of agents that cannot be asked to move, and close each one after its last stream.
+    /// Only if other nodes can take them.
     case retireOriginals
     /// Close the proxy port and the upstream port.
     case stopListening
@@ -44,8 +51,10 @@ public enum DrainStep: Equatable, Sendable {
 
 /// The order and timing of the drain steps. Everything ends within the grace period. Times are in milliseconds.
 public struct DrainPlan: Sendable {
-    private enum Phase { case listening, finishing, leaving, over }
+    private enum Phase { case serving, listening, finishing, leaving, over }
 
+    /// How long before its end a process stops accepting clients. Later work has this long to finish.
+    public static let closing: UInt64 = 1000
     /// The ports stay open until no new client has arrived for this long.
     public static let quiet: UInt64 = 1000
     /// How long agents have to move. After that, they are assumed not to find another node.
@@ -54,8 +63,6 @@ public struct DrainPlan: Sendable {
     /// when load balancers had time to notice that the node is draining.
     public static let refusals = 8
     public static let noticed: UInt64 = 3_000
-    /// Time reserved at the end for telling the other nodes.
-    public static let parting: UInt64 = 1000
     /// This node tells this many others, which spread the news.
     public static let toldNodes = 3
     /// Time for the news to spread.
@@ -63,7 +70,9 @@ public struct DrainPlan: Sendable {
 
     private let grace: UInt64
     private let began: UInt64
-    private var phase = Phase.listening
+    private var phase = Phase.serving
+    private var drainedAt: UInt64 = 0
+    private var closedAt: UInt64 = 0
     private var arrivals: UInt64
     private var lastArrival: UInt64
     private var hasRetired = false
@@ -77,21 +86,37 @@ public struct DrainPlan: Sendable {
         lastArrival = now
     }
 
-    /// Returns the steps that are due, in order. Call it at least every 50 ms and whenever a connection or tunnel has
-    /// closed, until it returns `.end`.
+    /// Returns the steps that are due, in order. Call it again after any step, at least every 50 ms, and whenever a
+    /// connection or tunnel has closed, until it returns `.end`.
     public mutating func look(at counts: DrainCounts, now: UInt64) -> [DrainStep] {
         guard phase != .over else { return [] }
         let age = now &- began
         var steps: [DrainStep] = []
         if counts.isUrged || age >= grace { return end(counts, now, steps) }
-        if phase == .listening { listen(counts, now, age, &steps) }
-        if phase == .finishing, isFinished(counts, age) || age >= grace - parting { depart(counts, now, &steps) }
-        if phase == .leaving, counts.clients == 0, hasParted(counts, now) { return end(counts, now, steps) }
+        if phase == .serving { serve(counts, now, age, &steps) }
+        if phase == .listening {
+            listen(counts, now, age, &steps)
+            // Closing the ports accepts their last clients, which these counts lack.
+            return steps
+        }
+        if phase == .finishing, isFinished(counts, now) && !awaitsMoves(counts, age) || age >= grace - closing {
+            depart(counts, now, &steps)
+        }
+        if phase == .leaving, isFinished(counts, now), hasParted(counts, now) { return end(counts, now, steps) }
         return steps
     }
 
     private var quiet: UInt64 { min(Self.quiet, grace / 2) }
-    private var parting: UInt64 { min(Self.parting, grace / 4) }
+    /// Also the time for telling the other nodes.
+    private var closing: UInt64 { min(Self.closing, grace / 4) }
+
+    /// A single server has no replacement, so nothing changes for its clients and agents while it waits.
+    private mutating func serve(_ counts: DrainCounts, _ now: UInt64, _ age: UInt64, _ steps: inout [DrainStep]) {
+        guard counts.otherNodes > 0 || counts.earlier == 0 || age >= grace - closing - quiet else { return }
+        phase = .listening
+        drainedAt = now
+        steps.append(.drain)
+    }
 
     private mutating func listen(_ counts: DrainCounts, _ now: UInt64, _ age: UInt64, _ steps: inout [DrainStep]) {
         if counts.arrivals != arrivals {
@@ -100,13 +125,18 @@ public struct DrainPlan: Sendable {
         }
         let isAlone = counts.otherNodes == 0
         let isEmpty = isAlone && counts.clients == 0 && counts.tunnels == 0
-        if !hasRetired, isEmpty || age >= quiet || counts.hasSuccessor {
+        let isLast = age >= grace - closing
+        guard isEmpty || isLast || now &- drainedAt >= quiet else { return }
+        if !hasRetired, !isAlone {
             hasRetired = true
             steps.append(.retireOriginals)
         }
-        let isQuiet = age >= quiet && now &- lastArrival >= quiet && !awaitsMoves(counts, age)
-        guard isEmpty || isQuiet || age >= grace / 2 || counts.hasSuccessor else { return }
+        // Only this node can serve the clients of agents that have not moved.
+        let isNeeded = counts.earlier > 0 && (isAlone || counts.listed > 0)
+        let isReplaced = now &- lastArrival >= quiet && !awaitsMoves(counts, age) || age >= grace / 2
+        guard isLast || !isNeeded && (isAlone || isReplaced) else { return }
         phase = .finishing
+        closedAt = now
         steps.append(.stopListening)
     }
 
@@ -117,8 +147,12 @@ public struct DrainPlan: Sendable {
         return counts.otherNodes > 0 && movable > 0 && age < min(Self.moves, grace / 2)
     }
 
-    private func isFinished(_ counts: DrainCounts, _ age: UInt64) -> Bool {
-        counts.clients == 0 && !awaitsMoves(counts, age)
+    /// A cluster node also finishes the requests that a load balancer sent before it noticed the stop. No client waits
+    /// for that, because other nodes serve.
+    private func isFinished(_ counts: DrainCounts, _ now: UInt64) -> Bool {
+        if counts.clients == 0 { return true }
+        let awaited = counts.earlier + (counts.otherNodes > 0 ? counts.laterRequests : 0)
+        return awaited == 0 && counts.clients > counts.idle && now &- closedAt >= closing
     }
 
     private mutating func depart(_ counts: DrainCounts, _ now: UInt64, _ steps: inout [DrainStep]) {
@@ -129,14 +163,15 @@ public struct DrainPlan: Sendable {
 
     private func hasParted(_ counts: DrainCounts, _ now: UInt64) -> Bool {
         let passed = now &- (toldOthers ?? now)
-        if counts.otherNodes == 0 || passed >= parting { return true }
+        if counts.otherNodes == 0 || passed >= closing { return true }
         return counts.hasLeft && (counts.otherNodes <= Self.toldNodes || passed >= Self.spreading)
     }
 
     /// Ends the drain at once, with all steps that are still missing.
     private mutating func end(_ counts: DrainCounts, _ now: UInt64, _ before: [DrainStep]) -> [DrainStep] {
         var steps = before
-        if phase == .listening { steps.append(.stopListening) }
+        if phase == .serving { steps.append(.drain) }
+        if phase == .serving || phase == .listening { steps.append(.stopListening) }
         if toldOthers == nil, counts.otherNodes > 0 { steps.append(.leave) }
         phase = .over
         steps.append(.end)

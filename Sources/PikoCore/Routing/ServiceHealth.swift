@@ -13,6 +13,8 @@ public enum ServiceHealth: Equatable, Sendable {
     case breaksOff
     /// It answers with an error.
     case fails(UInt16)
+    /// Its agent waits to stop, and serves only while there is no replacement.
+    case stopping
 
     private static let firstStatus: UInt32 = 1000
 
@@ -23,6 +25,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case 33: self = .refuses
         case 34: self = .isSilent
         case 35: self = .breaksOff
+        case 36: self = .stopping
         case Self.firstStatus + 100...Self.firstStatus + 999: self = .fails(UInt16(code - Self.firstStatus))
         default: return nil
         }
@@ -34,6 +37,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case .refuses: 33
         case .isSilent: 34
         case .breaksOff: 35
+        case .stopping: 36
         case .fails(let status): Self.firstStatus + UInt32(status)
         }
     }
@@ -58,6 +62,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case .refuses: "it accepts no connections"
         case .isSilent: "it does not answer"
         case .breaksOff: "it ends connections without a response"
+        case .stopping: "its agent stops"
         case .fails(let status): "it answers with status \(status)"
         }
     }

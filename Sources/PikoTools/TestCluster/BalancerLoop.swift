@@ -38,6 +38,7 @@ final class BalancerLoop: EndingLoop {
     }
 
     var busyCount: Int { openConnections.count }
+    func openCount(begunBy time: UInt64) -> Int { openConnections.count(begunBy: time) }
     func end() { openConnections.abortAll() }
     func cut() { end() }
     var isEnded: Bool { busyCount == 0 }

@@ -22,8 +22,9 @@ import Testing
         mutating func run(until limit: UInt64 = 120_000, _ change: (inout DrainCounts, UInt64) -> Void = { _, _ in }) {
             while now - 5_000 <= limit, steps.last?.step != .end {
                 change(&counts, now - 5_000)
-                for step in plan.look(at: counts, now: now) { steps.append((step, now - 5_000)) }
-                now += 10
+                let due = plan.look(at: counts, now: now)
+                for step in due { steps.append((step, now - 5_000)) }
+                if due.isEmpty { now += 10 }
             }
         }
 
@@ -35,6 +36,7 @@ import Testing
         var counts = DrainCounts()
         counts.arrivals = 77
         counts.clients = clients
+        counts.earlier = clients
         counts.listed = listed
         counts.tunnels = listed
         counts.otherNodes = others
@@ -45,7 +47,7 @@ import Testing
     func empty() {
         var node = Node(Self.counts())
         node.run()
-        #expect(node.order == [.retireOriginals, .stopListening, .end])
+        #expect(node.order == [.drain, .stopListening, .end])
         #expect(node.time(of: .end) == 0)
     }
 
@@ -62,20 +64,59 @@ import Testing
     func clusterEmpty() {
         var node = Node(Self.counts(others: 2))
         node.run { counts, time in counts.hasLeft = time >= 1200 }
-        #expect(node.order == [.retireOriginals, .stopListening, .leave, .end])
+        #expect(node.order == [.drain, .retireOriginals, .stopListening, .leave, .end])
         #expect(node.time(of: .leave) == 1000)
         #expect(node.time(of: .end) == 1200)
     }
 
-    @Test("drain: the ports stay open while new clients connect, for up to half the grace period")
+    @Test("drain: the ports of a cluster node stay open while new clients connect, for up to half the grace period")
     func arrivals() {
-        var node = Node(Self.counts(clients: 1, listed: 1))
-        node.run { counts, time in if time <= 3000 { counts.arrivals += 1 } else { counts.clients = 0 } }
+        var node = Node(Self.counts(others: 1))
+        node.run { counts, time in if time <= 3000 { counts.arrivals += 1 } }
         #expect(node.time(of: .stopListening) == 4000)
-        #expect(node.time(of: .end) == 4000)
-        var stubborn = Node(grace: 20_000, Self.counts(clients: 1))
+        var stubborn = Node(grace: 20_000, Self.counts(clients: 1, others: 1))
         stubborn.run { counts, _ in counts.arrivals += 1 }
         #expect(stubborn.time(of: .stopListening) == 10_000)
+    }
+
+    @Test("drain: a node whose clients no other node can serve listens until its last second", arguments: [0, 2])
+    func irreplaceable(others: Int) {
+        var node = Node(Self.counts(clients: 1, listed: 1, others: others))
+        node.run()
+        #expect(node.time(of: .drain) == (others == 0 ? 58_000 : 0))
+        #expect(node.time(of: .stopListening) == 59_000)
+        #expect(node.time(of: .end) == 60_000)
+    }
+
+    @Test("drain: a client that is accepted while the ports close is served")
+    func lastClient() {
+        var node = Node(Self.counts(listed: 1))
+        node.run(until: 990)
+        #expect(node.plan.look(at: node.counts, now: node.now) == [.stopListening])
+        node.counts.clients = 1
+        #expect(node.plan.look(at: node.counts, now: node.now).isEmpty)
+    }
+
+    @Test("drain: later work does not prolong the wait of a single server")
+    func laterWork() {
+        var node = Node(Self.counts(clients: 1, listed: 1))
+        node.run { counts, time in
+            counts.arrivals += 1
+            counts.laterRequests = 1
+            if time == 7000 { counts.earlier = 0 }
+        }
+        #expect(node.time(of: .stopListening) == 8000)
+        #expect(node.time(of: .end) == 9000)
+    }
+
+    @Test("drain: a cluster node finishes later requests, but not later streams")
+    func laterWorkInCluster() {
+        var node = Node(Self.counts(others: 1))
+        node.run { counts, time in
+            counts.hasLeft = true
+            (counts.clients, counts.laterRequests) = time < 5000 ? (2, 1) : (1, 0)
+        }
+        #expect(node.time(of: .end) == 5000)
     }
 
     @Test("drain: the ports stay open until the agents have moved, for up to 10 s")
@@ -176,9 +217,9 @@ import Testing
             node.run { counts, _ in counts.arrivals += 1 }
             let end = node.time(of: .end)
             #expect(end != nil && end! < grace + 10)
-            let expected: [DrainStep] = [.retireOriginals, .stopListening, .leave, .end]
+            let expected: [DrainStep] = [.drain, .stopListening, .leave, .end]
             let order = node.order.filter { $0 != .retireOriginals }
-            #expect(order == expected.dropFirst().filter { others > 0 || $0 != .leave })
+            #expect(order == expected.filter { others > 0 || $0 != .leave })
             #expect(node.plan.look(at: node.counts, now: node.now).isEmpty)
         }
     }

@@ -1,0 +1,158 @@
+# SPDX-License-Identifier: MIT
+# After SIGTERM, a server, an agent and a forward keep serving while they wait, and wait only for earlier work.
+
+import signal
+import threading
+import time
+
+import pytest
+from harness.durations import timed
+from harness.ports import free_port
+from harness.usage import eventually
+from peer.client import Client, fetch
+from peer.service import Service, reply
+from peer.websocket import WebSocket
+from peer.wire import Wire, connect
+from test_udp import echo as udp_echo
+from test_udp import udp, with_port
+
+# Far longer than the tests wait for an exit.
+GRACE = ("--grace-period", "5m")
+
+
+def echo(conn):
+    while data := conn.read_some():
+        conn.send(data)
+    conn.close()
+
+
+def session(addr):
+    wire = Wire(connect(addr))
+    wire.send(b"ping")
+    assert wire.read_exact(4) == b"ping"
+    return wire
+
+
+def stop(process):
+    process.signal(signal.SIGTERM)
+    process.wait_line(lambda line: line["msg"] == "stopping")
+
+
+@pytest.mark.parametrize("who", ["server", "agent", "forward"])
+def test_a_waiting_process_accepts_clients_and_does_not_wait_for_them(piko, who):
+    with Service(raw=True, handler=echo) as database:
+        server = piko.server(*GRACE)
+        agent = piko.agent("tcp", server, "db", database.addr, *GRACE)
+        # A server does not wait for sessions that can resume.
+        forward = piko.forward(server, "db", *GRACE, *(["--connect.resume", "0"] if who == "server" else []))
+        process = {"server": server, "agent": agent, "forward": forward}[who]
+        with session(forward.addr):
+            stop(process)
+            # Longer than any process stayed open before.
+            time.sleep(1.5)
+            later = session(forward.addr)
+            assert server.ready
+        with later:
+            assert process.wait() == 0
+            assert later.ends() in ("end", "reset")
+        assert [line["cut"] for line in process.lines() if line["msg"] == "not waiting for later work"] == [1]
+
+
+@pytest.mark.parametrize("who", ["server", "agent"])
+def test_a_later_request_does_not_prolong_the_wait(piko, held, who):
+    server = piko.server(*GRACE)
+    agent = piko.agent("http", server, "web", held.addr, *GRACE)
+    process = server if who == "server" else agent
+    with Client(server.proxy) as later:
+        assert later.request("web").response().status == 200
+        with Client(server.proxy) as earlier:
+            earlier.request("web", "/held")
+            held.request()
+            stop(process)
+            later.request("web", "/held", method="POST", body=b"")
+            held.request()
+            earlier.wire.reset()
+        assert process.wait() == 0
+
+
+def test_a_waiting_single_server_accepts_agents(piko, held, service):
+    server = piko.server(*GRACE)
+    piko.agent("http", server, "web", held.addr)
+    with Client(server.proxy) as client:
+        client.request("web", "/held")
+        held.request()
+        stop(server)
+        piko.agent("http", server, "new", service.addr)
+        assert fetch(server.proxy, "new").body == b"hello"
+        held.gate.set()
+        assert client.response().body == b"finished"
+    assert server.wait() == 0
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_a_waiting_agent_leaves_new_clients_to_its_replacement(piko, held, nodes):
+    first, last = piko.servers(nodes)
+    old = piko.agent("http", first, "web", held.addr, *GRACE)
+    with Client(first.proxy) as client, Service(reply(200, b"new")) as replacement:
+        client.request("web", "/held")
+        held.request()
+        stop(old)
+        assert fetch(first.proxy, "web").body == b"finished"
+        piko.agent("http", last, "web", replacement.addr)
+        for node in (first, last):
+            eventually(lambda node=node: all(fetch(node.proxy, "web").body == b"new" for _ in range(10)))
+        assert b'"ill"' not in first.ask("/status/problems").body
+        held.gate.set()
+        assert client.response().body == b"finished"
+        assert old.wait() == 0
+
+
+@pytest.mark.tokenless("the clients of a public port cannot send any")
+@pytest.mark.parametrize("nodes", [1, 2])
+@timed(2)
+def test_a_udp_client_does_not_hold_a_node(piko, tmp_path, nodes, limit):
+    port = free_port()
+    node = piko.server("--config.path", with_port(tmp_path, port, "game"), *GRACE)
+    if nodes == 2:
+        other = piko.server("--cluster.join", node.gossip)
+        eventually(lambda: node.active == 2)
+    with udp_echo() as (addr, _), udp() as client:
+        piko.agent("udp", node if nodes == 1 else other, "game", addr)
+        client.settimeout(0.05)
+
+        def play():
+            client.sendto(b"move", ("127.0.0.1", port))
+            try:
+                return client.recv(10) == b"move"
+            except TimeoutError:
+                return False
+
+        eventually(play)
+        begin = time.monotonic()
+        node.signal(signal.SIGTERM)
+        eventually(lambda: (play(), not node.running)[1], what="the node's exit")
+        assert time.monotonic() - begin < limit
+    assert node.wait() == 0
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_a_closed_client_of_piko_0_9_does_not_hold_a_node(piko, nodes):
+    """Its WebSocket ends without a close frame, and the service keeps its side open."""
+    is_over = threading.Event()
+
+    def keep_open(conn):
+        conn.service.requests.put(conn.read_to_end())
+        is_over.wait(60)
+
+    with Service(raw=True, handler=keep_open) as database:
+        entry, last = piko.servers(nodes, GRACE)
+        piko.agent("tcp", last, "db", database.addr, "--grace-period", "1s")
+        eventually(lambda: fetch(entry.proxy, "db", "/_piko/v1/tcp/db").status != 502)
+        client = WebSocket.dial(entry.proxy, "/_piko/v1/tcp/db")
+        client.send(b"last words")
+        client.wire.close()
+        assert database.request() == b"last words"
+        entry.signal(signal.SIGTERM)
+        status = entry.wait()
+        is_over.set()
+    assert status == 0

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: MIT
+// Listening sockets in the file descriptor store of systemd. To remove one, this file shuts it down: it stops listening
+// at once for every holder, and systemd drops a descriptor that reports POLLHUP. FDSTOREREMOVE would be asynchronous.
+#include "fd_store.h"
+
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <unistd.h>
+#include <uv.h>
+
+#include "cuv_fd_store.h"
+#include "tcp.h"
+
+#define NAME "piko-listener"
+
+enum {
+    FIRST_FD = 3,        // SD_LISTEN_FDS_START
+    MAX_SOCKETS = 4096,  // FileDescriptorStoreMax of the unit
+};
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static int adopted[MAX_SOCKETS];
+static int adopted_count;
+static atomic_bool stores;
+static atomic_bool retained = true;
+
+static bool listens_at(int fd, cuv_address *at) {
+    struct sockaddr_storage address;
+    int listens = 0;
+    socklen_t size = sizeof listens, length = sizeof address;
+    return getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &size) == 0 && listens
+        && getsockname(fd, (struct sockaddr *)&address, &length) == 0
+        && cuv_address_from_socket(at, (struct sockaddr *)&address) == 0;
+}
+
+static void adopt(int fd) {
+    cuv_address at;
+    if (adopted_count == MAX_SOCKETS || !listens_at(fd, &at)) {
+        close(fd);
+        return;
+    }
+    fcntl(fd, F_SETFD, FD_CLOEXEC);
+    fcntl(fd, F_SETFL, O_NONBLOCK);
+    adopted[adopted_count++] = fd;
+}
+
+bool cuv_fd_store_open(bool stores_new) {
+    atomic_store(&stores, stores_new);
+    const char *pid = getenv("LISTEN_PID"), *count = getenv("LISTEN_FDS"), *names = getenv("LISTEN_FDNAMES");
+    if (!pid || !count || !names || atol(pid) != getpid()) return false;
+    pthread_mutex_lock(&lock);
+    for (int i = 0; i < atoi(count) && *names; i++) {
+        size_t length = strcspn(names, ":");
+        if (length == strlen(NAME) && memcmp(names, NAME, length) == 0) adopt(FIRST_FD + i);
+        names += length + (names[length] == ':');
+    }
+    bool found = adopted_count > 0;
+    pthread_mutex_unlock(&lock);
+    return found;
+}
+
+// The caller holds the lock.
+static int index_of(const cuv_address *at) {
+    for (int i = 0; i < adopted_count; i++) {
+        cuv_address own;
+        if (!listens_at(adopted[i], &own) || own.port != at->port || own.family != at->family) continue;
+        if (memcmp(own.bytes, at->bytes, at->family == 4 ? 4 : 16) == 0) return i;
+    }
+    return -1;
+}
+
+static int remove_at(int index) {
+    int fd = adopted[index];
+    adopted[index] = adopted[--adopted_count];
+    return fd;
+}
+
+bool cuv_fd_store_has(const cuv_address *at) {
+    pthread_mutex_lock(&lock);
+    bool found = index_of(at) >= 0;
+    pthread_mutex_unlock(&lock);
+    return found;
+}
+
+int cuv_fd_store_take(const cuv_address *at) {
+    pthread_mutex_lock(&lock);
+    int index = index_of(at), fd = index < 0 ? -1 : remove_at(index);
+    pthread_mutex_unlock(&lock);
+    return fd;
+}
+
+static void release(int fd) {
+    shutdown(fd, SHUT_RDWR);
+    close(fd);
+}
+
+bool cuv_fd_store_release_port(uint16_t port) {
+    pthread_mutex_lock(&lock);
+    int before = adopted_count;
+    for (int i = adopted_count - 1; i >= 0; i--) {
+        cuv_address at;
+        if (listens_at(adopted[i], &at) && at.port == port) release(remove_at(i));
+    }
+    bool released = adopted_count < before;
+    pthread_mutex_unlock(&lock);
+    return released;
+}
+
+void cuv_fd_store_release_unused(void) {
+    pthread_mutex_lock(&lock);
+    while (adopted_count > 0) release(remove_at(0));
+    pthread_mutex_unlock(&lock);
+}
+
+bool cuv_fd_store_add(int fd) {
+    return atomic_load(&stores) && cuv_notify_with_descriptor("FDSTORE=1\nFDNAME=" NAME, fd);
+}
+
+void cuv_fd_store_retain(bool retains) { atomic_store(&retained, retains); }
+
+void cuv_fd_store_close(int fd) {
+    if (atomic_load(&retained)) close(fd);
+    else release(fd);
+}

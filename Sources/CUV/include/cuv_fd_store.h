@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: MIT
+// Listening TCP sockets in the file descriptor store of systemd (sd_notify(3), FDSTORE=1). They outlive the process, so
+// clients wait in their backlog for the next one. Any thread, unless noted.
+#ifndef CUV_FD_STORE_H
+#define CUV_FD_STORE_H
+
+#include <stdbool.h>
+
+/// Adopts the sockets that an earlier process has stored: a listener at the same address uses one of them. Returns
+/// whether there are any. `stores_new`: the sockets of other shared listeners are stored, too. Call it once, before the
+/// first listener.
+bool cuv_fd_store_open(bool stores_new);
+
+/// Closes the adopted sockets that no listener uses, also in the store.
+void cuv_fd_store_release_unused(void);
+
+/// Sets whether a stored socket stays in the store when its listener closes. At first it does.
+void cuv_fd_store_retain(bool retains);
+
+#endif
