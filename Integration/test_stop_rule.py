@@ -75,6 +75,23 @@ def test_a_later_request_does_not_prolong_the_wait(piko, held, who):
         assert process.wait() == 0
 
 
+def test_a_silent_later_session_ends_when_the_waiting_agent_is_killed(piko):
+    """As `docker stop` does after 10 s. Behind an ingress no node notices that, so here the node goes first."""
+    with Service(raw=True, handler=echo) as database:
+        server = piko.server()
+        agent = piko.agent("tcp", server, "db", database.addr, *GRACE)
+        forward = piko.forward(server, "db")
+        with session(forward.addr):
+            stop(agent)
+            with Wire(connect(forward.addr)) as silent:
+                eventually(lambda: database.accepted.qsize() == 2)
+                session(forward.addr).close()
+                for process in (server, agent):
+                    process.kill()
+                    process.check()
+                assert silent.ends() == "reset"
+
+
 def test_a_waiting_single_server_accepts_agents(piko, held, service):
     server = piko.server(*GRACE)
     piko.agent("http", server, "web", held.addr)

@@ -503,6 +503,12 @@ static const cuv_stream_ops resume_ops = {
     .release = release,
 };
 
+void cuv_resume_accepted(cuv_stream *stream) {
+    if (stream->ops != &resume_ops) return;
+    resumable *r = of(stream);
+    if (r->leaves && !r->has_told && !r->is_over) tell_leave(r);
+}
+
 cuv_stream *cuv_resume_new(
     cuv_stream *carrier, const cuv_resume_events *events, void *events_ctx, const cuv_owner *owner, void *ctx) {
     cuv_loop *loop = cuv_stream_loop(carrier);

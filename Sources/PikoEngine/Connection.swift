@@ -278,7 +278,9 @@ public final class Connection {
 
     /// Tells the peer that the stream is accepted. Needed only after `holdAcceptance`.
     public func accept() {
-        if let stream { cuv_yamux_ack(stream) }
+        guard let stream else { return }
+        cuv_yamux_ack(stream)
+        cuv_resume_accepted(stream)
     }
 
     /// Keeps the system's receive buffer small until 1 MiB has been read. For peers with a low latency. Has no effect

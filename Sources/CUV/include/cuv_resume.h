@@ -32,6 +32,9 @@ void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier);
 /// instead of waiting. Loop thread only.
 void cuv_resume_leave(cuv_stream *stream);
 
+/// Call it after cuv_yamux_ack: sends what had to wait for the acceptance. Does nothing for other kinds of streams.
+void cuv_resume_accepted(cuv_stream *stream);
+
 /// Ends the stream with `error`: it no longer waits for its peer. The peer is told `reason` (CW_RESUME_...) if there is
 /// a carrier. Loop thread only.
 void cuv_resume_give_up(cuv_stream *stream, int error, int reason);
