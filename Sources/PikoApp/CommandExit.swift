@@ -22,7 +22,7 @@ enum CommandExit: Error {
 
     /// The error for an argument that a command with a configuration file does not take.
     static func unexpected(_ argument: String) -> Self {
-        let shown = ShownText.masked(argument)
+        let shown = ShownText.value(argument)
         let isFile = [".yaml", ".yml"].contains { argument.hasSuffix($0) }
         return .failure("unexpected argument: \(shown)\(isFile ? ", did you mean --config.path \(shown)?" : "")")
     }
@@ -60,7 +60,8 @@ enum CommandExit: Error {
     }
 
     private static func fail(_ message: String, _ asJSON: Bool) -> Int32 {
-        let line = FileVariables.masked(message).split(whereSeparator: \.isNewline).joined(separator: " ")
+        let line = FileVariables.masked(message).split(whereSeparator: \.isNewline)
+            .map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: " ")
         if asJSON {
             var configuration = LogConfiguration()
             configuration.format = .json

@@ -21,7 +21,7 @@ struct Completion: ParsableCommand {
 
     func run() throws {
         guard let script = Self.scripts[shell] else {
-            throw CommandExit.failure("completion: expected bash, zsh or fish, got \"\(ShownText.masked(shell))\"")
+            throw CommandExit.failure("completion: expected bash, zsh or fish, got \"\(ShownText.value(shell))\"")
         }
         throw CommandExit.text(script)
     }

@@ -30,7 +30,7 @@ struct Login: KeyedCommand {
     func run(_ arguments: [String]) throws {
         var configuration = ForwardConfiguration()
         let rest = try Self.read(arguments, into: &configuration, Self.help)
-        if rest.count > 1 { throw CommandExit.failure("unexpected argument: \(ShownText.masked(rest[1]))") }
+        if rest.count > 1 { throw CommandExit.failure("unexpected argument: \(ShownText.value(rest[1]))") }
         guard let url = try rest.first.map(Self.url) ?? KeptLogin.all.first?.url else {
             throw CommandExit.failure("missing argument: URL; usage: piko \(Self.help.usage)")
         }
@@ -67,7 +67,8 @@ struct Login: KeyedCommand {
         // Browsers keep a login without TLS on this machine only.
         let url = ConfiguredURL(server: text, usualPort: 8000)
         guard let url = url ?? (text.contains("://") ? nil : ConfiguredURL("https://\(text)")) else {
-            throw CommandExit.failure("URL: expected a URL such as https://piko.example.com, got \"\(text)\"")
+            let shown = ShownText.value(text)
+            throw CommandExit.failure("URL: expected a URL such as https://piko.example.com, got \"\(shown)\"")
         }
         return url
     }
@@ -96,7 +97,7 @@ struct Logout: KeyedCommand {
             about: "Ends your logins, and with them all others of your accounts, also those in browsers.")
         var configuration = ForwardConfiguration()
         let rest = try Login.read(arguments, into: &configuration, help)
-        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.masked(extra))") }
+        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
         let all = KeptLogin.all
         guard let path = KeptLogin.path, !all.isEmpty else { throw CommandExit.text("You are not logged in.") }
         try FileManager.default.removeItem(atPath: path)

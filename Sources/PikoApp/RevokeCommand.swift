@@ -40,7 +40,8 @@ struct Revoke: KeyedCommand {
                 }
                 let (one, other) = (PercentEncoding.pathSegment(name), PercentEncoding.pathSegment(configuration.swap))
                 _ = try AdminQuery.send("PUT", "/names/\(one)?with=\(other)", to: configuration.server)
-                throw CommandExit.text("\(name) and \(configuration.swap) have each other's name now.")
+                let names = UntrustedText.escaped("\(name) and \(configuration.swap)", for: .terminal)
+                throw CommandExit.text("\(names) have each other's name now.")
             }
             let path = "/revoked/\(PercentEncoding.pathSegment(name))\(configuration.withKey ? "?with_key=true" : "")"
             let method = configuration.undo ? "DELETE" : "PUT"
@@ -53,7 +54,7 @@ struct Revoke: KeyedCommand {
     }
 
     private static func name(_ rest: [String], _ configuration: RevokeConfiguration) throws -> String? {
-        if rest.count > 1 { throw CommandExit.failure("unexpected argument: \(ShownText.masked(rest[1]))") }
+        if rest.count > 1 { throw CommandExit.failure("unexpected argument: \(ShownText.value(rest[1]))") }
         guard !configuration.tokenFile.isEmpty else {
             if rest.first?.isEmpty == true { throw CommandExit.failure("NAME: expected a name") }
             if rest.isEmpty, configuration.undo || configuration.withKey || !configuration.swap.isEmpty {
@@ -102,6 +103,6 @@ struct Revoke: KeyedCommand {
                 lines.joined(separator: " ")
                     + " But \(old) does not obey: its version is too old, or it has no gossip keys")
         }
-        throw CommandExit.text(lines.joined(separator: "\n"))
+        throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
     }
 }

@@ -18,7 +18,7 @@ struct StatusProblems: KeyedCommand {
                 The exit status is 1 if something has to be done now, and 0 if it can wait.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, help)
-        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.masked(extra))") }
+        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
         try configuration.check()
         let list = ProblemList(try StatusAnswer.read(try StatusQuery.ask(ProblemList.path, configuration)))
         let format = configuration.output ?? .table

@@ -78,7 +78,7 @@ struct StatusQuery {
             }
             path += "/\(PercentEncoding.pathSegment(value))"
         }
-        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.masked(extra))") }
+        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
         return path
     }
 }

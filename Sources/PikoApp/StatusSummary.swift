@@ -25,7 +25,7 @@ struct StatusSummary: KeyedCommand {
                 cluster, and what is wrong.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, help)
-        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.masked(extra))") }
+        if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
         try configuration.check()
         let page = { (path: String) in try StatusAnswer.read(try StatusQuery.ask(path, configuration)) }
         let node = try page("/status/cluster/nodes/local").clusterNode
@@ -39,7 +39,7 @@ struct StatusSummary: KeyedCommand {
         let isReady = (try? StatusQuery.ask("/ready", configuration)) != nil
         let overview = try page("/status/overview?limit=0")
         let state = isReady ? "is ready" : "accepts no clients now"
-        let head = "node \(node["id"]?.text ?? "") \(state)\(Self.text(total: overview["total"]))"
+        let head = "node \(node.shown("id")) \(state)\(Self.text(total: overview["total"]))"
         let problems = (try? page(ProblemList.path)).map(ProblemList.init)?.lines ?? []
         // The agents' part says it already.
         let wrong = problems.filter { !$0.hasSuffix(": No agent is connected.") }

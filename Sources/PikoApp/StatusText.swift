@@ -49,14 +49,6 @@ extension YAMLNode {
     /// Agents choose some of the texts, so characters that could control the terminal are replaced.
     private var cell: String {
         guard let text, !isNull, !text.isEmpty else { return "-" }
-        return String(
-            String.UnicodeScalarView(
-                text.unicodeScalars.map { scalar in
-                    switch scalar.properties.generalCategory {
-                    case .control, .format, .lineSeparator, .paragraphSeparator, .unassigned, .privateUse, .surrogate:
-                        "?"
-                    default: scalar
-                    }
-                }))
+        return UntrustedText.escaped(text, for: .terminal)
     }
 }

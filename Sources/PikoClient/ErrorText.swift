@@ -18,9 +18,6 @@ public enum ErrorText {
         // Somebody with a token would wonder.
         let needsLogin = body.cause == "\(AccessRefusal.peopleOnly)"
         let text = needsLogin ? "\(body.error): \(AccessRefusal.peopleOnly)" : body.error
-        let printable = text.unicodeScalars.prefix(200).map {
-            $0.value < 0x20 || $0.value == 0x7F ? "?" : Character($0)
-        }
-        return String(printable)
+        return UntrustedText.escaped(String(String.UnicodeScalarView(text.unicodeScalars.prefix(200))), for: .terminal)
     }
 }

@@ -60,7 +60,8 @@ enum YAMLFile {
             content = try InputFile.read(path)
         } catch {
             throw ConfigurationError(
-                "config.path: expected a file that can be read, got \"\(path)\"; \(error.reason)")
+                "config.path: expected a file that can be read, got \"\(ShownText.value(path))\"; "
+                    + error.reason)
         }
         guard let text = FileText.decode(content) else {
             let line = FileText.undecodableLine(content)

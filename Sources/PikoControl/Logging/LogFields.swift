@@ -3,6 +3,8 @@
 // fails: other bytes give odd fields at worst. Escaped control characters stay escaped, so the values are safe to print
 // on a terminal.
 
+import PikoCore
+
 /// The fields of one log line in their order. Fields of a nested object have a path such as "request.status".
 struct LogFields {
     typealias Field = (path: String, value: String)
@@ -76,7 +78,7 @@ struct LogFields {
                 text += isPlain ? [escaped] : [byte, escaped]
             }
             at += 1
-            return String(decoding: text, as: UTF8.self)
+            return UntrustedText.escaped(String(decoding: text, as: UTF8.self), for: .terminal)
         }
     }
 }

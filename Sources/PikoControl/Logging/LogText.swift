@@ -138,12 +138,14 @@ struct LogText: Sendable {
         let port = service.split(separator: ":").last.flatMap { UInt16($0) }
         let scheme = url.hasPrefix("https:") ? "https://" : "http://"
         let local = "\(scheme)\(name).localhost"
+        let word = { (text: String) in UntrustedText.escaped(text, for: .command) }
         guard url.hasPrefix(local) else {
-            return "\(command) \(clientPort(port, besideService: false)) \(name) --connect.url \(url)"
+            return "\(command) \(clientPort(port, besideService: false)) \(word(name)) --connect.url \(word(url))"
         }
         let free = clientPort(port, besideService: true)
         let server = "\(scheme)localhost\(url.dropFirst(local.count))"
-        return "\(command) \(free) \(name)" + (server == "http://localhost:8000" ? "" : " --connect.url \(server)")
+        let flag = server == "http://localhost:8000" ? "" : " --connect.url \(word(server))"
+        return "\(command) \(free) \(word(name))\(flag)"
     }
 
     /// A port for the clients of a service that is probably free, and that needs no root rights.

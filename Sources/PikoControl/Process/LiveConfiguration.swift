@@ -89,7 +89,9 @@ public final class LiveConfiguration<Configuration> {
     /// - Parameter apply: must not change anything if it throws.
     package func reload(_ apply: (ReloadPlan<Configuration>) throws(ConfigurationError) -> Void) {
         do throws(ConfigurationError) {
-            let plan = ReloadPlan(from: current, to: try read(current), keys: keys)
+            let new = try read(current)
+            try keys.checkSecrets(of: new, from: current)
+            let plan = ReloadPlan(from: current, to: new, keys: keys)
             try apply(plan)
             current = plan.configuration
             // Log the report while the level allows it: either before or after the new log level is applied.

@@ -30,7 +30,8 @@ public enum NamedFiles {
         let path = configuration.proxy.errorPage
         guard !path.isEmpty else { return .standard }
         guard let text = FileStamp.read(path, atMost: 64 << 10) else {
-            throw ConfigurationError("proxy.error_page: expected a file of at most 64 KiB, got \"\(path)\"")
+            throw ConfigurationError(
+                "proxy.error_page: expected a file of at most 64 KiB, got \"\(ShownText.value(path))\"")
         }
         return ErrorPage(template: String(decoding: text, as: UTF8.self))
     }
@@ -93,7 +94,7 @@ public enum NamedFiles {
         }
         let name = "\(section).jwks.endpoint"
         guard let text = KeySetSource.text(of: path) else {
-            throw ConfigurationError("\(name): expected a file that can be read, got \"\(path)\"")
+            throw ConfigurationError("\(name): expected a file that can be read, got \"\(ShownText.value(path))\"")
         }
         do throws(KeyFault) {
             _ = try SignatureKeys(keySet: text)

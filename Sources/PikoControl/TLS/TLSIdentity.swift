@@ -127,11 +127,12 @@ public final class TLSIdentity: Sendable {
 
     private static func words(_ fault: TLSFault, _ files: Files, _ section: String) -> String {
         switch fault.part {
-        case .certificate: "\(section).cert: \(files.certificate ?? ""): \(fault)"
-        case .key: "\(section).key: \(files.key ?? ""): \(fault)"
+        case .certificate: return "\(section).cert: \(ShownText.value(files.certificate ?? "")): \(fault)"
+        case .key: return "\(section).key: \(ShownText.secretFile(files.key ?? "")): \(fault)"
         case .authorities:
-            "\(section).\(files.isServer ? "client_cas" : "root_cas"): \(files.authorities ?? ""): \(fault)"
-        case .library: "\(section): \(fault)"
+            let key = files.isServer ? "client_cas" : "root_cas"
+            return "\(section).\(key): \(ShownText.value(files.authorities ?? "")): \(fault)"
+        case .library: return "\(section): \(fault)"
         }
     }
 }

@@ -24,12 +24,9 @@ public struct ConfigurationError: Error, Equatable, Sendable, CustomStringConver
     static let longestValue = 60
 
     static func quoted(_ value: String) -> String {
-        let value = ShownText.masked(value)
-        var text = "\""
-        for scalar in value.unicodeScalars.prefix(longestValue) {
-            let isPlain = scalar.value >= 0x20 && !(0x7F...0x9F).contains(scalar.value)
-            text.unicodeScalars.append(isPlain ? scalar : "?")
-        }
+        let value = ShownText.value(value)
+        let start = String(String.UnicodeScalarView(value.unicodeScalars.prefix(longestValue)))
+        let text = "\"" + UntrustedText.escaped(start, for: .terminal)
         return text + (value.unicodeScalars.count > longestValue ? "…\"" : "\"")
     }
 }

@@ -158,7 +158,12 @@ public struct FileReader<Root> {
     private func unknown(_ path: String, line: Int) -> ConfigurationError {
         let known = Set(keys.flatMap { Self.prefixes(of: $0.path) })
         let hint = Suggestion.closest(to: path, among: known).map { ", did you mean \(name($0))?" } ?? ""
-        return ConfigurationError("\(name(path)): unknown key\(hint)", line: line)
+        // Without a space behind its colon, the value is a part of the key.
+        if let colon = path.firstIndex(of: ":") {
+            return ConfigurationError("\(name(String(path[..<colon]))): expected a space after the colon", line: line)
+        }
+        let shown = path.split(separator: ".", omittingEmptySubsequences: false).map { ShownText.value(String($0)) }
+        return ConfigurationError("\(name(shown.joined(separator: "."))): unknown key\(hint)", line: line)
     }
 
     /// Returns "a", "a.b" and "a.b.c" for "a.b.c".

@@ -21,6 +21,8 @@ struct KeyContent<Root> {
     private(set) var readNodes: ((inout Root, [ConfigurationNode], _ name: String) throws(ConfigurationError) -> Void)?
     /// Returns the values as texts, each with the suffix of its path. Secrets are masked.
     let shown: (Root) -> [(suffix: String, text: String)]
+    /// Returns the secrets in the same form, one for each element of a list.
+    private(set) var secrets: (Root) -> [(suffix: String, text: String)] = { _ in [] }
     let changes: (_ old: Root, _ new: Root, _ isLive: Bool) -> [KeyChange]
     /// Copies the values from `new` that take effect without a restart.
     let take: (inout Root, _ new: Root, _ isLive: Bool) -> Void
@@ -51,6 +53,13 @@ struct KeyContent<Root> {
             if isLive { root[keyPath: keyPath] = new[keyPath: keyPath] }
         }
         idle = { _ in [] }
+        guard type.isSecret, !type.hasHeaders else { return }
+        secrets = { root in
+            let value = root[keyPath: keyPath]
+            // Other lists have elements of a fixed length.
+            let texts = type.isList ? value as? [String] ?? [] : [type.write(value)]
+            return texts.filter { !$0.isEmpty }.map { ("", $0) }
+        }
     }
 
     /// Creates the content for a list of mappings. If the list is live, it is replaced as a whole, so elements can be
@@ -105,6 +114,14 @@ struct KeyContent<Root> {
             }
             return paths
         }
+        secrets = { root in
+            let contents = keys.map { (path: $0.path, content: $0.access()) }
+            return root[keyPath: keyPath].enumerated().flatMap { index, element in
+                contents.flatMap { path, content in
+                    content.secrets(element).map { ("[\(index)].\(path)\($0.suffix)", $0.text) }
+                }
+            }
+        }
     }
 
     private static func changes<Element>(
@@ -144,6 +161,7 @@ struct KeyContent<Root> {
             changes: { changes($0[keyPath: keyPath], $1[keyPath: keyPath], $2) },
             take: { take(&$0[keyPath: keyPath], $1[keyPath: keyPath], $2) },
             idle: { idle($0[keyPath: keyPath]) })
+        content.secrets = { [secrets] in secrets($0[keyPath: keyPath]) }
         if let readNodes {
             content.readNodes = {
                 (outer: inout Outer, nodes: [ConfigurationNode], name: String) throws(ConfigurationError) in

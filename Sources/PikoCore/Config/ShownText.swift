@@ -26,3 +26,32 @@ public enum ShownText {
         return shown + rest[...query] + mask
     }
 }
+
+extension ShownText {
+    /// Whether a value looks like a key, a token or a generated secret.
+    static func mayBeSecret(_ text: String) -> Bool {
+        if text.contains("-----BEGIN") || text.contains("eyJ") && text.count(where: { $0 == "." }) >= 2 { return true }
+        // A path has dots or short names. Base64 has neither.
+        let isBase64 = text.contains(where: \.isUppercase) && text.contains(where: \.isLowercase) && !text.contains(".")
+        let isRandom = { (run: Substring) in
+            run.count >= 20 && run.contains(where: \.isNumber) && run.contains(where: \.isLetter)
+        }
+        if text.contains("/"), !isBase64 { return false }
+        let separators = isBase64 ? "+/=_-" : ""
+        return text.split { !($0.isASCII && ($0.isLetter || $0.isNumber) || separators.contains($0)) }
+            .contains(where: isRandom)
+    }
+
+    /// Returns a value for an error, or a mask if it may be a secret.
+    public static func value(_ text: String) -> String {
+        let shown = masked(text)
+        return mayBeSecret(shown) ? mask : shown
+    }
+
+    /// Returns the path of a file with a key or a token for an error. Users put the secret itself there, and a secret
+    /// can be any text. So only what looks like a path is shown.
+    public static func secretFile(_ path: String) -> String {
+        let isPath = path.utf8.count < 8 || path.contains("/") || path.contains(".")
+        return isPath ? value(path) : mask
+    }
+}

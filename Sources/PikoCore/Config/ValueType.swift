@@ -103,9 +103,15 @@ extension ValueType<String> {
         return Self("PATH", "a path such as /healthz", read: { $0.isEmpty || isPath($0) ? $0 : nil }, write: { $0 })
     }
 
-    static var path: Self { Self("FILE", "a path", read: { $0 }, write: { $0 }).neverEmpty() }
+    static var path: Self { location("FILE", "a path") }
 
-    static var folder: Self { Self("FOLDER", "the path of a folder", read: { $0 }, write: { $0 }).neverEmpty() }
+    static var folder: Self { location("FOLDER", "the path of a folder") }
+
+    private static func location(_ placeholder: String, _ expected: String) -> Self {
+        var type = Self(placeholder, expected, read: { $0 }, write: { $0 }).neverEmpty()
+        type.objection = { $0.contains("-----BEGIN") ? "PEM text; save it in a file, and name that file here" : nil }
+        return type
+    }
 
     /// A token that is sent in a header: no spaces or control characters. Errors never show it.
     static var token: Self {

@@ -1,6 +1,27 @@
 // SPDX-License-Identifier: MIT
 // Finds a protection that a file has lost as a whole: a full disk can cut the file off in front of it. Pure.
 
+extension Array {
+    /// Throws if a secret of `old` has become a prefix of itself: a full disk can also cut a file off inside a secret,
+    /// and the rest would be easy to guess.
+    public func checkSecrets<Root>(of new: Root, from old: Root) throws(ConfigurationError)
+    where Element == ConfigurationKey<Root> {
+        let (before, after) = (secrets(of: old).map(\.text), secrets(of: new))
+        let kept = Set(before).intersection(after.map(\.text))
+        let gone = before.filter { !kept.contains($0) }
+        // A PEM text that ends with a whole line has lost one of several keys.
+        for (key, text) in after where !kept.contains(text) && text.last != "\n" {
+            guard gone.contains(where: { $0.utf8.starts(with: text.utf8) }) else { continue }
+            throw ConfigurationError(
+                "\(key): expected the whole secret, got the start of the current one; the file may be cut off")
+        }
+    }
+
+    func secrets<Root>(of root: Root) -> [(key: String, text: String)] where Element == ConfigurationKey<Root> {
+        flatMap { key in key.access().secrets(root).map { (key.path + $0.suffix, $0.text) } }
+    }
+}
+
 extension ServerConfiguration {
     /// Throws if this configuration, read again from the file, has nothing left of a section that protects `old`.
     public func checkReload(from old: Self) throws(ConfigurationError) {

@@ -113,7 +113,7 @@ extension Troubles {
                 .identityShared, notice.subject, .soon, "Two machines use the token of \(notice.subject).")
             trouble.why = notice.detail.isEmpty ? "" : "They connect from \(notice.detail)."
             trouble.advice = "One of them is a copy. To lock both out:"
-            trouble.command = "piko server revoke \(notice.subject)"
+            trouble.command = UntrustedText.revokeCommand(notice.subject)
             return trouble
         default: return nil
         }

@@ -49,7 +49,7 @@ struct WeaknessTests {
         #expect(refusal({ $0.proxy.domains = ["a.example"] }, { _ in }) == nil)
         #expect(refusal({ $0.access = [AccessRule(), AccessRule()] }, { $0.access = [AccessRule()] }) == nil)
         let strict: Change = { ($0.proxy.auth.hmacSecretKey, $0.proxy.auth.audience) = ("abcdef", "piko") }
-        #expect(refusal(strict, { $0.proxy.auth.hmacSecretKey = "abc" }) == nil)
+        #expect(refusal(strict, { $0.proxy.auth.hmacSecretKey = "xyz" }) == nil)
         #expect(refusal({ $0.upstream.tenants = [Self.tenant] }, { $0.upstream.auth.hmacSecretKey = "s" }) == nil)
     }
 }

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: MIT
+// Text from tokens, agents and clients on its way into a terminal or a command. Pure.
+
+public enum UntrustedText {
+    public enum Place {
+        /// Characters that could control the terminal or reorder the line become "?".
+        case terminal
+        /// One word of a shell command that users copy, with the exact text.
+        case command
+    }
+
+    public static func escaped(_ text: some StringProtocol, for place: Place) -> String {
+        let scalars = text.unicodeScalars
+        switch place {
+        case .terminal:
+            if text.utf8.allSatisfy({ $0 >= 0x20 && $0 < 0x7F }) { return String(text) }
+            return String(String.UnicodeScalarView(scalars.map { isPrintable($0) ? $0 : "?" }))
+        case .command:
+            if !text.isEmpty, text.utf8.allSatisfy(isBare) { return String(text) }
+            guard scalars.allSatisfy(isPrintable) else { return "$'\(text.utf8.map(octal).joined())'" }
+            // fish reads a backslash within quotes, too.
+            return "'\(scalars.map { $0 == "'" || $0 == "\\" ? "'\\\($0)'" : String($0) }.joined())'"
+        }
+    }
+
+    /// The command that revokes a name.
+    public static func revokeCommand(_ name: String, swap other: String? = nil) -> String {
+        let word = escaped(name, for: .command)
+        let flag = other.map { " --swap \(escaped($0, for: .command))" } ?? ""
+        return name.hasPrefix("-") ? "piko server revoke\(flag) -- \(word)" : "piko server revoke \(word)\(flag)"
+    }
+
+    private static func isPrintable(_ scalar: Unicode.Scalar) -> Bool {
+        switch scalar.properties.generalCategory {
+        case .control, .format, .lineSeparator, .paragraphSeparator, .unassigned, .privateUse, .surrogate: false
+        default: true
+        }
+    }
+
+    private static func isBare(_ byte: UInt8) -> Bool {
+        ByteClass.isDigit(byte) || (byte | 0x20) &- 0x61 < 26 || "-_.:/@+,".utf8.contains(byte)
+    }
+
+    private static func octal(_ byte: UInt8) -> String {
+        isBare(byte) ? String(Unicode.Scalar(byte)) : "\\\(byte >> 6)\(byte >> 3 & 7)\(byte & 7)"
+    }
+}
