@@ -37,6 +37,7 @@ struct ConfigurationPageTests {
             section("Server", "`piko server`", ServerConfiguration.keys, ServerConfiguration()),
             section("Hosts", "Each element of `hosts`", HostConfiguration.keys, HostConfiguration()),
             section("Access", "Each element of `access` and `serve`", AccessRule.keys, AccessRule()),
+            section("Public ports", "Each element of a server's `ports`", PublicPort.keys, PublicPort()),
             section("Tenants", "Each element of `upstream.tenants`", ServerConfiguration.tenant, TenantConfiguration()),
             section(
                 "Agent", "`piko agent start`, and flags of `piko agent`", AgentConfiguration.keys,
