@@ -155,7 +155,7 @@ upstream:
   tenants:
     - id: red
       auth: {hmac_secret_key: red secret, issuer: idp}
-      endpoints: ['*']
+      endpoints: [web]
     - id: blue
       auth: {hmac_secret_key: blue secret, require_endpoints: true}
       endpoints: [web]

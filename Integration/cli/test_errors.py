@@ -247,4 +247,4 @@ def test_a_login_provider_that_does_not_answer_is_a_warning(run, file):
     text += "access: [{endpoints: ['*'], allow: ['*@example.com']}]\nproxy: {public_url: 'http://*.localhost:8000'}\n"
     ended = run("server", "--config.check", "--config.path", file(text))
     assert (ended.code, ended.out) == (0, "the configuration is valid\n")
-    assert json.loads(ended.err.splitlines()[-1])["msg"] == "nobody can log in"
+    assert "nobody can log in" in [json.loads(line)["msg"] for line in ended.err.splitlines()]

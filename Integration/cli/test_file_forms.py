@@ -131,7 +131,8 @@ def test_a_tenant_without_endpoints_serves_all_and_a_short_secret_works_with_a_w
 
 @pytest.mark.parametrize("command, text", [
     ("server", "proxy: {bind_addr: localhost, advertise_addr: 10.0.0.1}\nadmin: {bind_addr: 8002}\n"),
-    ("server", "proxy: {domains: piko.example.com, trusted_proxies: '10.0.0.0/8, ::1'}\n"),
+    ("server", ("proxy: {domains: piko.example.com, trusted_proxies: '10.0.0.0/8, ::1'}\n"
+                "upstream: {auth: {hmac_secret_key: another secret of 32 bytes or more}}\n")),
     ("server", "proxy: {timeout: 1h 30m, limits: {connections: 10_000}}\n"),
     ("agent", "listeners: {endpoint_id: a, addr: 'localhost:3000/'}\n"),
     ("agent", "listeners:\n- {endpoint_id: a, addr: localhost}\nconnect: {url: piko.example.com}\n"),
@@ -180,7 +181,8 @@ def test_variables_are_written_as_in_compose_files(run, file, text, env, error):
 
 def test_a_variable_can_come_from_a_file(run, file, tmp_path):
     (tmp_path / "secret").write_text(SECRET + "\n")
-    name = file("proxy: {auth: {hmac_secret_key: $KEY}}\ncluster: {gossip: {keys: $KEYS}}\n")
+    name = file("proxy: {auth: {hmac_secret_key: $KEY}}\ncluster: {gossip: {keys: $KEYS}}\n"
+                "upstream: {auth: {hmac_secret_key: another secret of 32 bytes or more}}\n")
     (tmp_path / "keys").write_text("0a" * 32 + "\n" + "0b" * 32 + "\n")
     files = {"KEY_FILE": "secret", "KEYS_FILE": "keys"}
     assert run("server", "--config.path", name, *CHECK, env=files).text == VALID

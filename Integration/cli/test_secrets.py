@@ -45,8 +45,12 @@ def test_no_error_shows_a_secret_that_is_in_the_wrong_place(piko, authority, tmp
 
 @pytest.mark.parametrize(
     "form",
-    ["proxy: {{auth: {{hmac_secret_key: {}}}}}", "upstream: {{tenants: [{{id: a, auth: {{hmac_secret_key: {}}}}}]}}"],
-    ids=["port", "tenant"],
+    [
+        "proxy: {{auth: {{hmac_secret_key: {}}}}}",
+        "proxy: {{auth: {{hmac_secret_keys: [another-secret, {}]}}}}",
+        "upstream: {{tenants: [{{id: a, auth: {{hmac_secret_key: {}}}}}]}}",
+    ],
+    ids=["port", "list", "tenant"],
 )
 def test_a_reload_refuses_a_secret_that_is_cut_off(piko, tmp_path, form):
     piko.tokens = None
@@ -56,7 +60,7 @@ def test_a_reload_refuses_a_secret_that_is_cut_off(piko, tmp_path, form):
     file.write_text(form.format(HEX[:40]))
     node.signal(signal.SIGHUP)
     line = node.wait_line(lambda line: line["msg"] in ("configuration not changed", "configuration read again"))
-    assert "auth.hmac_secret_key: expected the whole secret" in line.get("error", "") and HEX[:8] not in node.log
+    assert ": expected the whole secret" in line.get("error", "") and HEX[:8] not in node.log
     forged = [bearer(token(key=HEX[:40]))]
     if form.startswith("proxy"):
         assert fetch(node.proxy, "web", headers=forged).status == 401

@@ -62,19 +62,4 @@ import Testing
             #expect(!AgentRequest.isConnected(head, to: "tw") && !AgentRequest.isConnected(other, to: "one"))
         }
     }
-
-    @Test("agent request: the place of an agent behind a load balancer is known only if that is trusted")
-    func location() {
-        func location(_ peer: String?, _ lines: String = "") -> String? {
-            let head = parseRequest("GET / HTTP/1.1\r\nHost: a\r\n\(lines)\r\n").head
-            return withExtendedLifetime(head) {
-                let peer = peer.flatMap { NumericAddress($0) }
-                return AgentRequest.location(head, from: peer, TrustedProxies(["10.0.0.0/8"]))?.description
-            }
-        }
-        let forwarded = "X-Forwarded-For: 192.0.2.7\r\n"
-        #expect(location("192.0.2.1") == "192.0.2.1" && location("10.0.0.1", forwarded) == "192.0.2.7")
-        #expect(location("192.0.2.1", forwarded) == nil, "a load balancer that is not trusted")
-        #expect(location("10.0.0.1") == nil && location(nil, forwarded) == nil)
-    }
 }

@@ -15,7 +15,7 @@ import Testing
         let header = ProxyProtocol.v1.header(from: try end("192.0.2.1", 56324), to: try end("192.0.2.9", 443))
         #expect(String(decoding: header, as: UTF8.self) == "PROXY TCP4 192.0.2.1 192.0.2.9 56324 443\r\n")
         let other = ProxyProtocol.v1.header(from: try end("2001:db8::1", 1), to: try end("192.0.2.9", 443))
-        #expect(String(decoding: other, as: UTF8.self) == "PROXY TCP6 2001:db8:0:0:0:0:0:1 0:0:0:0:0:0:0:0 1 443\r\n")
+        #expect(String(decoding: other, as: UTF8.self) == "PROXY TCP6 2001:db8::1 :: 1 443\r\n")
         #expect(String(decoding: ProxyProtocol.v1.header(from: nil, to: nil), as: UTF8.self) == "PROXY UNKNOWN\r\n")
     }
 

@@ -4,6 +4,7 @@
 #   traefik --providers.file.filename=traefik.yaml --entryPoints.https.address=:443 \
 #     --entryPoints.https.transport.respondingTimeouts.readTimeout=0
 # Without the last flag, Traefik aborts uploads after one minute.
+# The server needs proxy.trusted_proxies and a secret for agents: see piko.yaml.
 
 http:
   routers:

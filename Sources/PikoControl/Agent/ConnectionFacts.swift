@@ -10,8 +10,6 @@ final class ConnectionFacts: RequestFacts {
     var checked: CheckedToken?
     var user = ""
     var isPreflight = false
-    var openPath: PlainPath?
-    var filter = TunnelFilter(.http)
     var edits = RequestRewrite()
 
     init(endpoint: String) { site = Site(endpoint: endpoint) }
@@ -20,7 +18,9 @@ final class ConnectionFacts: RequestFacts {
     var isTCP: Bool { true }
     var isForwarded: Bool { true }
     var lacksTLS: Bool { false }
-    var network: UInt64? { nil }
-    var clientAddress: NumericAddress? { nil }
+    var resolution: Resolution { Resolution(.tcp, at: site, mustBeDeclared: false) }
+    var client: ClientAddress { .unknown }
     var isRepeated: Bool { false }
+
+    func excludeTCPServices(_ reason: TunnelFilter.Exclusion) {}
 }

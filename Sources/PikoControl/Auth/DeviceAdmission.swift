@@ -45,7 +45,7 @@ extension DeviceNaming {
     /// Whether a device may exchange a token that has expired.
     private func admitsExpired(_ bearer: TokenBearer, _ agent: AgentIdentity) -> Bool {
         if table.isStillUsed(bearer) { return true }
-        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.address) }
+        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.client) }
         return false
     }
 

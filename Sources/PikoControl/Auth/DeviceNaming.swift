@@ -77,13 +77,13 @@ struct DeviceNaming: Sendable {
             // Addresses prove nothing behind a load balancer, so each replaced token is reported.
             var renewal = renewal(of: bearer, agent)
             renewal.isSameMachine = (table.newest(of: name)?.age ?? 0) < Self.timeToSwitch
-            if renewal.isCopy { reportOldToken(of: bearer, from: agent.address) }
+            if renewal.isCopy { reportOldToken(of: bearer, from: agent.client) }
             return
         }
         let last = table.machine(of: name)
         guard last?.place != place, last?.leavesRoom(for: place, at: endpoint) != true else { return }
-        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.address) }
-        let address = agent.address?.description ?? ""
+        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.client) }
+        let address = agent.client.textWithPort
         table.write(
             DeviceMachine(
                 place: place, since: TimeOfDay.seconds, renewed: last?.renewed ?? 0, address: address,
@@ -92,20 +92,20 @@ struct DeviceNaming: Sendable {
     }
 
     /// Two machines have the token of one device, and this one gets no tunnel.
-    func report(_ rivals: Rivals, _ peer: SocketAddress?) {
+    func report(_ rivals: Rivals, _ peer: ClientAddress) {
         guard let name = rivals.agent.device else { return }
         noteTwins(name, peer, rivals.address)
         node.audit.device(name, .warn, "two machines have the token of one device") {
             $0.add("name", name)
-            $0.add("peer", peer?.description ?? "")
+            $0.add("peer", peer.textWithPort)
             $0.add("other_peer", rivals.address)
             if !rivals.agent.saysPlace { $0.add("hint", "a newer agent gets a name of its own") }
         }
     }
 
     /// Machines that are refused come back every few minutes.
-    private func noteTwins(_ name: String, _ peer: SocketAddress?, _ other: String) {
-        let hosts = [peer?.host ?? "", Self.host(other)].filter { !$0.isEmpty }
+    private func noteTwins(_ name: String, _ peer: ClientAddress, _ other: String) {
+        let hosts = [peer.text, NumericAddress(other) == nil ? Self.host(other) : other].filter { !$0.isEmpty }
         // A revocation applies to all tenants, so the operator must see whose token it is.
         let detail = hosts.joined(separator: " and ") + (tenant.isEmpty ? "" : ", as tenant \(tenant)")
         node.troubles.notices.note("twins", name, detail, for: 600)
@@ -263,7 +263,7 @@ extension DeviceNaming {
             record(.subject(sent.name), as: name, isConfirmed: renewal.staysInUse, request)
         }
         if renewal.isCopy {
-            reportOldToken(of: bearer, from: request.agent.address)
+            reportOldToken(of: bearer, from: request.agent.client)
         } else if renewal.madeAt > last?.renewed ?? 0 {
             var machine = last ?? DeviceMachine(place: "", address: "", endpoint: bearer.name)
             machine.renewed = renewal.madeAt
@@ -271,18 +271,21 @@ extension DeviceNaming {
         }
     }
 
-    func reportOldToken(of bearer: TokenBearer, from address: SocketAddress?) {
-        noteTwins(bearer.name, address, table.newest(of: bearer.name)?.address ?? "")
+    func reportOldToken(of bearer: TokenBearer, from address: ClientAddress) {
+        // The record of the newest token has the peer's address, which behind a load balancer says nothing.
+        let machine = address.port == 0 ? table.machine(of: bearer.name)?.address : nil
+        let other = machine ?? table.newest(of: bearer.name)?.address ?? ""
+        noteTwins(bearer.name, address, other)
         node.audit.device(bearer.name, .warn, "an old token of a device is in use") {
             $0.add("name", bearer.name)
-            $0.add("peer", address?.description ?? "")
-            $0.add("other_peer", table.newest(of: bearer.name)?.address ?? "")
+            $0.add("peer", address.textWithPort)
+            $0.add("other_peer", other)
             $0.add("hint", "one of both is a copy: 'piko server revoke' locks them out")
         }
     }
 
     private func record(_ answer: DeviceTokens.Answer, _ request: TokenRequest, copyOf others: Rivals?) {
-        let address = request.agent.address?.description ?? ""
+        let address = request.agent.client.textWithPort
         node.audit.device(answer.name, .info, answer.isFirst ? "device enrolled" : "token renewed") {
             $0.add("name", answer.name)
             $0.add("key", answer.key)
@@ -294,7 +297,7 @@ extension DeviceNaming {
                 $0.add("copy_of", former)
                 $0.add("peer", address)
                 $0.add("other_peer", others.address)
-                $0.add("hint", "to swap their names: piko server revoke \(former) --swap \(answer.name)")
+                $0.add("hint", "to swap their names: \(UntrustedText.revokeCommand(former, swap: answer.name))")
             }
         }
         if answer.isBare {
@@ -311,8 +314,9 @@ extension DeviceNaming {
     /// Gives two devices each other's name, as an operator orders. Returns why that is impossible; nil if it is done.
     static func swap(_ one: String, _ other: String, on node: ServerNode, by: AdminOperator) -> String? {
         let tenants = node.configuration.upstream.tenants
+        let names = TenantNames(tenants)
         let owners = tenants.map(\.id).filter { id in
-            [one, other].contains(where: DeviceTable(node: node, tenant: id).owns) && tenants.permit(one, to: id.utf8)
+            [one, other].contains(where: DeviceTable(node: node, tenant: id).owns) && names.permit(one, to: id)
         }
         guard owners.count <= 1 else { return "expected two devices of one tenant" }
         return DeviceNaming(node: node, tenant: owners.first ?? "").swap(one, other, by: by)

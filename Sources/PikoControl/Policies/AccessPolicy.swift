@@ -23,14 +23,11 @@ final class AccessPolicy: Policy {
     private var version: UInt64 = 0
     /// The last login that was admitted. Streams of HTTP/2 have none of their own.
     private var recent: CheckedToken?
-    /// The rule for the last endpoint.
-    private var last: (endpoint: String, rule: AccessRules.Rule?)
 
     /// - Parameter answers: nil if nobody can log in.
     init(_ check: AccessCheck, hasRules: Bool, gate: TokenGate, answers: LoginAnswers?, log: Log) {
         self.check = check
         self.hasRules = hasRules
-        last = ("", check.permissions.access.rule(for: ""))
         self.gate = gate
         self.answers = answers
         self.log = log
@@ -42,37 +39,57 @@ final class AccessPolicy: Policy {
             keepForNodes(request)
             return .pass
         }
-        let endpoint = request.endpoint
-        if hasRules {
-            // The request names nothing that an agent could serve.
-            if endpoint.isEmpty { return .pass }
-            if endpoint != last.endpoint { last = (endpoint, check.permissions.access.rule(for: endpoint)) }
-        }
-        let needsAddress = check.permissions.access.openPartsToNetworks || last.rule?.admitsEveryNetwork == false
-        let address = needsAddress ? request.clientAddress : nil
-        let visit = Visit(request.head, at: request.site, isTCP: request.isTCP, from: address)
-        let decision = AccessDecision(visit, by: last.rule, check.revocations, now: TokenClock.now)
-        var answer = decision.answer
-        var person: Identity?
-        if answer == nil, let answers, decision.readsLogin {
-            noteChanges()
-            let known = repeatedLogin(request)
-            if let checked = known ?? login(of: request, answers), let grant = checked.grant {
-                request.user = grant.name
-                answer = decision.answer(toLogin: grant, isKnown: known != nil)
-                switch answer {
-                case .pass: (request.checked, recent) = (checked, checked)
-                case .refuse(.otherPerson(let identity)): (answer, person) = (nil, identity)
-                default: break
-                }
-            }
-        }
-        if answer?.isRefusal ?? true, let path = decision.openPath(by: check.permissions.access) {
-            request.openPath = path
-            answer = .pass(nil)
-        }
+        // The request names nothing that an agent could serve.
+        if hasRules, request.endpoint.isEmpty { return .pass }
+        let resolution = request.resolution
+        let visit = Visit(request.head, resolution, from: request.client.verified)
+        let decision = AccessDecision(visit, by: resolution.rule, check.revocations, now: TokenClock.now)
+        var (answer, person) = answerWithoutToken(decision, request)
+        if resolution.isOpenPath { answer = answerAtOpenPath(answer, visit, request) }
         if let answer { return follow(answer, visit, request) }
         return decideByToken(request, visit, decision, person)
+    }
+
+    /// The answer by the client's network and login; nil if a token decides.
+    /// - Returns: also who has logged in, if the rule does not admit this person.
+    private func answerWithoutToken(_ decision: AccessDecision<Revocations>, _ request: any RequestFacts)
+        -> (answer: AccessAnswer?, person: Identity?)
+    {
+        if let answer = decision.answer { return (answer, nil) }
+        guard let answers, decision.readsLogin else { return (nil, nil) }
+        noteChanges()
+        // A login that was admitted before is known for the rule of its site, not for that of another path.
+        let isUsual = decision.rule === request.site.rule
+        let known = isUsual ? repeatedLogin(request) : nil
+        guard let checked = known ?? login(of: request, answers, isUsual: isUsual), let grant = checked.grant else {
+            return (nil, nil)
+        }
+        request.user = grant.name
+        let answer = decision.answer(toLogin: grant, isKnown: known != nil)
+        switch answer {
+        case .pass: (request.checked, recent) = (checked, checked)
+        case .refuse(.otherPerson(let identity)): return (nil, identity)
+        default: break
+        }
+        return (answer, nil)
+    }
+
+    /// A client that may use the rest of the endpoint is treated as it is there, so that the service learns who has
+    /// logged in. All others reach HTTP services only.
+    private func answerAtOpenPath(_ answer: AccessAnswer?, _ visit: Visit, _ request: any RequestFacts)
+        -> AccessAnswer?
+    {
+        if case .pass(nil)? = answer {
+            let rule = request.resolution.ruleForAnyService
+            let decision = AccessDecision(visit, by: rule, check.revocations, now: TokenClock.now)
+            switch answerWithoutToken(decision, request).answer {
+            case .pass(let grant)?: return .pass(grant)
+            case .passPreflight?: return .passPreflight
+            default: break
+            }
+        }
+        request.excludeTCPServices(.rule)
+        return answer
     }
 
     /// Carries out an answer that no token has led to.
@@ -83,6 +100,7 @@ final class AccessPolicy: Policy {
             if request.checked?.field == .authorization { request.edits.removesAuthorization = true }
         case .passPreflight:
             request.isPreflight = true
+            request.excludeTCPServices(.rule)
             keepForNodes(request)
         case .pass: keepForNodes(request)
         case .refuse(let refusal): return refuse(request, visit, refusal)
@@ -117,7 +135,7 @@ final class AccessPolicy: Policy {
     }
 
     /// The login that a request has, if it counts for the endpoint.
-    private func login(of request: any RequestFacts, _ answers: LoginAnswers) -> CheckedToken? {
+    private func login(of request: any RequestFacts, _ answers: LoginAnswers, isUsual: Bool) -> CheckedToken? {
         let now = TokenClock.now
         if let presented = loginOfProgram(in: request) { return checked(for: presented, answers.logins, now) }
         let isSettled = passedOnLogin(request) != nil
@@ -132,7 +150,7 @@ final class AccessPolicy: Policy {
             grant = new
         }
         return grant.map {
-            CheckedToken(.cookie, Self.scheme + cookie, at: request.site, grant: $0, version: version)
+            CheckedToken(.cookie, Self.scheme + cookie, at: isUsual ? request.site : nil, grant: $0, version: version)
         }
     }
 
@@ -174,7 +192,7 @@ final class AccessPolicy: Policy {
         _ request: any RequestFacts, _ visit: Visit, _ decision: AccessDecision<Revocations>, _ person: Identity?
     ) -> PolicyDecision {
         var verdict = TokenGate.Verdict.failure(.missing)
-        if last.rule?.admitsTokens ?? false, loginOfProgram(in: request) == nil {
+        if decision.rule?.admitsTokens ?? false, loginOfProgram(in: request) == nil {
             if let finding = request.finding(TokenGate.Verdict.self, of: self) {
                 verdict = finding
             } else {
@@ -218,13 +236,14 @@ final class AccessPolicy: Policy {
     // MARK: Refusals
 
     private func refuse(_ request: any RequestFacts, _ visit: Visit, _ refusal: AccessRefusal) -> PolicyDecision {
+        let rule = request.resolution.rule
         if case .unidentified(let fault) = refusal {
             request.checked = nil
             if !hasRules {
                 gate.tokens.count(fault)
                 return .refuse(ProxyError(fault))
             }
-            if last.rule?.admitsPeople ?? false, visit.head.opensPage, let answers,
+            if rule?.admitsPeople ?? false, visit.head.opensPage, let answers,
                 let redirect = answers.redirect(to: visit.head, at: request.site, insteadOf: loginCookie(of: request))
                     ?? answers.redirect(to: visit.head, at: request.site)
             {
@@ -234,7 +253,7 @@ final class AccessPolicy: Policy {
         }
         if refusal == .unknownNetwork { logUnknownNetwork(visit) }
         if refusal == .otherNetwork { logOtherNetwork(visit) }
-        switch refusal.reply(to: visit, by: last.rule, answers?.names) {
+        switch refusal.reply(to: visit, by: rule, answers?.names) {
         case .error(let error): return .refuse(error)
         case .response(let response): return .answer(response)
         }

@@ -98,7 +98,7 @@ final class LoginPolicy: Policy {
         case .logOut(let identity):
             // This request must not end with the others of the person.
             request.checked = nil
-            return .answer(logOut(identity, from: request.clientAddress))
+            return .answer(logOut(identity, from: request.client.host))
         case .give(let program, let identity, let challenge, let url):
             return .answer(give(program, identity, challenge: challenge, to: url))
         }
@@ -137,7 +137,7 @@ final class LoginPolicy: Policy {
                 nonce: seal.derived(from: attempt.id, for: "nonce"), callback: answers.names.url(of: .callback),
                 needsGroups: rules.nameGroups)
             return wait { $0.identify(proof, $1) }
-        case .success(let claims): return .answer(welcome(claims, attempt, from: request.clientAddress))
+        case .success(let claims): return .answer(welcome(claims, attempt, from: request.client.host))
         case .failure(let failure):
             // The person has reloaded the page: the code was used, and the login is there.
             if let person = visit.person { return .answer(answers.enter(attempt.goal, as: person)) }

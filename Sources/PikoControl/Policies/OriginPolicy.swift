@@ -11,7 +11,7 @@ struct OriginPolicy: Policy {
     func decide(about request: any RequestFacts) -> PolicyDecision {
         guard WebSocketOpening.isOfForeignPage(request.head, allowed: allowed) else { return .pass }
         if request.isTCP { return .refuse(.foreignOrigin) }
-        request.filter = .httpWithoutTCP
+        request.excludeTCPServices(.foreignPage)
         return .pass
     }
 }

@@ -56,18 +56,17 @@ struct PolicyFinding {
 protocol RequestFacts: AnyObject {
     /// The head. Without fields if it is a TCP connection that came without one, and after the call.
     var head: RequestHead { get }
-    /// What the request is for. Nothing else says what its host name means.
+    /// What the request is for, and the rule for it. Nothing else says what its host name and its path mean.
+    var resolution: Resolution { get }
+    /// Those of the resolution.
     var site: Site { get }
     var isTCP: Bool { get }
     /// Another node of the cluster has forwarded the request, after it has asked its own policies.
     var isForwarded: Bool { get }
     /// The client speaks HTTP without TLS.
     var lacksTLS: Bool { get }
-    /// The client's network (SocketAddress.network), also if the client is behind a trusted proxy; nil if unknown.
-    var network: UInt64? { get }
-    /// The client's address, also if the client is behind a trusted proxy. nil if it is unknown, because the request
-    /// came through a proxy that is not trusted, or that does not name its client.
-    var clientAddress: NumericAddress? { get }
+    /// The client's address, also if the client is behind a trusted proxy.
+    var client: ClientAddress { get }
     /// The policies are asked again about the same request, because one has found something out, or because the
     /// connection has moved to another loop.
     var isRepeated: Bool { get }
@@ -79,12 +78,11 @@ protocol RequestFacts: AnyObject {
     var user: String { get set }
     /// The request only asks whether a page may send another one (CORS), and a rule lets such questions pass.
     var isPreflight: Bool { get set }
-    /// The path, if a rule has let the request in only because it is for an open part of the endpoint.
-    var openPath: PlainPath? { get set }
-    /// Which of the endpoint's tunnels may serve the request.
-    var filter: TunnelFilter { get set }
     /// The changes to the head for the next hop.
     var edits: RequestRewrite { get set }
+
+    /// Keeps an HTTP request away from the TCP services of its endpoint.
+    func excludeTCPServices(_ reason: TunnelFilter.Exclusion)
 }
 
 extension RequestFacts {

@@ -23,7 +23,7 @@ struct ProofPolicy: Policy {
         guard target.starts(with: Certificates.proofs.utf8) else { return .pass }
         let host = request.site.host
         guard names.contains(host) else { return .pass }
-        if request.lacksTLS, !names.isDomain(host), sites.provesItself(host) { return .pass }
+        if request.lacksTLS, !names.isDomain(host), sites.passesTLS(at: request.site) { return .pass }
         guard let proof = certificates?.proof(at: String(decoding: target, as: UTF8.self), host: host) else {
             return .answer(ErrorResponse(404, "no such proof"))
         }

@@ -21,8 +21,8 @@ struct RatePolicy: Policy {
 
     /// Requests that members forward do not count, and no request counts twice.
     func decide(about request: any RequestFacts) -> PolicyDecision {
-        guard !request.isRepeated, !request.isForwarded, let network = request.network else { return .pass }
-        if rates.admits(network, perSecond: perSecond) { return .pass }
+        guard !request.isRepeated, !request.isForwarded, let host = request.client.host else { return .pass }
+        if rates.admits(SocketAddress(host).network, perSecond: perSecond) { return .pass }
         refusals.add()
         return .refuse(.tooManyRequests)
     }

@@ -71,7 +71,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     var admission = Admission()
     /// The connection moved to another loop, so its end here is not the end of the client's connection.
     private(set) var hasMoved = false
-    private(set) lazy var address = ClientAddress(peerAddress)
+    private(set) lazy var peer = PeerAddress(peerAddress)
 
     var clocks = ClientClocks()
     var wheelPosition = WheelPosition()

@@ -6,42 +6,20 @@ import PikoEngine
 
 extension ClientConnection: RequestFacts {
     var head: RequestHead { proxy.head(of: self) }
+    var resolution: Resolution { request.resolution }
     var site: Site { request.site }
     var isTCP: Bool { request.carries != .http }
     var isForwarded: Bool { request.isForwarded }
     var lacksTLS: Bool { isStranger && !isSecure && request.hasHead }
-    var network: UInt64? { addressBehindProxy?.network ?? address.network }
-    var clientAddress: NumericAddress? {
-        if request.address == nil { request.address = readAddress() }
-        return request.address
-    }
+    var client: ClientAddress { request.client }
 
     /// Who has sent the request, to check it again.
-    var asker: Asker {
-        var address = request.address
-        if address == nil, isStranger, let peer = peerAddress, !proxy.settings.trustedProxies.contains(peer) {
-            address = NumericAddress(peer)
-        }
-        return Asker(request.checked?.grant, from: address, isConnected: true)
-    }
+    var asker: Asker { Asker(request.checked?.grant, from: request.client.verified, isConnected: true) }
 
     /// Whether the policies have let the request in, and it has not ended.
     var isServed: Bool {
         let isOver = [.finishing, .over].contains(request.exchange.phase)
         return (state == .exchange || state == .leaving) && !isOver && !request.isPreflight && !request.endpoint.isEmpty
-    }
-
-    private func readAddress() -> NumericAddress? {
-        let (proxies, fields) = (proxy.settings.trustedProxies, head.fields)
-        // The node that forwarded the request has appended the address that it saw.
-        if isForwarded { return proxies.client(of: nil, fields) }
-        guard let peer = address.numeric else { return nil }
-        if proxies.contains(peer) {
-            // A load balancer that does not name its client speaks for anybody.
-            let client = proxies.client(of: peer, fields)
-            return client == peer ? nil : client
-        }
-        return fields.value(of: .xForwardedFor) == nil ? peer : nil
     }
 
     var findings: [PolicyFinding] {
@@ -66,15 +44,7 @@ extension ClientConnection: RequestFacts {
         set { request.isPreflight = newValue }
     }
 
-    var openPath: PlainPath? {
-        get { request.openPath }
-        set { request.openPath = newValue }
-    }
-
-    var filter: TunnelFilter {
-        get { request.filter }
-        set { request.filter = newValue }
-    }
+    func excludeTCPServices(_ reason: TunnelFilter.Exclusion) { request.excludeTCPServices(reason) }
 
     var edits: RequestRewrite {
         get { proxy.edits ?? RequestRewrite() }

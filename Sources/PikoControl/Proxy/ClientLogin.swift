@@ -22,7 +22,7 @@ final class ClientLogin {
     /// Whether the request comes from the client that has logged in, and is for the same service. A load balancer may
     /// send requests of several clients on one connection.
     func fits(_ request: ProxyRequest) -> Bool {
-        if upstream.isRaw, request.filter == .httpWithoutTCP { return false }
+        if upstream.isRaw, request.resolution.filter.excludesTCP { return false }
         return request.endpoint == endpoint && request.forwardedFor == forwardedFor && request.tcp == nil
     }
 }

@@ -8,7 +8,7 @@ import PikoEngine
 
 /// What a client wants that speaks no HTTP.
 struct PlainArrival {
-    var endpoint: String
+    var site: Site
     /// `tls` if the connection passes through.
     var carries = ServiceProtocol.tcp
     /// The name that a TLS client wants.
@@ -31,12 +31,10 @@ extension ClientConnection {
     /// - Parameter bytes: what was received so far, during the call that reads it.
     func begin(_ arrival: PlainArrival, _ bytes: UnsafeRawBufferPointer = .init(start: nil, count: 0)) {
         request.id = RequestID.new(.random(in: 0 ... .max), .random(in: 0 ... .max))
-        request.use(Site(endpoint: arrival.endpoint))
+        request.use(Resolution(arrival.carries, at: arrival.site, mustBeDeclared: proxy.settings.tcpMustBeDeclared))
         request.hasHead = false
-        request.carries = arrival.carries
-        request.filter = TunnelFilter(arrival.carries, isStrict: proxy.settings.tcpMustBeDeclared)
+        findClient(nil)
         request.tcp = TCPClient(self, refusals: arrival.refusals)
-        _ = clientAddress  // a changed rule may be for other networks
         let destination = admit(to: .site, canWait: false)
         headDidEnd()
         request.traits.method = .get
@@ -60,7 +58,7 @@ extension ClientConnection {
     private func beginRecord(_ arrival: PlainArrival) {
         guard startRecord(), let log = proxy.accessLog, log.isEnabled else { return }
         var (target, host, endpoint) = (
-            ReservedPath.path(to: arrival.endpoint, arrival.carries), arrival.host, arrival.endpoint
+            ReservedPath.path(to: request.endpoint, arrival.carries), arrival.host, request.endpoint
         )
         target.withUTF8 { target in
             host.withUTF8 { host in
@@ -87,7 +85,7 @@ extension ClientConnection {
                 Upgrade: websocket\r
                 Sec-WebSocket-Version: 13\r
                 Sec-WebSocket-Key: cGlrbyBwdWJsaWMgcG9ydA==\r
-                X-Forwarded-For: \(peerAddress?.host ?? "")\r
+                X-Forwarded-For: \(request.client.text)\r
                 x-piko-half-close: 1\r
                 x-piko-forward: true\r
                 x-request-id: \(request.id)\r

@@ -20,20 +20,16 @@ struct ProxyRequest: Sendable {
     var isForwarded = false
     /// The token that admitted the request, or one for another node.
     var checked: CheckedToken?
-    /// Where the client is, once somebody had to know it.
-    var address: NumericAddress?
+    /// Unknown on an agent.
+    var client = ClientAddress.unknown
     /// The account of the client's login, or the subject of its token; empty if unknown.
     var user = ""
     /// A browser asks without a login whether a page may send a request (CORS), and `preflight` of a rule permits that.
     var isPreflight = false
-    /// The path, if only this part of the endpoint is open to the client.
-    var openPath: PlainPath?
 
     // Site
-    /// What the request is for. Set it with `use`.
-    private(set) var site = Site.none
-    /// What the client sends to the site, or asks whether it could.
-    var carries = ServiceProtocol.http
+    /// What the request is for, and who may send it. Set it with `use`.
+    private(set) var resolution = Resolution()
     /// nil if the client only asks, and for HTTP requests.
     var tcp: TCPClient?
     /// The client itself speaks HTTP; false for those of PlainClient.swift.
@@ -42,8 +38,6 @@ struct ProxyRequest: Sendable {
     nonisolated(unsafe) var counters: EndpointCounters?
     /// Only tunnels of this node may serve the request, because another node has forwarded it.
     var localOnly = false
-    /// Which of the endpoint's tunnels may serve the request.
-    var filter = TunnelFilter(.http)
     /// The first X-Forwarded-For as sent, if the client logs in or has logged in (ClientLogin.swift).
     var forwardedFor: [UInt8] = []
     /// The nodes that the request has passed, as an untrusted client claims.
@@ -63,6 +57,9 @@ struct ProxyRequest: Sendable {
     /// When the connection ends because of its token, in seconds since 1970; infinite: never.
     var tokenEnd: Double { checked?.grant?.disconnect ?? .infinity }
 
+    var site: Site { resolution.site }
+    /// What the client sends to the site, or asks whether it could.
+    var carries: ServiceProtocol { resolution.speaks }
     /// Empty on an agent.
     var endpoint: String { site.endpoint }
 
@@ -70,7 +67,7 @@ struct ProxyRequest: Sendable {
     /// repeats.
     mutating func reset() {
         var next = ProxyRequest()
-        swap(&next.site, &site)
+        next.resolution = Resolution(unresolved: site)
         swap(&next.counters, &counters)
         swap(&next.checked, &checked)
         swap(&next.origin, &origin)
@@ -90,11 +87,12 @@ struct ProxyRequest: Sendable {
         if !origin.utf8.elementsEqual(value) { origin = String(decoding: value, as: UTF8.self) }
     }
 
-    mutating func use(_ site: Site) {
-        guard site !== self.site else { return }
-        self.site = site
-        counters = nil
+    mutating func use(_ resolution: Resolution) {
+        if resolution.site !== site { counters = nil }
+        self.resolution = resolution
     }
+
+    mutating func excludeTCPServices(_ reason: TunnelFilter.Exclusion) { resolution.excludeTCPServices(reason) }
 }
 
 /// Where a request was tried.

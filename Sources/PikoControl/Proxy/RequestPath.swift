@@ -37,8 +37,6 @@ extension ClientConnection {
         let buffered = beginExchange(count, behind: bytes.all.count - count)
         switch destination {
         case .site:
-            // These may stay open for days, and a changed rule may be for other networks.
-            if request.carries != .http || head.traits.isUpgrade { _ = clientAddress }
             beginRecord(head)
             forward(head, bytes.all, count, buffered)
             return hasMoved ? bytes.all.count : count + buffered
@@ -215,7 +213,7 @@ extension ClientConnection {
             isBound: isTunnelStream,
             mayShare: request.exchange.isBuffered && !request.traits.isUpgrade && !request.attempts.usedSession
                 && request.attempts.agents.isEmpty,
-            filter: request.filter, attempts: request.attempts,
+            filter: request.resolution.filter, attempts: request.attempts,
             isOnlyChance: !request.exchange.isRepeatable, tcp: request.tcp, isGRPC: request.traits.isGRPC,
             grant: request.checked?.grant, isPreflight: request.isPreflight, handler: self)
         request.attempts.selected = nil

@@ -49,10 +49,12 @@ extension ClientConnection {
         var line = line
         line.id = request.id
         line.user = request.user
-        guard let client = addressBehindProxy else {
-            if isStranger { line.client = address.text }
+        guard isStranger, let host = request.client.host else { return log.begin(line, visitFields: visitFields) }
+        if request.hasHead, host == peer.socket.map({ NumericAddress($0) }) {
+            line.client = peer.text  // printed once for the connection
             return log.begin(line, visitFields: visitFields)
         }
+        let client = SocketAddress(host)
         return withUnsafeTemporaryAllocation(byteCount: 64, alignment: 1) { text in
             line.client = UnsafeRawBufferPointer(rebasing: text[..<client.writeHost(into: text)])
             return log.begin(line, visitFields: visitFields)

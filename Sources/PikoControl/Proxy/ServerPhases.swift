@@ -39,11 +39,12 @@ final class ServerPhases: RequestPhases {
     func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
         client.request.id = RequestID.read(head.fields) ?? RequestID.new(random.next(), random.next())
         recognizeMember(head, client)
-        let last = client.request.site
-        var site = site(of: RequestNames(head, isForwarded: client.request.isForwarded), last: last)
-        if ReservedPath.contains(head.pathAndQuery) { return reserved(head, site, client) }
-        site = site.part(at: head.pathAndQuery) ?? site
-        client.request.use(site)
+        client.findClient(head.fields)
+        let names = RequestNames(head, isForwarded: client.request.isForwarded)
+        let named = self.site(of: names, last: client.request.site)
+        if ReservedPath.contains(head.pathAndQuery) { return reserved(head, named, client) }
+        client.request.use(Resolution(head, at: named))
+        let site = client.request.site
         if opensTunnel(head, client) { return .tunnel }
         if head.traits.method == .connect { return .nowhere(.unsupportedMethod) }
         if site.endpoint.isEmpty { return .nowhere(site.isNamed ? .noUpstreams : .missingEndpoint) }
@@ -64,24 +65,22 @@ final class ServerPhases: RequestPhases {
         return site
     }
 
-    private func reserved(_ head: RequestHead, _ site: Site, _ client: ClientConnection) -> Destination {
+    private func reserved(_ head: RequestHead, _ named: Site, _ client: ClientConnection) -> Destination {
         let service = ReservedPath.service(head.pathAndQuery)
-        client.request.use(site.serving(service?.endpoint ?? ""))
+        let site = (node?.sites ?? Sites()).site(serving: service?.endpoint ?? "", at: named)
+        let mustBeDeclared = client.proxy.settings.tcpMustBeDeclared
+        let resolution = service.map { Resolution($0.speaks, at: site, mustBeDeclared: mustBeDeclared) }
+        client.request.use(resolution ?? Resolution(head, at: site))
         guard let server else { return .nowhere(.notFound) }
-        if let service { return connection(to: service.endpoint, service.speaks, head, client, server) }
+        if service != nil { return connection(head, client, server) }
         let isSession = ReservedPath.isNodeSession(head.pathAndQuery) && client.request.isForwarded
         return isSession ? .session : .nowhere(.notFound)
     }
 
-    private func connection(
-        to endpoint: String, _ service: ServiceProtocol, _ head: RequestHead, _ client: ClientConnection,
-        _ server: ServerLoop
-    ) -> Destination {
-        client.request.carries = service
-        client.request.filter = TunnelFilter(service, isStrict: client.proxy.settings.tcpMustBeDeclared)
+    private func connection(_ head: RequestHead, _ client: ClientConnection, _ server: ServerLoop) -> Destination {
         // Without an upgrade, a forward asks at its start whether the endpoint can be reached.
         guard WebSocketOpening.isValid(head) else {
-            return .nowhere(server.upstreams.refusal(of: service, endpoint) ?? .upgradeRequired)
+            return .nowhere(server.upstreams.refusal(of: client.request.resolution) ?? .upgradeRequired)
         }
         client.request.tcp = TCPClient(head, from: client, refusals: server.node.refusals.tcp)
         return .site
@@ -123,7 +122,7 @@ final class ServerPhases: RequestPhases {
         if node?.cluster.hasStickyAgents == true { readAgents(client, &rewrite) }
         // The node that forwarded the request has already added these.
         if !client.request.isForwarded {
-            rewrite.clientAddress = client.address.text
+            rewrite.clientAddress = client.peer.text
             rewrite.proto = client.isSecure || client.proxy.settings.clientsUseTLS ? .https : .http
             rewrite.addsForwardedHost = true
         }
@@ -150,7 +149,7 @@ final class ServerPhases: RequestPhases {
         // A token without a subject has an id.
         let user = client.user.isEmpty ? client.checked?.grant?.bearer.name ?? "" : client.user
         guard !user.isEmpty else { return }
-        let visit = Visit(user: user, endpoint: client.endpoint, address: client.clientAddress)
+        let visit = Visit(user: user, endpoint: client.endpoint, address: client.request.client.host)
         guard visit != lastVisit else { return }
         lastVisit = visit
         node?.audit.note("uses", name: visit.user, at: visit.endpoint, from: visit.address.map { "\($0)" } ?? "")
@@ -169,7 +168,7 @@ final class ServerPhases: RequestPhases {
         let owner = server.proxyGate.owner(of: client.proxy.head(of: client), refusedFor: TokenFault(text: reason))
         server.node.audit.refused(
             client.request.endpoint, reason, name: user.isEmpty ? owner : user,
-            from: client.peerAddress?.host ?? "")
+            from: client.request.client.text)
     }
 
     func loops(of endpoint: String) -> [Int] { node?.registry.loops(of: endpoint) ?? [] }

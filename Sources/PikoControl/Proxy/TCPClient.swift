@@ -28,8 +28,7 @@ final class TCPClient: Sendable {
         self.refusals = refusals
         key = WebSocketUpgrade.key(of: head)
         offersHalfClose = head.fields.value(named: "x-piko-half-close") != nil
-        // The node that forwarded the request has added the client's address.
-        address = client.proxy.settings.trustedProxies.client(of: request.isForwarded ? nil : client.peerAddress, head)
+        address = request.client.end
         localAddress = client.downstream.localAddress
         ticket = ResumptionTicket(head.fields.value(named: ResumptionTicket.field))
         holder = ListenerName.held(by: head.fields.value(named: "x-piko-listener"), endpoint: request.endpoint)
@@ -41,7 +40,7 @@ final class TCPClient: Sendable {
         self.refusals = refusals
         takesDatagrams = false
         (key, offersHalfClose, ticket, holder) = ("", true, nil, nil)
-        address = client.peerAddress.flatMap { ProxyProtocol.End($0) }
+        address = client.request.client.end
         localAddress = client.downstream.localAddress
     }
 
@@ -72,7 +71,7 @@ final class TCPClient: Sendable {
     func header(for tunnel: ServerTunnel) -> [UInt8] {
         tunnel.service.proxyProtocol.map {
             $0.header(
-                from: address, to: localAddress.flatMap { ProxyProtocol.End($0) }, isUDP: tunnel.service.speaks == .udp)
+                from: address, to: localAddress.map { ProxyProtocol.End($0) }, isUDP: tunnel.service.speaks == .udp)
         } ?? []
     }
 }
@@ -104,14 +103,14 @@ extension ServerPhases {
         let asker = client.asker
         // From now on `server.join` counts the connection for its endpoint.
         client.countClosed()
-        client.request.use(.none)
+        client.request.use(Resolution())
         client.leaveUpgraded()
         if isPlain, tunnel?.channel?.join(socket, stream) == true { return }
         if tcp.takesDatagrams, let offer = server.publicPorts.sealedAddress.flatMap(stream.offerDatagrams) {
             offer.withUnsafeBytes { _ = socket.write($0) }
         }
         server.join(
-            socket, stream, endpoint: request.endpoint, client: asker,
+            socket, stream, endpoint: request.endpoint, client: asker, from: request.client.host,
             isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
             resumables: listener == nil ? nil : tunnel?.resumables)

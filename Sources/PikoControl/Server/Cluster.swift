@@ -103,6 +103,8 @@ final class Cluster: Sendable {
     /// Whether a node says this about the endpoint.
     func has(_ endpoint: String, _ mark: EndpointMark) -> Bool { view.withLock { $0.has(endpoint, mark) } }
 
+    func remoteMarks(of endpoint: String) -> [EndpointMark] { view.withLock { $0.remoteMarks(of: endpoint) } }
+
     /// Whether another node has one of these agents.
     func has(_ agents: [AgentMark], of endpoint: String, excluding tried: [String]) -> Bool {
         view.withLock { $0.has(agents, of: endpoint, excluding: tried) }

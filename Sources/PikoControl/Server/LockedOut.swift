@@ -11,7 +11,7 @@ extension ServerLoop {
     func endRefused() {
         // Agents that came before the port asked for tokens stay connected.
         for tunnel in Array(tunnels.values) where tunnel.agent.grant != nil {
-            let agent = Asker(tunnel.agent.grant, from: tunnel.permit.location, isConnected: true)
+            let agent = Asker(tunnel.agent.grant, from: tunnel.agent.client.verified, isConnected: true)
             if let objection = access.objection(to: agent, .serve(tunnel.endpoint, tenant: tunnel.permit.tenant)) {
                 end(tunnel, objection)
             }
@@ -30,8 +30,10 @@ extension ServerLoop {
         }
         for tunnel in tunnels.values { tunnel.channel?.endRefused() }
         proxy.forEachConnection { client in
-            let purpose = Purpose.use(client.endpoint, path: client.openPath)
-            guard client.isServed, let objection = access.objection(to: client.asker, purpose) else { return }
+            guard client.isServed else { return }
+            let again = client.resolution.again(by: access.permissions.access)
+            let rule = client.upstream.isRaw ? again.ruleForAnyService : again.rule
+            guard let objection = access.objection(to: client.asker, using: again.scope, by: rule) else { return }
             // The node that the client has connected to counts it.
             if !client.isForwarded { noteEnd(objection, of: client.request.checked?.grant, \.clients) }
             client.cut()

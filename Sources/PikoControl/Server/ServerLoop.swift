@@ -238,8 +238,8 @@ final class ServerLoop: EndingLoop {
     ///   - beganAt: when the client asked for the connection, by the loop's clock.
     ///   - resumables: those of the tunnel, if the forward continues the connection on another path when this one ends.
     func join(
-        _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, isForwarded: Bool,
-        isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: UInt64,
+        _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, from host: NumericAddress?,
+        isForwarded: Bool, isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: UInt64,
         resumables: OpenConnections?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
@@ -253,7 +253,7 @@ final class ServerLoop: EndingLoop {
             counters?.connectionEnded(received: end.sent, sent: end.received)
             if end.error == .protocolViolation { node.refusals.brokenClients.add() }
             if end.error == .noMemory { proxy.noteShortage() }
-            proxy.accessLog?.end(connectionTo: endpoint, by: user, from: client.address, isUDP: isUDP, end)
+            proxy.accessLog?.end(connectionTo: endpoint, by: user, from: host, isUDP: isUDP, end)
             if let relay {
                 openConnections.remove(relay)
                 resumables?.remove(relay)
@@ -264,7 +264,7 @@ final class ServerLoop: EndingLoop {
             clientDidEnd()
         }
         guard let relay else { return }
-        let address = client.address.map { "\($0)" } ?? ""
+        let address = host.map { "\($0)" } ?? ""
         if let name = client.grant?.bearer.name, !isForwarded {
             node.audit.log.peer(.info, "connected") {
                 $0.add("name", name)
@@ -312,7 +312,7 @@ final class ServerLoop: EndingLoop {
         let (notices, key) = (node.troubles.notices, "\(tunnel.id.session)")
         if let illness = tunnel.condition.illness {
             // `piko server status agents` shows the same name and address.
-            let agent = [tunnel.agent.bearer?.name, tunnel.agent.address?.description].compactMap(\.self)
+            let agent = [tunnel.agent.bearer?.name, tunnel.agent.shownAddress].compactMap(\.self)
             let process = tunnel.agent.process.map { String($0, radix: 16) } ?? agent.last ?? ""
             let subject = [tunnel.endpoint, process, agent.joined(separator: " at ")].joined(separator: "\n")
             notices.note("ill", subject, illness, key: key, for: .infinity)
@@ -334,7 +334,7 @@ final class ServerLoop: EndingLoop {
         tunnel.onSilence = { [unowned self, id = tunnel.id] in proxy.isSilent(id) }
         if let bearer = tunnel.agent.bearer {
             remember(tunnel, isOpen: true)
-            node.audit.note("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.address?.host ?? "")
+            node.audit.note("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.client.text)
         }
         if let listener = tunnel.resumes {
             node.agents.noteBack(listener)

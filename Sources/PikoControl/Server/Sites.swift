@@ -27,6 +27,14 @@ public final class Sites: Sendable {
         return other
     }
 
+    /// The site of an endpoint that a path or a public port names exactly.
+    func site(serving endpoint: String, at named: Site = .none) -> Site {
+        table.withLock { $0.site(serving: endpoint, at: named) }
+    }
+
+    /// The routes below an endpoint or a route.
+    func routes(of endpoint: String) -> [String] { table.withLock { $0.routes(of: endpoint) } }
+
     func change(_ body: (inout SiteTable) -> Void) {
         table.withLock {
             body(&$0)
@@ -48,19 +56,20 @@ public final class Sites: Sendable {
         return passes || passedLast && !isServed(endpoint)
     }
 
-    /// The endpoint for a TLS client that wants this host, if the service has its own certificate, or may have one: for
-    /// a name of `hosts` without any certificate, only an agent can say that the node may read the requests.
-    func passedEndpoint(of host: String, isServed: (String) -> Bool, hasCertificate: (String) -> Bool) -> String? {
-        guard !table.withLock({ $0.isDomain(host) }) else { return nil }
-        let (passed, named) = table.withLock { ($0.passedEndpoint(of: host), $0.endpoint(ofConfigured: host)) }
-        if let passed { return passed }
-        guard let named, !isServed(named) else { return nil }
-        return table.withLock({ $0.passedLast(to: named) }) || !hasCertificate(host) ? named : nil
-    }
+    /// Whether the TLS clients of a site pass through to a service that has its own certificate.
+    func passesTLS(at site: Site) -> Bool { readsServerNames && table.withLock { $0.passesTLS(at: site) } }
 
-    /// Whether the host stands for a service that has its own certificate.
-    func provesItself(_ host: String) -> Bool {
-        readsServerNames && table.withLock { $0.passedEndpoint(of: host) != nil }
+    /// The site for a TLS client that wants this host, if the service has its own certificate, or may have one: for a
+    /// name of `hosts` without any certificate, only an agent can say that the node may read the requests. The name
+    /// means what it means in an HTTP request.
+    func passedSite(of host: String, isServed: (String) -> Bool, hasCertificate: (String) -> Bool) -> Site? {
+        guard !table.withLock({ $0.isDomain(host) }) else { return nil }
+        let site = Array(host.utf8).withUnsafeBytes {
+            self.site(of: RequestNames(host: $0, endpoint: nil), isServed: isServed)
+        }
+        if passesTLS(at: site) { return site }
+        guard site.isConfigured, !isServed(site.endpoint) else { return nil }
+        return table.withLock({ $0.passedLast(to: site.endpoint) }) || !hasCertificate(host) ? site : nil
     }
 
     /// Whether a name of `hosts` stands for the endpoint.

@@ -90,7 +90,7 @@ final class BalancerConnection: ConnectionHandler {
     }
 
     private func pass(_ connection: Connection, _ client: NumericAddress?) {
-        connection.nameClient(client.flatMap { SocketAddress(host: $0.description, port: 0) })
+        connection.nameClient(client.map { SocketAddress($0) })
         pass(connection)
     }
 

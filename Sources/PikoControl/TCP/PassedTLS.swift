@@ -13,12 +13,13 @@ extension ServerPhases {
             switch ServerName.read(bytes) {
             case .needsMore: return 0
             case .name(let host):
-                let endpoint = sites.passedEndpoint(
+                let site = sites.passedSite(
                     of: host, isServed: server.isServed, hasCertificate: tls.hasCertificate(for:))
-                guard let endpoint else { break }
-                let refusals = server.node.refusals.tcp
-                return client.passTLS(
-                    PlainArrival(endpoint: endpoint, carries: .tls, host: host, refusals: refusals), bytes)
+                guard let site else { break }
+                let arrival = PlainArrival(
+                    site: sites.site(serving: site.endpoint), carries: .tls, host: host,
+                    refusals: server.node.refusals.tcp)
+                return client.passTLS(arrival, bytes)
             case .none: break
             }
         }

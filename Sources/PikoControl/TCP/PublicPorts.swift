@@ -76,11 +76,13 @@ extension ServerLoop {
     }
 
     private func serve(_ connection: Connection, at port: PublicPort) {
-        let arrival = PlainArrival(endpoint: port.endpointID, carries: port.protocol, refusals: node.refusals.tcp)
-        guard port.proxyProtocol else { return proxy.connect(connection, arrival) }
-        let balancer = BalancerConnection(connection, at: port, on: self) { [unowned self] in
-            proxy.connect($0, arrival)
+        // The rules are those of the moment when the client is known.
+        let connect = { [unowned self] (client: Connection) in
+            let site = node.sites.site(serving: port.endpointID)
+            proxy.connect(client, PlainArrival(site: site, carries: port.protocol, refusals: node.refusals.tcp))
         }
+        guard port.proxyProtocol else { return connect(connection) }
+        let balancer = BalancerConnection(connection, at: port, on: self, serve: connect)
         guard mayBeBalancer(connection) else { return balancer.refuse("not a load balancer of proxy.trusted_proxies") }
         balancer.start()
     }

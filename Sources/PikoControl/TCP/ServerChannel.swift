@@ -53,8 +53,8 @@ final class ServerChannel: PacketChannelHandler {
     /// Ends the clients of public ports that may no longer use the endpoint.
     func endRefused() {
         channel?.abortClients { address, _ in
-            let isBalancer = server.proxy.settings.trustedProxies.contains(address)
-            let client = Asker(nil, from: isBalancer ? nil : NumericAddress(address), isConnected: true)
+            let from = ClientAddress(peer: address, nil, server.proxy.settings.trustedProxies)
+            let client = Asker(nil, from: from.verified, isConnected: true)
             return server.access.objection(to: client, .use(endpoint)) != nil
         }
     }

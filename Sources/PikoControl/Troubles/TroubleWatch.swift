@@ -99,6 +99,8 @@ final class TroubleWatch {
         own.older = older(now)
         own.certificates = node.endingCertificates(now)
         own.notices = node.troubles.notices.current
+        // Not among the notices, whose number is limited.
+        if node.configuration.hasOpenUpstreamPort { own.notices.append(.init("open upstream", "", "", since: started)) }
         own.tokens = tokens.ending
         own.agentKeys = node.tokens.signing.fingerprints
         own.lost = overview.gone.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.suffix(100).map {

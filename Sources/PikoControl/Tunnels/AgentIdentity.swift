@@ -7,7 +7,13 @@ import PikoEngine
 
 /// An agent as its request introduces it.
 struct AgentIdentity: Sendable {
+    /// The peer of its connection, which may be a load balancer. The records of devices and the search for lost agents
+    /// compare it, so it must not change with `proxy.trusted_proxies`.
     var address: SocketAddress?
+    /// Where the agent is: for rules, logs and status pages.
+    var client = ClientAddress.unknown
+    /// With the port, unless a load balancer is in between.
+    var shownAddress: String? { client.host == nil ? nil : client.textWithPort }
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
     /// What its token or login permits; nil if the port asks for none.
@@ -38,11 +44,12 @@ struct AgentIdentity: Sendable {
     init() {}
 
     /// - Parameter fields: those of the agent's request, which has `User-Agent: piko/VERSION`.
-    init(_ fields: HeadFields, _ grant: TokenGrant?, from address: SocketAddress?) {
+    init(_ fields: HeadFields, _ grant: TokenGrant?, from address: SocketAddress?, client: ClientAddress = .unknown) {
         func text(_ name: StaticString) -> String? {
             fields.value(named: name).map { String(decoding: $0.prefix(4096), as: UTF8.self) }
         }
         self.address = address
+        self.client = client
         self.grant = grant
         if let name = fields.value(named: "user-agent"), name.starts(with: "piko/".utf8) {
             version = String(decoding: name.dropFirst(5).prefix(32), as: UTF8.self)
@@ -62,7 +69,7 @@ struct AgentIdentity: Sendable {
     /// `endpoint`: nil if the request names none.
     func add(to line: inout LogLine, _ endpoint: String?) {
         if let endpoint { line.add("endpoint_id", endpoint) }
-        if let address { line.add("peer", address.description) }
+        if let shownAddress { line.add("peer", shownAddress) }
         if !version.isEmpty { line.add("version", version) }
         if let bearer {
             line.add("name", bearer.name)

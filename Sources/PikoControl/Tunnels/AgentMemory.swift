@@ -138,7 +138,7 @@ final class AgentMemory: Sendable {
     /// Another agent that serves the same clients; nil if this node knows none. UDP agents share with UDP agents only.
     func other(than agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> Other? {
         if let other = others(than: agent, endpoint, on: node).first(where: { $0.agent.isUDP == agent.isUDP })?.agent {
-            return Other(address: other.tenant == agent.tenant ? other.address?.host : nil)
+            return Other(address: other.tenant == agent.tenant ? other.client.host?.description : nil)
         }
         let isElsewhere = isServedElsewhere(endpoint, besides: agent, on: node)
         return isElsewhere && node.cluster.has(endpoint, .speaks(.udp)) == agent.isUDP ? Other() : nil
@@ -161,7 +161,7 @@ final class AgentMemory: Sendable {
 
     /// The address of another machine with the name of the same device; nil: there is none.
     func copy(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> String? {
-        copies(of: agent, endpoint, on: node).first.map { $0.agent.address?.description ?? "" }
+        copies(of: agent, endpoint, on: node).first.map { $0.agent.client.textWithPort }
     }
 
     /// Asks all nodes whether the endpoint's agents are still there, and forgets what those of this node have answered.

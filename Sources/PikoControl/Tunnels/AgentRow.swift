@@ -52,7 +52,7 @@ struct AgentRow: Decodable, Sendable {
 
     init(_ tunnel: ServerTunnel, node: String) {
         endpoint = tunnel.endpoint
-        addr = tunnel.agent.address?.description
+        addr = tunnel.agent.shownAddress
         version = tunnel.agent.version
         since = Self.text(tunnel.connectedAt)
         requests = tunnel.requests

@@ -28,8 +28,6 @@ struct AnnouncedService {
 struct TunnelPermit {
     /// The tenant that permitted the endpoint; nil if the node had no tenants.
     var tenant: String?
-    /// Where the agent is, for the rules of `serve`; nil if unknown.
-    var location: NumericAddress?
     /// The clients that may use the service, of those whom the rules of this node admit; nil: all of them.
     var allowed: AllowedClients?
 }
@@ -73,7 +71,7 @@ final class ServerTunnel: TunnelSessionHandler {
     /// For logs and the status page.
     var agent = AgentIdentity()
     /// The agent's address as text, which each request needs.
-    private(set) lazy var address = agent.address?.description
+    private(set) lazy var address = agent.shownAddress
     /// Seconds since 1970.
     let connectedAt = TokenClock.now
     /// Number of requests and TCP connections so far.
@@ -207,7 +205,9 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     private func open() {
-        registry.open(id, endpoint: endpoint, service: service.speaks, agent: service.mark, isIll: condition.isIll)
+        registry.open(
+            id, endpoint: endpoint, service: service.speaks, agent: service.mark, claim: agent.claim(to: endpoint),
+            isIll: condition.isIll)
     }
 
     /// Milliseconds for a silent agent to answer after another process has come from its address.

@@ -71,10 +71,11 @@ public final class TunnelRegistry: Sendable {
 
     /// Lists the tunnel, so that it can be selected.
     public func open(
-        _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil, isIll: Bool = false
+        _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil,
+        claim: EndpointMark? = nil, isIll: Bool = false
     ) {
         change { state in
-            state.table.add(id, endpoint: endpoint, service: service, agent: agent)
+            state.table.add(id, endpoint: endpoint, service: service, agent: agent, claim: claim)
             if isIll { _ = state.table.set(id, isIll: true) }
             return endpoint
         }

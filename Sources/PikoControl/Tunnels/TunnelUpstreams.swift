@@ -127,8 +127,8 @@ final class TunnelUpstreams: UpstreamProvider {
 
     /// Why a client of TCP or UDP could not connect to the endpoint now; nil if it probably can. Opens no stream. What
     /// another node's agents serve is not known here.
-    func refusal(of service: ServiceProtocol, _ endpoint: String) -> ProxyError? {
-        let filter = TunnelFilter(service, isStrict: server.proxy.settings.tcpMustBeDeclared)
+    func refusal(of resolution: Resolution) -> ProxyError? {
+        let (filter, endpoint) = (resolution.filter, resolution.site.endpoint)
         if hasOtherNode(for: endpoint) { return nil }
         return node.registry.count(endpoint: endpoint) > 0 ? misfit(filter, endpoint) : .noUpstreams
     }

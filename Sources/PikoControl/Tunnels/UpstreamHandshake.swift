@@ -38,6 +38,9 @@ final class UpstreamHandshake: ConnectionHandler {
     private var connection: Connection?
     private var isOver = false
     private var isAccepted = false
+    /// Where the agent is. Within a shared connection, no load balancer has seen the head, so the agent could forge it.
+    private lazy var client =
+        shared?.agent.client ?? ClientAddress(peer: peer, head.fields, server.proxy.settings.trustedProxies)
 
     private init(server: ServerLoop, tunnelID: TunnelID?, grant: TokenGrant?, within shared: SharedConnection? = nil) {
         self.server = server
@@ -111,7 +114,7 @@ final class UpstreamHandshake: ConnectionHandler {
         case .failure(let refusal):
             if let rivals = refusal.rivals {
                 if awaits(rivals) { return 0 }
-                naming.report(rivals, connection.peerAddress)
+                naming.report(rivals, client)
                 if rivals.sharesName {
                     sharesName = true
                     return didReadHead(connection, bytes, count)
@@ -227,8 +230,8 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         var agent = agent
         agent.device = nil  // all others of the endpoint stand in the way, not only copies of the device
-        if let endpoint, server.node.agents.refuseToShare(endpoint, with: agent, on: server.node) {
-            let rivals = DeviceNaming.Rivals(agent: agent, endpoint: endpoint)
+        if let endpoint, let taken = server.node.conflict(of: agent, at: endpoint) {
+            let rivals = DeviceNaming.Rivals(agent: agent, endpoint: taken)
             return .failure(Refusal(status: 423, text: "another agent serves this endpoint", rivals: rivals))
         }
         guard server.isDraining else {
@@ -238,7 +241,7 @@ final class UpstreamHandshake: ConnectionHandler {
         return .failure(Refusal(status: 503, text: "node is shutting down"))
     }
 
-    private var agent: AgentIdentity { AgentIdentity(head.fields, grant, from: peer) }
+    private var agent: AgentIdentity { AgentIdentity(head.fields, grant, from: peer, client: client) }
 
     private var peer: SocketAddress? { shared?.agent.address ?? connection?.peerAddress }
 
@@ -264,7 +267,7 @@ final class UpstreamHandshake: ConnectionHandler {
     }
 
     private func objection(to purpose: Purpose) -> Objection? {
-        var asker = Asker(grant, from: location)
+        var asker = Asker(grant, from: client.verified)
         asker.names = grant.map { naming.present($0.bearer).names }
         return server.access.objection(to: asker, purpose)
     }
@@ -281,11 +284,6 @@ final class UpstreamHandshake: ConnectionHandler {
         let others = names.isEmpty ? "" : ", only \(names.joined(separator: ", "))"
         let reason = "\(identity.account) cannot serve \(endpoint ?? "")\(others): ask the people who run \(host)"
         return Refusal(status: 403, text: "not allowed", reason: reason)
-    }
-
-    /// Where the agent is, also behind a load balancer; nil if that is unknown.
-    private var location: NumericAddress? {
-        AgentRequest.location(head, from: peer.flatMap { NumericAddress($0) }, server.proxy.settings.trustedProxies)
     }
 
     /// Whom the agent lets in, of those whom this node's rules admit; nil: all of them.
@@ -449,7 +447,7 @@ final class UpstreamHandshake: ConnectionHandler {
             server.node.registry.leave(tunnelID)
             server.upstreamLog.warn("upstream not accepted") {
                 $0.add("endpoint_id", endpoint)
-                $0.add("peer", agent.address?.description ?? "")
+                $0.add("peer", agent.client.textWithPort)
                 $0.add("error", error.description)
             }
         }
@@ -461,7 +459,7 @@ final class UpstreamHandshake: ConnectionHandler {
     }
 
     private func readRules(of tunnel: ServerTunnel) {
-        tunnel.permit = TunnelPermit(tenant: tenantID, location: location, allowed: allowed)
+        tunnel.permit = TunnelPermit(tenant: tenantID, allowed: allowed)
     }
 
     private func readService(of tunnel: ServerTunnel) {
@@ -533,7 +531,7 @@ final class UpstreamHandshake: ConnectionHandler {
             let owner = server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: reason))
             server.node.audit.refused(
                 AgentRequest.endpoint(head.pathAndQuery) ?? "", reason, name: grant?.bearer.name ?? owner,
-                from: agent.address?.description ?? "")
+                from: agent.client.textWithPort)
         }
         var response = ErrorResponse(status, text)
         if let reason { response.json = JSONValue.object([("error", .text(reason))]).text }

@@ -7,13 +7,16 @@ public struct Visit {
     public let head: RequestHead
     public let site: Site
     public let isTCP: Bool
-    /// nil if it is unknown, or if it does not matter.
+    /// nil if it is unknown.
     public let address: NumericAddress?
+    /// The name that a token must permit.
+    let scope: String
 
-    public init(_ head: RequestHead, at site: Site, isTCP: Bool = false, from address: NumericAddress? = nil) {
+    public init(_ head: RequestHead, _ resolution: Resolution, from address: NumericAddress? = nil) {
         self.head = head
-        self.site = site
-        self.isTCP = isTCP
+        site = resolution.site
+        isTCP = resolution.speaks != .http
+        scope = resolution.scope
         self.address = address
     }
 
@@ -29,15 +32,13 @@ public enum AccessAnswer {
     /// A browser asks whether a page may send a request (CORS). The service answers.
     case passPreflight
     case refuse(AccessRefusal)
-
-    public var isRefusal: Bool { if case .refuse = self { true } else { false } }
 }
 
 /// Decides about one request. Ask in this order: `answer`, `answer(toLogin:)`, `answer(toToken:)`.
 public struct AccessDecision<Excluded: Exclusions> {
     private let visit: Visit
     /// The one for the endpoint; nil if there is none.
-    private let rule: AccessRules.Rule?
+    public let rule: AccessRules.Rule?
     private let exclusions: Excluded
     /// In seconds since 1970.
     private let now: Double
@@ -51,7 +52,7 @@ public struct AccessDecision<Excluded: Exclusions> {
 
     private func objection(to grant: TokenGrant?) -> Objection? {
         Permissions.objection(
-            to: Asker(grant, from: visit.address), using: visit.endpoint, by: rule, exclusions, now: now)
+            to: Asker(grant, from: visit.address), using: visit.scope, by: rule, exclusions, now: now)
     }
 
     /// The answer whoever is asking; nil: it depends on that.
@@ -63,17 +64,6 @@ public struct AccessDecision<Excluded: Exclusions> {
         case .otherNetwork: .refuse(.otherNetwork)
         default: .refuse(.closed)
         }
-    }
-
-    /// The path, if a rule opens this part of the endpoint. It matters only if the other rules refuse the request.
-    public func openPath(by rules: AccessRules) -> PlainPath? {
-        // Some services believe these fields instead of the path.
-        let fields = visit.head.fields
-        guard rules.openParts, !visit.isTCP, fields.value(named: "x-original-url") == nil,
-            fields.value(named: "x-rewrite-url") == nil, let path = PlainPath(visit.head.pathAndQuery),
-            rules.opens(path, of: visit.endpoint, to: visit.address)
-        else { return nil }
-        return path
     }
 
     /// Whether a login can let the request in. It does not let pages of other hosts act: if such a request has a token,

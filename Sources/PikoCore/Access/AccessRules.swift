@@ -13,10 +13,13 @@ struct RuleScope {
         let name = text.prefix { $0 != "/" }
         part = String(text.dropFirst(name.count + 1))
         let isPart = name.count < text.count
-        guard let endpoints = EndpointPattern(name.lowercased()),
-            !isPart || !part.isEmpty && part.last != "/" && !part.contains("*") && PlainPath("/\(part)".utf8) != nil
-        else { return nil }
+        guard let endpoints = EndpointPattern(name.lowercased()), !isPart || Self.isPath(part) else { return nil }
         self.endpoints = endpoints
+    }
+
+    private static func isPath(_ part: String) -> Bool {
+        !part.isEmpty && part.last != "/" && !part.contains("*") && part.utf8.allSatisfy(PlainPath.isLiteral)
+            && Array("/\(part)".utf8).withUnsafeBytes { PlainPath($0) != nil }
     }
 
     /// Whether the rule decides about a part; empty: about whole endpoints.
@@ -25,20 +28,17 @@ struct RuleScope {
     }
 
     /// Whether this scope has everything that the other one has.
-    func covers(_ other: Self) -> Bool {
-        endpoints.covers(other.endpoints)
-            && (part.isEmpty || PlainPath("/\(other.part)".utf8)?.isWithin(part) ?? false)
-    }
+    func covers(_ other: Self) -> Bool { endpoints.covers(other.endpoints) && has(other.part) }
 }
 
 /// The rules of a server. The first one whose endpoints fit decides; an endpoint that no rule fits is closed.
 public struct AccessRules: Sendable {
-    /// One rule.
+    /// One rule, or several that all apply.
     public final class Rule: Sendable {
         fileprivate let scopes: [RuleScope]
-        private let admitted: [Admitted]
-        /// nil if clients may be anywhere.
-        private let networks: TrustedProxies?
+        /// `allow` and `networks` of each rule. The second is empty if clients may be anywhere.
+        private let admitted: [[Admitted]]
+        private let networks: [TrustedProxies]
         /// Browsers may ask for permission first, without a login.
         public let takesPreflight: Bool
         public let admitsEveryone: Bool
@@ -46,28 +46,46 @@ public struct AccessRules: Sendable {
         /// Whether some people may use the endpoints after a login.
         public let admitsPeople: Bool
 
-        fileprivate init(_ rule: AccessRule) {
-            scopes = rule.endpoints.compactMap { RuleScope($0) }
-            admitted = rule.allow.compactMap { Admitted($0) }
-            networks = rule.networks.isEmpty ? nil : TrustedProxies(rule.networks)
-            takesPreflight = rule.preflight
-            admitsEveryone = admitted.contains(.everyone)
-            admitsTokens = admitted.contains(.token)
-            admitsPeople = admitted.contains { $0.isPerson }
+        fileprivate convenience init(_ rule: AccessRule) {
+            self.init(
+                rule.endpoints.compactMap { RuleScope($0) }, [rule.allow.compactMap { Admitted($0) }],
+                rule.networks.isEmpty ? [] : [TrustedProxies(rule.networks)], takesPreflight: rule.preflight)
+        }
+
+        private init(
+            _ scopes: [RuleScope], _ admitted: [[Admitted]], _ networks: [TrustedProxies], takesPreflight: Bool
+        ) {
+            (self.scopes, self.admitted, self.networks) = (scopes, admitted, networks)
+            self.takesPreflight = takesPreflight
+            let closed = admitted.filter { !$0.contains(.everyone) }
+            let deciding = closed.isEmpty ? admitted : closed
+            admitsEveryone = closed.isEmpty
+            admitsTokens = deciding.allSatisfy { $0.contains(.token) }
+            admitsPeople = deciding.allSatisfy { $0.contains(where: \.isPerson) }
+        }
+
+        /// The rule that admits those whom both admit.
+        func and(_ other: Rule?) -> Rule {
+            guard let other, other !== self else { return self }
+            return Rule(
+                [], admitted + other.admitted, networks + other.networks,
+                takesPreflight: [self, other].allSatisfy { $0.takesPreflight || $0.admitsEveryone })
         }
 
         /// - Parameter grant: a token or a login that counts.
-        func admits(_ grant: TokenGrant) -> Bool { admitted.admit(grant) }
+        func admits(_ grant: TokenGrant) -> Bool { admitted.allSatisfy { $0.admit(grant) } }
 
         /// Whether clients may be anywhere.
-        public var admitsEveryNetwork: Bool { networks == nil }
-        public func admits(_ address: NumericAddress) -> Bool { networks?.contains(address) ?? true }
+        public var admitsEveryNetwork: Bool { networks.isEmpty }
+        public func admits(_ address: NumericAddress) -> Bool { networks.allSatisfy { $0.contains(address) } }
+
+        /// Whether it refuses no client.
+        var admitsAll: Bool { admitsEveryone && admitsEveryNetwork }
     }
 
     private let rules: PatternIndex<Rule>
-    /// Whether a rule opens parts of endpoints, and whether it does so for certain networks.
-    public let openParts: Bool
-    public let openPartsToNetworks: Bool
+    /// false: `access` is not set, and one rule stands for `proxy.auth`.
+    private(set) var isConfigured = true
     /// The groups that rules name.
     private let groups: Set<String>
     /// Differs if rules name other groups.
@@ -78,9 +96,6 @@ public struct AccessRules: Sendable {
     /// - Parameter others: rules for something else, whose groups matter, too.
     public init(_ rules: [AccessRule], besides others: [AccessRule] = []) {
         self.rules = PatternIndex(rules.map { Rule($0) }) { $0.scopes.map(\.endpoints) }
-        let openings = self.rules.all.filter { $0.scopes.contains { !$0.part.isEmpty } }
-        openParts = !openings.isEmpty
-        openPartsToNetworks = openings.contains { !$0.admitsEveryNetwork }
         id = rules.hashValue
         let admitted = (rules + others).flatMap { $0.allow.compactMap { Admitted($0) } }
         var groups: Set<String> = []
@@ -90,6 +105,17 @@ public struct AccessRules: Sendable {
         mark = groups.sorted().joined(separator: "\n").utf8.reduce(2_166_136_261) { ($0 ^ UInt32($1)) &* 16_777_619 }
     }
 
+    /// The rules for clients: `access`, or without it `proxy.auth` for all endpoints.
+    public init(forClientsOf server: ServerConfiguration) {
+        var all = AccessRule()
+        all.endpoints = ["*"]
+        all.allow = [server.proxy.auth.isEnabled ? "token" : "everyone"]
+        self.init(server.access.isEmpty ? [all] : server.access, besides: server.serve + [server.admin.rule])
+        isConfigured = !server.access.isEmpty
+    }
+
+    var firstRule: Rule? { rules.all.first }
+
     /// Whether any rule names a group.
     public var nameGroups: Bool { !groups.isEmpty }
 
@@ -98,9 +124,21 @@ public struct AccessRules: Sendable {
 
     /// The rule that decides about an endpoint; nil if the endpoint is closed. The case of names does not matter: the
     /// host name of an endpoint has none.
-    public func rule(for endpoint: String) -> Rule? {
-        let (name, part) = (EndpointName.whole(endpoint).lowercased(), EndpointName.part(endpoint))
-        return rules.candidates(for: name).first { $0.scopes.contains { $0.endpoints.matches(name) && $0.has(part) } }
+    public func rule(for endpoint: String) -> Rule? { EndpointRules(for: endpoint, by: self).rule }
+
+    /// Visits the scopes for an endpoint or any path of it in their order, until `visit` returns false.
+    func forEachScope(of endpoint: String, _ visit: (RuleScope, Rule) -> Bool) {
+        let name = EndpointName.whole(endpoint).lowercased()
+        for rule in rules.candidates(for: name) {
+            // A rule that also names the whole endpoint needs none of its paths.
+            if let whole = rule.scopes.first(where: { $0.part.isEmpty && $0.endpoints.matches(name) }) {
+                guard visit(whole, rule) else { return }
+                continue
+            }
+            for scope in rule.scopes where scope.endpoints.matches(name) {
+                guard visit(scope, rule) else { return }
+            }
+        }
     }
 
     /// The endpoints of the rules that admit somebody. An earlier rule can refuse some of them.
@@ -110,22 +148,6 @@ public struct AccessRules: Sendable {
 
     /// Whether the rules name all groups of a list.
     public func know(_ group: String) -> Bool { groups.contains(group) }
-
-    /// Whether a rule opens the path to everybody, although the rest of the endpoint may be closed.
-    /// - Parameter address: nil if unknown.
-    public func opens(_ path: PlainPath, of endpoint: String, to address: NumericAddress?) -> Bool {
-        let (name, part) = (EndpointName.whole(endpoint).lowercased(), EndpointName.part(endpoint))
-        for rule in rules.candidates(for: name) {
-            let scopes = rule.scopes.filter { $0.endpoints.matches(name) }
-            let isHere = rule.admitsEveryNetwork || address.map(rule.admits) ?? false
-            if rule.admitsEveryone, isHere, scopes.contains(where: { !$0.part.isEmpty && path.isWithin($0.part) }) {
-                return true
-            }
-            // This one decides about everything else.
-            if scopes.contains(where: { $0.has(part) }) { return false }
-        }
-        return false
-    }
 
     /// The indices of the rules that never decide, because earlier ones fit all of their endpoints.
     static func unreached(_ rules: [AccessRule]) -> [Int] {

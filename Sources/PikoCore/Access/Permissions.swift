@@ -4,9 +4,8 @@
 
 /// What somebody wants to do.
 public enum Purpose: Equatable, Sendable {
-    /// Send requests to an endpoint, or connect to it.
-    /// - path: that of the request, if only a part of the endpoint is open to it.
-    case use(String, path: PlainPath? = nil)
+    /// Connect to an endpoint with TCP, TLS or UDP. The rule for an HTTP request is in its Resolution.
+    case use(String)
     /// Serve an endpoint. nil: open a connection for tunnels, each of which is checked by itself.
     /// - tenant: the one whose keys have verified the token; nil if the server has no tenants.
     case serve(String?, tenant: String?)
@@ -73,20 +72,16 @@ public struct Permissions: Sendable {
     public let access: AccessRules
     private let serve: AccessRules
     private let operate: AccessRules
-    private let tenants: [TenantConfiguration]
+    private let tenants: TenantNames
     /// Whether agents and operators need a token or a login.
     private let asksAgents: Bool
     private let asksOperators: Bool
 
     public init(_ server: ServerConfiguration) {
-        var all = AccessRule()
-        all.endpoints = ["*"]
-        all.allow = [server.proxy.auth.isEnabled ? "token" : "everyone"]
-        let others = server.serve + [server.admin.rule]
-        access = AccessRules(server.access.isEmpty ? [all] : server.access, besides: others)
+        access = AccessRules(forClientsOf: server)
         serve = AccessRules(server.serve)
         operate = AccessRules([server.admin.rule])
-        tenants = server.upstream.tenants
+        tenants = TenantNames(server.upstream.tenants)
         asksAgents = server.upstream.auth.isEnabled || !tenants.isEmpty
         asksOperators = server.admin.isProtected
     }
@@ -124,9 +119,9 @@ public struct Permissions: Sendable {
         throws(Objection)
     {
         switch purpose {
-        case .use(let endpoint, let path):
-            if let path, access.opens(path, of: endpoint, to: asker.address) { return }
-            try Self.check(asker, using: endpoint, by: access.rule(for: endpoint), exclusions, now)
+        case .use(let endpoint):
+            let rule = EndpointRules(for: endpoint, by: access).rulingWithoutPath.rule
+            try Self.check(asker, using: endpoint, by: rule, exclusions, now)
         case .serve(let endpoint, let tenant):
             guard asksAgents else { return }
             let grant = try Self.identify(asker, exclusions, now)
@@ -136,7 +131,7 @@ public struct Permissions: Sendable {
             }
             // Agents that came before there were tenants stay connected.
             let isEarlier = asker.isConnected && tenant == nil
-            let isOfTenant = tenants.isEmpty || isEarlier || tenants.permit(endpoint, to: (tenant ?? "").utf8)
+            let isOfTenant = tenants.isEmpty || isEarlier || tenants.permit(endpoint, to: tenant ?? "")
             guard isOfTenant, endpoint.map(grant.permits) ?? true else { throw .otherToken }
         case .operate:
             guard asksOperators else { return }

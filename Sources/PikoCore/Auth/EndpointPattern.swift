@@ -16,6 +16,9 @@ public struct EndpointPattern: Sendable, Equatable {
         text.last == "*" ? endpoint.hasPrefix(text.dropLast()) : endpoint == text
     }
 
+    /// Whether it names one endpoint.
+    var isExact: Bool { text.last != "*" }
+
     /// The texts of all patterns that cover this one.
     var coveringTexts: [String] { [text] + text.indices.map { text[..<$0] + "*" } }
 

@@ -5,6 +5,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
     public enum Kind: Sendable {
         case emptyFile, unexpandedVariable, unsetVariable, signedDefault, strayCharacter, knownSecret, shortSecret
         case openTenant, unreachedRule, plainLogin, closedPort, hostWithoutTLS
+        case overlappingTenants, openUpstreamPort
 
         /// The message of the log line.
         public var title: StaticString {
@@ -17,6 +18,8 @@ public struct ConfigurationWarning: Equatable, Sendable {
             case .knownSecret: "secret that everybody knows"
             case .shortSecret: "secret is short"
             case .openTenant: "tenant without endpoints"
+            case .overlappingTenants: "tenants overlap"
+            case .openUpstreamPort: "agents need no token"
             case .unreachedRule: "rule that never decides"
             case .plainLogin: "login without TLS"
             case .closedPort: "port that nobody can use"
@@ -58,14 +61,35 @@ extension ServerConfiguration {
                 ConfigurationWarning(
                     .openTenant,
                     "upstream.tenants: agents of \(Self.first(of: open)) can serve every endpoint; add such as "
-                        + "endpoints: [\"acme-*\"], or [\"*\"] for all"))
+                        + "endpoints: [\"acme-*\"], or [\"*\"] for all that no other tenant names"))
         }
         let rules = AccessRules(access)
         let closed = ports.enumerated().compactMap { index, port in
             let objection = objectionToStrangers(at: port.endpointID, by: rules)
             return objection.map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
         }
-        return warnings + warningsOfAccess + closed + warningsOfHosts
+        return warnings + warningsOfAgents + warningsOfAccess + closed + warningsOfHosts
+    }
+
+    /// Whether agents need no token, although the server is meant for the public or protects its endpoints. Behind an
+    /// ingress, the machine's own addresses say nothing about who reaches the port.
+    public var hasOpenUpstreamPort: Bool {
+        let asksAgents = upstream.auth.isEnabled || !upstream.tenants.isEmpty || !upstream.tls.clientCAs.isEmpty
+        guard !asksAgents, !lacksAgentSecret else { return false }
+        return proxy.auth.isEnabled || login.isEnabled || proxy.publicURL != nil || !proxy.trustedProxies.isEmpty
+            || access.contains { !$0.opens }
+    }
+
+    private var warningsOfAgents: [ConfigurationWarning] {
+        let overlaps = TenantNames(upstream.tenants).overlaps
+        let more = overlaps.count > 4 ? ["\(overlaps.count - 4) more"] : []
+        let text = (overlaps.prefix(4) + more).joined(separator: "; ")
+        let open = """
+            upstream.auth: everybody who reaches the upstream port can serve any endpoint; set a key there, other \
+            than that of proxy.auth
+            """
+        return (overlaps.isEmpty ? [] : [ConfigurationWarning(.overlappingTenants, "upstream.tenants: \(text)")])
+            + (hasOpenUpstreamPort ? [ConfigurationWarning(.openUpstreamPort, open)] : [])
     }
 
     /// The first eight names and the number of the others, so that the log line stays short.

@@ -108,24 +108,6 @@ public struct TenantConfiguration: Equatable, Sendable {
     public var endpoints: [String] = []
 
     public init() {}
-
-    /// Whether the tenant's agents may serve an endpoint.
-    public func permits(_ endpoint: String) -> Bool {
-        if endpoints.isEmpty { return true }
-        let names = [endpoint, EndpointName.whole(endpoint)]
-        return endpoints.compactMap { EndpointPattern($0) }.contains { names.contains(where: $0.matches) }
-    }
-}
-
-extension [TenantConfiguration] {
-    /// Whether the agents of a tenant may serve an endpoint.
-    /// - Parameters:
-    ///   - endpoint: nil to ask only whether the tenant exists.
-    ///   - id: the bytes of the tenant's id.
-    public func permit(_ endpoint: String?, to id: some Collection<UInt8>) -> Bool {
-        guard let tenant = first(where: { id.elementsEqual($0.id.utf8) }) else { return false }
-        return endpoint.map(tenant.permits) ?? true
-    }
 }
 
 /// `admin.*`.

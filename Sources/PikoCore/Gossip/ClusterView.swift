@@ -103,7 +103,7 @@ public struct ClusterView: Sendable {
         switch mark {
         case .ill: illCount += change
         case .agent: stickyCount += change
-        case .speaks: break
+        case .speaks, .exclusive, .route: break
         }
     }
 
@@ -141,6 +141,11 @@ public struct ClusterView: Sendable {
     /// Whether a node says this about the endpoint.
     public func has(_ endpoint: String, _ mark: EndpointMark) -> Bool {
         holders[endpoint]?.contains { has($0, endpoint, mark) } ?? false
+    }
+
+    /// What the other active nodes say about the endpoint.
+    public func remoteMarks(of endpoint: String) -> [EndpointMark] {
+        (holders[endpoint] ?? []).filter { weight($0, endpoint) > 0 }.flatMap { known[$0]?.marks[endpoint] ?? [] }
     }
 
     private func has(_ id: String, _ endpoint: String, _ mark: EndpointMark) -> Bool {

@@ -1,77 +1,102 @@
 // SPDX-License-Identifier: MIT
-// Numeric IPv4 and IPv6 addresses as bytes, and blocks of them (CIDR, RFC 4632). Pure. Used for rules about addresses;
-// the engine has its own type for sockets.
+// Numeric IPv4 and IPv6 addresses, and blocks of them (CIDR, RFC 4632). Pure; parsing and comparing need no allocation.
+// Used for rules about addresses; the engine has its own type for sockets.
 
-/// An address of 4 or 16 bytes. An IPv4-mapped IPv6 address is converted to the IPv4 address.
+/// An address of 4 or 16 bytes. An IPv4-mapped IPv6 address is the IPv4 address.
 public struct NumericAddress: Hashable, Sendable, CustomStringConvertible {
-    /// In network order.
-    public let bytes: [UInt8]
+    /// The two halves of the IPv6 form.
+    public let high: UInt64
+    public let low: UInt64
+
+    private static let mapped: UInt64 = 0xFFFF << 32
+
+    public init(high: UInt64, low: UInt64) { (self.high, self.low) = (high, low) }
 
     /// - Parameter bytes: 4 or 16 in network order.
     init(bytes: some Collection<UInt8>) {
-        let isMapped = bytes.count == 16 && bytes.prefix(12).elementsEqual([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF])
-        self.bytes = Array(isMapped ? bytes.suffix(4) : bytes.suffix(16))
+        let last = bytes.suffix(8).reduce(0) { $0 << 8 | UInt64($1) }
+        let first = bytes.dropLast(8).reduce(0) { $0 << 8 | UInt64($1) }
+        self.init(high: first, low: bytes.count == 4 ? Self.mapped | last : last)
     }
 
     /// Returns nil unless the text is a numeric address without brackets and zone.
     public init?(_ text: some StringProtocol) {
-        let text = String(text)
-        guard let bytes = Self.version4(text) ?? Self.version6(text) else { return nil }
-        self.init(bytes: bytes)
+        var text = String(text)
+        guard let address = text.withUTF8({ Self(text: UnsafeRawBufferPointer($0)) }) else { return nil }
+        self = address
     }
 
-    /// The address without brackets. IPv6 addresses are written in full, without leading zeros in the groups.
-    public var description: String {
-        if bytes.count == 4 { return bytes.map(String.init).joined(separator: ".") }
-        return stride(from: 0, to: bytes.count, by: 2)
-            .map { String(UInt16(bytes[$0]) << 8 | UInt16(bytes[$0 + 1]), radix: 16) }.joined(separator: ":")
-    }
-
-    public var isLoopback: Bool { bytes.count == 4 ? bytes[0] == 127 : bytes == [UInt8](repeating: 0, count: 15) + [1] }
-
-    private static func version4(_ text: String) -> [UInt8]? {
-        let parts = text.split(separator: ".", omittingEmptySubsequences: false)
-        guard parts.count == 4,
-            parts.allSatisfy({ (1...3).contains($0.utf8.count) && $0.utf8.allSatisfy { $0 >= 0x30 && $0 <= 0x39 } })
-        else {
+    init?(text: UnsafeRawBufferPointer) {
+        if let value = Self.version4(text[...]) {
+            self.init(high: 0, low: Self.mapped | value)
+        } else if let value = Self.version6(text[...]) {
+            self.init(high: UInt64(value >> 64), low: UInt64(truncatingIfNeeded: value))
+        } else {
             return nil
         }
-        let bytes = parts.compactMap { UInt8($0) }
-        return bytes.count == 4 ? bytes : nil
     }
 
-    private static func version6(_ text: String) -> [UInt8]? {
-        var halves: [[UInt8]] = []
-        var rest = text[...]
-        // At most one "::".
-        if let gap = text.indices.first(where: { text[$0...].hasPrefix("::") }) {
-            guard let front = groups(text[..<gap]) else { return nil }
-            halves.append(front)
-            rest = text[text.index(gap, offsetBy: 2)...]
+    public var isIPv4: Bool { high == 0 && low >> 32 == 0xFFFF }
+
+    /// In network order.
+    public var bytes: [UInt8] {
+        (isIPv4 ? 12..<16 : 0..<16).map { UInt8(truncatingIfNeeded: value >> (120 - 8 * $0)) }
+    }
+
+    fileprivate var value: UInt128 { UInt128(high) << 64 | UInt128(low) }
+
+    /// The address without brackets, in the canonical form (RFC 5952 4), as the system prints it.
+    public var description: String {
+        if isIPv4 { return bytes.map(String.init).joined(separator: ".") }
+        let groups = (0..<8).map { String(UInt16(truncatingIfNeeded: value >> (112 - 16 * $0)), radix: 16) }
+        var gap = 0..<0
+        for start in groups.indices {
+            let zeros = groups[start...].prefix { $0 == "0" }.count
+            if zeros > max(gap.count, 1) { gap = start..<(start + zeros) }
         }
-        guard let back = groups(rest) else { return nil }
-        halves.append(back)
-        let count = halves.reduce(0) { $0 + $1.count }
-        if halves.count == 1 { return count == 16 ? back : nil }
-        return count <= 14 ? halves[0] + [UInt8](repeating: 0, count: 16 - count) + back : nil
+        if gap.isEmpty { return groups.joined(separator: ":") }
+        let sides = [groups[..<gap.lowerBound], groups[gap.upperBound...]]
+        return sides.map { $0.joined(separator: ":") }.joined(separator: "::")
     }
 
-    private static func groups(_ text: Substring) -> [UInt8]? {
-        guard !text.isEmpty else { return [] }
-        let parts = text.split(separator: ":", omittingEmptySubsequences: false)
-        var bytes: [UInt8] = []
-        for (index, part) in parts.enumerated() {
-            if index == parts.count - 1, let last = version4(String(part)) {
-                bytes += last
+    public var isLoopback: Bool { isIPv4 ? low >> 24 & 0xFF == 127 : value == 1 }
+
+    private static func version4(_ text: Slice<UnsafeRawBufferPointer>) -> UInt64? {
+        var (value, part, digits, dots) = (UInt64(0), UInt64(0), 0, 0)
+        for byte in text {
+            if byte == ByteClass.dot, digits > 0, dots < 3 {
+                (value, part, digits, dots) = (value << 8 | part, 0, 0, dots + 1)
                 continue
             }
-            guard (1...4).contains(part.utf8.count),
-                part.utf8.allSatisfy({ $0 != UInt8(ascii: "+") && $0 != UInt8(ascii: "-") }),
-                let group = UInt16(part, radix: 16)
-            else { return nil }
-            bytes += [UInt8(group >> 8), UInt8(group & 0xFF)]
+            guard ByteClass.isDigit(byte), digits < 3 else { return nil }
+            (part, digits) = (part * 10 + UInt64(byte - 0x30), digits + 1)
+            if part > 255 { return nil }
         }
-        return bytes
+        return dots == 3 && digits > 0 ? value << 8 | part : nil
+    }
+
+    private static func version6(_ text: Slice<UnsafeRawBufferPointer>) -> UInt128? {
+        let gap = text.indices.dropLast().first { text[$0] == ByteClass.colon && text[$0 + 1] == ByteClass.colon }
+        guard let gap else { return groups(text).flatMap { $0.count == 8 ? $0.value : nil } }
+        guard let front = groups(text[..<gap]), let back = groups(text[(gap + 2)...]), front.count + back.count < 8
+        else { return nil }
+        return front.value << (128 - 16 * front.count) | back.value
+    }
+
+    private static func groups(_ text: Slice<UnsafeRawBufferPointer>) -> (value: UInt128, count: Int)? {
+        var (value, count, rest) = (UInt128(0), 0, text)
+        while !rest.isEmpty, count < 8 {
+            if let last = version4(rest) { return (value << 32 | UInt128(last), count + 2) }
+            let digits = rest.prefix { $0 != ByteClass.colon }
+            guard (1...4).contains(digits.count), rest.count != digits.count + 1 else { return nil }
+            value <<= 16
+            for (place, digit) in digits.reversed().enumerated() {
+                guard let nibble = PercentEncoding.value(digit) else { return nil }
+                value |= UInt128(nibble) << (4 * place)
+            }
+            (count, rest) = (count + 1, rest.dropFirst(digits.count + 1))
+        }
+        return rest.isEmpty ? (value, count) : nil
     }
 }
 
@@ -92,10 +117,6 @@ struct AddressBlock: Equatable {
     }
 
     func contains(_ other: NumericAddress) -> Bool {
-        guard other.bytes.count == address.bytes.count else { return false }
-        let whole = length / 8
-        guard other.bytes.prefix(whole).elementsEqual(address.bytes.prefix(whole)) else { return false }
-        let rest = length % 8
-        return rest == 0 || (other.bytes[whole] ^ address.bytes[whole]) >> UInt8(8 - rest) == 0
+        other.isIPv4 == address.isIPv4 && (other.value ^ address.value) >> ((address.isIPv4 ? 32 : 128) - length) == 0
     }
 }

@@ -41,6 +41,8 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case notTCP
         case notUDP
         case onlyUDP
+        /// An open path or a preflight request would lead to a TCP service.
+        case onlyTCP
         /// A request for a service that ends TLS itself, on a connection that does not lead to it. Browsers use an
         /// HTTP/2 connection for all names of its certificate.
         case passesTLS
@@ -169,6 +171,7 @@ extension ProxyError {
     public static let tooManyRequests = ProxyError(.tooManyRequests, source: .client)
     public static let foreignOrigin = ProxyError(.foreignOrigin, source: .client)
     public static let notTCP = ProxyError(.notTCP, source: .client)
+    public static let onlyTCP = ProxyError(.onlyTCP, source: .client)
     public static let onlyUDP = ProxyError(.onlyUDP, source: .client)
     public static let notUDP = ProxyError(.notUDP, source: .client)
     public static let passesTLS = ProxyError(.passesTLS, source: .client)
@@ -222,7 +225,7 @@ extension ProxyError {
         switch kind {
         case .missingEndpoint, .outsideBasePath, .portForClients: 400
         case .unauthorized: tokenFault?.status ?? 401
-        case .foreignOrigin, .notTCP, .notUDP, .onlyUDP, .refusedByPolicy: 403
+        case .foreignOrigin, .notTCP, .notUDP, .onlyUDP, .onlyTCP, .refusedByPolicy: 403
         case .notFound: 404
         case .clientTimeout: 408
         case .agentGone: 410
@@ -261,6 +264,7 @@ extension ProxyError {
         case .foreignOrigin: "origin not allowed"
         case .notTCP: "endpoint serves HTTP, not TCP"
         case .notUDP: "endpoint does not serve UDP"
+        case .onlyTCP: "endpoint serves TCP, not HTTP"
         case .onlyUDP: "endpoint serves UDP only"
         case .passesTLS: "this endpoint needs a TLS connection of its own"
         case .agentGone: "the agent of this connection has ended"

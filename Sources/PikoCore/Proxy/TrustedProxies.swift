@@ -25,7 +25,7 @@ public struct TrustedProxies: Sendable, Equatable {
     ///   - sender: where the request came from; nil if another node forwarded it, which appended the address.
     ///   - fields: the fields of the request.
     /// - Returns: nil if `sender` is nil and the list does not end with an address.
-    public func client(of sender: NumericAddress?, _ fields: HeadFields) -> NumericAddress? {
+    func client(of sender: NumericAddress?, _ fields: HeadFields) -> NumericAddress? {
         var client = sender
         for index in (0..<fields.count).reversed() where fields.memory.fields[index].known == .xForwardedFor {
             var list = fields[index].value[...]
@@ -42,7 +42,9 @@ public struct TrustedProxies: Sendable, Equatable {
 
     /// Reads an address between spaces. Some load balancers add the port.
     private static func address(_ element: Slice<UnsafeRawBufferPointer>) -> NumericAddress? {
-        let text = String(decoding: element.lazy.filter { $0 != ByteClass.space && $0 != ByteClass.tab }, as: UTF8.self)
-        return NumericAddress(text) ?? HostPort(text).flatMap { NumericAddress($0.host) }
+        var text = element.drop { $0 == ByteClass.space || $0 == ByteClass.tab }
+        while text.last == ByteClass.space || text.last == ByteClass.tab { text = text.dropLast() }
+        return NumericAddress(text: UnsafeRawBufferPointer(rebasing: text))
+            ?? HostPort(String(decoding: text, as: UTF8.self)).flatMap { NumericAddress($0.host) }
     }
 }

@@ -48,14 +48,4 @@ public enum AgentRequest {
         head.fields.value(named: "x-piko-connected")?.split { $0 == UInt8(ascii: ",") || $0 <= 0x20 }
             .contains { $0.elementsEqual(id.utf8) } ?? false
     }
-
-    /// Where the agent is, also behind a load balancer; nil if that is unknown.
-    public static func location(_ head: RequestHead, from peer: NumericAddress?, _ proxies: TrustedProxies)
-        -> NumericAddress?
-    {
-        guard let peer else { return nil }
-        guard proxies.contains(peer) else { return head.fields.value(of: .xForwardedFor) == nil ? peer : nil }
-        let client = proxies.client(of: peer, head.fields)
-        return client == peer ? nil : client
-    }
 }

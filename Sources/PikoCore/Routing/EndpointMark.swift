@@ -9,6 +9,10 @@ public enum EndpointMark: Hashable, Sendable {
     case ill
     /// An agent to which clients return is connected here (`sticky`).
     case agent(AgentMark)
+    /// An exclusive agent serves it.
+    case exclusive(AgentOwner)
+    /// It is a route, and an agent of this owner serves it.
+    case route(AgentOwner)
 
     /// - Parameter text: as in gossip.
     init?(text: some StringProtocol) {
@@ -16,6 +20,10 @@ public enum EndpointMark: Hashable, Sendable {
             self = .ill
         } else if text.hasPrefix("agent-"), let agent = AgentMark(text.dropFirst(6)) {
             self = .agent(agent)
+        } else if text.hasPrefix("exclusive-"), let owner = AgentOwner(text.dropFirst(10)) {
+            self = .exclusive(owner)
+        } else if text.hasPrefix("route-"), let owner = AgentOwner(text.dropFirst(6)) {
+            self = .route(owner)
         } else if let service = ServiceProtocol(rawValue: String(text)), ServiceProtocol.announced.contains(service) {
             self = .speaks(service)
         } else {
@@ -28,6 +36,8 @@ public enum EndpointMark: Hashable, Sendable {
         case .speaks(let service): service.rawValue
         case .ill: "ill"
         case .agent(let agent): "agent-\(agent)"
+        case .exclusive(let owner): "exclusive-\(owner)"
+        case .route(let owner): "route-\(owner)"
         }
     }
 }

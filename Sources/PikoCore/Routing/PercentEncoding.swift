@@ -30,6 +30,27 @@ public enum PercentEncoding {
         return out
     }
 
+    /// Decodes the valid escapes, and leaves other percent signs.
+    static func decodeLeniently(_ text: [UInt8]) -> [UInt8] {
+        text.withUnsafeBytes { text in
+            var (out, at) = ([UInt8](), 0)
+            while at < text.count {
+                let decoded = byte(at: at, in: text)
+                out.append(decoded ?? text[at])
+                at += decoded == nil ? 1 : 3
+            }
+            return out
+        }
+    }
+
+    /// The byte that the escape at this index stands for; nil if there is no valid one.
+    static func byte(at index: Int, in text: UnsafeRawBufferPointer) -> UInt8? {
+        guard text[index] == UInt8(ascii: "%"), index + 2 < text.count, let high = value(text[index + 1]),
+            let low = value(text[index + 2])
+        else { return nil }
+        return high << 4 | low
+    }
+
     private static func isUnreserved(_ byte: UInt8) -> Bool {
         switch byte {
         case 0x30...0x39, 0x41...0x5A, 0x61...0x7A: true
@@ -40,7 +61,8 @@ public enum PercentEncoding {
 
     private static func hex(_ nibble: UInt8) -> UInt8 { nibble < 10 ? 0x30 + nibble : 0x37 + nibble }
 
-    private static func value(_ digit: UInt8) -> UInt8? {
+    /// The value of a hex digit.
+    static func value(_ digit: UInt8) -> UInt8? {
         switch digit {
         case 0x30...0x39: digit - 0x30
         case 0x41...0x46: digit - 0x37

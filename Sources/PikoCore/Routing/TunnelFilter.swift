@@ -3,23 +3,37 @@
 
 /// Which tunnels may be selected for a request.
 public struct TunnelFilter: Equatable, Sendable {
+    /// Why an HTTP request must not reach a TCP service, which would read it as its own protocol.
+    public enum Exclusion: Sendable {
+        /// A web page of another origin makes a browser send it.
+        case foreignPage
+        /// Only an open path or `preflight` permits it.
+        case rule
+    }
+
     /// What the client speaks.
     let speaks: ServiceProtocol
-    /// For HTTP, leaves out TCP services, which must not read what a web page makes a browser send. For TCP, leaves out
-    /// the services of agents that declare no protocol.
+    /// For TCP, leaves out the services of agents that declare no protocol.
     let isStrict: Bool
+    /// For HTTP, leaves out TCP services.
+    private var exclusion: Exclusion?
 
     public init(_ speaks: ServiceProtocol, isStrict: Bool = false) {
         self.speaks = speaks
         self.isStrict = isStrict
     }
 
-    public static var httpWithoutTCP: Self { Self(.http, isStrict: true) }
+    init(httpOnly reason: Exclusion) {
+        self.init(.http)
+        exclusion = reason
+    }
+
+    public var excludesTCP: Bool { exclusion != nil }
 
     /// - Parameter service: nil if the agent declared no protocol.
     func admits(_ service: ServiceProtocol?) -> Bool {
         switch speaks {
-        case .http: service == nil || service == .http || !isStrict && service?.isTCP == true
+        case .http: service == nil || service == .http || exclusion == nil && service?.isTCP == true
         case .tcp, .tls: service?.isTCP ?? !isStrict
         case .udp: service == .udp
         }
@@ -28,7 +42,7 @@ public struct TunnelFilter: Equatable, Sendable {
     /// The reason if none of an endpoint's tunnels may serve the request.
     public var misfit: ProxyError {
         switch speaks {
-        case .http: isStrict ? .foreignOrigin : .onlyUDP
+        case .http: exclusion == nil ? .onlyUDP : exclusion == .rule ? .onlyTCP : .foreignOrigin
         case .tcp, .tls: .notTCP
         case .udp: .notUDP
         }

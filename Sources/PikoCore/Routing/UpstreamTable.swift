@@ -25,6 +25,8 @@ public struct UpstreamTable: Sendable {
         let service: ServiceProtocol?
         /// nil if clients need not return to it.
         let agent: AgentMark?
+        /// What it says about the routes of an exclusive agent.
+        let claim: EndpointMark?
         var isIll = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
@@ -44,12 +46,14 @@ public struct UpstreamTable: Sendable {
 
     /// Adds a tunnel for an endpoint. The tunnel must not be in the table yet.
     public mutating func add(
-        _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil
+        _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil,
+        claim: EndpointMark? = nil
     ) {
         precondition(owners[id] == nil, "a tunnel is added once")
         owners[id] = endpoint
         let level = endpoints[endpoint]?.map(\.served).min() ?? 0
-        endpoints[endpoint, default: []].append(Tunnel(id: id, service: service, agent: agent, served: level))
+        endpoints[endpoint, default: []].append(
+            Tunnel(id: id, service: service, agent: agent, claim: claim, served: level))
     }
 
     /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
@@ -134,7 +138,7 @@ public struct UpstreamTable: Sendable {
     private static func narrow(_ filter: TunnelFilter, _ tunnels: [Tunnel], excluding tried: [TunnelID]) -> TunnelFilter
     {
         guard tunnels.count > 1, filter == TunnelFilter(.http) else { return filter }
-        let strict = TunnelFilter.httpWithoutTCP
+        let strict = TunnelFilter(httpOnly: .rule)
         return tunnels.contains { strict.admits($0.service) && !tried.contains($0.id) } ? strict : filter
     }
 
@@ -168,7 +172,7 @@ public struct UpstreamTable: Sendable {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let spoken = tunnels.compactMap(\.service).filter(ServiceProtocol.announced.contains)
         let agents = tunnels.compactMap(\.agent)
-        return Set(spoken.map(EndpointMark.speaks) + agents.map(EndpointMark.agent))
+        return Set(spoken.map(EndpointMark.speaks) + agents.map(EndpointMark.agent) + tunnels.compactMap(\.claim))
             .union(tunnels.allSatisfy(\.isIll) ? [.ill] : [])
     }
     /// The number of tunnels of each endpoint.

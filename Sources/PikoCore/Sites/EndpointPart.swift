@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // A part of an endpoint can be an endpoint of its own: shop/api gets the requests for shop whose path is /api or below
-// it. Sites, rules and agents ask the same function where a path leads. Pure.
+// it. Nodes and agents read an ambiguous path with the same function. Pure.
 
 extension EndpointName {
     /// The endpoint that the name belongs to: "shop" for "shop/api", and for "shop".
@@ -100,8 +100,12 @@ struct PartNames: Sendable {
         let (whole, part) = (EndpointName.whole(endpoint), EndpointName.part(endpoint))
         let lower = whole.lowercased()
         let ruled = closed.candidates(for: lower).filter { $0.endpoints.matches(lower) }.map { "\(whole)/\($0.part)" }
-        let served = [whole, host ?? whole].flatMap { (names[$0] ?? [:]).keys }
-        return Set(ruled + served).filter {
+        // The routes with the spelling of the host name keep all paths below them.
+        let exact = host.flatMap { $0 == whole ? nil : names[$0] }.map { Array($0.keys) } ?? []
+        let own = (ruled + (names[whole] ?? [:]).keys).filter { name in
+            !exact.contains { EndpointName.isPart(EndpointName.part(name), within: EndpointName.part($0)) }
+        }
+        return Set(own + exact).filter {
             part.isEmpty || $0 != endpoint && EndpointName.isPart(EndpointName.part($0), within: part)
         }.sorted { ($0.utf8.count, $0) > ($1.utf8.count, $1) }
     }

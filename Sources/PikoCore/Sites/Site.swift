@@ -32,14 +32,21 @@ public final class Site: Sendable {
     private let source: (names: RequestNames.Copy, version: UInt64)?
     /// The sites of the endpoint's parts, the longest names first.
     private let parts: [Site]
+    /// `hosts` gives the host name to exactly this endpoint or route, so every path belongs to it.
+    let ownsHost: Bool
+    let rules: EndpointRules
+    /// How many bytes of a path its rules and routes compare; 0: the path does not matter.
+    let pathLength: Int
 
     public static let none = Site(endpoint: nil)
 
-    /// - Parameter endpoint: nil if the request names none.
+    /// - Parameters:
+    ///   - endpoint: nil if the request names none.
+    ///   - access: nil closes the endpoint.
     public init(
         endpoint: String?, host: String = "", place: Place = .elsewhere, hasField: Bool = false,
-        isForeign: Bool = false, isConfigured: Bool = false,
-        source: (names: RequestNames.Copy, version: UInt64)? = nil, parts: [String] = []
+        isForeign: Bool = false, isConfigured: Bool = false, ownsHost: Bool = false,
+        source: (names: RequestNames.Copy, version: UInt64)? = nil, parts: [String] = [], access: AccessRules? = nil
     ) {
         self.endpoint = endpoint ?? ""
         isNamed = endpoint != nil
@@ -48,26 +55,35 @@ public final class Site: Sendable {
         self.hasField = hasField
         self.isForeign = isForeign
         self.isConfigured = isConfigured
+        self.ownsHost = ownsHost
         self.source = source
         self.parts = parts.map {
             Site(
                 endpoint: $0, host: host, place: place, hasField: hasField, isForeign: isForeign,
-                isConfigured: isConfigured)
+                isConfigured: isConfigured, access: access)
         }
+        rules = EndpointRules(for: endpoint ?? "", by: access)
+        pathLength = self.parts.reduce(rules.pathLength) { max($0, $1.pathLength) }
     }
 
     /// The same place with another endpoint, which a path names.
-    public func serving(_ endpoint: String) -> Site {
-        Site(endpoint: endpoint, host: host, place: hostPlace, hasField: hasField, isForeign: isForeign)
+    func serving(_ endpoint: String, _ access: AccessRules?) -> Site {
+        Site(endpoint: endpoint, host: host, place: hostPlace, hasField: hasField, isForeign: isForeign, access: access)
     }
 
-    /// The site of the part that a path leads to; nil: none.
-    /// - Parameter target: of a request.
-    public func part(at target: UnsafeRawBufferPointer) -> Site? {
+    /// The site of the route that a path leads to; nil: none. An ambiguous path leads where most services take it.
+    func route(at path: DecodedPath, _ target: UnsafeRawBufferPointer) -> Site? {
         if parts.isEmpty { return nil }
-        let path = ServedPath(target)
-        return parts.first { path.rest(behind: EndpointName.part($0.endpoint)) != nil }
+        if case .plain(let plain) = path { return parts.first { plain.isWithin($0.rules.route) } }
+        let served = ServedPath(target)
+        return parts.first { served.rest(behind: $0.rules.route) != nil }
     }
+
+    /// Whether it has routes of an endpoint with another spelling.
+    var hasOtherSpelling: Bool { parts.contains { EndpointName.whole($0.endpoint) != EndpointName.whole(endpoint) } }
+
+    /// The rule for the endpoint or route as such, whatever the path.
+    public var rule: AccessRules.Rule? { rules.rule }
 
     /// Whether a table of this version would answer a request with these names in the same way.
     public func answers(_ names: RequestNames, version: UInt64) -> Bool {

@@ -17,6 +17,7 @@ public struct SiteTable: Sendable {
     private var passedLast: Set<String> = []
     private var parts = PartNames()
     private var hosts: HostNames?
+    private var access: AccessRules?
     /// `proxy.domains`; nil: all host names are accepted.
     private var domains: ServedHosts?
     /// Where people log in, and endpoints have their names.
@@ -69,6 +70,7 @@ public struct SiteTable: Sendable {
         self.hosts = HostNames(hosts, domains: domains)
         self.domains = domains.isEmpty ? nil : ServedHosts(domains)
         parts.configure(configuration.access)
+        access = AccessRules(forClientsOf: configuration)
         domain = configuration.domain.lowercased()
         let home = configuration.domain.isEmpty ? nil : LoginNames(domain: configuration.domain)
         homes = [home, configuration.proxy.publicURL.map(LoginNames.init)].compactMap(\.self)
@@ -89,9 +91,9 @@ public struct SiteTable: Sendable {
         func site(_ endpoint: String?, isConfigured: Bool = false, isSettled: Bool = true) -> Site {
             Site(
                 endpoint: endpoint, host: host, place: place, hasField: names.endpoint != nil, isForeign: isForeign,
-                isConfigured: isConfigured,
+                isConfigured: isConfigured, ownsHost: configured != nil && endpoint == configured,
                 source: isSettled ? (RequestNames.Copy(names), version) : nil,
-                parts: endpoint.map { parts.parts(of: $0, host: label) } ?? [])
+                parts: endpoint.map { parts.parts(of: $0, host: label) } ?? [], access: access)
         }
         if let hosts, let value = names.host, names.endpoint == nil || !names.isForwarded {
             // Such a name never means another endpoint.
@@ -110,6 +112,13 @@ public struct SiteTable: Sendable {
         guard let other = here.meant(by: lower) ?? elsewhere.meant(by: lower) else { return (site(lower), nil) }
         return (site(lower, isSettled: false), site(other, isSettled: false))
     }
+
+    /// The site of an endpoint that a path or a public port names exactly.
+    /// - Parameter named: what the host name of the request stands for.
+    public func site(serving endpoint: String, at named: Site = .none) -> Site { named.serving(endpoint, access) }
+
+    /// The routes below an endpoint or a route.
+    public func routes(of endpoint: String) -> [String] { parts.parts(of: endpoint) }
 
     // MARK: Services with a certificate of their own
 
@@ -130,26 +139,13 @@ public struct SiteTable: Sendable {
     /// Whether the host is `domain` itself. piko answers there, so no service gets its TLS connections.
     public func isDomain(_ host: String) -> Bool { HostValue.foldedName(of: host) == domain }
 
-    /// The endpoint that a name of `hosts` stands for; nil if it is none of these names.
-    public func endpoint(ofConfigured host: String) -> String? {
-        HostValue.foldedName(of: host).flatMap { hosts?.endpoint(of: $0) }
-    }
-
     /// Whether a name of `hosts` stands for the endpoint.
     public func isConfigured(_ endpoint: String) -> Bool { hosts?.lead(to: endpoint) ?? false }
 
-    /// Returns the endpoint for a TLS client that wants this host, if the service has its own certificate.
-    public func passedEndpoint(of host: String) -> String? {
-        guard passesTLS else { return nil }
-        return Array(host.utf8).withUnsafeBytes { bytes in
-            guard let value = HostValue(bytes) else { return nil }
-            if let endpoint = hosts?.endpoint(of: value.foldedName) { return passesTLS(to: endpoint) ? endpoint : nil }
-            guard let label = value.endpoint, domains?.contains(bytes) ?? true, hosts?.permitsLabel(of: bytes) ?? true
-            else { return nil }
-            let name = String(decoding: label, as: UTF8.self).lowercased()
-            let names = [name, here.meant(by: name), elsewhere.meant(by: name)]
-            return names.compactMap(\.self).first { passesTLS(to: $0) }
-        }
+    /// Whether the TLS clients of a site pass through to a service that has its own certificate. They must not if that
+    /// takes the routes of an endpoint with another spelling along.
+    public func passesTLS(at site: Site) -> Bool {
+        !site.isForeign && !site.hasOtherSpelling && passesTLS(to: site.endpoint)
     }
 
     /// The endpoints that a host name can mean, whether or not an agent serves them.

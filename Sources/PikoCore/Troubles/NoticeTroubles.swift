@@ -90,6 +90,11 @@ extension Troubles {
     /// Agents and their services.
     private static func ofAgents(_ notice: NodeFacts.Notice) -> Trouble? {
         switch notice.about {
+        case "open upstream":
+            var trouble = Trouble(.accessOpen, "upstream.auth", .soon, "Agents need no token.")
+            trouble.why = "Everybody who reaches the upstream port can serve any endpoint, and gets its requests."
+            trouble.advice = "Set a key in upstream.auth, other than that of proxy.auth, and give each agent a token."
+            return trouble
         case "ill":
             // The endpoint, what tells the agent from others on all nodes, and what a person calls it.
             let names = notice.subject.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)

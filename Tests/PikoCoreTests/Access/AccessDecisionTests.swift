@@ -40,7 +40,8 @@ struct AccessDecisionTests {
         isOld: Bool = false
     ) throws -> String {
         let head = parseRequest("\(line) HTTP/1.1\r\nHost: app.piko.example.com\r\n\(fields)\r\n").head
-        let visit = Visit(head, at: Site(endpoint: "app", host: "app.piko.example.com"), isTCP: isTCP)
+        let site = Site(endpoint: "app", host: "app.piko.example.com", access: rules)
+        let visit = Visit(head, isTCP ? Resolution(.tcp, at: site, mustBeDeclared: false) : Resolution(head, at: site))
         let rule = rules.rule(for: "app")
         let decision = AccessDecision(visit, by: rule, out, now: 1000)
         var answer = decision.answer

@@ -50,8 +50,10 @@ struct AccessRulesTests {
             rule(["shop", "db-*"], ["*@example.com"]), rule(["shop/late"], ["everyone"]),
         ])
         func opens(_ path: String, _ endpoint: String = "shop", from address: String = "8.8.8.8") throws -> Bool {
-            let plain = try #require(PlainPath(path.utf8))
-            return rules.opens(plain, of: endpoint, to: NumericAddress(address))
+            let head = parseRequest("GET \(path) HTTP/1.1\r\nHost: a\r\n\r\n").head
+            let client = try #require(NumericAddress(address))
+            guard let rule = Resolution(head, at: Site(endpoint: endpoint, access: rules)).rule else { return false }
+            return rule.admitsEveryone && rule.admits(client)
         }
         #expect(try opens("/hooks") && opens("/hooks/a/b?c=d") && opens("/hooks/") && opens("/hooks", "SHOP"))
         #expect(
@@ -126,6 +128,7 @@ struct AccessRulesTests {
     private func server(_ access: [AccessRule], login: Bool = true, tokens: Bool = true) -> ServerConfiguration {
         var server = ServerConfiguration()
         server.access = access
+        server.upstream.auth.hmacSecretKey = String(repeating: "a", count: 32)
         if tokens { server.proxy.auth.hmacSecretKey = String(repeating: "s", count: 32) }
         if login {
             server.login.issuer = "https://id.example.com"
@@ -203,6 +206,7 @@ struct AccessRulesTests {
     func serve() {
         var server = server([rule(["*"], ["*@example.com", "token"])])
         server.serve = [rule(["dev-*"], ["group:dev"], networks: ["10.0.0.0/8"])]
+        server.upstream.auth.hmacSecretKey = ""
         #expect(error(server)?.hasPrefix("serve: expected a key in upstream.auth") == true)
         server.upstream.auth.hmacSecretKey = "a secret of agents with 32 bytes or more"
         #expect(error(server) == nil)

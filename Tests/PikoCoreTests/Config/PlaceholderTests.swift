@@ -50,6 +50,7 @@ struct PlaceholderTests {
     @Test("secrets: a word of examples gets a warning, however long it is")
     func wellKnown() {
         var server = ServerConfiguration()
+        server.upstream.auth.hmacSecretKey = String(repeating: "3c", count: 32)
         for word in [
             "changeme", "Change-Me", "please_change_me_to_a_long_random_text", "your-256-bit-secret", "secret",
         ] {

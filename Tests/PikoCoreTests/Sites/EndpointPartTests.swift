@@ -27,7 +27,7 @@ struct EndpointPartTests {
         let (head, fault) = parseRequest("GET \(path) HTTP/1.1\r\nHost: shop.example.com\r\n\(field)\r\n")
         #expect(fault == nil)
         let site = table.site(of: RequestNames(head)).exact
-        return (site.part(at: head.pathAndQuery) ?? site).endpoint
+        return Resolution(head, at: site).site.endpoint
     }
 
     @Test("the longest name wins, by whole segments, however the path is spelled")
@@ -64,10 +64,10 @@ struct EndpointPartTests {
 
     @Test("a host name has no case, so it also leads to the parts of an endpoint with another case")
     func letters() throws {
-        let table = table(["Shop", "shop/api"])
-        let (head, _) = parseRequest("GET /api HTTP/1.1\r\nHost: shop.example.com\r\n\r\n")
+        let table = table(["Shop", "shop/api", "Shop/api/login"])
+        let (head, _) = parseRequest("GET /api/login HTTP/1.1\r\nHost: shop.example.com\r\n\r\n")
         let site = try #require(table.site(of: RequestNames(head)).otherwise)
-        #expect(site.endpoint == "Shop" && site.part(at: head.pathAndQuery)?.endpoint == "shop/api")
+        #expect(site.endpoint == "Shop" && Resolution(head, at: site).site.endpoint == "shop/api")
     }
 
     @Test("what is allowed for an endpoint holds for its parts, unless an earlier rule names them")
@@ -79,11 +79,12 @@ struct EndpointPartTests {
             #expect(try #require(rules.rule(for: name)).admitsTokens == takesTokens, "\(name)")
         }
         #expect(rules.rule(for: "shop/late")?.admitsEveryone == false)
-        let health = try #require(PlainPath("/api/health".utf8))
-        let open = AccessRules([rule("*/api/health", "everyone"), rule("shop/api", "token")])
-        #expect(open.opens(health, of: "shop/api", to: nil))
-        #expect(
-            !AccessRules([rule("shop/api", "token"), rule("*", "everyone")]).opens(health, of: "shop/api", to: nil))
+        func opensHealth(_ rules: AccessRule...) -> Bool {
+            let head = parseRequest("GET /api/health HTTP/1.1\r\nHost: a\r\n\r\n").head
+            return Resolution(head, at: Site(endpoint: "shop/api", access: AccessRules(rules))).isOpenPath
+        }
+        #expect(opensHealth(rule("*/api/health", "everyone"), rule("shop/api", "token")))
+        #expect(!opensHealth(rule("shop/api", "token"), rule("*", "everyone")))
     }
 
     @Test("with strip_path, the service sees what follows the part, and clients get the part back")

@@ -86,26 +86,32 @@ import Testing
         #expect(endpoint(table, "10.0.0.1", named: "other") == "other")
     }
 
+    private func passedEndpoint(_ table: SiteTable, _ host: String) -> String? {
+        let found = Array(host.utf8).withUnsafeBytes { table.site(of: RequestNames(host: $0, endpoint: nil)) }
+        let site = found.otherwise ?? found.exact
+        return table.passesTLS(at: site) ? site.endpoint : nil
+    }
+
     @Test("a TLS client passes through only to an endpoint whose service has its own certificate")
     func passed() {
         var table = SiteTable()
-        #expect(table.passedEndpoint(of: "vault.example.com") == nil)
+        #expect(passedEndpoint(table, "vault.example.com") == nil)
         for (name, isHere) in [("vault", true), ("Safe", false)] {
             table.set(name, isServedElsewhere: true)
             if isHere { table.set(name, passesTLSHere: true) } else { table.set(name, passesTLSElsewhere: true) }
         }
         #expect(table.passesTLS && table.passesTLS(to: "vault") && !table.passesTLS(to: "web"))
-        #expect(table.passedEndpoint(of: "VAULT.example.com.") == "vault")
-        #expect(table.passedEndpoint(of: "safe.example.com") == "Safe")
+        #expect(passedEndpoint(table, "VAULT.example.com.") == "vault")
+        #expect(passedEndpoint(table, "safe.example.com") == "Safe")
         for other in ["web.example.com", "vault", "10.0.0.1", "a..b"] {
-            #expect(table.passedEndpoint(of: other) == nil)
+            #expect(passedEndpoint(table, other) == nil)
         }
         table.configure(configuration([host("secret.example.org", "vault")], ["piko.example.com"]))
-        #expect(table.passedEndpoint(of: "secret.example.org") == "vault")
-        #expect(table.passedEndpoint(of: "vault.piko.example.com") == "vault")
-        #expect(table.passedEndpoint(of: "vault.example.com") == nil)
+        #expect(passedEndpoint(table, "secret.example.org") == "vault")
+        #expect(passedEndpoint(table, "vault.piko.example.com") == "vault")
+        #expect(passedEndpoint(table, "vault.example.com") == nil)
         table.set("vault", passesTLSHere: false)
-        #expect(table.passedEndpoint(of: "secret.example.org") == nil)
+        #expect(passedEndpoint(table, "secret.example.org") == nil)
     }
 
     @Test("a name of `hosts` without a certificate is read before its connection is decrypted")
@@ -114,8 +120,6 @@ import Testing
         #expect(!table.readsServerNames)
         table.configure(configuration([host("vault.example.org", "vault")], ["piko.example.com"]))
         #expect(table.readsServerNames && !table.passesTLS)
-        #expect(table.endpoint(ofConfigured: "VAULT.example.org.") == "vault")
-        #expect(table.endpoint(ofConfigured: "vault.piko.example.com") == nil)
         #expect(table.isConfigured("vault") && !table.isConfigured("web"))
         table.set(passedLast: ["vault"])
         #expect(table.passedLast(to: "vault") && !table.passesTLS(to: "vault"))

@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: MIT
+# What rules for paths, exclusive agents and tenants must keep permitting, and what clients and agents are told.
+# test_access_property.py checks that nothing else gets through.
+
+import json
+import signal
+from contextlib import ExitStack
+
+import pytest
+from harness.tokens import SECRET, bearer, endpoints, token
+from harness.usage import eventually
+from peer import http1
+from peer.agent import FakeAgent
+from peer.client import Client, fetch
+from peer.websocket import Refused, WebSocket
+
+pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
+
+NEAR = "127.0.0.2"
+AUTH = {"auth": {"hmac_secret_key": SECRET}}
+
+
+def rule(name, allow="everyone", **more):
+    return {"endpoints": [name], "allow": [allow], **more}
+
+
+def configured(piko, tmp_path, **keys):
+    piko.tokens = None
+    file = tmp_path / "server.yaml"
+    file.write_text(json.dumps(keys))
+    return "--config.path", file
+
+
+def repeat_target(conn, head):
+    conn.reply(200, head.target)
+
+
+def agent(node, name, speaks="http", *headers, handler=repeat_target):
+    own = [("User-Agent", "piko/0.2.0"), ("x-piko-protocol", speaks)] if speaks else []
+    return FakeAgent(node.upstream, name, handler, headers=[*own, *headers])
+
+
+def test_an_open_path_accepts_ordinary_escapes(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, proxy=AUTH, access=[rule("shop/public"), rule("*", "token")]))
+    with agent(node, "shop"):
+        for path in ("/public/price%20list.pdf", "/public/%23room%3Aexample.com", "/p%75blic/caf%C3%A9"):
+            assert fetch(node.proxy, "shop", path).body == path.encode()
+        for tail in ("%2e", "%2F", "%5c", "%25", "%3b", "%00", "%7f", "%zz", "%2", "%ff", "%c3", "..%20"):
+            assert fetch(node.proxy, "shop", f"/public/{tail}").status == 401, tail
+        for name in ("X-Original-URL", "X_Original_URL", "x.rewrite_url"):
+            assert fetch(node.proxy, "shop", "/public/x", headers=[(name, "/admin")]).status == 401, name
+
+
+def test_networks_guard_a_path_of_an_open_endpoint(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, access=[rule("shop/admin", networks=[NEAR]), rule("shop")]))
+    with agent(node, "shop", speaks=None):
+        for path in ("/admin", "/ADMIN/x", "//admin", "/x/../admin", "/admin/../x", "/%2561dmin", "/admin%20"):
+            assert fetch(node.proxy, "shop", path).status == 403, path
+            assert fetch(node.proxy, "shop", path, source=NEAR).body == path.encode()
+        for path in ("/", "/administrator", "/projects/a%2fb", "/x/admin"):
+            assert fetch(node.proxy, "shop", path).body == path.encode()
+        with pytest.raises(Refused):  # an agent of Piko 0.9 would pass any request on
+            WebSocket.dial(node.proxy, "/_piko/v1/tcp/shop")
+
+
+def test_neither_an_open_path_nor_a_preflight_reaches_a_tcp_service(piko, tmp_path):
+    rules = [rule("*/.well-known"), rule("site"), rule("db", "token", preflight=True)]
+    proxy = {**AUTH, "allowed_origins": ["https://app.test"]}
+    node = piko.server(*configured(piko, tmp_path, proxy=proxy, access=rules))
+    preflight = [("Origin", "https://app.test"), ("Access-Control-Request-Method", "PUT")]
+    with agent(node, "db", "tcp") as db, agent(node, "site", "tcp"):
+        for answer in (fetch(node.proxy, "db", "/.well-known/x"), fetch(node.proxy, "db", "/", "OPTIONS", preflight)):
+            assert (answer.status, json.loads(answer.body)["error"]) == (403, "endpoint serves TCP, not HTTP")
+        assert db.accepted.empty()
+        assert fetch(node.proxy, "site", "/.well-known/x").status == 200, "its own rule permits it"
+
+
+def test_a_route_keeps_its_own_host_name_and_odd_paths_on_every_node(piko, tmp_path):
+    flags = configured(
+        piko,
+        tmp_path,
+        proxy={**AUTH, "domains": ["example.com"]},
+        hosts=[{"host": "hooks.test", "endpoint_id": "shop/hooks"}],
+        access=[rule("shop/hooks"), rule("shop/api", "token")],
+    )
+    nodes = piko.servers(2, flags)
+    with agent(nodes[0], "shop/hooks"), agent(nodes[0], "shop/api"):
+        for node in nodes:
+            login = [bearer(endpoints("shop/api"))]
+            eventually(
+                lambda node=node, login=login: fetch(node.proxy, "shop", "/api/a%2fb", headers=login).status == 200
+            )
+            eventually(lambda node=node: fetch(node.proxy, "shop", "/hooks").status == 200)
+            with Client(node.proxy) as client:
+                client.send(http1.head_bytes("GET /paid HTTP/1.1", [("Host", "hooks.test")]))
+                assert client.response().body == b"/paid"
+            assert fetch(node.proxy, "shop/hooks", "/paid").status != 200
+
+
+def test_a_new_rule_for_a_path_ends_only_the_requests_for_that_path(piko, tmp_path):
+    def repeat(conn, head):
+        socket = WebSocket.accept(conn, head=head)
+        while (payload := socket.recv()) is not None:
+            socket.send(payload)
+
+    node = piko.server(*configured(piko, tmp_path, access=[rule("shop")]))
+    with agent(node, "shop", handler=repeat):
+        admin, chat = (WebSocket.dial(node.proxy, path, host="shop.test") for path in ("/admin/ws", "/chat"))
+        with admin.wire, chat.wire:
+            configured(piko, tmp_path, access=[rule("shop/admin", networks=[NEAR]), rule("shop")])
+            node.signal(signal.SIGHUP)
+            admin.wire.settimeout(10)
+            assert admin.wire.ends() in ("end", "reset")
+            chat.send(b"still here")
+            assert chat.recv() == b"still here"
+
+
+def serving(node, name, subject, *headers):
+    return agent(node, name, "http", bearer(token(sub=subject)), *headers)
+
+
+def test_only_its_owner_serves_the_routes_of_an_exclusive_agent(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, upstream=AUTH))
+    exclusive = ("x-piko-exclusive", "1")
+    with serving(node, "shop", "ann", exclusive), serving(node, "shop/api", "ann"), serving(node, "blog/x", "ben"):
+        assert node.listeners("shop/api") == 1
+        for arguments in (("shop/login", "ben"), ("shop/api", "ben"), ("blog", "ann", exclusive)):
+            with pytest.raises(Refused, match="another agent serves this endpoint"):
+                serving(node, *arguments)
+
+
+@pytest.mark.slow
+def test_other_nodes_also_protect_the_routes_of_an_exclusive_agent(piko, tmp_path):
+    first, second = piko.servers(2, configured(piko, tmp_path, upstream=AUTH))
+    with serving(first, "shop", "ann", ("x-piko-exclusive", "1")):
+        eventually(lambda: fetch(second.proxy, "shop").status == 200)
+        with serving(second, "shop/api", "ann"), pytest.raises(Refused, match="another agent serves this endpoint"):
+            serving(second, "shop/login", "ben")
+
+
+def test_the_tenant_with_the_more_specific_pattern_owns_a_name(piko, tmp_path):
+    patterns = {"acme": ["acme-*"], "corp": ["acme-corp-*"], "twin": ["acme-corp-*"], "old": None}
+    tenants = [{"id": name, **AUTH, **({"endpoints": own} if own else {})} for name, own in patterns.items()]
+    flags = configured(piko, tmp_path, upstream={"tenants": tenants})
+    check = piko.run("server", *flags, "--config.check")
+    assert check.child.returncode == 0 and "acme-corp-* belongs to corp and twin, not to acme (acme-*)" in check.log
+    node = piko.server(*flags)
+    with ExitStack() as stack:
+        for tenant, name in (("acme", "acme-api"), *((one, "acme-corp-api") for one in ("corp", "twin", "old"))):
+            stack.enter_context(serving(node, name, "x", ("x-piko-tenant-id", tenant)))
+        for name in ("acme-corp-api", "acme-corp-api/login", "acme-CORP-api"):
+            with pytest.raises(Refused, match="not permitted"):
+                serving(node, name, "x", ("x-piko-tenant-id", "acme"))

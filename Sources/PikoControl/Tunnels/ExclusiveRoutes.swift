@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: MIT
+// `--exclusive` also covers the routes of an endpoint, on all nodes: an agent of shop/login would get every request for
+// this path. Agents with the same token or login may serve them. Any thread.
+
+import PikoCore
+import PikoEngine
+
+extension AgentIdentity {
+    /// Without tokens for agents, all of them have the same owner.
+    fileprivate var owner: AgentOwner {
+        func digest(_ text: String) -> String {
+            let digest = WebSocketHandshake.accept(for: "piko owner \(text)") ?? ""
+            return String(digest.filter { $0.isLetter || $0.isNumber }.prefix(20))
+        }
+        // An agent can name any tenant, but only that tenant's keys verify its token.
+        let credential = grant?.identity.map { "login\n\($0.subject)" } ?? bearer.map { "token\n\(tenant)\n\($0.name)" }
+        return AgentOwner(credential: digest(credential ?? "none"), process: process.map { digest("\($0)") } ?? "")
+    }
+
+    /// What all nodes must know about the agent's tunnel; nil: nothing.
+    func claim(to endpoint: String) -> EndpointMark? {
+        isExclusive ? .exclusive(owner) : EndpointName.part(endpoint).isEmpty ? nil : .route(owner)
+    }
+}
+
+extension ServerNode {
+    /// Returns the endpoint or route whose agent conflicts with this one, because one of them is exclusive.
+    func conflict(of agent: AgentIdentity, at endpoint: String) -> String? {
+        if agents.refuseToShare(endpoint, with: agent, on: self) { return endpoint }
+        let above = endpoint.indices.filter { endpoint[$0] == "/" }.map { String(endpoint[..<$0]) }
+        let below = agent.isExclusive ? sites.routes(of: endpoint) : []
+        if above.isEmpty, below.isEmpty { return nil }
+        let own = agent.owner
+        return (above + below).first { name in
+            registry.marks(of: name).union(cluster.remoteMarks(of: name)).contains { mark in
+                switch mark {
+                case .exclusive(let owner): !owner.isSame(as: own)
+                case .route(let owner): !above.contains(name) && !owner.isSame(as: own)
+                default: false
+                }
+            }
+        }
+    }
+}

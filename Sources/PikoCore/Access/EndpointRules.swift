@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: MIT
+// The rules of `access` that can apply to one endpoint or route, and which of them decides about a path. Found once for
+// each site, so that a request searches no list. Plain values.
+
+struct EndpointRules: Sendable {
+    /// A rule for a path, and where that path lies relative to the route.
+    private struct PathRule: Sendable {
+        enum Place: Sendable {
+            /// It is the route, or has the route below it.
+            case around
+            /// Below the route, with this rest. For a whole endpoint, every path is.
+            case inside(rest: String)
+            case beside
+        }
+
+        let path: String
+        let place: Place
+        let rule: AccessRules.Rule
+    }
+
+    /// Who may send a request.
+    struct Ruling: Sendable {
+        /// nil: the endpoint is closed.
+        var rule: AccessRules.Rule?
+        /// The rule opens a path, so it permits HTTP services only.
+        var isOpenPath = false
+        /// For an open path: the rule for the other paths of the same service.
+        var enclosing: AccessRules.Rule?
+    }
+
+    /// The path of the route, such as "api"; empty for a whole endpoint.
+    let route: String
+    /// The rule for the route as such.
+    private(set) var rule: AccessRules.Rule?
+    /// The rule for the whole endpoint, and those for paths that come before it.
+    private var whole: AccessRules.Rule?
+    private var paths: [PathRule] = []
+    /// A rule names the endpoint and limits one of its paths to networks. Raw bytes would get past that.
+    private(set) var guardsPaths = false
+    /// How many bytes of a path the rules compare; 0: the path does not matter.
+    private(set) var pathLength = 0
+
+    /// - Parameter access: nil closes the endpoint.
+    init(for endpoint: String, by access: AccessRules?) {
+        route = EndpointName.part(endpoint)
+        if !route.isEmpty { pathLength = route.utf8.count + 1 }
+        guard let access else { return }
+        guard access.isConfigured else {
+            whole = access.firstRule
+            rule = whole
+            return
+        }
+        // A reload may add a rule for a path, and checks open requests by it.
+        pathLength = max(pathLength, 1)
+        access.forEachScope(of: endpoint) { scope, rule in
+            if self.rule == nil, scope.has(route) { self.rule = rule }
+            guard !scope.part.isEmpty else {
+                whole = rule
+                return false
+            }
+            paths.append(PathRule(path: scope.part, place: place(of: scope), rule: rule))
+            pathLength = max(pathLength, scope.part.utf8.count + 1)
+            if !rule.admitsEveryNetwork, rule.admitsEveryone, scope.endpoints.isExact { guardsPaths = true }
+            return true
+        }
+    }
+
+    private func place(of scope: RuleScope) -> PathRule.Place {
+        if scope.has(route) { return .around }
+        if route.isEmpty { return .inside(rest: scope.part) }
+        guard EndpointName.isPart(scope.part, within: route) else { return .beside }
+        return .inside(rest: String(scope.part.dropFirst(route.count + 1)))
+    }
+
+    /// The first rule that the path certainly matches decides. Earlier rules that it may match apply in addition.
+    /// - Parameter ownsHost: the host name stands for the route, so every path belongs to it.
+    func ruling(for path: DecodedPath, ownsHost: Bool) -> Ruling {
+        if paths.isEmpty { return Ruling(rule: whole) }
+        var earlier: AccessRules.Rule?
+        var opening: AccessRules.Rule?
+        var deciding = whole
+        for entry in paths {
+            let isOpen = entry.rule.admitsEveryone
+            if opening != nil, isOpen { continue }
+            guard isCertain(entry, path, ownsHost) else {
+                if !entry.rule.admitsAll, isPossible(entry, path, ownsHost) { earlier = entry.rule.and(earlier) }
+                continue
+            }
+            guard isOpen else {
+                deciding = entry.rule
+                break
+            }
+            opening = entry.rule.and(earlier)
+            if case .around = entry.place { return Ruling(rule: opening, isOpenPath: true) }
+        }
+        guard let opening else { return Ruling(rule: deciding?.and(earlier)) }
+        return Ruling(rule: opening, isOpenPath: true, enclosing: deciding?.and(earlier))
+    }
+
+    /// The rule for a client of TCP, TLS or UDP. It has no path, so no open path admits it.
+    var rulingWithoutPath: Ruling {
+        var earlier: AccessRules.Rule?
+        for entry in paths {
+            guard case .around = entry.place else { continue }
+            if !entry.rule.admitsEveryone { return Ruling(rule: entry.rule.and(earlier)) }
+            earlier = entry.rule.and(earlier)
+        }
+        return Ruling(rule: whole?.and(earlier))
+    }
+
+    private func isCertain(_ entry: PathRule, _ path: DecodedPath, _ ownsHost: Bool) -> Bool {
+        if case .beside = entry.place { return false }
+        if case .around = entry.place, ownsHost { return true }
+        return (path.isPlain || !entry.rule.admitsEveryone) && path.isCertainly(in: entry.path)
+    }
+
+    private func isPossible(_ entry: PathRule, _ path: DecodedPath, _ ownsHost: Bool) -> Bool {
+        switch entry.place {
+        case .around: true
+        case .beside: !ownsHost && path.mayBe(in: entry.path)
+        // An agent that strips its route passes other paths on as they are.
+        case .inside(let rest):
+            path.mayBe(in: entry.path) || !route.isEmpty && !path.isCertainly(in: route) && path.mayBe(in: rest)
+        }
+    }
+}

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: MIT
+// What a request is for and who may send it, settled once: endpoint, route, protocol and rule. Policies and the choice
+// of the upstream read this value, and can only narrow it. A plain value; a plain request needs no allocation.
+
+public struct Resolution: Sendable {
+    /// The endpoint, or the route of it that gets the request.
+    public let site: Site
+    /// What the client speaks.
+    public let speaks: ServiceProtocol
+    /// Which of the site's tunnels may serve the request.
+    public private(set) var filter: TunnelFilter
+    private let path: DecodedPath
+    private var ruling: EndpointRules.Ruling
+
+    /// A request that is not resolved yet. No rule permits it.
+    public init(unresolved site: Site = .none) {
+        self.site = site
+        speaks = .http
+        filter = TunnelFilter(.http)
+        path = .unknown
+        ruling = EndpointRules.Ruling()
+    }
+
+    /// An HTTP request.
+    /// - Parameter named: what its names stand for.
+    public init(_ head: RequestHead, at named: Site) {
+        path = named.pathLength == 0 ? .unknown : DecodedPath(head, comparing: named.pathLength)
+        site = named.route(at: path, head.pathAndQuery) ?? named
+        speaks = .http
+        filter = TunnelFilter(.http)
+        ruling = site.rules.ruling(for: path, ownsHost: site.ownsHost)
+    }
+
+    /// A client of TCP, TLS or UDP.
+    /// - Parameter mustBeDeclared: `proxy.tcp_must_be_declared`.
+    public init(_ speaks: ServiceProtocol, at site: Site, mustBeDeclared: Bool) {
+        self.site = site
+        self.speaks = speaks
+        filter = TunnelFilter(speaks, isStrict: mustBeDeclared || site.rules.guardsPaths)
+        path = .unknown
+        ruling = site.rules.rulingWithoutPath
+    }
+
+    /// The same request under other rules.
+    public func again(by access: AccessRules) -> Resolution {
+        let rules = EndpointRules(for: site.endpoint, by: access)
+        var new = self
+        new.ruling = speaks == .http ? rules.ruling(for: path, ownsHost: site.ownsHost) : rules.rulingWithoutPath
+        return new
+    }
+
+    /// The rule that decides; nil: the endpoint is closed.
+    public var rule: AccessRules.Rule? { ruling.rule }
+    /// Whether that rule opens a path. It says nothing about TCP services, which do not read paths.
+    public var isOpenPath: Bool { ruling.isOpenPath }
+    /// The rule that permits the request whatever the service speaks; nil: none does.
+    public var ruleForAnyService: AccessRules.Rule? { ruling.isOpenPath ? ruling.enclosing : ruling.rule }
+
+    /// The name that a token must permit. One for a route is good for the paths of this route only.
+    public var scope: String {
+        let route = site.rules.route
+        if route.isEmpty || speaks != .http || site.ownsHost || path.isCertainly(in: route) { return site.endpoint }
+        return EndpointName.whole(site.endpoint)
+    }
+
+    /// Keeps an HTTP request away from TCP services.
+    public mutating func excludeTCPServices(_ reason: TunnelFilter.Exclusion) {
+        if speaks == .http { filter = TunnelFilter(httpOnly: reason) }
+    }
+}

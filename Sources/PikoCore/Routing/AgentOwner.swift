@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: MIT
+// Who runs an agent, in a form that nodes can compare and gossip. An exclusive agent shares the routes of its endpoint
+// with agents of the same owner only. A plain value.
+
+public struct AgentOwner: Hashable, Sendable, CustomStringConvertible {
+    /// Digests of the token's bearer or the login, and of the process id. They have letters and digits only.
+    private let credential: String
+    private let process: String
+
+    /// - Parameter process: empty if the agent does not send its id.
+    public init(credential: String, process: String) { (self.credential, self.process) = (credential, process) }
+
+    /// Reads `description`.
+    init?(_ text: some StringProtocol) {
+        let parts = text.split(separator: "-", omittingEmptySubsequences: false)
+        guard parts.count == 2, text.utf8.count <= 64 else { return nil }
+        self.init(credential: String(parts[0]), process: String(parts[1]))
+    }
+
+    public var description: String { "\(credential)-\(process)" }
+
+    /// One process stays the same owner when its token is replaced.
+    public func isSame(as other: AgentOwner) -> Bool {
+        credential == other.credential || !process.isEmpty && process == other.process
+    }
+}

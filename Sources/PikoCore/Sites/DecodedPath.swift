@@ -1,0 +1,227 @@
+// SPDX-License-Identifier: MIT
+// The path of a request, decoded once. Routes and rules match on it. What a node takes for /hooks must not be /admin
+// for the service, so a path that services read in different ways keeps all of its readings. Plain values.
+
+/// What is known about the path of a request. Outlives the head, so that new rules can check open requests.
+enum DecodedPath: Sendable {
+    /// Every service reads it in the same way.
+    case plain(PlainPath)
+    /// The target, and the values of the headers that override it.
+    case ambiguous([PathReading])
+    /// It was not read, or is ambiguous and too long to keep. It may be any path.
+    case unknown
+
+    /// Maximum bytes that are kept of an ambiguous path.
+    private static let maxAmbiguous = 4096
+
+    /// - Parameter length: how many bytes of a plain path rules and routes compare.
+    init(_ head: RequestHead, comparing length: Int) {
+        let (target, fields) = (head.pathAndQuery, head.fields)
+        var overrides: [UnsafeRawBufferPointer] = []
+        for index in 0..<fields.count where Self.overridesPath(fields[index].name) {
+            overrides.append(fields[index].value)
+        }
+        if overrides.isEmpty, let plain = PlainPath(target, keeping: length) {
+            self = .plain(plain)
+            return
+        }
+        let paths = ([target] + overrides).map { $0.prefix { $0 != UInt8(ascii: "?") } }
+        let size = paths.reduce(0) { $0 + $1.count + 64 }
+        self = size > Self.maxAmbiguous ? .unknown : .ambiguous(paths.map { PathReading(Array($0)) })
+    }
+
+    /// Some services use these headers instead of the target. CGI and its heirs read all punctuation in a name alike.
+    private static func overridesPath(_ name: UnsafeRawBufferPointer) -> Bool {
+        guard name.count == 13 || name.count == 14, name[0] | 0x20 == UInt8(ascii: "x") else { return false }
+        let known = name.count == 14 ? "x-original-url" : "x-rewrite-url"
+        return name.elementsEqual(known.utf8) { sent, wanted in
+            guard wanted == UInt8(ascii: "-") else { return TokenList.lower(sent) == wanted }
+            return !ByteClass.isDigit(sent) && (sent | 0x20) &- 0x61 >= 26
+        }
+    }
+
+    var isPlain: Bool { if case .plain = self { true } else { false } }
+
+    /// Whether every service reads it as `route`, such as "hooks" or "a/b", or as a path below it.
+    func isCertainly(in route: String) -> Bool {
+        switch self {
+        case .plain(let path): path.isWithin(route)
+        case .ambiguous(let readings): readings.allSatisfy { $0.isCertainly(in: route) }
+        case .unknown: false
+        }
+    }
+
+    /// Whether some service may read it so.
+    func mayBe(in route: String) -> Bool {
+        switch self {
+        case .plain(let path): path.mayBe(in: route)
+        case .ambiguous(let readings): readings.contains { $0.mayBe(in: route) }
+        case .unknown: true
+        }
+    }
+}
+
+/// The decoded start of a path that has one meaning, without its first slash. Needs no allocation.
+struct PlainPath: Sendable {
+    private static let inlineCount = 32
+
+    private var inline = SIMD32<UInt8>()
+    /// The bytes behind those, only if a rule or a route is that long.
+    private var overflow: [UInt8] = []
+    /// The length of the whole decoded path.
+    private var count = 0
+
+    /// Returns nil if services could read the path differently: it has an unusual character, an empty segment before
+    /// its end, a segment of dots, or an escape that is invalid or hides one of `./\%;` or a control character.
+    /// - Parameters:
+    ///   - target: the target of a request, with or without a query.
+    ///   - length: the minimum number of bytes to keep.
+    init?(_ target: UnsafeRawBufferPointer, keeping length: Int = 0) {
+        guard target.first == ByteClass.slash else { return nil }
+        var (at, segment, text) = (1, Segment.empty, UTF8Check())
+        while at < target.count, target[at] != UInt8(ascii: "?") {
+            var byte = target[at]
+            if byte == UInt8(ascii: "%") {
+                guard let decoded = PercentEncoding.byte(at: at, in: target), Self.mayBeEscaped(decoded) else {
+                    return nil
+                }
+                byte = decoded
+                at += 2
+            } else if !Self.isLiteral(byte) {
+                return nil
+            }
+            at += 1
+            guard text.accepts(byte), segment.accepts(byte) else { return nil }
+            if count < Self.inlineCount { inline[count] = byte } else if count < length { overflow.append(byte) }
+            count += 1
+        }
+        guard text.isComplete, segment != .dots else { return nil }
+    }
+
+    /// Whether it is `route` or below it. Whole segments count.
+    func isWithin(_ route: String) -> Bool {
+        var at = 0
+        for byte in route.utf8 {
+            guard at < count, kept(at) == byte else { return false }
+            at += 1
+        }
+        return at == count || kept(at) == ByteClass.slash
+    }
+
+    /// The same for services that ignore case and final spaces, or that parse the decoded path again.
+    func mayBe(in route: String) -> Bool {
+        var at = 0
+        for byte in route.utf8 {
+            guard at < count else { return false }
+            guard let own = kept(at) else { return true }
+            guard TokenList.lower(own) == TokenList.lower(byte) else { return false }
+            at += 1
+        }
+        guard at < count, let next = kept(at) else { return true }
+        return next == ByteClass.slash || PathReading.endsName(next)
+    }
+
+    private func kept(_ at: Int) -> UInt8? {
+        if at < Self.inlineCount { return inline[at] }
+        return at - Self.inlineCount < overflow.count ? overflow[at - Self.inlineCount] : nil
+    }
+
+    /// The characters of a path (RFC 3986 3.3), except the semicolon: some services ignore the rest of its segment.
+    static func isLiteral(_ byte: UInt8) -> Bool {
+        switch byte {
+        case 0x61...0x7A, 0x26...0x3A, 0x40...0x5A, 0x21, 0x24, 0x3D, 0x5F, 0x7E: true  // also &'()*+,-./:@!$=_~
+        default: false
+        }
+    }
+
+    private static func mayBeEscaped(_ byte: UInt8) -> Bool {
+        byte >= 0x20 && byte != 0x7F && !"./\\%;".utf8.contains(byte)
+    }
+
+    /// What the current segment has so far.
+    private enum Segment {
+        case empty, dots, name
+
+        mutating func accepts(_ byte: UInt8) -> Bool {
+            let before = self
+            if byte == ByteClass.slash {
+                self = .empty
+                return before == .name
+            }
+            // Trimmed or parsed again, `..%20` and `..%3f` are dot segments.
+            if before == .dots, PathReading.endsName(byte) { return false }
+            self = byte == ByteClass.dot && before != .name ? .dots : .name
+            return true
+        }
+    }
+
+    /// Validates UTF-8 byte by byte (RFC 3629 4), and refuses the C1 control characters.
+    private struct UTF8Check {
+        private var missing = 0
+        private var next: ClosedRange<UInt8> = 0x80...0xBF
+
+        var isComplete: Bool { missing == 0 }
+
+        mutating func accepts(_ byte: UInt8) -> Bool {
+            if missing > 0 {
+                defer { (missing, next) = (missing - 1, 0x80...0xBF) }
+                return next.contains(byte)
+            }
+            switch byte {
+            case ..<0x80: break
+            case 0xC2: (missing, next) = (1, 0xA0...0xBF)
+            case 0xC3...0xDF: missing = 1
+            case 0xE0: (missing, next) = (2, 0xA0...0xBF)
+            case 0xED: (missing, next) = (2, 0x80...0x9F)
+            case 0xE1...0xEF: missing = 2
+            case 0xF0: (missing, next) = (3, 0x90...0xBF)
+            case 0xF1...0xF3: missing = 3
+            case 0xF4: (missing, next) = (3, 0x80...0x8F)
+            default: return false
+            }
+            return true
+        }
+    }
+}
+
+/// A path that services read in different ways.
+struct PathReading: Sendable {
+    /// As sent, without the query.
+    private let raw: [UInt8]
+    /// The names that the most lenient service finds, in lower case, with slashes between them.
+    private let names: [UInt8]
+    /// Whether it has a dot segment that leads up.
+    private let climbs: Bool
+
+    init(_ raw: [UInt8]) {
+        self.raw = raw
+        var decoded = raw
+        // Each proxy in front of a service may decode once more.
+        for _ in 0..<3 { decoded = PercentEncoding.decodeLeniently(decoded) }
+        let all = decoded.split { $0 == ByteClass.slash || $0 == UInt8(ascii: "\\") }
+            .map { $0.prefix { !Self.endsName($0) }.map(TokenList.lower) }
+        let isDots = { (name: [UInt8]) in name.allSatisfy { $0 == ByteClass.dot } }
+        climbs = all.contains { $0.count > 1 && isDots($0) }
+        names = Array(all.filter { !isDots($0) }.joined(separator: [ByteClass.slash]))
+    }
+
+    /// Whether some services ignore a segment from this byte on.
+    static func endsName(_ byte: UInt8) -> Bool { byte <= 0x20 || "?#;".utf8.contains(byte) }
+
+    func isCertainly(in route: String) -> Bool {
+        let start = [ByteClass.slash] + route.utf8
+        return !climbs && raw.starts(with: start) && (raw.count == start.count || raw[start.count] == ByteClass.slash)
+    }
+
+    func mayBe(in route: String) -> Bool {
+        let wanted = route.utf8.split(separator: ByteClass.slash).map { $0.map(TokenList.lower) }
+        let own = names.split(separator: ByteClass.slash).map { Array($0) }
+        // Dot segments and parameters can remove any of the names, and an absolute URL has some in front.
+        guard climbs || raw.contains(UInt8(ascii: ";")) || raw.first != ByteClass.slash else {
+            return own.starts(with: wanted)
+        }
+        var rest = wanted[...]
+        for name in own where name == rest.first { rest.removeFirst() }
+        return rest.isEmpty
+    }
+}
