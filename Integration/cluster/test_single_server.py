@@ -148,12 +148,25 @@ def test_no_socket_is_left_without_a_listener(server):
         assert fetch(server.addresses["proxy"], "any", "/_piko/none").status == 404
 
 
-def test_the_first_node_of_a_cluster_leaves_no_socket_behind(piko, server):
+def test_a_failed_first_start_leaves_no_socket_behind(server):
+    with socket.create_server(address(server.addresses["admin"])):
+        server.launch()
+        server.process.checked = True
+        assert server.process.wait() == 1
+    assert server.supervisor.descriptors() == ([], [])
+    assert not any(map(listening, server.addresses.values()))
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_the_first_node_of_a_cluster_leaves_no_socket_behind(piko, server, end):
     """It has no `cluster.join`, so it learns only later that other nodes can serve its clients."""
     server.start()
     piko.server("--cluster.join", server.addresses["gossip"])
     eventually(lambda: server.process.active == 2)
-    server.stop()
+    if end == "kill":
+        eventually(lambda: server.supervisor.descriptors() == ([], []), what="an empty store")
+        assert listening(server.addresses["proxy"])
+    getattr(server, end)()
     assert not any(map(listening, server.addresses.values()))
 
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Listening sockets in the file descriptor store of systemd. To remove one, this file shuts it down: it stops listening
-// at once for every holder, and systemd drops a descriptor that reports POLLHUP. FDSTOREREMOVE would be asynchronous.
+// at once for every holder, and systemd drops a descriptor that reports POLLHUP. FDSTOREREMOVE is asynchronous, and
+// only used for sockets that keep listening.
 #include "fd_store.h"
 
 #include <fcntl.h>
@@ -25,7 +26,11 @@ enum {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static int adopted[MAX_SOCKETS];
 static int adopted_count;
-static atomic_bool stores;
+static int pending[MAX_SOCKETS];   // new sockets that wait for cuv_fd_store_commit
+static int pending_count;
+static bool stores;
+static bool is_committed;
+static bool has_stored;   // the store may hold sockets
 static atomic_bool retained = true;
 
 static bool listens_at(int fd, cuv_address *at) {
@@ -49,7 +54,7 @@ static void adopt(int fd) {
 }
 
 bool cuv_fd_store_open(bool stores_new) {
-    atomic_store(&stores, stores_new);
+    stores = stores_new;
     const char *pid = getenv("LISTEN_PID"), *count = getenv("LISTEN_FDS"), *names = getenv("LISTEN_FDNAMES");
     if (!pid || !count || !names || atol(pid) != getpid()) return false;
     pthread_mutex_lock(&lock);
@@ -58,7 +63,7 @@ bool cuv_fd_store_open(bool stores_new) {
         if (length == strlen(NAME) && memcmp(names, NAME, length) == 0) adopt(FIRST_FD + i);
         names += length + (names[length] == ':');
     }
-    bool found = adopted_count > 0;
+    bool found = has_stored = adopted_count > 0;
     pthread_mutex_unlock(&lock);
     return found;
 }
@@ -110,19 +115,45 @@ bool cuv_fd_store_release_port(uint16_t port) {
     return released;
 }
 
-void cuv_fd_store_release_unused(void) {
+// The caller holds the lock, so that no socket is sent after the store was emptied.
+static bool store(int fd) {
+    has_stored = true;
+    return cuv_notify_with_descriptor("FDSTORE=1\nFDNAME=" NAME, fd);
+}
+
+void cuv_fd_store_commit(void) {
     pthread_mutex_lock(&lock);
     while (adopted_count > 0) release(remove_at(0));
+    while (pending_count > 0) store(pending[--pending_count]);
+    is_committed = true;
+    pthread_mutex_unlock(&lock);
+}
+
+void cuv_fd_store_disable(void) {
+    pthread_mutex_lock(&lock);
+    if (has_stored) cuv_notify_with_descriptor("FDSTOREREMOVE=1\nFDNAME=" NAME, -1);
+    stores = has_stored = false;
+    pending_count = 0;
     pthread_mutex_unlock(&lock);
 }
 
 bool cuv_fd_store_add(int fd) {
-    return atomic_load(&stores) && cuv_notify_with_descriptor("FDSTORE=1\nFDNAME=" NAME, fd);
+    if (!getenv("NOTIFY_SOCKET")) return false;
+    pthread_mutex_lock(&lock);
+    bool added = stores && (is_committed ? store(fd) : pending_count < MAX_SOCKETS);
+    if (added && !is_committed) pending[pending_count++] = fd;
+    pthread_mutex_unlock(&lock);
+    return added;
 }
 
 void cuv_fd_store_retain(bool retains) { atomic_store(&retained, retains); }
 
 void cuv_fd_store_close(int fd) {
+    pthread_mutex_lock(&lock);
+    for (int i = 0; i < pending_count; i++) {
+        if (pending[i] == fd) pending[i] = pending[--pending_count];
+    }
+    pthread_mutex_unlock(&lock);
     if (atomic_load(&retained)) close(fd);
     else release(fd);
 }

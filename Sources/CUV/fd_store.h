@@ -14,7 +14,7 @@ int cuv_fd_store_take(const cuv_address *at);
 /// Releases the adopted sockets with this port, which block a changed address. Returns whether there were any.
 bool cuv_fd_store_release_port(uint16_t port);
 
-/// Stores a new listening socket, if the process stores any. Returns whether it was sent.
+/// Stores a new listening socket, if the process stores any, but not before the commit. Returns whether it does.
 bool cuv_fd_store_add(int fd);
 
 /// Closes a stored socket. It keeps listening in the store only while sockets are retained.

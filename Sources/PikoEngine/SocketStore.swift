@@ -9,8 +9,11 @@ public enum SocketStore {
     /// - Parameter storesNew: whether the sockets of new listeners are stored.
     public static func open(storesNew: Bool) -> Bool { cuv_fd_store_open(storesNew) }
 
-    /// Closes the adopted sockets that no listener uses.
-    public static func releaseUnused() { cuv_fd_store_release_unused() }
+    /// Stores the new sockets, and closes the adopted ones that no listener uses. Call it after a successful start.
+    public static func commit() { cuv_fd_store_commit() }
+
+    /// Removes all sockets from the store, and stores no more. They keep listening in this process.
+    public static func disable() { cuv_fd_store_disable() }
 
     /// Sets whether the socket of a listener that closes is kept for the next process. At first it is.
     public static func retain(_ retains: Bool) { cuv_fd_store_retain(retains) }

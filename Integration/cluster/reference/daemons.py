@@ -66,6 +66,10 @@ class Systemd:
             if "FDSTORE" in fields and len(self.stored) < int(self.setting("FileDescriptorStoreMax") or 0):
                 self.stored[fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, 500)] = fields["FDNAME"]
             os.close(descriptor)
+        if "FDSTOREREMOVE" in fields:
+            for descriptor in [stored for stored, name in self.stored.items() if name == fields["FDNAME"]]:
+                del self.stored[descriptor]
+                os.close(descriptor)
         return fields
 
     def descriptors(self):

@@ -11,8 +11,12 @@
 /// first listener.
 bool cuv_fd_store_open(bool stores_new);
 
-/// Closes the adopted sockets that no listener uses, also in the store.
-void cuv_fd_store_release_unused(void);
+/// Call it after a successful start. Stores the new sockets, and closes the adopted ones that no listener uses, also in
+/// the store.
+void cuv_fd_store_commit(void);
+
+/// Removes all sockets from the store, and stores no more. They keep listening in this process.
+void cuv_fd_store_disable(void);
 
 /// Sets whether a stored socket stays in the store when its listener closes. At first it does.
 void cuv_fd_store_retain(bool retains);

@@ -10,6 +10,8 @@ extension ServerNode {
     /// updated. Any thread.
     func clusterDidChange(_ change: ClusterChange) {
         switch change {
+        // Clients of a cluster node are better refused than kept waiting, also after a crash.
+        case .added(let id) where id != self.id: SocketStore.disable()
         case .status(let id, let status):
             loops.post { $0.nodeDidChange(id, status) }
             let endpoints = cluster.nodes.first { $0.id == id }?.endpoints.keys.map(\.self) ?? []

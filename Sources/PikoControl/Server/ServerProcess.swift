@@ -179,8 +179,8 @@ public final class ServerProcess {
         try ControlLoop.start(gossip, node, proxy: proxy[0], admin: admin[0])
         openDatagrams(on: node)
         node.readiness.isServing.store(true, ordering: .sequentiallyConsistent)
-        // Until here, a failed start leaves the sockets to the next one. From now on, a reload can close a port.
-        SocketStore.releaseUnused()
+        // Until here, a failed start leaves the store as it was. From now on, a reload can close a port.
+        SocketStore.commit()
         SocketStore.retain(false)
         log.write(.info, .serverStarted) {
             $0.add("node_id", node.id)
