@@ -1,18 +1,24 @@
 # SPDX-License-Identifier: MIT
 # After SIGTERM, a server, an agent and a forward keep serving while they wait, and wait only for earlier work.
 
+import random
 import signal
+import socket
 import threading
 import time
 
 import pytest
 from harness.durations import timed
+from harness.piko import listening
 from harness.ports import free_port
 from harness.usage import eventually
 from peer.client import Client, fetch
+from peer.server import FakeServer, ask
 from peer.service import Service, reply
 from peer.websocket import WebSocket
 from peer.wire import Wire, connect
+from peer.yamux import GO_AWAY
+from test_agent_tunnels import in_background, request
 from test_udp import echo as udp_echo
 from test_udp import udp, with_port
 
@@ -124,6 +130,71 @@ def test_a_waiting_agent_leaves_new_clients_to_its_replacement(piko, held, nodes
         assert old.wait() == 0
 
 
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_a_waiting_exclusive_agent_serves_until_its_replacement_connects(piko, held, nodes):
+    first, last = piko.servers(nodes)
+    old = piko.agent("http", first, "web", held.addr, "--exclusive", *GRACE)
+    eventually(lambda: fetch(last.proxy, "web").status == 200)
+    with Client(first.proxy) as client, Service(reply(200, b"new")) as replacement:
+        client.request("web", "/held")
+        held.request()
+        stop(old)
+        assert fetch(last.proxy, "web").body == b"finished"
+        piko.agent("http", last, "web", replacement.addr, "--exclusive")
+        eventually(lambda: all(fetch(first.proxy, "web").body == b"new" for _ in range(10)))
+        third = piko.agent("http", last, "web", held.addr, wait=False)
+        third.wait_line(lambda line: line.get("error") == "another agent serves this endpoint")
+        held.gate.set()
+        assert client.response().body == b"finished"
+        assert old.wait() == 0
+
+
+@pytest.mark.parametrize(
+    ("health", "flags", "code"),
+    [("2", [], 36), ("2", ["--exclusive"], 36), ("1", [], 1503), ("1", ["--exclusive"], 0), (None, [], 0)],
+)
+def test_a_waiting_agent_makes_nodes_of_each_version_prefer_its_replacement(piko, held, health, flags, code):
+    """With the stop report, with an unhealthy status, or by going away."""
+    fields = [("x-piko-health", health)] if health else []
+    with FakeServer(upgrade=lambda wire: WebSocket.accept(wire, fields)) as node:
+        agent = piko.agent("http", node.url, "web", held.addr, *flags, *GRACE)
+        tunnel = node.tunnel()
+        earlier = tunnel.open()
+        answer = in_background(lambda: ask(earlier, target="/held"))
+        held.request()
+        stop(agent)
+        eventually(lambda: tunnel.going_away is not None, what="a go away frame")
+        assert next(frame.length for frame in tunnel.frames if frame.type == GO_AWAY) == code
+        if code:
+            assert request(tunnel).body == b"finished"
+        held.gate.set()
+        assert answer().body == b"finished"
+        earlier.close()
+    assert agent.wait() == 0
+
+
+@pytest.mark.slow
+def test_a_cluster_node_finishes_a_request_that_arrives_after_the_signal(piko, held):
+    """A load balancer sends it before it has noticed the stop."""
+    node, _ = piko.servers(2, GRACE)
+    # The agent cannot move, so the ports stay open for as long as the earlier request does.
+    piko.agent("http", node, "web", held.addr)
+    with Client(node.proxy) as earlier:
+        earlier.request("web", "/held")
+        held.request()
+        stop(node)
+        with Client(node.proxy) as later:
+            later.request("web", "/held", method="POST", body=b"")
+            held.request()
+            earlier.wire.reset()
+            eventually(lambda: not listening(node.proxy), timeout=15)
+            # Longer than the last second, after which other later work is aborted.
+            time.sleep(2)
+            held.gate.set()
+            assert later.response().body == b"finished"
+    assert node.wait() == 0
+
+
 @pytest.mark.tokenless("the clients of a public port cannot send any")
 @pytest.mark.parametrize("nodes", [1, 2])
 @timed(2)
@@ -163,7 +234,7 @@ def test_a_closed_client_of_piko_0_9_does_not_hold_a_node(piko, nodes):
 
     with Service(raw=True, handler=keep_open) as database:
         entry, last = piko.servers(nodes, GRACE)
-        piko.agent("tcp", last, "db", database.addr, "--grace-period", "1s")
+        piko.agent("tcp", last, "db", database.addr, *GRACE)
         eventually(lambda: fetch(entry.proxy, "db", "/_piko/v1/tcp/db").status != 502)
         client = WebSocket.dial(entry.proxy, "/_piko/v1/tcp/db")
         client.send(b"last words")
@@ -173,3 +244,32 @@ def test_a_closed_client_of_piko_0_9_does_not_hold_a_node(piko, nodes):
         status = entry.wait()
         is_over.set()
     assert status == 0
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+@pytest.mark.parametrize("closes", ["before the signal", "after the signal"])
+@pytest.mark.parametrize("size", [10, 200_000])
+def test_a_closed_client_of_piko_0_9_holds_an_agent_only_until_its_bytes_are_delivered(piko, nodes, closes, size):
+    """The service reads late, and keeps its side open. The larger payload exceeds its receive buffer."""
+    payload = random.Random(size).randbytes(size)
+    with socket.socket() as database:
+        database.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        database.bind(("127.0.0.1", 0))
+        database.listen()
+        database.settimeout(10)
+        entry, last = piko.servers(nodes)
+        agent = piko.agent("tcp", last, "db", f"127.0.0.1:{database.getsockname()[1]}", *GRACE)
+        eventually(lambda: fetch(entry.proxy, "db", "/_piko/v1/tcp/db").status != 502)
+        client = WebSocket.dial(entry.proxy, "/_piko/v1/tcp/db")
+        with Wire(database.accept()[0]) as service:
+            if closes == "after the signal":
+                stop(agent)
+            client.send(payload)
+            client.wire.close()
+            if closes == "before the signal":
+                stop(agent)
+            if size > 10:
+                # Longer than the last second.
+                time.sleep(1.5)
+            assert service.read_to_end() == payload
+            assert agent.wait() == 0

@@ -39,6 +39,9 @@ public final class Relay: ConnectionHandler, FlowHandler {
     /// Milliseconds without progress after which a side that does not read the rest of a broken connection is aborted.
     private static let restTimeout: UInt64 = 30_000
 
+    /// Milliseconds between checks whether the last bytes of the first connection were passed on.
+    private static let flushInterval: UInt64 = 50
+
     private let first: Connection
     private let second: Connection
     private var flows: [Flow?] = [nil, nil]
@@ -48,6 +51,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private var leftUnread = false
     /// Both connections were told to end.
     private var isEnding = false
+    private var abortsAfterFirst = false
     private var restTimer: Timer?
     private let startedAt = EventLoop.nanoseconds
     private var open = 2
@@ -82,6 +86,16 @@ public final class Relay: ConnectionHandler, FlowHandler {
 
     /// Whether the first connection has ended its direction, all of it was passed on, and the other is still open.
     public var isHalfClosedByFirst: Bool { !isEnding && flows[Self.forth] == nil && second.queued == 0 }
+
+    /// Aborts both connections once `isHalfClosedByFirst`, so the reset follows the last byte and the half-close.
+    public func abortAfterFirstEnds() {
+        abortsAfterFirst = true
+        guard !isEnding, failure == nil, flows[Self.forth] == nil else { return }
+        restTimer = Timer(on: first.loop) { [unowned self] in
+            if isHalfClosedByFirst { abort() } else { restTimer?.arm(Self.flushInterval) }
+        }
+        restTimer?.arm(Self.flushInterval)
+    }
 
     /// Aborts both connections.
     public func abort() { fail(.aborted) }
@@ -131,7 +145,9 @@ public final class Relay: ConnectionHandler, FlowHandler {
             leftUnread = isReset
             return breakOff()
         }
+        if abortsAfterFirst, running > 0 { abortAfterFirstEnds() }
         guard running == 0 else { return }
+        restTimer = nil
         isEnding = true
         first.close()
         second.close()
@@ -151,8 +167,10 @@ public final class Relay: ConnectionHandler, FlowHandler {
 
     /// The sink takes nothing more. What it sent before it broke still goes to the source, as long as that reads it.
     private func sinkBroke(_ tag: Int, _ error: EngineError) {
-        guard flows[1 - tag] != nil else { return fail(error) }
+        guard flows[1 - tag] != nil || failure == nil else { return fail(error) }
         note(error)
+        // The sink had ended its direction, but its last bytes may still be queued for the source.
+        guard flows[1 - tag] != nil else { return breakOff() }
         // The bytes of the source are discarded, so that it never waits for the sink.
         (tag == Self.forth ? first : second).startReading()
         watchRest()

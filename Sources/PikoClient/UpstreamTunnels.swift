@@ -111,10 +111,20 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// Asks the nodes to send streams here only if the endpoint has no other agent. Connections no longer resume: a
     /// supervisor may kill the process, and their forwards must not wait for it then.
-    public func announceStop() {
+    /// - Returns: false if a node cannot prefer a replacement. The caller must drain the tunnels then.
+    public func announceStop() -> Bool {
         isStopAnnounced = true
         resumables.close()
+        guard tunnels.allSatisfy({ stopReport(for: $0) != nil }) else { return false }
         if stage == .running { tunnels.forEach(tellHealth) }
+        return true
+    }
+
+    /// The report that makes a tunnel's node prefer a replacement; nil: there is none. A node that does not know
+    /// `stopping` avoids an unhealthy service, but refuses the replacement of an exclusive agent.
+    private func stopReport(for tunnel: Tunnel) -> ServiceHealth? {
+        if tunnel.takesOutages { return .stopping }
+        return tunnel.takesHealth && !settings.isExclusive ? .fails(503) : nil
     }
 
     /// Drains all tunnels: asks the servers to open no new streams. Open streams continue; each tunnel closes after its
@@ -303,6 +313,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if timer?.isArmed == false { timer = nil }
         handler.tunnels(self, didConnectTo: node)
         take(.connected(lastNumber, node))
+        if isStopAnnounced, tunnels.contains(where: { stopReport(for: $0) == nil }) { goAway() }
     }
 
     /// Lets the nodes queue requests while the service restarts.
@@ -311,8 +322,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        // Nodes that know no outages would take this code for a go away.
-        let state = isStopAnnounced && tunnel.takesOutages ? ServiceHealth.stopping : health
+        let state = isStopAnnounced ? stopReport(for: tunnel) ?? health : health
         if tunnel.takesHealth { tunnel.session.note(code: state.code) }
     }
 

@@ -132,7 +132,9 @@ final class AgentListener: UpstreamTunnelsHandler {
         drain()
     }
 
-    func announceStop() { tunnels?.announceStop() }
+    func announceStop() {
+        if tunnels?.announceStop() == false { drain() }
+    }
 
     func drain() {
         health?.end()

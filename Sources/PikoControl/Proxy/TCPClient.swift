@@ -113,6 +113,6 @@ extension ServerPhases {
             socket, stream, endpoint: request.endpoint, client: asker, from: request.client.host,
             isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
-            resumables: listener == nil ? nil : tunnel?.resumables)
+            resumables: listener == nil ? nil : tunnel?.resumables, tunnel: tunnel)
     }
 }

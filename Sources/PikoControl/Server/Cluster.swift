@@ -110,6 +110,11 @@ final class Cluster: Sendable {
         view.withLock { $0.has(agents, of: endpoint, excluding: tried) }
     }
 
+    /// Whether another node has an agent of the endpoint that does not wait to stop.
+    func hasStaying(_ endpoint: String, excluding tried: [String]) -> Bool {
+        view.withLock { $0.hasStaying(endpoint, excluding: tried) }
+    }
+
     /// Whether another node has a service of the endpoint that is not ill.
     func hasWell(_ endpoint: String, excluding tried: [String]) -> Bool {
         view.withLock { $0.hasWell(endpoint, excluding: tried) }

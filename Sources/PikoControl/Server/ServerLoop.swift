@@ -240,7 +240,7 @@ final class ServerLoop: EndingLoop {
     func join(
         _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, from host: NumericAddress?,
         isForwarded: Bool, isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: UInt64,
-        resumables: OpenConnections?
+        resumables: OpenConnections?, tunnel: ServerTunnel?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
         counters?.open += 1
@@ -274,7 +274,7 @@ final class ServerLoop: EndingLoop {
         }
         relays[ObjectIdentifier(relay)] = OpenRelay(
             relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer,
-            isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt)
+            isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt, tunnel: tunnel?.id)
         let end = client.grant?.disconnect ?? .infinity
         expiryWatch = TokenExpiry(at: end, on: loop) { [weak relay, log = proxy.log] in
             log.peer(.info, "client token expired") { $0.add("endpoint_id", endpoint) }
@@ -283,6 +283,7 @@ final class ServerLoop: EndingLoop {
         openConnections.add(relay) { [weak relay] in relay?.abort() }
         resumables?.add(relay) { [weak relay] in relay?.abort() }
         if resumables != nil || isUDP, isDraining, listeners.isEmpty { relay.abort() }
+        if tunnel?.condition.isStopping == true { relays[ObjectIdentifier(relay)]?.releaseAgent() }
     }
 
     /// Whether an agent, of this node or another one, serves the endpoint.
@@ -321,10 +322,18 @@ final class ServerLoop: EndingLoop {
         }
     }
 
+    /// The agent must neither block its replacement nor wait for clients that have closed.
+    private func agentWillStop(_ tunnel: ServerTunnel) {
+        node.registry.setStopping(tunnel.id)
+        guard tunnel.streamCount > 0 else { return }
+        for open in Array(relays.values) where open.tunnel == tunnel.id { open.releaseAgent() }
+    }
+
     func didOpen(_ tunnel: ServerTunnel) {
         tunnels[tunnel.id.session] = tunnel
         tunnel.condition.onChange = { [unowned self, unowned tunnel] in
             node.registry.set(tunnel.id, isIll: tunnel.condition.isIll)
+            if tunnel.condition.isStopping { agentWillStop(tunnel) }
             noteHealth(of: tunnel)
         }
         tunnel.condition.onOutage = { [unowned self, unowned tunnel] in
@@ -523,6 +532,13 @@ struct OpenRelay {
     let isResumable: Bool
     let halfCloses: Bool
     let beganAt: UInt64
+    let tunnel: TunnelID?
+
+    /// Resets the stream once a client without half-close has ended, because its agent cannot know that nothing reaches
+    /// the client any more. Only for agents that report a stop: older ones discard undelivered bytes on a reset.
+    func releaseAgent() {
+        if !halfCloses, !isUDP, !isResumable { relay.abortAfterFirstEnds() }
+    }
 
     /// Whether the node's end would cost its client anything that waiting can save.
     var holdsStop: Bool { !isUDP && !isResumable && (halfCloses || !relay.isHalfClosedByFirst) }

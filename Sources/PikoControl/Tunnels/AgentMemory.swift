@@ -127,12 +127,12 @@ final class AgentMemory: Sendable {
 
     private func others(than agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> [Tunnel] {
         state.withLock { $0.tunnels[ListenerName(endpoint: endpoint)] ?? [] }.filter {
-            ($0.agent.process == nil || $0.agent.process != agent.process) && node.registry.isListed($0.id)
+            ($0.agent.process == nil || $0.agent.process != agent.process) && node.registry.isStaying($0.id)
         }
     }
 
     private func isServedElsewhere(_ endpoint: String, besides agent: AgentIdentity, on node: ServerNode) -> Bool {
-        node.cluster.remoteListeners(endpoint, excluding: agent.visited) > 0
+        node.cluster.hasStaying(endpoint, excluding: agent.visited)
     }
 
     /// Another agent that serves the same clients; nil if this node knows none. UDP agents share with UDP agents only.

@@ -208,6 +208,7 @@ final class ServerTunnel: TunnelSessionHandler {
         registry.open(
             id, endpoint: endpoint, service: service.speaks, agent: service.mark, claim: agent.claim(to: endpoint),
             isIll: condition.isIll)
+        if condition.isStopping { registry.setStopping(id) }
     }
 
     /// Milliseconds for a silent agent to answer after another process has come from its address.

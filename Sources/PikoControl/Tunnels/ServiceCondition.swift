@@ -19,6 +19,7 @@ final class ServiceCondition {
 
     var isIll: Bool { health != .well || avoidance != nil || isRestarting }
     var isRestarting: Bool { restart != nil }
+    var isStopping: Bool { health == .stopping }
 
     /// What is wrong with the service; nil: nothing. A stop is no fault.
     var illness: String? {

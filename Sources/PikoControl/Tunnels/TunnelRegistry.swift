@@ -100,6 +100,14 @@ public final class TunnelRegistry: Sendable {
     /// Whether the tunnel can be selected.
     public func isListed(_ id: TunnelID) -> Bool { state.withLock { $0.table.endpoint(of: id) != nil } }
 
+    /// Records that the tunnel's agent waits to stop.
+    func setStopping(_ id: TunnelID) {
+        change { $0.table.setStopping(id) }
+    }
+
+    /// Whether the tunnel can be selected, and its agent does not wait to stop.
+    func isStaying(_ id: TunnelID) -> Bool { state.withLock { $0.table.isStaying(id) } }
+
     // MARK: Change notifications
 
     /// Calls `onChange`, on any thread, when an endpoint's number of tunnels changes. It is not called again until

@@ -103,7 +103,7 @@ public struct ClusterView: Sendable {
         switch mark {
         case .ill: illCount += change
         case .agent: stickyCount += change
-        case .speaks, .exclusive, .route: break
+        case .speaks, .stopping, .exclusive, .route: break
         }
     }
 
@@ -174,6 +174,13 @@ public struct ClusterView: Sendable {
             !tried.contains(id) && weight(id, endpoint) > 0 && !has(id, endpoint, .ill)
                 && agents.contains { has(id, endpoint, .agent($0)) }
         }
+    }
+
+    /// Whether another node has an agent of the endpoint that does not wait to stop.
+    public func hasStaying(_ endpoint: String, excluding tried: [String]) -> Bool {
+        holders[endpoint]?.contains {
+            !tried.contains($0) && !has($0, endpoint, .stopping) && weight($0, endpoint) > 0
+        } ?? false
     }
 
     /// Whether another node has a service of the endpoint that is not ill.

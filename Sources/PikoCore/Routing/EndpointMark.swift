@@ -7,6 +7,8 @@ public enum EndpointMark: Hashable, Sendable {
     case speaks(ServiceProtocol)
     /// None of its services can answer now.
     case ill
+    /// All of its agents wait to stop.
+    case stopping
     /// An agent to which clients return is connected here (`sticky`).
     case agent(AgentMark)
     /// An exclusive agent serves it.
@@ -18,6 +20,8 @@ public enum EndpointMark: Hashable, Sendable {
     init?(text: some StringProtocol) {
         if text == "ill" {
             self = .ill
+        } else if text == "stopping" {
+            self = .stopping
         } else if text.hasPrefix("agent-"), let agent = AgentMark(text.dropFirst(6)) {
             self = .agent(agent)
         } else if text.hasPrefix("exclusive-"), let owner = AgentOwner(text.dropFirst(10)) {
@@ -35,6 +39,7 @@ public enum EndpointMark: Hashable, Sendable {
         switch self {
         case .speaks(let service): service.rawValue
         case .ill: "ill"
+        case .stopping: "stopping"
         case .agent(let agent): "agent-\(agent)"
         case .exclusive(let owner): "exclusive-\(owner)"
         case .route(let owner): "route-\(owner)"

@@ -26,8 +26,9 @@ public struct UpstreamTable: Sendable {
         /// nil if clients need not return to it.
         let agent: AgentMark?
         /// What it says about the routes of an exclusive agent.
-        let claim: EndpointMark?
+        var claim: EndpointMark?
         var isIll = false
+        var isStopping = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
     }
@@ -65,6 +66,22 @@ public struct UpstreamTable: Sendable {
         endpoints[endpoint]?[index].isIll = isIll
         illCount += isIll ? 1 : -1
         return endpoint
+    }
+
+    /// Records that a tunnel's agent waits to stop. It gives up its claim, so that a replacement can connect.
+    /// - Returns: the endpoint; nil if the tunnel is not in the table.
+    public mutating func setStopping(_ id: TunnelID) -> String? {
+        guard let endpoint = owners[id], let index = endpoints[endpoint]?.firstIndex(where: { $0.id == id }) else {
+            return nil
+        }
+        endpoints[endpoint]?[index].isStopping = true
+        endpoints[endpoint]?[index].claim = nil
+        return endpoint
+    }
+
+    /// Whether the tunnel is in the table, and its agent does not wait to stop.
+    public func isStaying(_ id: TunnelID) -> Bool {
+        owners[id].flatMap { endpoints[$0] }?.contains { $0.id == id && !$0.isStopping } ?? false
     }
 
     /// Removes a tunnel. Returns false if it is not in the table.
@@ -174,6 +191,7 @@ public struct UpstreamTable: Sendable {
         let agents = tunnels.compactMap(\.agent)
         return Set(spoken.map(EndpointMark.speaks) + agents.map(EndpointMark.agent) + tunnels.compactMap(\.claim))
             .union(tunnels.allSatisfy(\.isIll) ? [.ill] : [])
+            .union(tunnels.allSatisfy(\.isStopping) ? [.stopping] : [])
     }
     /// The number of tunnels of each endpoint.
     public var listeners: [String: Int] { endpoints.mapValues(\.count) }
