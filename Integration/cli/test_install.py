@@ -88,11 +88,26 @@ def test_the_service_uses_the_proxy_of_the_environment(machine, node, service, t
         done = install(machine, url, "web", service, "token", HTTP_PROXY=squid.login)
         assert connected(done) == "web" and fetch(node.proxy, "web").status == 200
         assert "p%40ss" not in done.stdout + done.stderr, "the password of the proxy"
+        again = install(machine, url, "web", service, "token")
+        assert connected(again) == "web" and "kept connect.proxy_url" in again.stdout
+        assert "p%40ss" not in again.stdout + again.stderr
         words = "forward", "install", "0", "web", "--connect.url", "https://piko.test:1"
-        assert machine.piko(*words, HTTPS_PROXY=squid.url).returncode == 0
-        assert f"proxy_url: {squid.url}" in (machine.files / "forward-web.yaml").read_text()
+        for variables in ({"HTTPS_PROXY": squid.url}, {}):
+            assert machine.piko(*words, **variables).returncode == 0
+            assert f"proxy_url: {squid.url}" in (machine.files / "forward-web.yaml").read_text()
     finally:
         squid.kill()
+
+
+def test_the_service_trusts_the_ca_bundle_of_the_environment(piko, machine, service, authority):
+    node = piko.server(*authority.identity().flags("upstream.tls"))
+    url = f"https://{node.upstream}"
+    for variables in ({"SSL_CERT_FILE": authority.roots}, {}):
+        assert connected(install(machine, url, "web", service, "token", **variables)) == "web"
+    words = "forward", "install", "0", "web", "--connect.url"
+    for server, variables in ((url, {"SSL_CERT_FILE": authority.roots}), ("https://localhost:1", {})):
+        assert machine.piko(*words, server, **variables).returncode == 0
+        assert ("root_cas" in (machine.files / "forward-web.yaml").read_text()) == (server == url)
 
 
 @pytest.mark.parametrize(("endpoint", "claims"), [("web", {}), ("device-*", {"piko": {"device": "device-*"}})])

@@ -33,12 +33,13 @@ struct AgentInstall: ParsableCommand {
         try loaded.endIfOnlyChecked()
         var agent = loaded.configuration.configuration
         try agent.takeProxy(from: .process)
-        var settings = try loaded.installable(proxy: agent.connect.proxyURL)
+        var settings = try loaded.installable()
         let listener = loaded.configuration.listener
         let listenerPaths = Set(flags.map(\.path))
         // The agent of a device writes its own token into the folder.
         let isDevice = DeviceFile.Given(file: agent.connect.tokenFile) != .ordinary
         let service = InstalledService(role: "agent", name: listener.endpointID.serviceName, writesFiles: isDevice)
+        settings += service.inheritedSettings(beside: settings, url: agent.connect.url, proxy: agent.connect.proxyURL)
         if isDevice, agent.connect.deviceID.isEmpty, let id = service.deviceID {
             settings.append(FlagSetting("connect.device_id", id))
         }
@@ -79,9 +80,11 @@ struct ForwardInstall: KeyedCommand {
         let loaded = try ForwardTCP.load(arguments, help)
         try NamedFiles.check(loaded.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
-        let settings = try loaded.installable(proxy: loaded.configuration.connect.proxyURL)
-        let port = loaded.configuration.ports[0]
-        try InstalledService(role: "forward", name: port.endpointID).install { copy in
+        var settings = try loaded.installable()
+        let (port, connect) = (loaded.configuration.ports[0], loaded.configuration.connect)
+        let service = InstalledService(role: "forward", name: port.endpointID)
+        settings += service.inheritedSettings(beside: settings, url: connect.url, proxy: connect.proxyURL)
+        try service.install { copy in
             let own = YAMLNode.mapping([])
                 .adding("addr", .text(port.addr)).adding("endpoint_id", .text(port.endpointID))
             return YAMLNode.mapping(settings.map(copy)).adding("ports", YAMLNode(content: .sequence([own])))
@@ -136,12 +139,10 @@ extension String {
 
 extension Loaded {
     /// The settings for the file of a service.
-    /// - Parameter proxy: the outbound proxy in use. A service does not get the variables that may have named it.
-    fileprivate func installable(proxy: OutboundProxy? = nil) throws -> [FlagSetting] {
+    fileprivate func installable() throws -> [FlagSetting] {
         guard file.path.isEmpty else {
             throw CommandExit.failure("--config.path: expected flags instead of a file; or copy the file to /etc/piko")
         }
-        guard let proxy, !settings.contains(where: { $0.path == "connect.proxy_url" }) else { return settings }
-        return settings + [FlagSetting("connect.proxy_url", proxy.text)]
+        return settings
     }
 }

@@ -27,11 +27,15 @@ struct InstalledService {
     /// The `connect.device_id` with which the agent runs, or ran before `uninstall`.
     var deviceID: String? { InstalledDevice.deviceID(in: access(file, F_OK) == 0 ? file : backup) }
 
+    /// The configuration that the service has now.
+    var stored: YAMLNode? {
+        guard let text = try? YAMLFile.text(file) else { return nil }
+        return try? YAMLNode.read(text)
+    }
+
     /// The listeners that the agent has now.
     var listeners: [YAMLNode] {
-        guard let text = try? YAMLFile.text(file), let node = try? YAMLNode.read(text),
-            case .sequence(let listeners)? = node["listeners"]?.content
-        else { return [] }
+        guard case .sequence(let listeners)? = stored?["listeners"]?.content else { return [] }
         return listeners
     }
 

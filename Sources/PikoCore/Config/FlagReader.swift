@@ -22,9 +22,9 @@ public struct FlagSetting: Equatable, Sendable {
 }
 
 extension FlagSetting {
-    /// A setting with a single value that is no file.
-    public init(_ path: String, _ text: String) {
-        self.init(path: path, texts: [text], isList: false, isBoolean: false, isFile: false)
+    /// A setting with a single value.
+    public init(_ path: String, _ text: String, isFile: Bool = false) {
+        self.init(path: path, texts: [text], isList: false, isBoolean: false, isFile: isFile)
     }
 }
 

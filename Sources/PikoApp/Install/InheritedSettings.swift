@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: MIT
+// What a service needs to reach its server although no flag names it: the outbound proxy and the CA bundle. A service
+// does not get the variables of the shell, and a later `install` may run without them. Main thread.
+
+import Glibc
+import PikoCore
+
+extension InstalledService {
+    /// Returns the settings that the flags lack, from the environment or else from the installed file.
+    /// - Parameter proxy: the outbound proxy of the flags or of the environment.
+    func inheritedSettings(beside flags: [FlagSetting], url: ConfiguredURL, proxy: OutboundProxy?) -> [FlagSetting] {
+        let connect = stored?["connect"]
+        func flag(_ path: String) -> String? { flags.first { $0.path == path }?.texts.last }
+        func inherit(_ path: String, _ given: String?, stored: String?, isFile: Bool = false) -> FlagSetting? {
+            guard flag(path) == nil, let text = given ?? stored, !text.isEmpty else { return nil }
+            if given == nil { print("kept \(path) of the installed service") }
+            return FlagSetting(path, text, isFile: isFile)
+        }
+        var settings = [inherit("connect.proxy_url", proxy?.text, stored: connect?["proxy_url"]?.text)]
+        if url.scheme == .https {
+            // OpenSSL ignores a file that it cannot read. Another server may have another CA.
+            let bundle = getenv("SSL_CERT_FILE").flatMap { access($0, R_OK) == 0 ? String(cString: $0) : nil }
+            let last = connect?["url"]?.text == flag("connect.url") ? connect?["tls"]?["root_cas"]?.text : nil
+            settings.append(inherit("connect.tls.root_cas", bundle, stored: last, isFile: true))
+        }
+        return settings.compactMap { $0 }
+    }
+}
