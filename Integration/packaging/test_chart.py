@@ -20,6 +20,7 @@ import yaml
 
 from cluster.balancer import Balancer
 from cluster.traffic import Load, Service
+from harness.fleet import device_key, headers, is_signed
 from harness.helm import CHART, Helm, nodes, objects, secrets, server_check, variables
 from harness.piko import ROOT, binary, listening
 from harness.ports import free_port
@@ -353,6 +354,30 @@ def test_an_upgrade_keeps_the_number_of_nodes_that_autoscaling_chose(helm, kuber
 def test_the_program_accepts_the_configuration(helm, tmp_path, authority, values):
     done = server_check(helm.template(values=values), authority.identity(), tmp_path)
     assert done.returncode == 0, done.stderr
+
+
+def test_rotate_a_token_secret(helm, piko, tmp_path, authority):
+    """The steps of the page on key rotation, with the `upstream.auth` and the variables that a pod gets."""
+    old, new = "0a" * 32, "0b" * 32
+    names = {old: "${PIKO_UPSTREAM_SECRET}", new: "${NEW_SECRET}"}
+    for keys in ([old], [old, new], [new, old], [new]):
+        values = {"tokens": {"upstream": {"hmacSecretKey": old if old in keys else new}}}
+        if keys[1:]:
+            values["extraEnv"] = [{"name": "NEW_SECRET", "value": new}]
+            values["config"] = {"upstream": {"auth": {"hmac_secret_keys": [names[key] for key in keys]}}}
+        items = helm.template(values=json.dumps(values))
+        done = server_check(items, authority.identity(), tmp_path)
+        assert done.returncode == 0, done.stderr
+        auth = yaml.safe_load((tmp_path / "server.yaml").read_text())["upstream"]["auth"]
+        env = variables(items) | {f"{name}_FILE": str(tmp_path / name) for name in secrets(items)}
+        (tmp_path / "auth.yaml").write_text(yaml.safe_dump({"upstream": {"auth": auth}}))
+        node = piko.server("--config.path", tmp_path / "auth.yaml", "--config.expand-env", env=env)
+        for key in (old, new):
+            answer = fetch(node.upstream, "none", "/piko/v1/token", "POST",
+                           headers(device_key(key), {"device": "s" * 40, "unsaved": "0"}), body=b"")
+            assert answer.status == (200 if key in keys else 401)
+            assert key not in keys or is_signed(json.loads(answer.body)["token"], keys[0])
+        node.stop()
 
 
 def test_the_chart_names_the_version_of_the_program():
