@@ -56,6 +56,13 @@ def test_no_device_changes_its_name_or_needs_a_visit(deployment, tmp_path):
             device.kill()
             device.start()
 
+    def meet_refusal(devices, error):
+        """Restarts the devices. The ingress must send one of them to the faulty node."""
+        power_cycle(devices)
+        eventually(
+            lambda: any(error in line.get("error", "") for device in devices for line in device.process.lines()), 60,
+            f"a device that is refused with '{error}'")
+
     def use(*keys):
         file.write_text("".join(f"{key}\n" for key in keys))
         for node in deployment.nodes:
@@ -87,12 +94,13 @@ def test_no_device_changes_its_name_or_needs_a_visit(deployment, tmp_path):
     for node in deployment.nodes:
         subprocess.run(["cp", "-a", node.state, tmp_path / f"backup-{node.id}"], check=True)
 
-    other_key("upstream", meanwhile=lambda: power_cycle(fleet[::2]))(deployment)
+    other_key("upstream", meanwhile=lambda: meet_refusal(fleet[::2], "invalid token"))(deployment)
     settle()
 
     clock.set(401 * 86400)
     deployment.nodes[0].restart()
-    power_cycle(fleet[1::2])
+    deployment.ingress.wait_up(deployment.nodes[:1], 60)
+    meet_refusal(fleet[1::2], "expired token")
     time.sleep(FAULT)
     clock.set(0)
     settle()
