@@ -2,6 +2,7 @@
 # A device keeps its name: through wrong keys and clocks of nodes, lost files, rollbacks, and tokens of other tenants.
 # Also what devices with the agents of earlier versions need from a server.
 
+import os
 import shutil
 import time
 
@@ -16,6 +17,7 @@ from harness.fleet import (
     claims,
     device_key,
     device_token,
+    is_signed,
     signed_with,
 )
 from harness.people import Clock
@@ -48,6 +50,28 @@ def test_a_node_with_a_wrong_key_does_not_tell_a_device_to_enrol_again(piko):
     eventually(lambda: wrong.ask(own, place="a")[0] == 200)
     # Now the refusal of a token is final.
     eventually(lambda: wrong.ask(device_token(NAME, WRONG), place="a")[0] == 401)
+
+
+def test_a_first_node_that_has_not_found_its_peers_does_not_tell_a_device_to_enrol_again(piko):
+    """It has gossip keys, but no `cluster.join`. Its key or its clock may be the wrong one."""
+    first, single = Server(piko, "first"), Server(piko, "single", cluster={})
+    for held in (device_token(NAME, WRONG), device_token(NAME, age=370)):
+        assert (first.ask(held, place="a")[0], single.ask(held, place="a")[0]) == (503, 401)
+
+
+def test_a_device_keeps_the_key_that_earlier_versions_made_of_a_raw_secret(piko):
+    """Their nodes refuse any other token, after a rollback too, and accept a second enrolment."""
+    raw = bytes(range(65, 85)) + b"\xff\xfe\x80" * 4
+    former = raw.decode(errors="replace")
+    server = Server(piko, "node", upstream={})
+    server.node.stop()
+    server.node = piko.server("--upstream.auth.hmac-secret-key", os.fsdecode(raw))
+    for secret in (former, raw):
+        own = server.ask(device_key(secret), device=SECRET, place="a")[1]["token"]
+        renewed = server.ask(own, place="a")[1]["token"]
+        assert is_signed(own, secret) and is_signed(renewed, secret)
+    line = server.node.wait_line(lambda line: line["msg"] == "secret is not text")
+    assert "upstream.auth.hmac_secret_key" in line["error"] and "rotate" in line["error"]
 
 
 def test_an_agent_keeps_its_token_when_a_node_refuses_it(piko, service):
@@ -108,7 +132,7 @@ def test_a_wrong_clock_does_not_make_a_node_forget_a_read_only_device(piko, tmp_
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_a_device_whose_token_has_expired_returns_under_its_name(piko, service, nodes):
-    first = Server(piko, "first")
+    first = Server(piko, "first", **({} if nodes == 2 else {"cluster": {}}))
     last = Server(piko, "last", first) if nodes == 2 else first
     expired = device_token(NAME, age=370)
     eventually(lambda: first.ask(expired, place="a")[0] == 401)
@@ -121,7 +145,7 @@ def test_a_device_whose_token_has_expired_returns_under_its_name(piko, service, 
 
 
 def test_a_replaced_token_that_has_expired_opens_no_name(piko):
-    server = Server(piko, "node")
+    server = Server(piko, "node", cluster={})
     assert server.dial(device_token(NAME), place="a") == 101
     assert server.ask(device_token(NAME, age=370), place="thief")[0] == 401
     assert server.ask(device_key(), device=SECRET, place="thief")[1]["name"] != NAME

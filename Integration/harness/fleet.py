@@ -66,8 +66,8 @@ class Server:
     """A node with a configuration file and a `state_dir` of its own. `sections` are those of the file."""
 
     def __init__(self, piko: Piko, name: str, peer: "Server | None" = None, env: dict[str, str] | None = None,
-                 **sections: Any) -> None:
-        self.piko, self.env = piko, env
+                 has_state: bool = True, **sections: Any) -> None:
+        self.piko, self.env, self.has_state = piko, env, has_state
         piko.tokens = None
         self.file, self.state = piko.directory / f"{name}.yaml", piko.directory / f"{name}-state"
         self.sections = {
@@ -79,7 +79,8 @@ class Server:
     def start(self, peer: "Server | None" = None) -> None:
         self.file.write_text(json.dumps(self.sections))
         join = ["--cluster.join", peer.node.gossip] if peer else []
-        flags = ["--config.path", self.file, "--state-dir", self.state, "--grace-period", "2s", *join]
+        state = ["--state-dir", self.state] if self.has_state else []
+        flags = ["--config.path", self.file, *state, "--grace-period", "2s", *join]
         self.node: Node = self.piko.server(*flags, env=self.env)
         if peer:
             eventually(lambda: all(len(server.active) > 1 for server in (self, peer)))

@@ -320,6 +320,9 @@ final class DeviceToken {
             request.fields.append(("x-piko-unsaved", secret.isStored ? "0" : "1"))
         } else if token == kept, (try? keep(token)) == nil {
             request.fields.append(("x-piko-unsaved", "1"))
+        } else if token == kept, !hasDeviceID {
+            // With an id, the folder may be in memory.
+            request.fields.append(("x-piko-unsaved", "0"))
         }
         exchange = PageExchange(request, on: loop) { [unowned self] in
             exchange = nil

@@ -73,6 +73,7 @@ struct DeviceNaming: Sendable {
     /// A machine opens a tunnel under the name.
     func note(_ agent: AgentIdentity, at endpoint: String) {
         guard let bearer = agent.bearer, let name = agent.device else { return }
+        trackStorage(of: name, at: agent.place)
         guard let place = agent.ownPlace else {
             // Addresses prove nothing behind a load balancer, so each replaced token is reported.
             var renewal = renewal(of: bearer, agent)
@@ -138,7 +139,7 @@ extension DeviceNaming {
         let refused: String?
         /// The device will come back with the same token; nil: an older agent does not say it.
         let cannotWrite: Bool?
-        /// The device has stored its secret, and will store its token.
+        /// The device has stored its secret or its present token, and will store the next one.
         let hasStorage: Bool
 
         init(_ head: RequestHead, _ agent: AgentIdentity) {
@@ -196,6 +197,7 @@ extension DeviceNaming {
             noteRenewal(of: present(bearer), request)
         }
         record(answer, request, copyOf: others)
+        trackStorage(answer, request, secret: tokens.secret)
         return .token(name: answer.name, tokens.token(for: answer))
     }
 
@@ -210,6 +212,7 @@ extension DeviceNaming {
         tokens.returning = request.agent.ownPlace.flatMap(table.returning)?.name
         tokens.admitsBare = node.configuration.upstream.allowDevicesWithoutID
         tokens.signingSecret = node.agreedSecret(of: tenant) ?? request.agent.bearer.flatMap(auth.secret(of:))
+        tokens.usesFormerKey = node.agreement.hasOlderPeer || TokenMaker.hasFormerKey(request.token, of: tokens.secret)
         tokens.lag = node.agreement.lag
         return tokens
     }
@@ -256,11 +259,10 @@ extension DeviceNaming {
         var renewal = renewal(of: bearer, request.agent)
         renewal.cannotWrite = request.cannotWrite
         let last = table.machine(of: bearer.name)
-        if renewal.staysInUse { table.recordUse(of: bearer) }
-        // An older agent does not report whether it can store the new token.
-        if renewal.staysInUse || !renewal.isCopy && request.cannotWrite == nil, let sent = request.agent.bearer {
+        if renewal.staysInUse, let sent = request.agent.bearer {
+            table.recordUse(of: bearer)
             let name = NameChange(time: bearer.madeAt, name: bearer.name)
-            record(.subject(sent.name), as: name, isConfirmed: renewal.staysInUse, request)
+            record(.subject(sent.name), as: name, isConfirmed: true, request)
         }
         if renewal.isCopy {
             reportOldToken(of: bearer, from: request.agent.client)

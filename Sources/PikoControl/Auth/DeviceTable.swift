@@ -16,6 +16,8 @@ struct DeviceTable: Sendable {
     private static let oldTokens = "old-tokens"
     /// Devices without persistent storage (DeviceRecord). These entries never expire.
     private static let records = "device-records"
+    /// Devices that have a token of a new secret, perhaps only in memory. The value is their place.
+    private static let unproven = "device-unproven"
     /// The name of a device whose token has expired, by its place, until it enrols again.
     private static let returns = "device-returns"
     /// Seconds for which devices are remembered. One may be switched off for a year.
@@ -137,11 +139,25 @@ struct DeviceTable: Sendable {
         try node.table.write(Self.records, scoped(key.digest), value: record.text)
     }
 
-    /// The present names of the devices that are known to have no storage.
-    var recordedNames: Set<String> {
+    /// The present names of the devices with a record, and whether each is known to have no storage.
+    var recordedNames: [String: Bool] {
         let own = node.table.entries(of: Self.records).filter { $0.name == scoped(String($0.name.suffix(64))) }
-        let records = own.compactMap { DeviceRecord(text: $0.value) }.filter(\.isConfirmed)
-        return Set(records.map { NameChange.last(of: $0.name.name, at: $0.name.time, changes).name })
+        let names = own.compactMap { DeviceRecord(text: $0.value) }.map {
+            (NameChange.last(of: $0.name.name, at: $0.name.time, changes).name, $0.isConfirmed)
+        }
+        return Dictionary(names) { $0 || $1 }
+    }
+
+    /// Where a device got a token that it may not have stored; nil if it is not in doubt.
+    func unprovenPlace(of name: String) -> String? {
+        node.table[Self.unproven, scoped(name)].flatMap { $0.value.isEmpty ? nil : $0.value }
+    }
+
+    /// - Parameter place: nil when the device has shown that it has storage.
+    func setUnprovenPlace(_ place: String?, of name: String) {
+        guard place != unprovenPlace(of: name) else { return }
+        let end = place == nil ? TimeOfDay.seconds + Self.memory : .max
+        _ = try? node.table.write(Self.unproven, scoped(name), value: place ?? "", end: end)
     }
 
     // MARK: Devices whose token has expired

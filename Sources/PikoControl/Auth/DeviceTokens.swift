@@ -61,6 +61,10 @@ struct DeviceTokens {
     var signingSecret: String?
     /// Seconds by which the slowest clock of the cluster is behind `now`.
     var lag: UInt64 = 0
+    /// Signs with a raw secret as earlier versions read it. Their nodes would make the device enrol again otherwise.
+    var usesFormerKey = false
+
+    var secret: String { signingSecret ?? auth.secrets.first ?? "" }
 
     /// - Parameters:
     ///   - grant: what the token permits with which the device asks.
@@ -143,7 +147,8 @@ struct DeviceTokens {
         content.key = answer.key
         // A date in the future would stay with all later tokens of the device.
         content.issuedAt = max(self.now - min(lag, self.now), answer.since)
-        return TokenMaker.token(content, for: auth, secret: signingSecret)
+        let former = usesFormerKey ? SecretText.formerKey(secret).map { SecretText.text($0) } : nil
+        return TokenMaker.token(content, for: auth, secret: former ?? secret)
     }
 }
 

@@ -81,12 +81,18 @@ extension ServerNode {
         return tokens.signing.demandsRenewal(of: bearer.tokenID)
     }
 
+    /// Whether the records of devices outlive a restart, and reach all nodes.
+    private var keepsRecords: Bool {
+        table.isKept && table.diskFault == nil && (otherNodes.isEmpty || !configuration.cluster.gossip.keys.isEmpty)
+    }
+
     /// Marks the agents that the removal of an old key would lock out.
     func markingOldKeys(_ rows: [AgentRow]) -> [AgentRow] {
         let upstream = configuration.upstream
         let sections = [("", upstream.auth)] + upstream.tenants.map { ($0.id, $0.auth) }
         let ids = Dictionary(sections.map { ($0.0, $0.1.secrets.map { SigningKeys.id(of: $0) }) }) { first, _ in first }
-        var recorded: [String: Set<String>] = [:]
+        let keepsRecords = keepsRecords
+        var recorded: [String: [String: Bool]] = [:]
         return rows.map { row in
             var row = row
             let tenant = row.tenant ?? ""
@@ -94,10 +100,15 @@ extension ServerNode {
             // An older node does not report the key, so it may be any of them.
             let signer = row.signedBy ?? keys[keys.count - 1]
             let isOld = signer != first && signer != AgentRow.otherSigner && agents.renewedSigner(of: row) != first
-            guard isOld || keys.count > 1 else { return row }
-            if recorded[tenant] == nil { recorded[tenant] = DeviceTable(node: self, tenant: tenant).recordedNames }
-            row.isRecorded = recorded[tenant]?.contains(name) == true
-            row.needsOldKey = isOld && !row.isRecorded && !revocations.isLockedOut([BearerName(name)])
+            let devices = DeviceTable(node: self, tenant: tenant)
+            let isUnproven = devices.unprovenPlace(of: name) != nil
+            guard isOld || isUnproven || keys.count > 1 else { return row }
+            if recorded[tenant] == nil { recorded[tenant] = devices.recordedNames }
+            let isConfirmed = recorded[tenant]?[name]
+            row.isRecorded = keepsRecords && isConfirmed == true
+            // Its present token does not show with which credential a device without storage starts.
+            let mayStartOld = keepsRecords ? isUnproven && isConfirmed == nil : isUnproven || isConfirmed == true
+            row.needsOldKey = (isOld || mayStartOld) && !row.isRecorded && !revocations.isLockedOut([BearerName(name)])
             return row
         }
     }

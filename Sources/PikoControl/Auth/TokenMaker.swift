@@ -49,4 +49,13 @@ public enum TokenMaker {
         let signature = Digest.sha256.authenticate(Array(text.utf8), secret: SecretText.bytes(secret))
         return "\(text).\(Base64URL.encode(signature))"
     }
+
+    /// Whether a token that is already verified was signed with a raw secret as earlier versions read it.
+    static func hasFormerKey(_ token: [UInt8], of secret: String) -> Bool {
+        guard let key = SecretText.formerKey(secret), let dot = token.lastIndex(of: UInt8(ascii: ".")) else {
+            return false
+        }
+        let signature = Digest.sha256.authenticate(Array(token[..<dot]), secret: key)
+        return token[(dot + 1)...].elementsEqual(Base64URL.encode(signature).utf8)
+    }
 }

@@ -30,9 +30,10 @@ final class Readiness: Sendable {
         return cluster.gossip.keys.isEmpty || cluster.join.isEmpty
     }
 
-    /// Whether peers that this node has not found may still be there: it has started within the last hour.
+    /// Whether peers that this node has not found may still be there: it has started within the last hour. The
+    /// first node of a cluster may have only gossip keys, and wait for the others to join it.
     func expectsPeers(_ cluster: ClusterConfiguration) -> Bool {
-        !cluster.join.isEmpty && !isOlder(than: 3_600_000_000_000)
+        (!cluster.join.isEmpty || !cluster.gossip.keys.isEmpty) && !isOlder(than: 3_600_000_000_000)
     }
 
     /// Whether a load balancer may send clients and agents.

@@ -5,7 +5,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
     public enum Kind: Sendable {
         case emptyFile, unexpandedVariable, unsetVariable, signedDefault, strayCharacter, knownSecret, shortSecret
         case openTenant, unreachedRule, plainLogin, closedPort, hostWithoutTLS
-        case overlappingTenants, openUpstreamPort
+        case overlappingTenants, openUpstreamPort, rawSecret
 
         /// The message of the log line.
         public var title: StaticString {
@@ -17,6 +17,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
             case .strayCharacter: "value with an unusual character"
             case .knownSecret: "secret that everybody knows"
             case .shortSecret: "secret is short"
+            case .rawSecret: "secret is not text"
             case .openTenant: "tenant without endpoints"
             case .overlappingTenants: "tenants overlap"
             case .openUpstreamPort: "agents need no token"
@@ -124,6 +125,12 @@ extension ServerConfiguration {
         if Placeholder.isWellKnown(secret) {
             return ConfigurationWarning(
                 .knownSecret, "\(name): everybody can forge \(forged) with this word; \(advice)")
+        }
+        if SecretText.formerKey(secret) != nil {
+            return ConfigurationWarning(
+                .rawSecret,
+                "\(name): earlier versions read these bytes as a weaker key, whose \(forged) are still accepted; "
+                    + "rotate the secret: \(advice)")
         }
         guard SecretText.bytes(secret).count < SecretText.safeLength else { return nil }
         return ConfigurationWarning(
