@@ -31,6 +31,7 @@ def test_no_error_shows_a_secret_that_is_in_the_wrong_place(piko, authority, tmp
         (pem.splitlines()[1], (*server, f"--proxy.tls.key={pem}")),
         (pem.splitlines()[1], ("server", "--config.check", f"--proxy.timeout={' '.join(pem.split())}")),
         (encoded, (*server, "--proxy.tls.key", encoded)),
+        ("/q7ZkP0x/Tb3Wm9RvL2eYh", (*server, "--proxy.tls.key", "/q7ZkP0x/Tb3Wm9RvL2eYh")),
         (signed, ("agent", "http", "web", "3000", "--connect.token-file", signed)),
         ("correct-horse-battery", ("forward", "5432", "db", "--connect.token-file", "correct-horse-battery")),
         (HEX, ("server", "--proxy.auth.leeway", HEX)),
@@ -40,7 +41,8 @@ def test_no_error_shows_a_secret_that_is_in_the_wrong_place(piko, authority, tmp
     ):
         run = piko.run(*command)
         assert run.child.returncode == 1 and secret[:16] not in run.log + run.out, command
-    assert "/etc/piko/missing.key" in piko.run(*server, "--proxy.tls.key", "/etc/piko/missing.key").log
+    for path in ("/etc/piko/missing.key", "/home/Anna/Projects/piko2024/certs/fullchain"):
+        assert path in piko.run(*server, "--proxy.tls.key", path).log
 
 
 @pytest.mark.parametrize(
@@ -68,6 +70,25 @@ def test_a_reload_refuses_a_secret_that_is_cut_off(piko, tmp_path, form):
         with pytest.raises(Refused):
             FakeAgent(node.upstream, "web", headers=[*forged, ("x-piko-tenant-id", "a")])
     file.write_text(form.format(HEX[::-1]))
+    node.signal(signal.SIGHUP)
+    node.wait_line(lambda line: line["msg"] == "configuration read again")
+
+
+def test_a_cut_secret_is_refused_although_another_key_has_the_whole_one(piko, tmp_path):
+    piko.tokens = None
+    file = tmp_path / "server.yaml"
+
+    def write(agents):
+        tenants = [{"id": "a", "auth": {"hmac_secret_key": agents}}, {"id": "b", "auth": {"hmac_secret_key": HEX[:40]}}]
+        file.write_text(json.dumps({"proxy": {"auth": {"hmac_secret_key": HEX}}, "upstream": {"tenants": tenants}}))
+
+    write(HEX)
+    node = piko.server("--config.path", file)
+    write(HEX[:2])
+    node.signal(signal.SIGHUP)
+    line = node.wait_line(lambda line: line["msg"] in ("configuration not changed", "configuration read again"))
+    assert "tenants[0].auth.hmac_secret_key: expected the whole secret" in line.get("error", "")
+    write(HEX[::-1])  # the other tenant's secret was always short
     node.signal(signal.SIGHUP)
     node.wait_line(lambda line: line["msg"] == "configuration read again")
 

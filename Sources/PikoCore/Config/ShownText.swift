@@ -31,6 +31,7 @@ extension ShownText {
     /// Whether a value looks like a key, a token or a generated secret.
     static func mayBeSecret(_ text: String) -> Bool {
         if text.contains("-----BEGIN") || text.contains("eyJ") && text.count(where: { $0 == "." }) >= 2 { return true }
+        if isAbsolutePath(text) { return false }
         // A path has dots or short names. Base64 has neither.
         let isBase64 = text.contains(where: \.isUppercase) && text.contains(where: \.isLowercase) && !text.contains(".")
         let isRandom = { (run: Substring) in
@@ -40,6 +41,14 @@ extension ShownText {
         let separators = isBase64 ? "+/=_-" : ""
         return text.split { !($0.isASCII && ($0.isLetter || $0.isNumber) || separators.contains($0)) }
             .contains(where: isRandom)
+    }
+
+    /// Base64 can also begin with a slash, but two in five of its characters are capitals.
+    private static func isAbsolutePath(_ text: String) -> Bool {
+        guard text.hasPrefix("/") || text.hasPrefix("~/"), !text.contains("+"), !text.contains("=") else {
+            return false
+        }
+        return text.count(where: { $0 == "/" }) >= 2 && text.count(where: \.isUppercase) * 5 < text.count
     }
 
     /// Returns a value for an error, or a mask if it may be a secret.

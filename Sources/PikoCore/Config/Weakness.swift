@@ -6,11 +6,13 @@ extension Array {
     /// and the rest would be easy to guess.
     public func checkSecrets<Root>(of new: Root, from old: Root) throws(ConfigurationError)
     where Element == ConfigurationKey<Root> {
-        let (before, after) = (secrets(of: old).map(\.text), secrets(of: new))
-        let kept = Set(before).intersection(after.map(\.text))
-        let gone = before.filter { !kept.contains($0) }
+        let (before, after) = (secrets(of: old), secrets(of: new))
+        let known = Set(before.map(\.text))
+        // By key: another key may still have the whole secret.
+        let kept = Dictionary(grouping: after, by: \.key).mapValues { $0.map(\.text) }
+        let gone = before.filter { kept[$0.key]?.contains($0.text) != true }.map(\.text)
         // A PEM text that ends with a whole line has lost one of several keys.
-        for (key, text) in after where !kept.contains(text) && text.last != "\n" {
+        for (key, text) in after where !known.contains(text) && text.last != "\n" {
             guard gone.contains(where: { $0.utf8.starts(with: text.utf8) }) else { continue }
             throw ConfigurationError(
                 "\(key): expected the whole secret, got the start of the current one; the file may be cut off")
