@@ -100,3 +100,12 @@ def test_agents_and_clients_have_their_own_address_in_one_spelling(piko):
     ):
         line = node.wait_line(lambda line, want=(message, name), key=key: (line["msg"], line.get(key)) == want)
         assert line["peer"] == "2001:db8::7", line
+
+
+def test_operators_have_their_own_address_in_the_audit_log(piko):
+    piko.tokens = None
+    node = piko.server("--proxy.trusted-proxies", "127.0.0.1", "--admin.auth.hmac-secret-key", SECRET)
+    far = ("X-Forwarded-For", "203.0.113.7")
+    for message, login in (("refused", []), ("locked out", [bearer(token(sub="olga"))])):
+        fetch(node.admin, "admin", "/revoked/ann", "PUT", [far, *login])
+        assert node.wait_line(lambda line, message=message: line["msg"] == message)["peer"] == "203.0.113.7"

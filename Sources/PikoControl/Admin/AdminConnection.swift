@@ -48,8 +48,11 @@ final class AdminConnection: ConnectionHandler {
 
     func abort() { connection.abort() }
 
-    /// The client's IP address, without the port.
+    /// The peer's IP address, without the port.
     var address: String { connection.peerAddress?.host ?? "" }
+
+    /// The client of the current request, also behind a trusted proxy.
+    private var client: ClientAddress { ClientAddress(peer: connection.peerAddress, head.fields, port.trustedProxies) }
 
     /// Whether the client has its answer and has not begun another request.
     var isAtRest: Bool {
@@ -129,7 +132,7 @@ final class AdminConnection: ConnectionHandler {
         admit(request) { [self] in
             switch $0 {
             case .success(let bearer):
-                request.by = bearer.map { AdminOperator(bearer: $0, address: address) }
+                request.by = bearer.map { AdminOperator(bearer: $0, address: client.text) }
                 port.respond(request) { [self] in finish($0, closes: closes) }
             case .failure(let refusal): refuse(request, refusal, closes: closes)
             }
@@ -141,7 +144,7 @@ final class AdminConnection: ConnectionHandler {
         if request.isOrder {
             var refusal = refusal
             refusal.name = refusal.name ?? port.gate?.owner(of: head, refusedFor: refusal.fault)
-            port.onRefusedOrder(request, refusal, address)
+            port.onRefusedOrder(request, refusal, client.text)
         }
         finish(.error(refusal.fault.status, refusal.text), closes: closes)
     }

@@ -34,6 +34,8 @@ final class AdminPort {
     var operators: Operators?
     /// The host names that requests may use; nil for any.
     var hosts: AdminHosts?
+    /// Load balancers that name the operator's address for the audit log.
+    var trustedProxies = TrustedProxies()
     /// Maximum size of the body of a POST request. 0: only GET and HEAD are allowed.
     var longestBody = 0
     /// Whether a request may send its body. Others are answered without it, so that strangers use no memory.

@@ -42,6 +42,7 @@ final class ControlLoop: EndingControl {
         loginCheck = node.logins.map { LoginCheck.ask($0.provider, on: loop) }
         node.tokens.start(on: loop)
         port.hosts = Self.hosts(node.configuration.admin)
+        port.trustedProxies = TrustedProxies(node.configuration.proxy.trustedProxies)
     }
 
     /// Serves the admin port at this address.
@@ -58,6 +59,7 @@ final class ControlLoop: EndingControl {
     /// Applies a new configuration to the parts on this loop.
     func configure(_ configuration: ServerConfiguration) {
         port.hosts = Self.hosts(configuration.admin)
+        port.trustedProxies = TrustedProxies(configuration.proxy.trustedProxies)
         pages.operators.configure(configuration)
         rebalancer.configure(configuration.upstream.rebalance)
         gossip.post {
