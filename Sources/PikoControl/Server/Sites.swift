@@ -35,6 +35,9 @@ public final class Sites: Sendable {
     /// The routes below an endpoint or a route.
     func routes(of endpoint: String) -> [String] { table.withLock { $0.routes(of: endpoint) } }
 
+    /// An endpoint or a route, and its name with each case of the endpoint that agents may use.
+    func spellings(of endpoint: String) -> [String] { table.withLock { $0.spellings(of: endpoint) } }
+
     func change(_ body: (inout SiteTable) -> Void) {
         table.withLock {
             body(&$0)

@@ -27,15 +27,19 @@ extension ServerNode {
     /// Returns the endpoint or route whose agent conflicts with this one, because one of them is exclusive.
     func conflict(of agent: AgentIdentity, at endpoint: String) -> String? {
         if agents.refuseToShare(endpoint, with: agent, on: self) { return endpoint }
-        let above = endpoint.indices.filter { endpoint[$0] == "/" }.map { String(endpoint[..<$0]) }
-        let below = agent.isExclusive ? sites.routes(of: endpoint) : []
-        if above.isEmpty, below.isEmpty { return nil }
+        // Host names have no case, so an agent with another spelling would get the same requests.
+        let spellings = sites.spellings(of: endpoint)
+        let twins = spellings.filter { $0 != endpoint }
+        let above = spellings.flatMap { name in name.indices.filter { name[$0] == "/" }.map { String(name[..<$0]) } }
+        let below = agent.isExclusive ? spellings.flatMap { sites.routes(of: $0) } : []
+        let related = above + twins + below
+        if related.isEmpty { return nil }
         let own = agent.owner
-        return (above + below).first { name in
+        return related.first { name in
             registry.marks(of: name).union(cluster.remoteMarks(of: name)).contains { mark in
                 switch mark {
                 case .exclusive(let owner): !owner.isSame(as: own)
-                case .route(let owner): !above.contains(name) && !owner.isSame(as: own)
+                case .route(let owner): agent.isExclusive && !above.contains(name) && !owner.isSame(as: own)
                 default: false
                 }
             }

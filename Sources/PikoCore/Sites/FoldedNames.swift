@@ -21,4 +21,7 @@ struct FoldedNames: Sendable {
 
     /// Returns a name that equals `host` except for its case. `host` must be in lower case.
     func meant(by host: String) -> String? { names[host]?.first.map(EndpointName.whole) }
+
+    /// All such names, perhaps more than once.
+    func spellings(of host: String) -> [String] { names[host]?.map(EndpointName.whole) ?? [] }
 }

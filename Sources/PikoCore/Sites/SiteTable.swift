@@ -120,6 +120,14 @@ public struct SiteTable: Sendable {
     /// The routes below an endpoint or a route.
     public func routes(of endpoint: String) -> [String] { parts.parts(of: endpoint) }
 
+    /// An endpoint or a route, and its name with each case of the endpoint that agents may use.
+    public func spellings(of endpoint: String) -> [String] {
+        let whole = EndpointName.whole(endpoint)
+        let (lower, route) = (whole.lowercased(), String(endpoint.drop { $0 != "/" }))
+        let wholes = [whole, lower] + here.spellings(of: lower) + elsewhere.spellings(of: lower)
+        return Set(wholes).sorted().map { $0 + route }
+    }
+
     // MARK: Services with a certificate of their own
 
     /// Whether the server name of a TLS client can matter before its connection is decrypted.
