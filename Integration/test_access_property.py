@@ -14,6 +14,7 @@ from urllib.parse import quote, unquote
 
 import pytest
 from harness.tokens import SECRET, bearer, token
+from harness.usage import eventually
 from peer import http1
 from peer.agent import FakeAgent
 from peer.client import Client
@@ -67,14 +68,27 @@ def readings(request):
     return {path[1:] for path in (decoded, resolved, request.override or decoded)}
 
 
-def permits(rules, request, endpoint, path, needs):
-    """Whether the first rule for a path admits the client. `needs`: the name that its token must cover."""
+def first_rule(rules, endpoint, path):
     for rule in rules:
         pattern, _, route = rule["endpoints"][0].partition("/")
         if fnmatchcase(endpoint.lower(), pattern) and within(path, route):
-            has_token = request.scope is not None and (request.scope == "*" or within(needs, request.scope))
-            return ("networks" not in rule or request.source == INSIDE) and (rule["allow"] == ["everyone"] or has_token)
-    return False
+            return rule
+    return None
+
+
+def permits(rules, request, endpoint, path, needs):
+    """Whether the first rule for a path admits the client. `needs`: the name that its token must cover."""
+    if not (rule := first_rule(rules, endpoint, path)):
+        return False
+    has_token = request.scope is not None and (request.scope == "*" or within(needs, request.scope))
+    return ("networks" not in rule or request.source == INSIDE) and (rule["allow"] == ["everyone"] or has_token)
+
+
+def restricts_a_path(rules, endpoint):
+    """Whether a rule names the endpoint without `*`, and allows everyone from certain networks at a path."""
+    found = filter(None, (first_rule(rules, endpoint, route) for route in ROUTES))
+    named = [rule for rule in found if rule["endpoints"][0].startswith(f"{endpoint.lower()}/")]
+    return any("networks" in rule and rule["allow"] == ["everyone"] for rule in named)
 
 
 def owners(name):
@@ -91,6 +105,8 @@ def violations(rules, agents, request, agent):
     if agent.speaks != "http":
         if not permits(rules, request, endpoint, "", endpoint):
             yield "no rule for a service without paths"
+        if request.speaks in ("tcp", "tls") and request.source != INSIDE and restricts_a_path(rules, endpoint):
+            yield "a connection that can request a restricted path"
     else:
         for path in readings(request):
             if within(path, route):
@@ -111,8 +127,9 @@ def violations(rules, agents, request, agent):
         yield "the name of another tenant"
     for other in agents:
         is_stranger = (other.tenant, other.subject) != (agent.tenant, agent.subject)
-        if other.exclusive and is_stranger and within(agent.name, other.name):
-            yield "the route of an exclusive agent"
+        is_covered = route or agents.index(other) < agents.index(agent)
+        if other.exclusive and is_stranger and is_covered and endpoint.lower() == other.name.lower():
+            yield "the requests of an exclusive agent"
 
 
 # Random worlds
@@ -123,7 +140,8 @@ def random_rules(rng):
         limit = {"networks": [INSIDE]} if rng.random() < 0.35 else {}
         return {"endpoints": [name], "allow": ["everyone" if rng.random() < everyone else "token"], **limit}
 
-    rules = [rule(f"{rng.choice(['shop', 'shop', 'db-*', '*'])}/{route}", 0.7) for route in rng.sample(ROUTES, 3)]
+    patterns = ["shop", "shop", "db-orders", "db-*", "*"]
+    rules = [rule(f"{rng.choice(patterns)}/{route}", 0.7) for route in rng.sample(ROUTES, 3)]
     rules += [rule(name, 0.5) for name in ("shop", "db-*", "*") if rng.random() < 0.8]
     if rng.random() < 0.2:
         rng.shuffle(rules)
@@ -131,16 +149,16 @@ def random_rules(rng):
 
 
 def random_agents(rng):
-    names = [("shop", "http"), ("SHOP", rng.choice(["tls", "tls", "http"]))]
+    names = [("shop", rng.choice(["http", "http", "http", "tcp"])), ("SHOP", rng.choice(["tls", "tls", "http"]))]
     names += [(name, rng.choice(["tcp", "tcp", "udp", "tls", "http"])) for name in ENDPOINTS[1:] * 2]
     names += [(f"{rng.choice(['shop', 'shop', 'shop', 'SHOP', 'db-eu-1'])}/{route}", "http") for route in ROUTES]
     for name, speaks in rng.sample(names, len(names) - 2):
         tenant = rng.choice(["any", "shops", "shops"] if name.lower().startswith("shop") else ["any", "db", "eu"])
-        yield Agent(name, speaks, tenant, rng.choice(["ann", "ben"]), name == "shop" and rng.random() < 0.4)
+        yield Agent(name, speaks, tenant, rng.choice(["ann", "ben"]), name.lower() == "shop" and rng.random() < 0.3)
 
 
 def random_request(rng):
-    speaks = rng.choice(["http"] * 9 + ["tcp", "tls", "udp"])
+    speaks = rng.choice(["http"] * 9 + ["tcp", "tcp", "tls", "udp"])
     by_host = speaks == "tls" or speaks == "http" and rng.random() < 0.6
     name = rng.choice([*ENDPOINTS, "shop", "shop", "SHOP"])
     if not by_host and rng.random() < 0.6:
@@ -199,8 +217,14 @@ def send(node, request):
         client.wire.read_some()
 
 
-def explore(piko, tmp_path, seed, requests):
-    """Returns one example for each kind of violation, and how many requests have reached a service."""
+def tunnels(node):
+    return sum(one["upstreams"] for one in node.nodes)
+
+
+def explore(piko, tmp_path, seed, nodes, requests):
+    """Returns one example for each kind of violation, and how many requests have reached a service.
+
+    With two `nodes`, the agents are at one and the clients at the other."""
     rng = random.Random(seed)
     rules, file = random_rules(rng), tmp_path / f"{seed}.yaml"
     tenants = [
@@ -209,16 +233,18 @@ def explore(piko, tmp_path, seed, requests):
     ]
     proxy = {"auth": {"hmac_secret_key": SECRET}}
     file.write_text(json.dumps({"access": rules, "proxy": proxy, "upstream": {"tenants": tenants}}))
-    node = piko.server("--config.path", file)
+    node, entry = piko.servers(nodes, ("--config.path", file))
     agents, received, found, served = [], [], {}, 0
     with contextlib.ExitStack() as stack:
         for number, agent in enumerate(random_agents(rng)):
             with contextlib.suppress(Refused):
                 stack.enter_context(connect_agent(node, agent, number, received))
                 agents.append(agent)
+                eventually(lambda: tunnels(node) == len(agents), what="the node knows the agent")
+        eventually(lambda: tunnels(entry) == len(agents), what="the clients' node knows all agents")
         for _ in range(requests):
             request = random_request(rng)
-            send(node, request)
+            send(entry, request)
             while received:
                 agent, served = received.pop(), served + 1
                 for kind in violations(rules, agents, request, agent):
@@ -228,11 +254,17 @@ def explore(piko, tmp_path, seed, requests):
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(4), range(4, 8), range(8, 12), pytest.param(range(12, 100), marks=pytest.mark.slow)], ids=str
+    ("seeds", "nodes"),
+    [
+        *((range(4), 1), (range(4, 8), 1), (range(8, 12), 1), (range(12, 14), 2)),
+        *(pytest.param(range(first, first + 22), 1, marks=pytest.mark.slow) for first in (14, 36, 58)),
+        *(pytest.param(range(first, first + 10), 2, marks=pytest.mark.slow) for first in (80, 90)),
+    ],
+    ids=str,
 )
-def test_a_service_receives_only_what_a_rule_permits(piko, tmp_path, seeds):
+def test_a_service_receives_only_what_a_rule_permits(piko, tmp_path, seeds, nodes):
     piko.tokens = None
-    results = [explore(piko, tmp_path, seed, requests=200) for seed in seeds]
+    results = [explore(piko, tmp_path, seed, nodes, requests=200) for seed in seeds]
     found = {kind: example for kinds, _ in results for kind, example in kinds.items()}
     assert not found, "\n".join(f"{kind}: {example}" for kind, example in found.items())
     assert sum(served for _, served in results) > 10 * len(seeds), "a server that refuses everything proves nothing"

@@ -51,6 +51,46 @@ def test_an_open_path_accepts_ordinary_escapes(piko, tmp_path):
             assert fetch(node.proxy, "shop", "/public/x", headers=[(name, "/admin")]).status == 401, name
 
 
+def test_an_open_route_accepts_every_path_that_stays_in_it(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, proxy=AUTH, access=[rule("shop/api"), rule("*", "token")]))
+    with agent(node, "shop"), agent(node, "shop/api"):
+        for path in ("/api/p/a%2Fb", "/api/100%25", "/api/a[0]", "/api/a|b"):
+            assert fetch(node.proxy, "shop", path).body == path.encode()
+        for path in ("/api/..%2fusers", "/api/%252e%252e/users", "/api/..;/users", "/users/../api"):
+            assert fetch(node.proxy, "shop", path).status == 401, path
+
+
+def test_a_token_for_the_endpoint_reaches_its_tcp_service_at_an_open_path(piko, tmp_path):
+    def repeat_token(conn, head):
+        conn.reply(200, head.get("authorization") or b"none")
+
+    rules = [rule("*/.well-known"), rule("app/api"), rule("*", "token")]
+    nodes = piko.servers(2, configured(piko, tmp_path, proxy=AUTH, access=rules))
+    signed = (endpoints("app"), endpoints("db"), token(key="another secret"))
+    own, *others = (("Authorization", f"Bearer {one}") for one in signed)
+    with ExitStack() as stack:
+        for name, speaks in (("app", "tcp"), ("app/api", "tcp"), ("web", "http")):
+            stack.enter_context(agent(nodes[0], name, speaks, handler=repeat_token))
+        eventually(lambda: all(sum(one["upstreams"] for one in node.nodes) == 3 for node in nodes))
+        for node in nodes:
+            for path in ("/.well-known/x", "/api/x"):
+                assert fetch(node.proxy, "app", path, headers=[own]).body == b"none"
+                for other in others:
+                    assert fetch(node.proxy, "app", path, headers=[other]).status == 403
+            assert fetch(node.proxy, "web", "/.well-known/x", headers=[others[1]]).body == others[1][1].encode()
+
+
+def test_networks_of_a_path_apply_to_tcp_clients_of_the_endpoint_that_the_rule_names(piko, tmp_path):
+    limited = [rule(name, networks=[NEAR]) for name in ("site/admin", "game/admin", "*/metrics")]
+    node = piko.server(*configured(piko, tmp_path, access=[*limited, rule("*")]))
+    with agent(node, "site", "tcp"), agent(node, "db", "tcp"), agent(node, "game", "udp"):
+        with pytest.raises(Refused, match="network not allowed"):
+            WebSocket.dial(node.proxy, "/_piko/v1/tcp/site")
+        assert fetch(node.proxy, "site", "/shop").body == b"/shop"
+        for path, source in (("tcp/site", NEAR), ("tcp/db", "127.0.0.1"), ("udp/game", "127.0.0.1")):
+            WebSocket.dial(node.proxy, f"/_piko/v1/{path}", source=source).wire.close()
+
+
 def test_networks_guard_a_path_of_an_open_endpoint(piko, tmp_path):
     node = piko.server(*configured(piko, tmp_path, access=[rule("shop/admin", networks=[NEAR]), rule("shop")]))
     with agent(node, "shop", speaks=None):
@@ -125,6 +165,15 @@ def test_only_its_owner_serves_the_routes_of_an_exclusive_agent(piko, tmp_path):
     with serving(node, "shop", "ann", exclusive), serving(node, "shop/api", "ann"), serving(node, "blog/x", "ben"):
         assert node.listeners("shop/api") == 1
         for arguments in (("shop/login", "ben"), ("shop/api", "ben"), ("blog", "ann", exclusive)):
+            with pytest.raises(Refused, match="another agent serves this endpoint"):
+                serving(node, *arguments)
+
+
+def test_an_exclusive_agent_is_protected_whatever_the_case(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, upstream=AUTH))
+    exclusive = ("x-piko-exclusive", "1")
+    with serving(node, "MyApp", "ann", exclusive), serving(node, "myapp/api", "ann"), serving(node, "Blog/x", "ben"):
+        for arguments in (("myapp/login", "ben"), ("MYAPP/x", "ben"), ("myapp", "ben"), ("blog", "ann", exclusive)):
             with pytest.raises(Refused, match="another agent serves this endpoint"):
                 serving(node, *arguments)
 

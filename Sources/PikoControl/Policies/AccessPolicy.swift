@@ -23,6 +23,8 @@ final class AccessPolicy: Policy {
     private var version: UInt64 = 0
     /// The last login that was admitted. Streams of HTTP/2 have none of their own.
     private var recent: CheckedToken?
+    /// Tokens at open paths that failed verification. They are usually for the service.
+    private var foreignTokens = FieldsForServices()
 
     /// - Parameter answers: nil if nobody can log in.
     init(_ check: AccessCheck, hasRules: Bool, gate: TokenGate, answers: LoginAnswers?, log: Log) {
@@ -44,10 +46,13 @@ final class AccessPolicy: Policy {
         let resolution = request.resolution
         let visit = Visit(request.head, resolution, from: request.client.verified)
         let decision = AccessDecision(visit, by: resolution.rule, check.revocations, now: TokenClock.now)
-        var (answer, person) = answerWithoutToken(decision, request)
-        if resolution.isOpenPath { answer = answerAtOpenPath(answer, visit, request) }
+        let (answer, person) = answerWithoutToken(decision, request)
+        if resolution.isOpenPath {
+            if case .pass(nil)? = answer { return decideAtOpenPath(visit, request) }
+            request.excludeTCPServices(.rule)
+        }
         if let answer { return follow(answer, visit, request) }
-        return decideByToken(request, visit, decision, person)
+        return decideByToken(request, visit, decision, person) { refuse(request, visit, $0) }
     }
 
     /// The answer by the client's network and login; nil if a token decides.
@@ -76,20 +81,25 @@ final class AccessPolicy: Policy {
 
     /// A client that may use the rest of the endpoint is treated as it is there, so that the service learns who has
     /// logged in. All others reach HTTP services only.
-    private func answerAtOpenPath(_ answer: AccessAnswer?, _ visit: Visit, _ request: any RequestFacts)
-        -> AccessAnswer?
-    {
-        if case .pass(nil)? = answer {
-            let rule = request.resolution.ruleForAnyService
-            let decision = AccessDecision(visit, by: rule, check.revocations, now: TokenClock.now)
-            switch answerWithoutToken(decision, request).answer {
-            case .pass(let grant)?: return .pass(grant)
-            case .passPreflight?: return .passPreflight
-            default: break
-            }
+    private func decideAtOpenPath(_ visit: Visit, _ request: any RequestFacts) -> PolicyDecision {
+        func passToHTTPServices() -> PolicyDecision {
+            request.excludeTCPServices(.rule)
+            return follow(.pass(nil), visit, request)
         }
-        request.excludeTCPServices(.rule)
-        return answer
+        let rule = request.resolution.ruleForAnyService
+        let decision = AccessDecision(visit, by: rule, check.revocations, now: TokenClock.now)
+        if let answer = answerWithoutToken(decision, request).answer {
+            if case .refuse = answer { return passToHTTPServices() }
+            return follow(answer, visit, request)
+        }
+        let fields = request.head.fields
+        guard let value = fields.value(of: .xPikoAuthorization) ?? fields.value(of: .authorization),
+            !foreignTokens.contains(value, version: gate.tokens.version)
+        else { return passToHTTPServices() }
+        if case .failure(let fault)? = request.finding(TokenGate.Verdict.self, of: self), fault.status != 503 {
+            foreignTokens.note(value)
+        }
+        return decideByToken(request, visit, decision, nil) { _ in passToHTTPServices() }
     }
 
     /// Carries out an answer that no token has led to.
@@ -189,7 +199,8 @@ final class AccessPolicy: Policy {
     // MARK: Tokens
 
     private func decideByToken(
-        _ request: any RequestFacts, _ visit: Visit, _ decision: AccessDecision<Revocations>, _ person: Identity?
+        _ request: any RequestFacts, _ visit: Visit, _ decision: AccessDecision<Revocations>, _ person: Identity?,
+        otherwise: (AccessRefusal) -> PolicyDecision
     ) -> PolicyDecision {
         var verdict = TokenGate.Verdict.failure(.missing)
         if decision.rule?.admitsTokens ?? false, loginOfProgram(in: request) == nil {
@@ -207,7 +218,7 @@ final class AccessPolicy: Policy {
         let permitted = verdict.flatMap { $0.grant.map { .success($0) } ?? .failure(.notPermitted) }
         let answer = decision.answer(
             toToken: permitted, isPassword: checked?.isPassword ?? false, of: person, check.permissions.access)
-        if case .refuse(let refusal) = answer { return refuse(request, visit, refusal) }
+        if case .refuse(let refusal) = answer { return otherwise(refusal) }
         request.user = checked?.grant?.name ?? ""
         if request.checked !== checked { request.checked = checked }
         request.edits.removesAuthorization = checked?.field == .authorization

@@ -76,7 +76,7 @@ final class TokenRemovalPolicy: Policy {
 }
 
 /// Remembers for a minute which fields are for services, because clients repeat them with each request.
-private struct FieldsForServices {
+struct FieldsForServices {
     private static let most = 4096
     /// In seconds.
     private static let lifetime = 60.0

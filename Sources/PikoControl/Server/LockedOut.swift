@@ -23,7 +23,7 @@ extension ServerLoop {
             if objection != nil, objection != .expired { connection.abort() }
         }
         for open in Array(relays.values) {
-            if let objection = access.objection(to: open.client, .use(open.endpoint)) {
+            if let objection = access.objection(to: open.client, .use(open.endpoint, isUDP: open.isUDP)) {
                 if !open.isForwarded { noteEnd(objection, of: open.client.grant, \.clients) }
                 open.relay.abort()
             }

@@ -55,7 +55,7 @@ final class ServerChannel: PacketChannelHandler {
         channel?.abortClients { address, _ in
             let from = ClientAddress(peer: address, nil, server.proxy.settings.trustedProxies)
             let client = Asker(nil, from: from.verified, isConnected: true)
-            return server.access.objection(to: client, .use(endpoint)) != nil
+            return server.access.objection(to: client, .use(endpoint, isUDP: true)) != nil
         }
     }
 

@@ -24,7 +24,7 @@ struct EndpointRules: Sendable {
         var rule: AccessRules.Rule?
         /// The rule opens a path, so it permits HTTP services only.
         var isOpenPath = false
-        /// For an open path: the rule for the other paths of the same service.
+        /// For an open path: the rule that would decide without it.
         var enclosing: AccessRules.Rule?
     }
 
@@ -35,8 +35,9 @@ struct EndpointRules: Sendable {
     /// The rule for the whole endpoint, and those for paths that come before it.
     private var whole: AccessRules.Rule?
     private var paths: [PathRule] = []
-    /// A rule names the endpoint and limits one of its paths to networks. Raw bytes would get past that.
-    private(set) var guardsPaths = false
+    /// The rules that name the endpoint and limit a path below the route to networks. A rule with `*` is left out: it
+    /// would also close every database.
+    private var pathGuards: AccessRules.Rule?
     /// How many bytes of a path the rules compare; 0: the path does not matter.
     private(set) var pathLength = 0
 
@@ -58,9 +59,12 @@ struct EndpointRules: Sendable {
                 whole = rule
                 return false
             }
-            paths.append(PathRule(path: scope.part, place: place(of: scope), rule: rule))
+            let place = self.place(of: scope)
+            paths.append(PathRule(path: scope.part, place: place, rule: rule))
             pathLength = max(pathLength, scope.part.utf8.count + 1)
-            if !rule.admitsEveryNetwork, rule.admitsEveryone, scope.endpoints.isExact { guardsPaths = true }
+            if case .inside = place, !rule.admitsEveryNetwork, rule.admitsEveryone, scope.endpoints.isExact {
+                pathGuards = rule.and(pathGuards)
+            }
             return true
         }
     }
@@ -91,15 +95,15 @@ struct EndpointRules: Sendable {
                 break
             }
             opening = entry.rule.and(earlier)
-            if case .around = entry.place { return Ruling(rule: opening, isOpenPath: true) }
         }
         guard let opening else { return Ruling(rule: deciding?.and(earlier)) }
         return Ruling(rule: opening, isOpenPath: true, enclosing: deciding?.and(earlier))
     }
 
-    /// The rule for a client of TCP, TLS or UDP. It has no path, so no open path admits it.
-    var rulingWithoutPath: Ruling {
-        var earlier: AccessRules.Rule?
+    /// The rule for a client of TCP, TLS or UDP. It has no path, so no open path admits it. In a TCP connection it
+    /// can request every path, so the networks of paths apply.
+    func rulingWithoutPath(isUDP: Bool) -> Ruling {
+        var earlier = isUDP ? nil : pathGuards
         for entry in paths {
             guard case .around = entry.place else { continue }
             if !entry.rule.admitsEveryone { return Ruling(rule: entry.rule.and(earlier)) }
@@ -109,9 +113,12 @@ struct EndpointRules: Sendable {
     }
 
     private func isCertain(_ entry: PathRule, _ path: DecodedPath, _ ownsHost: Bool) -> Bool {
-        if case .beside = entry.place { return false }
-        if case .around = entry.place, ownsHost { return true }
-        return (path.isPlain || !entry.rule.admitsEveryone) && path.isCertainly(in: entry.path)
+        switch entry.place {
+        case .beside: false
+        // The rule covers the route's whole service, so any spelling that stays in the route will do.
+        case .around: ownsHost || path.isCertainly(in: entry.path)
+        case .inside: (path.isPlain || !entry.rule.admitsEveryone) && path.isCertainly(in: entry.path)
+        }
     }
 
     private func isPossible(_ entry: PathRule, _ path: DecodedPath, _ ownsHost: Bool) -> Bool {

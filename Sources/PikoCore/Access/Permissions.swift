@@ -5,7 +5,7 @@
 /// What somebody wants to do.
 public enum Purpose: Equatable, Sendable {
     /// Connect to an endpoint with TCP, TLS or UDP. The rule for an HTTP request is in its Resolution.
-    case use(String)
+    case use(String, isUDP: Bool = false)
     /// Serve an endpoint. nil: open a connection for tunnels, each of which is checked by itself.
     /// - tenant: the one whose keys have verified the token; nil if the server has no tenants.
     case serve(String?, tenant: String?)
@@ -119,8 +119,8 @@ public struct Permissions: Sendable {
         throws(Objection)
     {
         switch purpose {
-        case .use(let endpoint):
-            let rule = EndpointRules(for: endpoint, by: access).rulingWithoutPath.rule
+        case .use(let endpoint, let isUDP):
+            let rule = EndpointRules(for: endpoint, by: access).rulingWithoutPath(isUDP: isUDP).rule
             try Self.check(asker, using: endpoint, by: rule, exclusions, now)
         case .serve(let endpoint, let tenant):
             guard asksAgents else { return }

@@ -36,16 +36,18 @@ public struct Resolution: Sendable {
     public init(_ speaks: ServiceProtocol, at site: Site, mustBeDeclared: Bool) {
         self.site = site
         self.speaks = speaks
-        filter = TunnelFilter(speaks, isStrict: mustBeDeclared || site.rules.guardsPaths)
+        filter = TunnelFilter(speaks, isStrict: mustBeDeclared)
         path = .unknown
-        ruling = site.rules.rulingWithoutPath
+        ruling = site.rules.rulingWithoutPath(isUDP: speaks == .udp)
     }
 
     /// The same request under other rules.
     public func again(by access: AccessRules) -> Resolution {
         let rules = EndpointRules(for: site.endpoint, by: access)
         var new = self
-        new.ruling = speaks == .http ? rules.ruling(for: path, ownsHost: site.ownsHost) : rules.rulingWithoutPath
+        new.ruling =
+            speaks == .http
+            ? rules.ruling(for: path, ownsHost: site.ownsHost) : rules.rulingWithoutPath(isUDP: speaks == .udp)
         return new
     }
 
