@@ -96,6 +96,7 @@ check:
 	scripts/check-style
 	scripts/check-promises --self-test
 	scripts/check-promises
+	scripts/check-selection --self-test
 	scripts/check-selection
 	scripts/check-new-files --self-test
 	scripts/check-new-files
