@@ -68,9 +68,10 @@ ROWS = {
     "a node is partitioned": Row(
         events.partition, pause=10, paused=RESUMABLE, detection=events.OUTAGE + 5, **NODE_FAULT
     ),
+    "a node's gossip is blocked": Row(events.blocked_gossip, pause=10, paused=RESUMABLE, detection=10, **NODE_FAULT),
     "the office's link stalls for 3.5 s": Row(events.stall("office", 3.5), pause=8),
     "the laptop's link stalls for 3.5 s": Row(events.stall("laptop", 3.5), pause=8),
-    "reload": Row(events.reload, pause=2),
+    "reload": Row(events.reload, pause=3),
     "a node has another key for agents": Row(
         events.other_key("upstream"), pause=5, problem="node-", fails_today=ONE_NODE_DIFFERS
     ),

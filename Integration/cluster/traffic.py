@@ -76,7 +76,7 @@ class Service:
         self.program.finish()
 
     def duplicates(self):
-        """The POSTs that the service received more than once. Call it after `stop`, which completes the file."""
+        """The POSTs that the service received more than once."""
         seen = collections.Counter(self.posts.read_bytes().split())
         return {name.decode(): count for name, count in seen.items() if count > 1}
 

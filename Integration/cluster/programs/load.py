@@ -6,6 +6,7 @@
 # nothing is sent a second time. With --download, each GET fetches a large body.
 
 import argparse
+import os
 import random
 import signal
 import select
@@ -100,7 +101,7 @@ class Worker:
         self.drop()
 
     def ask(self):
-        name = f"{self.number}-{self.sent}"
+        name = f"{os.getpid()}-{self.number}-{self.sent}"
         self.sent += 1
         if self.connection and ("fresh" in self.kind or self.connection.is_over()):
             self.drop()

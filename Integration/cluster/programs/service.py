@@ -20,7 +20,7 @@ class Record:
     """The POSTs, one id a line."""
 
     def __init__(self, path):
-        self.file = open(path, "ab", buffering=1 << 16)
+        self.file = open(path, "ab", buffering=0)
 
     def add(self, name):
         self.file.write(name + b"\n")

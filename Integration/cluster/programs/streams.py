@@ -3,7 +3,7 @@
 # Steady sessions until SIGTERM: each exchanges the next number at intervals and expects all of them in order. One that
 # is cut connects again. Writes a line for each connection: start, end (seconds of the monotonic clock), stream, longest
 # wait for a number, numbers sent, numbers back, how it ended ("alive" at the end of the run, "hung" if it still waits).
-# And "first" for each first number. A wait includes the connections that failed before this one.
+# And "first" for each first number. After a cut, the wait includes all attempts to connect again.
 
 import argparse
 import signal
@@ -134,7 +134,6 @@ class Stream:
 
     def run(self):
         while True:
-            self.waits_since = self.waits_since or time.monotonic()
             try:
                 how = self.talk(KINDS[self.options.kind](self.route))
             except Ended as end:
@@ -144,8 +143,12 @@ class Stream:
             except Exception as error:  # noqa: BLE001 (each client library has errors of its own)
                 how = type(error).__name__
             self.record(how)
+            self.waits_since = self.waits_since or time.monotonic()
             self.begin()
-            if self.stop.wait(0.02 if how == "closed" else 0.1):
+            if how == "alive":
+                return
+            time.sleep(0.02 if how == "closed" else 0.1)
+            if self.stop.is_set() and not self.options.until_alive:
                 return
 
     def talk(self, session):
@@ -180,6 +183,7 @@ def main():
     parser.add_argument("--kind", choices=KINDS, default="tcp")
     parser.add_argument("--streams", type=int, default=6)
     parser.add_argument("--interval", type=float, default=0.05, help="seconds between two numbers")
+    parser.add_argument("--until-alive", action="store_true", help="after SIGTERM, still connect again after a cut")
     options = parser.parse_args()
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())

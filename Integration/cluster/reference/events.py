@@ -2,10 +2,13 @@
 # What can happen to the reference deployment. Each event ends with the fault repaired. One that may cost requests or
 # sessions returns the time of its fault.
 
+import itertools
 import secrets
 import time
 
 from harness.usage import eventually
+
+from ..place import run
 
 # Longer than the list of problems needs, and than every pause that a target permits.
 OUTAGE = 20
@@ -61,6 +64,22 @@ def partition(deployment):
     fault = time.monotonic()
     time.sleep(OUTAGE)
     deployment.network.heal(node.number)
+    return fault
+
+
+def blocked_gossip(deployment):
+    """A firewall rule cuts one node off from gossip. It still reaches the other ports of its peers."""
+    node = min(deployment.nodes, key=lambda node: len(node.endpoints()))
+
+    def firewall(action):
+        for protocol, side in itertools.product(("tcp", "udp"), ("--sport", "--dport")):
+            run(*node.prefix, "iptables", action, "INPUT", "-p", protocol, side, 8003, "-j", "DROP")
+
+    firewall("-A")
+    fault = time.monotonic()
+    time.sleep(OUTAGE)
+    assert [each for each in deployment.nodes if not each.process.ready] == [node]
+    firewall("-D")
     return fault
 
 

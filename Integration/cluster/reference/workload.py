@@ -87,6 +87,14 @@ class Operator(Background):
                 self.problems[entry["kind"], entry.get("subject")] = entry
 
 
+def lost(talks, stops):
+    """The sessions that were cut before the grace period of a stop was over, and those that never came back."""
+    last = {talk.stream: talk for talk in talks.all}.values()
+    # A busy machine may deliver a cut seconds late.
+    early = talks.early([(begin, grace, end + 5) for begin, grace, end in stops], slack=0.5)
+    return list({*early, *(talk for talk in last if talk.how != "alive")})
+
+
 @dataclasses.dataclass
 class Outcome:
     """`failed`, `pauses` (seconds) and `broken` are by client."""
@@ -155,7 +163,7 @@ class Workload:
         self.deployment.cleanup.callback(self.loads[name].kill)
 
     def stream(self, name, address, kind, count, interval, *flags):
-        directory, flags = self.deployment.directory, ["--kind", kind, *flags]
+        directory, flags = self.deployment.directory, ["--kind", kind, "--until-alive", *flags]
         self.streams[name] = Streams(directory, address, name.replace(" ", "-"), count, interval, flags=flags)
         self.deployment.cleanup.callback(self.streams[name].kill)
 
@@ -172,7 +180,9 @@ class Workload:
         talks = {name: streams.result() for name, streams in self.streams.items()}
         stops = [stop for daemon in self.deployment.daemons for stop in daemon.stops]
         ends = [stop for daemon in set(self.deployment.daemons) - set(self.deployment.nodes) for stop in daemon.stops]
-        broken = {name: each.early(ends if name in RESUMABLE else stops, slack=1) for name, each in talks.items()}
+        broken = {name: lost(each, ends if name in RESUMABLE else stops) for name, each in talks.items()}
+        for site in (self.deployment.office, self.deployment.plant):
+            assert not site.service.duplicates(), "a service has received a POST twice"
         assert not any(each.wrong for each in talks.values()), "a session has received wrong data"
         return Outcome(
             requests=sum(map(len, requests.values())),
