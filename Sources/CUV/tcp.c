@@ -197,9 +197,9 @@ uint32_t cuv_tcp_unheard_ms(const cuv_stream *stream) {
     return tcp ? cuv_tcp_fd_unheard_ms(cuv_tcp_fd(tcp)) : 0;
 }
 
-uint32_t cuv_tcp_silent_ms(const cuv_stream *stream) {
+uint32_t cuv_tcp_silent_ms(const cuv_stream *stream, bool counts_acks) {
     const cuv_tcp *tcp = open_below(stream);
-    return tcp ? cuv_tcp_fd_silent_ms(cuv_tcp_fd(tcp)) : 0;
+    return tcp ? cuv_tcp_fd_silent_ms(cuv_tcp_fd(tcp), counts_acks) : 0;
 }
 
 static int address_of(

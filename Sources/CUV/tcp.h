@@ -72,7 +72,7 @@ int cuv_descriptor_to_dial(int fd);
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged);
 uint32_t cuv_tcp_fd_unheard_ms(int fd);
 /// Implements cuv_tcp_silent_ms.
-uint32_t cuv_tcp_fd_silent_ms(int fd);
+uint32_t cuv_tcp_fd_silent_ms(int fd, bool counts_acks);
 /// Acknowledges what has arrived now. The system would wait for 40 ms, in case we answer.
 void cuv_tcp_fd_acknowledge(int fd);
 /// Returns how many bytes the system has accepted that the peer's system has not acknowledged. Also for Unix sockets.

@@ -13,7 +13,7 @@
 
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged);
 uint32_t cuv_tcp_fd_unheard_ms(int fd);
-uint32_t cuv_tcp_fd_silent_ms(int fd);
+uint32_t cuv_tcp_fd_silent_ms(int fd, bool counts_acks);
 size_t cuv_tcp_fd_unacknowledged(int fd);
 void cuv_tcp_fd_acknowledge(int fd);
 
@@ -53,13 +53,16 @@ uint32_t cuv_tcp_fd_unheard_ms(int fd) {
 #endif
 }
 
-uint32_t cuv_tcp_fd_silent_ms(int fd) {
+uint32_t cuv_tcp_fd_silent_ms(int fd, bool counts_acks) {
 #ifdef __linux__
     struct tcp_info info = {0};
     socklen_t length = sizeof info;
-    return getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0 ? 0 : info.tcpi_last_data_recv;
+    if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0) return 0;
+    bool is_ack_newer = info.tcpi_last_ack_recv < info.tcpi_last_data_recv;
+    return counts_acks && is_ack_newer ? info.tcpi_last_ack_recv : info.tcpi_last_data_recv;
 #else
     (void)fd;
+    (void)counts_acks;
     return 0;
 #endif
 }

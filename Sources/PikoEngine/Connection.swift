@@ -239,8 +239,9 @@ public final class Connection {
     /// For how many milliseconds the peer's system has sent nothing, although data waits for its acknowledgement. 0 if
     /// none waits, and for connections that do not run on TCP.
     public var unheardFor: UInt64 { stream.map { UInt64(cuv_tcp_unheard_ms($0)) } ?? 0 }
-    /// For how many milliseconds no data has arrived. 0 for connections that do not run on TCP.
-    public var silentFor: UInt64 { stream.map { UInt64(cuv_tcp_silent_ms($0)) } ?? 0 }
+    /// For how many milliseconds no data has arrived, and with `countsAcks` no acknowledgement either. 0 for
+    /// connections that do not run on TCP.
+    public func silence(countsAcks: Bool) -> UInt64 { stream.map { UInt64(cuv_tcp_silent_ms($0, countsAcks)) } ?? 0 }
     /// "tcp", "tls", "ws" or "yamux".
     public var carrier: String { stream.map { String(cString: cuv_stream_carrier($0)) } ?? "closed" }
 

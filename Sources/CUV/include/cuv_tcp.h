@@ -61,9 +61,9 @@ bool cuv_tcp_acknowledged(const cuv_stream *stream, uint64_t *acknowledged);
 /// Returns for how many milliseconds the peer's system has sent nothing, although bytes wait for its acknowledgement.
 /// Returns 0 if none wait, on systems other than Linux, and if the stream does not run on TCP. Loop thread only.
 uint32_t cuv_tcp_unheard_ms(const cuv_stream *stream);
-/// Returns for how many milliseconds no data has arrived. Returns 0 on systems other than Linux, and if the stream does
-/// not run on TCP. Loop thread only.
-uint32_t cuv_tcp_silent_ms(const cuv_stream *stream);
+/// Returns for how many milliseconds no data has arrived, and with `counts_acks` no acknowledgement either. Returns 0
+/// on systems other than Linux, and if the stream does not run on TCP. Loop thread only.
+uint32_t cuv_tcp_silent_ms(const cuv_stream *stream, bool counts_acks);
 
 /// Writes the address of the peer to *out. Returns 0, or an error: UV_EINVAL if the stream does not run on TCP.
 /// Loop thread only.

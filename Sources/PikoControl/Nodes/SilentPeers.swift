@@ -9,10 +9,13 @@ import PikoEngine
 struct PeerConnection {
     let node: String
     let connection: Connection
+    /// This node sends a response or a request body, so that acknowledgements are all it can expect. Otherwise they
+    /// prove nothing: the kernel sends them for a frozen process, too.
+    let isSending: Bool
 }
 
 final class SilentPeers {
-    /// Milliseconds. Gossip alone may be wrong, so a connection that still receives data stays.
+    /// Milliseconds. Gossip alone may be wrong, so a connection that still carries data stays.
     private static let maxSilence: UInt64 = 5_000
     private static let interval: UInt64 = 250
 
@@ -42,7 +45,7 @@ final class SilentPeers {
         server.proxy.forEachConnection { client in
             if let link = client.peerConnection, unreachable.contains(link.node) { links.append(link) }
         }
-        let silent = links.filter { $0.connection.silentFor >= Self.maxSilence }
+        let silent = links.filter { $0.connection.silence(countsAcks: $0.isSending) >= Self.maxSilence }
         for (node, aborted) in Dictionary(grouping: silent, by: \.node) {
             server.proxy.log.peer(.warn, "aborted silent connections of an unreachable node") {
                 $0.add("node_id", node)

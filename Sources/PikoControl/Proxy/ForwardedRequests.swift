@@ -7,9 +7,12 @@ import PikoCore
 extension ClientConnection {
     /// The connection of its own on which the request comes from another node, or goes to one.
     var peerConnection: PeerConnection? {
-        if let node = known.node, state != .over { return PeerConnection(node: node, connection: downstream) }
+        if let node = known.node, state != .over {
+            return PeerConnection(node: node, connection: downstream, isSending: true)
+        }
         guard let node = upstream.pool?.settings.node, !upstream.isShared else { return nil }
-        return upstream.connection.map { PeerConnection(node: node, connection: $0) }
+        let isUploading = !isUpgraded && request.exchange.isUploading
+        return upstream.connection.map { PeerConnection(node: node, connection: $0, isSending: isUploading) }
     }
 }
 

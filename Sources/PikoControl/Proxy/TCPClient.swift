@@ -98,7 +98,9 @@ extension ServerPhases {
             return client.handle(.clientGone)
         }
         // The WebSocket has replaced the client's connection.
-        let peer = client.known.node.map { PeerConnection(node: $0, connection: socket) } ?? client.peerConnection
+        let peer =
+            client.known.node.map { PeerConnection(node: $0, connection: socket, isSending: true) }
+            ?? client.peerConnection
         let request = client.request
         let asker = client.asker
         // From now on `server.join` counts the connection for its endpoint.
