@@ -3,6 +3,7 @@
 # restart. With a queue timeout of minutes, a request that waits by mistake runs into its client's timeout.
 
 import concurrent.futures
+import json
 import time
 
 import pytest
@@ -14,6 +15,7 @@ from peer.service import Service, echo, reply
 from peer.wire import Wire, connect
 
 LONG = ["--proxy.queue-timeout", "5m"]
+AGENTS = "/status/upstream/agents"
 REFUSED = b"the service refused the connection"
 
 
@@ -59,6 +61,21 @@ def test_a_post_waits_each_time_its_service_restarts(piko, kind, entry):
             with Service(answer, port=port) as service:
                 assert response.result().body == body
                 assert service.requests.qsize() == 1
+
+
+def test_a_streamed_body_waits_at_the_agents_node_for_an_outage_that_is_known(piko):
+    nodes, port, body = pair(piko, *LONG), free_port(), b"x" * 300_000
+    agent = serve(piko, nodes, "http", f"127.0.0.1:{port}")
+    with Service(reply(headers=[("Connection", "close")]), port=port):
+        assert fetch(nodes[1].proxy, "shop").status == 200
+    with concurrent.futures.ThreadPoolExecutor() as clients:
+        first = clients.submit(fetch, nodes[0].proxy, "shop", timeout=60)
+        agent.wait_line(lambda line: line["msg"] == "service not reached")
+        eventually(lambda: any(row.get("open") == 0 for row in json.loads(nodes[0].ask(AGENTS).body)))
+        upload = clients.submit(fetch, nodes[1].proxy, "shop", "/", "POST", body=body, timeout=60)
+        time.sleep(0.5)
+        with Service(echo, port=port):
+            assert first.result().status == 200 and upload.result().body == body
 
 
 def test_a_service_that_was_never_up_gets_its_502_at_once(piko):

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from harness.usage import eventually
-from peer.client import fetch
+from peer.client import Client, fetch
 from peer.service import Service
 from peer.websocket import WebSocket
 
@@ -81,6 +81,27 @@ def test_a_node_is_not_ready_while_a_larger_group_is_ready_without_it(piko):
         group.nodes[number].checked = True
         group.nodes[number].kill()
     group.await_ready(False, True, False)
+
+
+@pytest.mark.slow
+def test_an_event_stream_continues_if_only_gossip_fails(piko):
+    def events(conn, head):
+        conn.send(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
+        for _ in range(120):
+            conn.send(b"data: x\n\n")
+            time.sleep(0.1)
+        conn.close()
+
+    group = Group(piko, 2)
+    home, entry = group.nodes
+    with Service(events) as service:
+        piko.agent("http", home, "news", service.addr, "--connect.tunnels", "1")
+        piko.until(entry, lambda: any(peer["upstreams"] for peer in entry.nodes))
+        with Client(entry.proxy) as client:
+            assert client.request("news").head().start.startswith(b"HTTP/1.1 200")
+            group.use_key(1, 1)
+            group.await_sizes(1, 1)
+            assert client.wire.read_exact(9 * 120) == b"data: x\n\n" * 120
 
 
 @pytest.mark.slow

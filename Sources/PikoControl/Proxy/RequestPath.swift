@@ -214,7 +214,8 @@ extension ClientConnection {
             mayShare: request.exchange.isBuffered && !request.traits.isUpgrade && !request.attempts.usedSession
                 && request.attempts.agents.isEmpty,
             filter: request.resolution.filter, attempts: request.attempts,
-            isOnlyChance: !request.exchange.isRepeatable, tcp: request.tcp, isGRPC: request.traits.isGRPC,
+            isOnlyChance: !request.exchange.isRepeatable, isBuffered: request.exchange.isBuffered,
+            tcp: request.tcp, isGRPC: request.traits.isGRPC,
             grant: request.checked?.grant, isPreflight: request.isPreflight, handler: self)
         request.attempts.selected = nil
         switch proxy.provider.acquire(wanted, for: self) {

@@ -24,6 +24,8 @@ struct UpstreamRequest {
     var attempts = Attempts()
     /// The request cannot be retried.
     var isOnlyChance = false
+    /// The body is buffered, so a node that has forwarded the request can send it again.
+    var isBuffered = true
     /// nil for an HTTP request.
     var tcp: TCPClient?
     /// The request is a gRPC call, which needs HTTP/2.

@@ -48,7 +48,7 @@ extension ServerLoop {
         node.audit.log.info("disconnected") { tunnel.agent.add(to: &$0, tunnel.endpoint) }
         noteEnd(objection, of: tunnel.agent.grant, \.agents)
         if let listener = tunnel.resumes, tunnel.resumables.count > 0 { node.agents.noteGone(listener) }
-        node.agents.noteGone(ListenerName(endpoint: tunnel.endpoint))
+        node.agents.noteRevoked(tunnel.endpoint, timeout: upstreams.queueTimeout)
         tunnel.abort()
     }
 

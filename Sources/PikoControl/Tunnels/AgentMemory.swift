@@ -222,10 +222,16 @@ final class AgentMemory: Sendable {
     private static let timeToSearch: UInt64 = 600
 
     /// Tells all nodes that the agent's TCP connections cannot continue, so that their clients need not wait.
-    /// Without an id, the name stands for an endpoint whose agent was revoked: no request waits for that.
     func noteGone(_ listener: ListenerName) {
         let end = TimeOfDay.seconds + Self.timeToSearch
         _ = try? table.write(Self.gone, listener.text, value: "1", end: end)
+    }
+
+    /// Tells all nodes that no request need wait for the endpoint's agent, which was revoked.
+    /// - Parameter timeout: milliseconds for which they would wait. Later outages are those of other agents.
+    func noteRevoked(_ endpoint: String, timeout: UInt64) {
+        let end = TimeOfDay.seconds + timeout / 1000 + 2
+        _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: "1", end: end)
     }
 
     /// The agent was let in again, so its TCP connections can continue.
@@ -294,7 +300,8 @@ final class AgentMemory: Sendable {
     /// Whether the endpoint had an agent a moment ago, which may only have restarted.
     /// - Parameter timeout: milliseconds for which an agent may be offline.
     func mayReturn(_ endpoint: String, within timeout: UInt64, on node: ServerNode) -> Bool {
-        if table[Self.gone, ListenerName(endpoint: endpoint).text] != nil { return false }
+        let revocation = table[Self.gone, ListenerName(endpoint: endpoint).text]
+        if let end = revocation?.end, TimeOfDay.seconds < end { return false }
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
         if let goneAt { return TokenClock.now - goneAt < Double(timeout) / 1000 }
         if let restartedAt = state.withLock({ $0.restartedAt }),

@@ -43,15 +43,18 @@ final class TunnelUpstreams: UpstreamProvider {
         let answer = find(request, for: receiver)
         guard case .none(let error) = answer, let reason = reasonToWait(request, after: error) else { return answer }
         let wait = UpstreamWait(reason: reason, end: request.attempts.wait?.end ?? server.loop.now &+ queueTimeout)
-        // A request waits at the node that its client has connected to, which can try all others.
-        if !request.localOnly, awaited.add(receiver, for: request, wait) { return .later(wait) }
+        if waitsHere(request), awaited.add(receiver, for: request, wait) { return .later(wait) }
         return reason == .service ? .none(.restarting) : answer
     }
+
+    /// A request waits at the node that its client has connected to, which can try all others. But that node cannot
+    /// send a streamed body again.
+    private func waitsHere(_ request: UpstreamRequest) -> Bool { !request.localOnly || !request.isBuffered }
 
     private func reasonToWait(_ request: UpstreamRequest, after error: ProxyError) -> UpstreamWait.Reason? {
         guard request.tcp?.holder == nil else { return nil }
         if error == .restarting || request.attempts.metRestart { return .service }
-        guard error.kind == .noUpstreams, !request.localOnly, !request.attempts.reachedAgent,
+        guard error.kind == .noUpstreams, waitsHere(request), !request.attempts.reachedAgent,
             node.agents.mayReturn(request.endpoint, within: queueTimeout, on: node), !isOnUnfitNode(request.endpoint)
         else { return nil }
         return .agent
