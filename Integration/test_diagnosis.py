@@ -7,7 +7,7 @@ import json
 import pytest
 
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import cpu_time, eventually
 from peer.client import Client, fetch
 from peer.service import Service, reply
 from peer.wire import Wire, connect
@@ -109,3 +109,18 @@ def test_metrics_show_each_endpoint(piko):
     assert node.metric('piko_endpoint_sent_bytes_total{endpoint="web"}') == 15
     node.counts('piko_endpoint_requests_total{endpoint="other",status="5xx"}', 1)
     assert node.metric('piko_endpoint_open{endpoint="web"}') == 0
+
+
+def test_a_service_that_drops_many_requests_at_once_does_not_block_its_agent(piko):
+    """The agent probes such a service for TLS. Loading the CA bundle for each request took 30 ms of its event loop."""
+    node = piko.server()
+    with Service(lambda conn, head: (conn.service.requests.put(head), conn.read_to_end())) as service:
+        agent = piko.agent("http", node, "web", service.addr)
+        clients = [Client(node.proxy, timeout=60).request("web", "/", "POST", body=b"x") for _ in range(200)]
+        for _ in clients:
+            service.request(30)
+        before = cpu_time(agent.pid)
+    assert [client.response().status for client in clients] == [502] * 200
+    assert cpu_time(agent.pid) - before < 1.5
+    for client in clients:
+        client.close()

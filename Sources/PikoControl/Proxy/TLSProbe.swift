@@ -15,6 +15,8 @@ struct TLSProbe {
 
     /// Milliseconds. A service that says nothing in this time does not speak TLS.
     fileprivate static let timeout: UInt64 = 3000
+    /// Shared, because a service that dies can fail hundreds of requests at once.
+    fileprivate static let context = try? TLSContext.client(isUnchecked: true)
 }
 
 extension ConnectionPool {
@@ -25,7 +27,7 @@ extension ConnectionPool {
 
     /// Asks the service whether it speaks TLS. Calls `then` inside this call if the answer is known already.
     fileprivate func askForTLS(_ then: @escaping (_ speaksTLS: Bool) -> Void) {
-        guard tlsProbe.answer == nil, let context = try? TLSContext.client(isUnchecked: true) else {
+        guard tlsProbe.answer == nil, let context = TLSProbe.context else {
             return then(tlsProbe.answer ?? false)
         }
         tlsProbe.waiting.append(then)
