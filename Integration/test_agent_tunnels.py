@@ -385,15 +385,12 @@ def test_an_agent_with_several_tunnels_finishes_its_requests_and_exits_with_0(pi
         for _ in sessions:
             held.request()
         agent.signal(signal.SIGTERM)
-        agent.wait_line(lambda line: line["msg"] == "stopping")
         for session in sessions:
-            assert request(session).body == b"finished"
-            assert session.going_away is None  # these nodes do not know the note, and would stop using the tunnel
+            session.wait(lambda s=session: s.going_away == 0)  # at once, since these nodes take no health reports
+            assert request(session).body == b"finished"  # the node may not have read the go away yet
         assert agent.running
         held.gate.set()
         assert [result() for result in running] == [b"finished"] * 2
-        for session in sessions:
-            session.wait(lambda s=session: s.going_away == 0)
         assert agent.wait(5) == 0
 
 
