@@ -3,6 +3,7 @@
 
 import os
 import queue
+import socket
 import threading
 
 import pytest
@@ -54,6 +55,23 @@ def test_a_client_that_only_listens_gets_its_notification_after_a_stall(piko):
         sessions.get().send(b"changed")
         assert client.read_exact(7) == b"changed"
         client.close()
+
+
+def test_a_new_session_dials_again_if_the_ingress_chose_a_frozen_node(piko):
+    node = piko.server("--grace-period", "1s")
+    with Service(echo, raw=True) as service, Link(node.proxy) as link, socket.create_server(("127.0.0.1", 0)) as frozen:
+        first = session(piko, node, link, service)
+        first.send(b"x")
+        assert first.read_exact(1) == b"x"
+        link.behind = f"127.0.0.1:{frozen.getsockname()[1]}"
+        second = Wire(connect(piko.processes[-1].addr, 60))
+        frozen.settimeout(30)
+        with frozen.accept()[0]:
+            link.behind = node.proxy
+            second.send(b"query")
+            assert second.read_exact(5) == b"query"
+        first.close()
+        second.close()
 
 
 @pytest.mark.alone

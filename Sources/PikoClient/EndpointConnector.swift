@@ -9,6 +9,9 @@ import PikoEngine
 public final class EndpointConnector {
     public typealias Completion = (Result<Connection, DialFailure>) -> Void
 
+    /// Milliseconds for the first dial. A load balancer may have chosen a node that has just died, so a dial without an
+    /// answer is repeated, each time with twice the timeout.
+    private static let firstTimeout: UInt64 = 4000
     /// The longest pause between two dials, in milliseconds.
     private static let longestPause: UInt64 = 1000
 
@@ -54,14 +57,14 @@ public final class EndpointConnector {
         self.loop = loop
     }
 
-    /// Dials the server once. The completion runs once, never inside this call; the connection arrives open, without a
+    /// Dials the server. The completion runs once, never inside this call; the connection arrives open, without a
     /// handler.
     /// - Throws: `DialFailure.token`.
     public static func connect(
         to endpoint: String, _ settings: EndpointDial, on loop: EventLoop, completion: @escaping Completion
     ) throws(DialFailure) -> EndpointConnector {
         let this = EndpointConnector(endpoint, settings, on: loop, completion: completion)
-        try this.start()
+        try this.start(timeout: firstTimeout, left: settings.timeout)
         return this
     }
 
@@ -73,15 +76,28 @@ public final class EndpointConnector {
         dial = nil
     }
 
-    private func start() throws(DialFailure) {
+    /// - Parameter left: milliseconds for this attempt and all further ones.
+    private func start(timeout: UInt64, left: UInt64) throws(DialFailure) {
         var request = try settings.request(for: endpoint)
+        let isLast = left < 3 * timeout
+        request.timeout = isLast ? left : timeout
+        let deadline = loop.now &+ request.timeout
         if settings.resumeTimeout > 0 {
             request.fields.append((String(describing: ResumptionTicket.field), ticket.fieldValue))
         }
         dial = WebSocketDial.dial(request, on: loop) { [self] result in
             let node = dial?.node
             dial = nil
-            pending.give(result.flatMap { open($0, node?.listener) })
+            guard case .failure = result, !isLast, loop.now >= deadline else {
+                return pending.give(result.flatMap { open($0, node?.listener) })
+            }
+            // The agent may have accepted the last attempt.
+            ticket = ResumptionTicket(id: ResumptionID(), attempt: 0)
+            do throws(DialFailure) {
+                try start(timeout: 2 * timeout, left: left - timeout)
+            } catch {
+                pending.give(.failure(error))
+            }
         }
     }
 
