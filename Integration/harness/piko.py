@@ -3,6 +3,7 @@
 # A node is ready when its admin port says so, an agent when the node lists its tunnel, and a forward when it listens.
 
 import fcntl
+import itertools
 import json
 import os
 import pathlib
@@ -50,6 +51,17 @@ def listening(addr):
         return True
     except OSError:
         return False
+
+
+def has_listener(port: int) -> bool:
+    """Asks the kernel. A connection to a forward would reach the service, at some time during the test."""
+    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+        with open(table) as lines:
+            rows = (line.split() for line in itertools.islice(lines, 1, None))
+            # The kernel lists the listeners (state 0A) first.
+            if any(row[1].endswith(f":{port:04X}") for row in itertools.takewhile(lambda row: row[3] == "0A", rows)):
+                return True
+    return False
 
 
 class Node(PikoProcess):
@@ -227,7 +239,7 @@ class Piko:
         addr = spell(host, free_port())
         forward = self.start_forward(node, endpoint, addr, *flags, **options)
         if wait:
-            self.until(forward, lambda: listening(addr))
+            self.until(forward, lambda: has_listener(address(addr)[1]))
         return forward
 
     def run(self, *command, timeout=10.0, **options):
