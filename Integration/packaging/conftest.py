@@ -6,6 +6,7 @@ import os
 import pathlib
 import re
 import subprocess
+import sys
 import uuid
 
 import pytest
@@ -40,6 +41,10 @@ class Containers:
                               capture_output=True, text=True, timeout=timeout)
         assert done.returncode == 0, f"{command}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}"
         return done.stdout.strip()
+
+    def compose(self, project, file, *command, env):
+        program = (sys.executable, "-m", "podman_compose")
+        return self.run(*program, "-p", project, "-f", file, *command, timeout=200, env=env)
 
     def pack(self, tag, *programs, command):
         """Makes an image from programs of this machine and the libraries that they load."""

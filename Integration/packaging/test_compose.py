@@ -38,9 +38,7 @@ class Compose:
         self.containers, self.env = containers, {"PIKO_IMAGE": image}
 
     def run(self, *command):
-        return self.containers.run(
-            "podman-compose", "-p", "piko-test", "-f", "docker/compose.yaml", *command, timeout=120, env=self.env
-        )
+        return self.containers.compose("piko-test", "docker/compose.yaml", *command, env=self.env)
 
     def podman(self, command, service, *arguments):
         return self.containers.run("podman", command, f"piko-test_{service}_1", *arguments, timeout=100)
@@ -64,7 +62,6 @@ def compose(containers, image):
         yield compose
     finally:
         compose.run("down", "-t", "5")
-        containers.run("podman", "network", "rm", "piko-test_default")
         containers.run("podman", "image", "rm", *tags.values())
 
 

@@ -59,8 +59,7 @@ def test_init_names_a_mistake_and_writes_nothing(folder, arguments, secret, mess
 @pytest.mark.timeout(600)
 def test_the_compose_file_serves_an_agent_and_keeps_a_revocation(containers, image, folder, piko, service):
     def compose(*words):
-        command = ["podman-compose", "-p", "piko-production-test", "-f", folder / "compose.yaml", *words]
-        return containers.run(*command, timeout=200, env={"PIKO_IMAGE": image})
+        return containers.compose("piko-production-test", folder / "compose.yaml", *words, env={"PIKO_IMAGE": image})
 
     def in_node(*words):
         return containers.run("podman", "exec", "piko-production-test_node-1_1", "/piko", *words)
@@ -97,5 +96,4 @@ def test_the_compose_file_serves_an_agent_and_keeps_a_revocation(containers, ima
         assert "lost-laptop" in in_node("server", "revoke", *operator)
     finally:
         compose("down", "-t", "5", "--volumes")
-        containers.run("podman", "network", "rm", "piko-production-test_cluster")
         containers.run("podman", "image", "rm", haproxy)

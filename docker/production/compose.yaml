@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # A production cluster: three nodes behind HAProxy, with TLS, tokens, SSO, access rules, encrypted gossip and state.
 # `./init` creates the secrets and .env. Then run `docker compose up -d`.
+# podman-compose 1.6 works too; 1.0 cannot assign the fixed addresses.
 
 name: piko-production
 
