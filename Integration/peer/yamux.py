@@ -165,7 +165,7 @@ class Stream:
         self.accepted = False
         self.ended = False
         self.shut = False
-        self.broken = False
+        self.broken = session.over
         self.timeout = 10.0
 
     def take(self, frame):
