@@ -214,9 +214,11 @@ def test_a_setting_admits_read_only_devices_of_0_1_0_and_the_list_of_problems_na
 def test_a_replaced_token_is_reported_without_a_place_too(piko, tmp_path, fields):
     clock = Clock(tmp_path)
     server = Server(piko, "node", env=clock.env)
-    assert server.dial(device_token(NAME), place="a") == 101
+    # One token for both: a second one may be a second newer, and would count as a renewal.
+    own = device_token(NAME)
+    assert server.dial(own, place="a") == 101
     clock.set(60)
-    assert server.dial(device_token(NAME), **fields) == 101 and not warnings(server)
+    assert server.dial(own, **fields) == 101 and not warnings(server)
     assert server.dial(device_token(NAME, age=31), **fields) == 101
     eventually(lambda: "an old token of a device is in use" in warnings(server))
 
