@@ -30,19 +30,21 @@ def test_rolling_restart_of_all_agents(scene, result, rounds):
 
 @pytest.mark.slow
 @pytest.mark.timeout(120)
-def test_a_service_that_restarts_is_502_only_while_nothing_listens(scene, result):
+def test_a_service_that_restarts_fails_only_the_requests_in_flight(scene, result):
     scene = scene()
     scene.run_load()
     told = time.monotonic()
     scene.service.stop()
-    time.sleep(2)
+    down = time.monotonic()
+    time.sleep(1)
     scene.service.start()
     back = time.monotonic()
     time.sleep(2)
     requests, talks = scene.finish()
-    before, after = requests.failed_from(0, told - 0.5), requests.failed_from(back)
+    before, after = requests.failed_from(0, told - 0.5), requests.failed_from(down + 0.5)
     result.update(failed_before=len(before), failed_after=len(after))
-    assert len(requests.failed) > 100 and not before and not after, (before[:5], after[:5])
+    assert not before and not after, (before[:5], after[:5])
+    assert any(request.start < back < request.end and request.end - request.start > 0.5 for request in requests.all)
     assert all(request.outcome.startswith("502:") for request in requests.failed), requests.reasons()
     assert not talks.wrong and all(told - 0.1 < talk.end < back + 0.1 for talk in talks.cut), (told, back, talks.cut)
     assert not scene.service.duplicates()
