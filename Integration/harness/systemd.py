@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# A machine for `piko agent install`: a mount namespace with its own /etc and /run, where two scripts stand in for
+# A machine for `piko agent install`: a mount namespace with its own /etc and /run, where two scripts mock
 # systemctl and journalctl and run the real program. packaging/test_packages.py has the slow tests with real systemd.
 
 import contextlib

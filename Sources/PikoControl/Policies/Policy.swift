@@ -65,7 +65,7 @@ protocol RequestFacts: AnyObject {
     var isForwarded: Bool { get }
     /// The client speaks HTTP without TLS.
     var lacksTLS: Bool { get }
-    /// The client's address, also if the client is behind a trusted proxy.
+    /// The client IP, even behind a trusted proxy.
     var client: ClientAddress { get }
     /// The policies are asked again about the same request, because one has found something out, or because the
     /// connection has moved to another loop.
