@@ -20,7 +20,8 @@ struct Agent: ParsableCommand {
             """,
         version: CommandExit.version,
         subcommands: AgentServices.commands
-            + [AgentStart.self, AgentKubernetes.self, AgentStatus.self, AgentInstall.self, AgentUninstall.self]
+            + [AgentStart.self, AgentKubernetes.self, AgentStatus.self, AgentEnable.self, AgentDisable.self]
+            + [AgentInstall.self, AgentUninstall.self]
     )
 }
 
@@ -107,6 +108,7 @@ struct AgentLine {
     }
 
     static func run(findsServices: Bool = false, _ load: @escaping () throws -> Loaded<Self>) throws -> Never {
+        var path = ""
         let configuration = try StayingCommand.configuration(
             AgentConfiguration.keys, defaults: AgentConfiguration(), logging: \.log,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
@@ -115,13 +117,16 @@ struct AgentLine {
             }
         ) {
             let loaded = try load()
+            path = loaded.file.path
             var configuration = loaded.configuration.configuration
             try configuration.check()
             try configuration.takeProxy(from: .process)
             return loaded.with(configuration)
         }
         let secrets = configuration.current.inspect.enabled ? UserFolder.inspectors : nil
-        let process = AgentProcess(configuration: configuration, findsServices: findsServices, secrets: secrets)
+        let process = AgentProcess(
+            configuration: configuration, findsServices: findsServices, secrets: secrets,
+            switchFile: path.isEmpty || InputFile.isKept(path) ? nil : SwitchFile(beside: path))
         throw CommandExit.code(process.run())
     }
 }

@@ -140,7 +140,7 @@ enum CommandTree {
             "agent": Word(
                 next: words(AgentServices.commands).merging([
                     "start": Word(AgentStart.self), "kubernetes": Word(AgentKubernetes.self),
-                    "status": Word(AgentStatus.self),
+                    "status": Word(AgentStatus.self), "enable": Word(), "disable": Word(),
                     "install": Word(next: words(AgentServices.installs)),
                     "uninstall": Word(),
                 ]) { first, _ in first }, valued: { flags(AgentConfiguration.keys) }),

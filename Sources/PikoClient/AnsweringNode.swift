@@ -43,6 +43,10 @@ public struct AnsweringNode: Equatable, Sendable {
     var takesHealth = false
     /// Whether it also wants to know when the service restarts (ServiceOutage).
     var takesOutages = false
+    /// Whether it knows `ServiceHealth.disabled`.
+    var takesDisabled = false
+    /// Whether it names the caller of each stream: in a SessionHeader, or for HTTP in `x-piko-caller`.
+    var namesCallers = false
     /// Whether the node checks whom the agent lets in (AllowedClients). Older nodes let in everybody.
     var checksAllow = false
     /// The groups of the agent's list that no rule of the server names.
@@ -88,6 +92,8 @@ public struct AnsweringNode: Equatable, Sendable {
         hasChannels = text("x-piko-channel") != nil
         takesHealth = text("x-piko-health") != nil
         takesOutages = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 2 } ?? false
+        takesDisabled = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 3 } ?? false
+        namesCallers = text("x-piko-callers") != nil
         let allow = text("x-piko-allow")
         checksAllow = allow != nil
         unknownGroups = allow.map { AllowedClients.unknownGroups($0) } ?? []

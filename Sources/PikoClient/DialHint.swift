@@ -81,6 +81,8 @@ private struct DialHint {
         case .onlyUDP: return "use 'piko forward udp'"
         case .notTCP: return "start 'piko agent tcp' for this endpoint, or use HTTP"
         case .refusedByPolicy: return "ask the person who runs the agent of this endpoint"
+        case .disabled: return "ask the owner of the agent to run 'piko agent enable'"
+        case .notListed: return "correct the target, or ask the owner of the agent to add it"
         case .unknownHost: return "use a host name in \(connectURL) that proxy.domains of the server contains"
         default: break
         }

@@ -30,40 +30,46 @@ final class ResumableArrivals {
     private var lateCount = 0
     /// Whether no more streams arrive, so that lost connections cannot be continued.
     private var isClosed = false
-    private let onNew: (Connection) -> Void
+    private let onNew: (Connection, SessionHeader?) -> Void
 
     /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:) does.
-    init(on loop: EventLoop, timeout: UInt64, limit: Int, onNew: @escaping (Connection) -> Void) {
+    init(on loop: EventLoop, timeout: UInt64, limit: Int, onNew: @escaping (Connection, SessionHeader?) -> Void) {
         self.loop = loop
         self.timeout = timeout
         self.limit = limit
         self.onNew = onNew
     }
 
-    /// Reads the preamble of a new stream. Call it when the session hands the stream over.
-    func take(_ stream: Connection) {
+    /// Reads what the node has put in front of a new stream. Call it when the session hands the stream over.
+    func take(_ stream: Connection, hasHeader: Bool, hasPreamble: Bool) {
         stream.holdAcceptance()
-        stream.handler = PreambleReader { [unowned self] in take($0, $1) }
+        stream.handler = PreambleReader(hasHeader: hasHeader, hasPreamble: hasPreamble) { [unowned self] in
+            take($0, $1, $2)
+        }
         stream.startReading()
     }
 
-    private func take(_ stream: Connection, _ preamble: StreamPreamble) {
+    private func take(_ stream: Connection, _ header: SessionHeader?, _ preamble: StreamPreamble) {
         switch preamble {
         case .plain:
             stream.stopReading()
             stream.handler = nil
-            onNew(stream)
+            onNew(stream, header)
             if stream.handler == nil { stream.abort() }
-        case .begins(let id, let first): begin(stream, id, first)
+        case .begins(let id, let first):
+            guard let connection = begin(stream, id, first) else { return }
+            onNew(connection, header)
+            if connection.handler == nil { connection.abort() }
         case .continues(let ticket):
             stream.accept()
             resume(ticket, on: stream)
         }
     }
 
-    private func begin(_ stream: Connection, _ id: ResumptionID, _ first: [UInt8]) {
+    private func begin(_ stream: Connection, _ id: ResumptionID, _ first: [UInt8]) -> Connection? {
         guard entries[id] == nil, let resumable = try? ResumableConnection.start(on: stream, first: first) else {
-            return stream.abort()
+            stream.abort()
+            return nil
         }
         entries[id] = Entry(connection: resumable)
         resumable.onLoss = { [weak self, unowned resumable] _ in
@@ -74,8 +80,7 @@ final class ResumableArrivals {
             self?.entries[id] = nil
         }
         if isClosed { resumable.leave() }
-        onNew(resumable.connection)
-        if resumable.connection.handler == nil { resumable.connection.abort() }
+        return resumable.connection
     }
 
     private func resume(_ ticket: ResumptionTicket, on stream: Connection) {
@@ -130,19 +135,41 @@ final class ResumableArrivals {
 
 /// The handler of a stream until its preamble has arrived.
 private final class PreambleReader: ConnectionHandler {
-    private let onPreamble: (Connection, StreamPreamble) -> Void
+    typealias Completion = (Connection, SessionHeader?, StreamPreamble) -> Void
 
-    init(_ onPreamble: @escaping (Connection, StreamPreamble) -> Void) { self.onPreamble = onPreamble }
+    private let hasHeader: Bool
+    private let hasPreamble: Bool
+    private let onPreamble: Completion
+
+    init(hasHeader: Bool, hasPreamble: Bool, _ onPreamble: @escaping Completion) {
+        self.hasHeader = hasHeader
+        self.hasPreamble = hasPreamble
+        self.onPreamble = onPreamble
+    }
 
     func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
-        switch StreamPreamble.read(bytes) {
+        guard hasHeader else { return readPreamble(connection, bytes, from: 0, nil) }
+        switch SessionHeader.read(bytes) {
+        case .needsMore: return 0
+        case .malformed:
+            connection.abort()
+            return bytes.count
+        case .complete(let header, let count): return readPreamble(connection, bytes, from: count, header)
+        }
+    }
+
+    private func readPreamble(
+        _ connection: Connection, _ bytes: UnsafeRawBufferPointer, from start: Int, _ header: SessionHeader?
+    ) -> Int {
+        let rest = UnsafeRawBufferPointer(rebasing: bytes[start...])
+        switch hasPreamble ? StreamPreamble.read(rest) : .complete(.plain, count: 0) {
         case .needsMore: return 0
         case .malformed:
             connection.abort()
             return bytes.count
         case .complete(let preamble, let count):
-            onPreamble(connection, preamble)
-            return count
+            onPreamble(connection, header, preamble)
+            return start + count
         }
     }
 

@@ -40,6 +40,8 @@ public struct UpstreamTunnelSettings: Sendable {
     /// Who can open the endpoint, of those whom the server's rules let in. Empty: all of them. A server that does not
     /// know this gets no tunnel, and the first one that says so ends the listener.
     public var allow: [String] = []
+    /// Whether nodes are asked to name the caller of each stream.
+    public var wantsCallers = false
     /// Tells the machine of a device from others with a copy of its disk. Empty for other agents.
     public var place = ""
     /// Identifies this process, so that it does not compete with itself when it reconnects.
@@ -114,6 +116,7 @@ public struct UpstreamTunnelSettings: Sendable {
         fields.append(("x-piko-protocol", service.rawValue))
         fields.append(("x-piko-lost-timeout", String(lostTimeout)))
         if service.isTCP, resumeTimeout > 0 { fields.append(("x-piko-resume", "2")) }
+        if wantsCallers { fields.append(("x-piko-callers", "1")) }
         if service == .udp { fields.append(("x-piko-channel", "1")) }
         if let proxyProtocol { fields.append(("x-piko-proxy-protocol", proxyProtocol.rawValue)) }
         if !connected.isEmpty { fields.append(("x-piko-connected", connected.joined(separator: ","))) }
@@ -143,6 +146,8 @@ public struct UpstreamTrouble: Sendable {
 public protocol UpstreamTunnelsHandler: AnyObject {
     /// A client's connection arrived. Set its handler inside the call to accept it.
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection)
+    /// The same with `wantsCallers`, if the node supports it. For HTTP the header is empty: the request has the caller.
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader)
     /// The node has opened a channel for UDP clients.
     /// - Parameter node: where the tunnel has reached it.
     func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?)
@@ -173,6 +178,7 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 }
 
 extension UpstreamTunnelsHandler {
+    public func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate) {}

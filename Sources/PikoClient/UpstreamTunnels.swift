@@ -16,6 +16,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let hasChannels: Bool
         let takesHealth: Bool
         let takesOutages: Bool
+        let takesDisabled: Bool
+        let namesCallers: Bool
         let address: SocketAddress?
         var saidGoAway = false
         /// Whether the tunnel has finished after a go away and can receive no more streams.
@@ -72,7 +74,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private var startedAt: UInt64 = 0
     private lazy var resumables = {
         let arrivals = ResumableArrivals(on: loop, timeout: settings.resumeTimeout, limit: settings.resumeLimit) {
-            [unowned self] in handler.tunnels(self, didAccept: $0)
+            [unowned self] in deliver($0, $1)
         }
         arrivals.onLimit = { [unowned self] in handler.tunnelsDidReachResumeLimit(self) }
         return arrivals
@@ -299,6 +301,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                 Tunnel(
                     number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
+                    takesDisabled: node.takesDisabled, namesCallers: settings.wantsCallers && node.namesCallers,
                     address: node.address))
             if health != .well || isStopAnnounced { tunnels.last.map(tellHealth) }
         } catch {
@@ -322,7 +325,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        let state = isStopAnnounced ? stopReport(for: tunnel) ?? health : health
+        var state = isStopAnnounced ? stopReport(for: tunnel) ?? health : health
+        // An older node then prefers other agents, too.
+        if state == .disabled, !tunnel.takesDisabled { state = .refuses }
         if tunnel.takesHealth { tunnel.session.note(code: state.code) }
     }
 
@@ -360,13 +365,20 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     public func session(_ session: TunnelSession, didAccept stream: Connection) {
         let tunnel = tunnels.first { $0.session === session }
+        let (namesCallers, hasPreamble) = (tunnel?.namesCallers == true, tunnel?.sendsPreambles == true)
+        let hasHeader = namesCallers && settings.service.hasSessionHeaders
         if tunnel?.hasChannels == true {
             handler.tunnels(self, didAcceptChannel: stream, from: tunnel?.address)
-        } else if tunnel?.sendsPreambles == true {
-            resumables.take(stream)
+        } else if hasHeader || hasPreamble {
+            resumables.take(stream, hasHeader: hasHeader, hasPreamble: hasPreamble)
         } else {
-            handler.tunnels(self, didAccept: stream)
+            deliver(stream, namesCallers ? SessionHeader() : nil)
         }
+    }
+
+    private func deliver(_ stream: Connection, _ header: SessionHeader?) {
+        guard let header else { return handler.tunnels(self, didAccept: stream) }
+        handler.tunnels(self, didAccept: stream, header: header)
     }
 
     public func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {

@@ -14,6 +14,8 @@ public struct ChannelClientEnd {
     public let received: UInt64
     public let milliseconds: UInt64
     public let error: EngineError?
+    /// That of the connection that it was joined with.
+    public let attachment: AnyObject?
 }
 
 /// Receives the events of a channel. All calls are made on its loop.
@@ -133,10 +135,10 @@ public final class PacketChannel {
     }
 
     fileprivate func didEnd(_ client: cuv_channel_client, _ status: Int32) {
-        if let attachment = client.attachment { Unmanaged<AnyObject>.fromOpaque(attachment).release() }
+        let attachment = client.attachment.map { Unmanaged<AnyObject>.fromOpaque($0).takeRetainedValue() }
         let end = ChannelClientEnd(
             address: SocketAddress(client.address), sent: client.sent, received: client.received,
-            milliseconds: loop.now &- client.since_ms, error: EngineError.unlessZero(status))
+            milliseconds: loop.now &- client.since_ms, error: EngineError.unlessZero(status), attachment: attachment)
         handler?.channel(self, didEnd: end)
     }
 }

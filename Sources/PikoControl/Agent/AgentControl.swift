@@ -13,6 +13,8 @@ final class AgentControl: EndingControl {
     private let inspector: Inspector?
     /// nil if the agent has an ordinary token, or none.
     private var device: DeviceToken?
+    /// nil if the agent has no configuration file.
+    var switchWatcher: SwitchWatcher?
     /// nil unless the agent finds its services by itself.
     private(set) var services: ServiceWatcher?
 
@@ -53,6 +55,7 @@ final class AgentControl: EndingControl {
 
     /// Stops handling signals and closes the ports.
     func end() {
+        switchWatcher = nil
         services?.end()
         device?.end()
         signals.end()

@@ -37,6 +37,7 @@ final class AgentFaults: Sendable {
         known: DialFault.allCases.map { [$0.rawValue] })
     private let services = Counter(
         "piko_agent_services_unreached_total", "Failed connections to the service, by endpoint.", by: ["endpoint"])
+    let lostAuditLines = Counter("piko_agent_audit_lines_lost_total", "Audit log lines that could not be written.")
     /// Protocol violations by servers.
     private let tunnels = SessionFaults(
         broken: Counter(
@@ -49,5 +50,5 @@ final class AgentFaults: Sendable {
     func count(_ fault: SessionFault) { tunnels.count(fault) }
     func countService(of endpoint: String) { services.add(endpoint) }
 
-    var all: [Counter] { [dials] + tunnels.all + [services] }
+    var all: [Counter] { [dials] + tunnels.all + [services, lostAuditLines] }
 }

@@ -8,7 +8,15 @@ import PikoEngine
 
 /// A listener of this agent.
 final class AgentListener: UpstreamTunnelsHandler {
+    /// In effect: `enabled` is the position of the switch.
     private(set) var configuration: ListenerConfiguration
+    /// As configured, with `*` for the name of a device.
+    private(set) var pattern: ListenerConfiguration
+    let sessions: ListenerSessions
+    /// The end of the open support window, in milliseconds since 1970.
+    private(set) var windowEnd: UInt64?
+    /// Runs from the moment at which the listener is removed or replaced, until its sessions are aborted.
+    private var expiry: (timer: Timer, at: UInt64)?
     private let log: Log
     private unowned let owner: AgentLoop
     private var tunnels: UpstreamTunnels?
@@ -27,23 +35,36 @@ final class AgentListener: UpstreamTunnelsHandler {
     private let mayFail: Bool
 
     /// `old`: a listener of the same endpoint, which leaves when this one has had a tunnel for a second.
-    init(_ configuration: ListenerConfiguration, owner: AgentLoop, replacing old: AgentListener?) {
+    init(
+        _ configuration: ListenerConfiguration, pattern: ListenerConfiguration, owner: AgentLoop,
+        replacing old: AgentListener?
+    ) {
         replaced = old
+        self.pattern = pattern
         mayFail = !owner.isConfigured
         self.configuration = configuration
         self.owner = owner
         log = owner.log.named("agent")
-        service = Self.service(configuration, owner: owner)
+        sessions = ListenerSessions(
+            endpoint: configuration.endpointID, configuration.protocol, log: owner.log,
+            lost: owner.faults.lostAuditLines)
+        service = Self.service(configuration, sessions, owner: owner)
+        // The first position is compared with this one.
+        self.configuration.enabled = true
     }
 
-    private static func service(_ configuration: ListenerConfiguration, owner: AgentLoop) -> any AgentService {
+    private static func service(_ configuration: ListenerConfiguration, _ sessions: ListenerSessions, owner: AgentLoop)
+        -> any AgentService
+    {
         guard let url = configuration.service else {
             preconditionFailure("the configuration's check admits no such address")
         }
         return switch configuration.protocol {
-        case .http: HTTPService(configuration, url: url, tls: owner.tls.service(of: configuration), owner: owner)
-        case .tcp, .tls: TCPService(configuration, url: url, owner: owner)
-        case .udp: UDPService(configuration, url: url, owner: owner)
+        case .http:
+            HTTPService(
+                configuration, url: url, tls: owner.tls.service(of: configuration), sessions: sessions, owner: owner)
+        case .tcp, .tls: TCPService(configuration, url: url, sessions: sessions, owner: owner)
+        case .udp: UDPService(configuration, url: url, sessions: sessions, owner: owner)
         }
     }
 
@@ -53,15 +74,19 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.outages = configuration.service.map {
             OutageMonitor($0.hostPort, on: owner.loop) { [weak self] in self?.tunnels?.report($0) }
         }
+        apply(configuration)
         tunnels?.start()
         checkHealth()
+        // No server can keep the old listener alive by refusing this one.
+        replaced?.expire(after: owner.configuration.gracePeriod + .seconds(10))
     }
 
     private func checkHealth() {
         health?.end()
         health = nil
-        tunnels?.health = .well
-        guard !configuration.health.isEmpty, let service = service as? HTTPService else { return }
+        tunnels?.health = configuration.enabled ? .well : .disabled
+        guard configuration.enabled, !isLeaving, !configuration.health.isEmpty else { return }
+        guard let service = service as? HTTPService else { return }
         let host = configuration.service?.authority ?? "localhost"
         health = HealthCheck(configuration.health, at: host, on: owner.loop) { [unowned service] in
             service.check($0)
@@ -84,12 +109,53 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     /// Applies new limits and timeouts to the service, and new settings such as the token to later dials.
-    func configure(_ configuration: ListenerConfiguration) {
-        let hadHealth = self.configuration.health
-        self.configuration = configuration
-        service.configure(configuration)
+    func configure(_ configuration: ListenerConfiguration, pattern: ListenerConfiguration) {
+        self.pattern = pattern
+        expiry = nil
+        apply(configuration)
         tunnels?.settings = settings
-        if hadHealth != configuration.health { checkHealth() }
+    }
+
+    /// The listener is being replaced. Until it has ended, it permits no more than its successor.
+    func restrict(to successor: ListenerConfiguration) {
+        pattern.enabled = successor.enabled
+        apply(configuration.restricted(to: successor))
+    }
+
+    func switchDidChange() { apply(configuration) }
+
+    private func apply(_ new: ListenerConfiguration) {
+        let (old, oldEnd) = (configuration, windowEnd)
+        configuration = new
+        configuration.enabled = owner.switches.isEnabled(pattern.endpointID, configured: pattern.enabled)
+        windowEnd = owner.switches.windowEnd(of: pattern.endpointID)
+        service.configure(configuration)
+        service.outages?.isPaused = !configuration.enabled
+        // The nodes get this report before the resets, so their clients get the reason.
+        if old.health != configuration.health || old.enabled != configuration.enabled { checkHealth() }
+        guard old.enabled != configuration.enabled || oldEnd != windowEnd else { return }
+        let until = windowEnd.map { AgentRow.text(Double($0 / 1000)) }
+        sessions.didSwitch(isEnabled: configuration.enabled, until: until)
+        if !configuration.enabled { abortSessions(ProxyError.disabled.text) }
+    }
+
+    private func abortSessions(_ reason: StaticString) {
+        sessions.willAbort(nil, reason)
+        service.abortSessions()
+    }
+
+    /// Ends the listener and its sessions after this time at the latest.
+    private func expire(after time: Duration) {
+        let delay = time.wholeMilliseconds
+        guard owner.loop.now + delay < expiry?.at ?? .max else { return }
+        let timer = Timer(on: owner.loop) { [unowned self] in
+            isLeaving = true
+            abortSessions("the listener was removed")
+            end()
+            owner.listenersDidChange()
+        }
+        timer.arm(delay)
+        expiry = (timer, owner.loop.now + delay)
     }
 
     private var settings: UpstreamTunnelSettings {
@@ -102,6 +168,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         settings.listeners = connect.share ? 1 : owner.configuration.listeners.count
         settings.isExclusive = configuration.exclusive
         settings.allow = configuration.allow
+        settings.wantsCallers = true
         settings.isSticky = configuration.sticky
         settings.service = configuration.protocol
         if configuration.protocol != .http { settings.proxyProtocol = configuration.proxyProtocol }
@@ -126,9 +193,10 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Whether requests can reach the service.
     var isConnected: Bool { (tunnels?.servingCount ?? 0) > 0 }
 
-    /// Drains the listener and removes it after its last stream.
+    /// Drains the listener and removes it after its last stream, or after the grace period.
     func leave() {
         isLeaving = true
+        expire(after: owner.configuration.gracePeriod)
         drain()
     }
 
@@ -145,6 +213,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func end() {
         replacement = nil
+        expiry = nil
         health?.end()
         service.outages?.stop()
         tunnels?.stop()
@@ -154,7 +223,11 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Aborts the tunnels that have not closed yet.
     func cut() { tunnels?.abort() }
 
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) { service.serve(stream) }
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) { service.serve(stream, header: nil) }
+
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader) {
+        service.serve(stream, header: header)
+    }
 
     func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {
         (service as? UDPService)?.serve(channel: stream, from: node) { [weak tunnels] in

@@ -44,13 +44,17 @@ final class AgentLoop: EndingLoop {
     /// The counters of each endpoint.
     private(set) var metrics: [String: ProxyMetrics] = [:]
     let faults: AgentFaults
+    private(set) var switches = SwitchPositions.unset
+    private let switchReport: SwitchReport
     private let status: StatusFile
     private lazy var statusUpdate = Timer(on: loop) { [unowned self] in status.note(missingEndpoints, on: index) }
 
     init(
         loop: EventLoop, index: Int, configuration: AgentConfiguration, heads: ByteBudget, tls: AgentTLS, log: Log,
-        names: SettingNames, faults: AgentFaults, inspection: Inspection?, status: StatusFile, mainThread: MainThread
+        names: SettingNames, faults: AgentFaults, inspection: Inspection?, status: StatusFile,
+        switchReport: SwitchReport, mainThread: MainThread
     ) {
+        self.switchReport = switchReport
         self.status = status
         self.faults = faults
         self.inspection = inspection
@@ -83,30 +87,57 @@ final class AgentLoop: EndingLoop {
         if isConfigured { apply() }
     }
 
+    /// Also applies to listeners that are leaving, and while the process stops.
+    func use(_ switches: SwitchPositions) {
+        self.switches = switches
+        for listener in listeners { listener.switchDidChange() }
+        listenersDidChange()
+    }
+
+    func listenersDidChange() {
+        let entries = listeners.map {
+            SwitchReport.Listener(
+                configured: $0.pattern.endpointID, endpoint: $0.configuration.endpointID,
+                isEnabled: $0.configuration.enabled)
+        }
+        switchReport.set(entries, on: index)
+        tunnelsDidChange()
+    }
+
     private func apply() {
         guard !isStopping, !isDraining else { return }
         configuration = device?.applied(to: patterns.configuration) ?? patterns.configuration
-        let wanted = patterns.listeners.map { device?.applied(to: $0) ?? $0 }
         var others = listeners.filter { !$0.isLeaving }
-        for wanted in wanted {
+        var former = listeners.filter(\.isLeaving)
+        for pattern in patterns.listeners {
+            let wanted = device?.applied(to: pattern) ?? pattern
             if let index = others.firstIndex(where: { $0.configuration.isSame(as: wanted) }) {
-                others.remove(at: index).configure(wanted)
+                others.remove(at: index).configure(wanted, pattern: pattern)
             } else {
                 // The old listener serves the endpoint until the new one has a tunnel.
                 let replaced = others.firstIndex { $0.configuration.endpointID == wanted.endpointID }
-                start(wanted, replacing: replaced.map { others.remove(at: $0) })
+                let old = replaced.map { others.remove(at: $0) }
+                if let old { former.append(old) }
+                start(wanted, pattern: pattern, replacing: old)
             }
         }
+        for listener in former + others {
+            let successors = patterns.listeners.filter { $0.endpointID == listener.pattern.endpointID }
+            let successor = successors.first { $0.protocol == listener.pattern.protocol } ?? successors.first
+            if let successor { listener.restrict(to: successor) }
+        }
         for listener in others { listener.leave() }
-        tunnelsDidChange()
+        listenersDidChange()
     }
 
     /// A listener has another number of tunnels. Thousands can change at once.
     func tunnelsDidChange() { statusUpdate.arm(0) }
 
     /// Opens a listener's tunnels and keeps them open.
-    private func start(_ configuration: ListenerConfiguration, replacing old: AgentListener?) {
-        let listener = AgentListener(configuration, owner: self, replacing: old)
+    private func start(
+        _ configuration: ListenerConfiguration, pattern: ListenerConfiguration, replacing old: AgentListener?
+    ) {
+        let listener = AgentListener(configuration, pattern: pattern, owner: self, replacing: old)
         listeners.append(listener)
         openListeners += 1
         listener.start()

@@ -21,11 +21,18 @@ public final class AgentProcess {
     private let secrets: String?
     private let device = OwnDevice()
     private let status = StatusFile(of: .agent)
+    private let switchFile: SwitchFile?
+    private let switchReport: SwitchReport
 
-    /// - Parameter secrets: the folder of the inspector's secrets, which exists; nil: they are not kept.
+    /// - Parameters:
+    ///   - secrets: the folder of the inspector's secrets, which exists; nil: they are not kept.
+    ///   - switchFile: nil if there is no configuration file.
     public init(
-        configuration: LiveConfiguration<AgentConfiguration>, findsServices: Bool = false, secrets: String? = nil
+        configuration: LiveConfiguration<AgentConfiguration>, findsServices: Bool = false, secrets: String? = nil,
+        switchFile: SwitchFile? = nil
     ) {
+        self.switchFile = switchFile
+        switchReport = SwitchReport(configuration: switchFile?.configuration ?? "")
         self.findsServices = findsServices
         live = configuration
         self.secrets = secrets
@@ -58,6 +65,7 @@ public final class AgentProcess {
             } start: { control in
                 // The port must open after this, because a request for metrics queries all loops.
                 occupy(loops, tls)
+                watchSwitch(control, loops)
                 listen(control)
                 guard try device.isReady(configuration, tls, log, control, loops, mainThread) else { return }
                 log.write(.info, .agentStarted) {
@@ -82,6 +90,17 @@ public final class AgentProcess {
                 }
             } drain: { _ in
                 frame.finish(loops, interrupted: .milliseconds(500))
+            }
+        }
+    }
+
+    /// The loops get the first positions before any listener starts.
+    private func watchSwitch(_ control: LoopBound<AgentControl>, _ loops: LoopGroup<AgentLoop>) {
+        guard let file = switchFile else { return }
+        let (log, loop) = (log, control.loop)
+        _ = control.sync {
+            $0.switchWatcher = SwitchWatcher(file, log: log, on: loop) { positions in
+                loops.post { $0.use(positions) }
             }
         }
     }
@@ -152,14 +171,15 @@ public final class AgentProcess {
 
     private func occupy(_ loops: LoopGroup<AgentLoop>, _ tls: AgentTLS) {
         let (configuration, log, mainThread, names) = (configuration, log, mainThread, live.names)
-        let (inspection, status) = (inspection, status)
+        let (inspection, status, switchReport) = (inspection, status, switchReport)
         let heads = ByteBudget(bytes: SystemLimits.current.heads)
         let faults = AgentFaults()
         for (index, member) in loops.members.enumerated() {
             member.loop.sync {
                 member.value = AgentLoop(
                     loop: member.loop, index: index, configuration: configuration, heads: heads, tls: tls, log: log,
-                    names: names, faults: faults, inspection: inspection, status: status, mainThread: mainThread)
+                    names: names, faults: faults, inspection: inspection, status: status, switchReport: switchReport,
+                    mainThread: mainThread)
             }
         }
     }

@@ -7,11 +7,14 @@ import PikoEngine
 /// Serves the streams of one listener.
 protocol AgentService: AnyObject {
     /// The server opened a stream. Set its handler to accept it; otherwise the stream is refused.
-    func serve(_ stream: Connection)
+    /// - Parameter header: nil if the node names no callers.
+    func serve(_ stream: Connection, header: SessionHeader?)
     /// Applies new limits and timeouts to later requests and connections.
     func configure(_ configuration: ListenerConfiguration)
     /// Closes idle connections; active ones continue.
     func drain()
+    /// Aborts the open sessions. The service can serve new ones afterwards.
+    func abortSessions()
     /// Closes all connections immediately, including idle ones.
     func end()
     /// Reports restarts of the service to the nodes. A service without connections has none.

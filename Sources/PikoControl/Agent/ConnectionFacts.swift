@@ -23,4 +23,14 @@ final class ConnectionFacts: RequestFacts {
     var isRepeated: Bool { false }
 
     func excludeTCPServices(_ reason: TunnelFilter.Exclusion) {}
+
+    /// Why a policy refuses the client; nil: none does.
+    func refusal(by policies: [any Policy]) -> StaticString? {
+        switch policies.decide(about: self, canWait: false) {
+        case .pass: nil
+        case .refuse(let error): error.text
+        case .answer(let response): response.text
+        case .wait: ProxyError.refusedByPolicy.text
+        }
+    }
 }

@@ -17,6 +17,7 @@ final class HTTPService: AgentService {
     private let url: ConfiguredURL
     private let tls: TLSIdentity?
     private unowned let owner: AgentLoop
+    private let sessions: ListenerSessions
     var outages: OutageMonitor?
     private var parts: Parts?
     /// Serves health checks like clients, but no policy, log or metric knows of them.
@@ -25,7 +26,11 @@ final class HTTPService: AgentService {
     private let inspected: Int?
 
     /// `tls`: for a service with an https URL.
-    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, tls: TLSIdentity?, owner: AgentLoop) {
+    init(
+        _ configuration: ListenerConfiguration, url: ConfiguredURL, tls: TLSIdentity?, sessions: ListenerSessions,
+        owner: AgentLoop
+    ) {
+        self.sessions = sessions
         self.tls = tls
         self.configuration = configuration
         self.url = url
@@ -66,18 +71,23 @@ final class HTTPService: AgentService {
         }
         let accessLog = AccessLog(log: log, configuration: configuration.accessLog)
         accessLog.showsEndpoint = !log.isForPeople || owner.configuration.listeners.count > 1
+        let phases = AgentPhases(behind: url.path)
+        (phases.sessions, phases.audit) = (sessions, audit)
         let proxy = HTTPProxy(
-            settings, policies: configuration.policies, phases: AgentPhases(behind: url.path), loop: owner.loop,
+            settings, policies: configuration.policies, phases: phases, loop: owner.loop,
             index: owner.index, provider: pool, heads: owner.heads, owner: self, log: log,
             metrics: owner.metrics(for: configuration.endpointID), accessLog: accessLog)
         return Parts(proxy: proxy, pool: pool)
     }
+
+    private var audit: RequestAudit? { RequestAudit(configuration, sessions, isForPeople: owner.log.isForPeople) }
 
     private var settings: HTTPProxySettings {
         var settings = HTTPProxySettings()
         settings.timeout = configuration.timeout.wholeMilliseconds
         settings.speaksOnlyHTTP1 = configuration.upstreamProtocol == .http1 && tls == nil
         settings.strippedPath = configuration.strippedPath
+        settings.checksForms = !configuration.allowRequests.isEmpty
         settings.permissions = configuration.permissions
         settings.view = ServiceView(configuration)
         settings.addressView = ServiceView(configuration, isForAddresses: true)
@@ -99,19 +109,26 @@ final class HTTPService: AgentService {
     }
 
     func configure(_ configuration: ListenerConfiguration) {
+        let hasNewRules = configuration.allowRequests != self.configuration.allowRequests
         self.configuration = configuration
         checks?.proxy.configure(settingsOfChecks, policies: [])
         guard let parts else { return }
         parts.proxy.configure(settings, policies: configuration.policies)
         parts.proxy.accessLog?.configure(configuration.accessLog)
         parts.pool.configure(pooling)
+        (parts.proxy.phases as? AgentPhases)?.audit = audit
+        guard hasNewRules, !configuration.allowRequests.isEmpty else { return }
+        // The list permits no upgrades, and these would never end.
+        parts.proxy.forEachConnection { if $0.isUpgraded { $0.cut() } }
     }
 
-    func serve(_ stream: Connection) { serve(stream, isAgain: false) }
+    func serve(_ stream: Connection, header: SessionHeader?) {
+        serve(stream, isAgain: false, namesCaller: header != nil)
+    }
 
     /// Returns the id of the stream's record; nil without an inspector.
     @discardableResult
-    private func serve(_ stream: Connection, isAgain: Bool) -> UInt64? {
+    private func serve(_ stream: Connection, isAgain: Bool, namesCaller: Bool = false) -> UInt64? {
         var record: UInt64?
         if let inspected {
             let origin = Inspection.Origin(endpoint: inspected, isAgain: isAgain)
@@ -119,7 +136,9 @@ final class HTTPService: AgentService {
         }
         let parts = parts ?? makeParts()
         self.parts = parts
-        parts.proxy.serve(stream)
+        let client = parts.proxy.add(ClientConnection(stream, proxy: parts.proxy, isTunnelStream: true))
+        client.namesCaller = namesCaller
+        client.start()
         return record
     }
 
@@ -136,6 +155,13 @@ final class HTTPService: AgentService {
     }
 
     func drain() { parts?.proxy.drain() }
+
+    func abortSessions() {
+        for parts in [parts, checks].compactMap(\.self) {
+            parts.proxy.forEachConnection { $0.cut() }
+            parts.pool.closeIdle()
+        }
+    }
 
     func end() {
         for parts in [parts, checks].compactMap(\.self) {

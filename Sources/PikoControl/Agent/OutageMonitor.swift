@@ -16,6 +16,16 @@ final class OutageMonitor {
     private var probe: Dialer?
     /// nil when the listener has ended.
     private var report: ((ServiceOutage) -> Void)?
+    /// A disabled listener does not connect to its service.
+    var isPaused = false {
+        didSet {
+            guard isPaused, !oldValue else { return }
+            timer = nil
+            probe?.cancel()
+            probe = nil
+            tracker = OutageTracker()
+        }
+    }
 
     init(_ service: HostPort, on loop: EventLoop, report: @escaping (ServiceOutage) -> Void) {
         self.service = service
@@ -53,7 +63,7 @@ final class OutageMonitor {
     }
 
     private func schedule(_ delay: UInt64) {
-        guard report != nil else { return }
+        guard report != nil, !isPaused else { return }
         timer = Timer(on: loop) { [unowned self] in startProbe() }
         timer?.arm(delay)
     }

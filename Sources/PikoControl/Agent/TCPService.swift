@@ -17,9 +17,15 @@ final class TCPService: AgentService {
     /// nil if connections are not logged.
     private var accessLevel: LogLevel?
     private unowned let owner: AgentLoop
+    private let sessions: ListenerSessions
+    /// The service, for the audit log.
+    private let target: String
+    private let streams = OpenConnections()
     var outages: OutageMonitor?
 
-    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, owner: AgentLoop) {
+    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerSessions, owner: AgentLoop) {
+        self.sessions = sessions
+        target = configuration.shownService
         self.url = url
         self.owner = owner
         endpoint = configuration.endpointID
@@ -36,15 +42,22 @@ final class TCPService: AgentService {
         accessLevel = configuration.accessLevel
     }
 
-    func serve(_ stream: Connection) {
-        let served = ServedStream(stream, service: self)
-        let facts = ConnectionFacts(endpoint: endpoint)
-        guard case .pass = policies.decide(about: facts, canWait: false) else { return served.refuse() }
+    func serve(_ stream: Connection, header: SessionHeader?) {
+        let header = SessionHeader(id: header?.id ?? "", caller: header?.caller ?? "", target: target)
+        if let refusal = ConnectionFacts(endpoint: endpoint).refusal(by: policies) {
+            sessions.refuse(header, refusal)
+            // The node tries another agent, or refuses the client.
+            stream.holdAcceptance()
+            return stream.abort()
+        }
+        let served = ServedStream(stream, session: sessions.begin(header).key, service: self)
         owner.openConnections.add(served) { served.abort() }
+        streams.add(served) { served.abort() }
         served.dial(host: url.host, port: url.port, timeout: timeout, on: owner.loop)
     }
 
     func drain() {}
+    func abortSessions() { streams.abortAll() }
     func end() {}
     /// The open streams are counted by the loop's `openConnections`.
     var count: Int { 0 }
@@ -56,34 +69,35 @@ final class TCPService: AgentService {
 
     fileprivate func didFail(_ served: ServedStream, _ error: EngineError) {
         owner.openConnections.remove(served)
+        streams.remove(served)
+        sessions.end(served.session, error: error.description)
         log.serviceNotReached(endpoint, at: url, error)
     }
 
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
         owner.openConnections.remove(served)
+        streams.remove(served)
         outages?.didUse()
-        accessLog.connection(accessLevel, to: endpoint, end)
+        sessions.end(served.session, end)
+        // In a terminal, the audit line has the same text.
+        accessLog.connection(accessLog.isForPeople ? nil : accessLevel, to: endpoint, end)
     }
 }
 
 /// One stream from its opening to its end. The loop's `openConnections` retains it.
 private final class ServedStream: ConnectionHandler {
+    let session: ListenerSessions.Key
     private let stream: Connection
     private let service: TCPService
     /// Ends the dial; nil: it is over.
     private var cancelDial: (() -> Void)?
     private var relay: Relay?
 
-    init(_ stream: Connection, service: TCPService) {
+    init(_ stream: Connection, session: ListenerSessions.Key, service: TCPService) {
+        self.session = session
         self.stream = stream
         self.service = service
         stream.handler = self
-    }
-
-    /// The node tries another agent, or refuses the client.
-    func refuse() {
-        stream.holdAcceptance()
-        stream.abort()
     }
 
     /// Dials the service. The stream's window limits how many bytes the client can send until the service is connected.

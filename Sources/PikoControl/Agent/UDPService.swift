@@ -18,6 +18,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private let log: Log
     private let accessLog: Log
     private unowned let owner: AgentLoop
+    private let sessions: ListenerSessions
     var outages: OutageMonitor?
     private var channels: [ObjectIdentifier: (channel: PacketChannel, lanes: ChannelLanes)] = [:]
     /// The clients of older nodes, which open a stream for each.
@@ -35,7 +36,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// Clients go on, because the service may come back.
     private lazy var refusals = PacketRefusals { [weak self] in self?.didNotReach(EngineError(code: -ECONNREFUSED)) }
 
-    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, owner: AgentLoop) {
+    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerSessions, owner: AgentLoop) {
+        self.sessions = sessions
         self.configuration = configuration
         self.url = url
         self.owner = owner
@@ -52,6 +54,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// UDP clients never finish, so nothing waits for them. Their next packets find another agent.
     func drain() {
         isDraining = true
+        abortSessions()
+    }
+
+    func abortSessions() {
         resolver?.cancel()
         resolver = nil
         stopLooking()
@@ -76,10 +82,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         if nextLook == nil { lookLater() }
     }
 
-    func channel(_ channel: PacketChannel, didAccept client: Connection) { serve(client) }
+    func channel(_ channel: PacketChannel, didAccept client: Connection) { serve(client, header: nil) }
 
     func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
-        record(RelayEnd(client, isFromChannel: true))
+        record(RelayEnd(client, isFromChannel: true), of: (client.attachment as? SessionTag)?.key)
     }
 
     func channelDidChangeWay(_ channel: PacketChannel) { channels[ObjectIdentifier(channel)]?.lanes.wayDidChange() }
@@ -134,7 +140,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     // MARK: Clients
 
-    func serve(_ client: Connection) {
+    func serve(_ client: Connection, header: SessionHeader?) {
         client.holdAcceptance()
         let facts = ConnectionFacts(endpoint: configuration.endpointID)
         // The node tries another agent, or refuses the client.
@@ -172,27 +178,40 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     /// Nobody knows whether the service is there before it has answered.
     private func join(_ client: Connection, to address: SocketAddress) {
+        let session = sessions.begin(SessionHeader(target: configuration.shownService)).key
         do throws(EngineError) {
             let service = try Connection.packets(to: address, on: owner.loop, refusals: refusals)
+            service.attachment = SessionTag(session)
             if PacketChannel.join(client, service) { return }
             client.accept()
             let relay = Relay.join(client, service) { [self] in
                 relays.remove(client)
-                record($0)
+                record($0, of: session)
             }
             relays.add(client) { [weak relay] in relay?.abort() }
         } catch {
             client.abort()
+            sessions.end(session, error: error.description)
             didNotReach(error)
         }
     }
 
-    private func record(_ end: RelayEnd) {
-        accessLog.connection(configuration.accessLevel, to: configuration.endpointID, isUDP: true, end)
+    private func record(_ end: RelayEnd, of session: ListenerSessions.Key?) {
+        if let session { sessions.end(session, end) }
+        // In a terminal, the audit line has the same text.
+        let level = accessLog.isForPeople ? nil : configuration.accessLevel
+        accessLog.connection(level, to: configuration.endpointID, isUDP: true, end)
     }
 
     private func didNotReach(_ error: EngineError) {
         owner.faults.countService(of: configuration.endpointID)
         log.serviceNotReached(configuration.endpointID, at: url, error)
     }
+}
+
+/// Identifies the session of a client that exists in the engine only.
+private final class SessionTag: Sendable {
+    let key: ListenerSessions.Key
+
+    init(_ key: ListenerSessions.Key) { self.key = key }
 }

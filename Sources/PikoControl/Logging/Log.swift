@@ -75,14 +75,15 @@ public struct Log: Sendable {
         write(level, UnsafeRawBufferPointer(start: message.utf8Start, count: message.utf8CodeUnitCount), fields)
     }
 
-    /// Writes a line without checking the level.
-    func write(_ level: LogLevel, _ message: UnsafeRawBufferPointer, _ fields: (inout LogLine) -> Void) {
+    /// Writes a line without checking the level. Returns false if it was dropped.
+    @discardableResult
+    func write(_ level: LogLevel, _ message: UnsafeRawBufferPointer, _ fields: (inout LogLine) -> Void) -> Bool {
         withUnsafeTemporaryAllocation(byteCount: LogSink.lineLimit, alignment: 1) { memory in
             var line = LogLine(memory: memory)
             line.begin(level: level, time: .now(), subsystem: subsystem, message: message)
             fields(&line)
             line.end()
-            sink.write(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
+            return sink.write(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
         }
     }
 }

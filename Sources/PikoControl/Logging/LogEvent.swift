@@ -27,6 +27,13 @@ public enum LogEvent: String, Sendable {
     case endpointNotReached = "endpoint not reached"
     case shared = "endpoint is shared"
 
+    // The audit log of an agent
+    case sessionStarted = "session started"
+    case sessionEnded = "session ended"
+    case sessionRefused = "session refused"
+    case listenerEnabled = "listener enabled"
+    case listenerDisabled = "listener disabled"
+
     // Servers
     case serverStarted = "server started"
     case tokenNeeded = "agents need a token"
@@ -53,7 +60,13 @@ extension Log {
     public func write(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void = { _ in }) {
         guard isEnabled(level) else { return }
         var message = event.rawValue
-        message.withUTF8 { write(level, UnsafeRawBufferPointer($0), fields) }
+        message.withUTF8 { _ = write(level, UnsafeRawBufferPointer($0), fields) }
+    }
+
+    /// Writes a line regardless of the log level. Returns false if it was dropped.
+    func record(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void) -> Bool {
+        var message = event.rawValue
+        return message.withUTF8 { write(level, UnsafeRawBufferPointer($0), fields) }
     }
 
     /// Logs an event that a peer can cause arbitrarily often.

@@ -89,15 +89,18 @@ public final class LogSink: Sendable {
 
     /// Writes one complete line including its newline, or drops it.
     /// - Parameter isRequest: the line of the access log, which is no news for operators: others say what is wrong.
-    func write(_ line: UnsafeRawBufferPointer, isRequest: Bool = false) {
+    /// - Returns: false if it was dropped.
+    @discardableResult
+    func write(_ line: UnsafeRawBufferPointer, isRequest: Bool = false) -> Bool {
         state.withLock { state in
             if !isRequest, Self.isWarning(line) {
                 if state.warnings.count == Self.mostWarnings { state.warnings.removeFirst() }
                 state.warnings.append(String(decoding: line.dropLast(), as: UTF8.self))
             }
-            guard state.unreported == 0 || report(state.unreported) else { return state.count() }
-            state.unreported = 0
-            if !output(line) { state.count() }
+            if state.unreported > 0, report(state.unreported) { state.unreported = 0 }
+            if state.unreported == 0, output(line) { return true }
+            state.count()
+            return false
         }
     }
 

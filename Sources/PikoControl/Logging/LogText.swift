@@ -43,6 +43,12 @@ struct LogText: Sendable {
         return switch event {
         case .request: request(fields)
         case .connection, .connectionEnded: connection(name, fields)
+        case .sessionStarted: "\(fields["user"] ?? "a client") connects to \(name) → \(session(fields))"
+        case .sessionEnded: "\(connection(name, fields)) \(dim(fields["request_id"] ?? ""))"
+        case .sessionRefused:
+            yellow("\(fields["user"] ?? "a client") refused at \(name): \(error)") + " → \(session(fields))"
+        case .listenerEnabled: "\(name) is enabled" + (fields["until"].map { " until \($0)" } ?? "")
+        case .listenerDisabled: yellow("\(name) is disabled")
         case .agentStarted: "connecting to \(fields["url"] ?? "")"
         case .inspecting: "inspect: \(link(fields["url"] ?? ""))"
         case .connected: connected(name, fields)
@@ -79,6 +85,10 @@ struct LogText: Sendable {
         }
     }
 
+    private func session(_ fields: LogFields) -> String {
+        "\(fields["target"] ?? "") \(dim(fields["request_id"] ?? ""))"
+    }
+
     /// What the user can do, on a line of its own.
     private func hint(_ fields: LogFields) -> String { fields["hint"].map { "\n         \($0)" } ?? "" }
 
@@ -109,7 +119,7 @@ struct LogText: Sendable {
     private func connection(_ name: String, _ fields: LogFields) -> String {
         let bytes = "\(Self.size(fields["received"])) received, \(Self.size(fields["sent"])) sent"
         let duration = fields["duration"].map { " " + Self.brief($0) } ?? ""
-        let kind = fields["protocol"] == "udp" ? "UDP" : "TCP"
+        let kind = fields["protocol"] == "udp" ? "UDP" : fields["protocol"] == "http" ? "HTTP" : "TCP"
         return "\(kind) \(name)\(duration), \(bytes)" + (fields["error"].map { " (\($0))" } ?? "")
             + (fields["user"].map { " \(dim($0))" } ?? "")
     }

@@ -34,7 +34,9 @@ extension ListenerConfiguration {
     /// The policies of an agent's listener.
     var policies: [any Policy] {
         let list: [(any Policy)?] = [
-            BasePathPolicy(self)
+            enabled ? nil : DisabledPolicy(),
+            RequestAllowPolicy(allowRequests),
+            BasePathPolicy(self),
         ]
         return list.compactMap(\.self)
     }

@@ -41,6 +41,8 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     let isTunnelStream: Bool
     /// The other end is a member of the cluster, which forwards requests on this connection.
     var isMember = false
+    /// On an agent: the node removes a client's `x-piko-caller`, and writes its own.
+    var namesCaller = false
     /// nil only until the connection has arrived from another loop.
     var downstream: Connection!
     var state = State.idle
@@ -210,6 +212,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         if error == .noMemory { proxy.noteShortage() }
         if connection === upstream.connection {
             upstream.connection = nil
+            if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }
             if error == .refused, upstream.tunnel != nil {
                 proxy.phases.serviceDidFail(self)
                 request.attempts.reachedAgent = true

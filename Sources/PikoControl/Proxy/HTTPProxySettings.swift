@@ -17,6 +17,8 @@ struct HTTPProxySettings: Sendable {
     var permissions = ""
     /// Agents only: the path that the service does not see, without its first slash; empty: none.
     var strippedPath = ""
+    /// Agents with `allow_requests`: a form is forwarded only after its whole body was checked.
+    var checksForms = false
     /// Load balancers whose X-Forwarded-For names the client.
     var trustedProxies = TrustedProxies()
     /// Agents only: the service does not speak HTTP/2, so gRPC calls fail.

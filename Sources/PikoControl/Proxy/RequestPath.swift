@@ -25,7 +25,8 @@ extension ClientConnection {
             return refuse(bytes, with: fault)
         }
         let head = proxy.requestHead
-        let wanted = proxy.phases.destination(of: head, from: self)
+        var wanted = proxy.phases.destination(of: head, from: self)
+        if proxy.settings.checksForms, !checkForm(bytes, behind: count, &wanted) { return 0 }
         if case .tunnel = wanted, bytes.copy == nil {
             leaveProxy()
             proxy.phases.openTunnel(on: downstream)
@@ -208,7 +209,7 @@ extension ClientConnection {
     private func selectUpstream() {
         if let upstream = takeLogin() { return adopt(upstream) }
         let wanted = UpstreamRequest(
-            endpoint: request.endpoint, localOnly: request.localOnly,
+            endpoint: request.endpoint, requestID: request.id, localOnly: request.localOnly,
             preferredLoop: known.requests > 0 || isStream || silent != nil ? proxy.index : nil,
             isBound: isTunnelStream,
             mayShare: request.exchange.isBuffered && !request.traits.isUpgrade && !request.attempts.usedSession
@@ -315,6 +316,7 @@ extension ClientConnection {
         if let version = upstream.proxyProtocol { sendProxyHeader(version, to: connection) }
         var head = message.bytes
         if let node = upstream.pool?.settings.node { head = self.message(message, forNode: node) }
+        if upstream.mayRefuse, let grant = request.checked?.grant { head = self.message(message, naming: grant) }
         if request.traits.logsIn, upstream.understandsExpectation { head = writeExpectation(of: head, to: connection) }
         connection.write(head, more: request.exchange.isUploading)
         if request.exchange.isUploading { clocks.uploaded = upload?.bytes ?? request.message.bodyToCome }

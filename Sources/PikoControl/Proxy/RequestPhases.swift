@@ -64,11 +64,21 @@ protocol RequestPhases: AnyObject {
 
     /// Whether an endpoint without an agent had one lately.
     func wasServed(_ endpoint: String) -> Bool
+
+    /// On a server: the tunnel of the client's upstream.
+    func tunnel(of client: ClientConnection) -> ServerTunnel?
+
+    /// On an agent: a request that has a line in the audit log has ended.
+    func endSession(of client: ClientConnection, error: StaticString?)
 }
 
 /// An agent forwards the requests of its tunnels to its service.
 final class AgentPhases: RequestPhases {
     private let pathPrefix: UnsafeRawBufferPointer
+    /// nil for health checks.
+    var sessions: ListenerSessions?
+    /// nil while no request gets an audit line.
+    var audit: RequestAudit?
 
     /// - Parameter pathPrefix: prepended to the path of every request. Empty, or with a leading slash and without a
     ///   trailing one.
@@ -86,6 +96,9 @@ final class AgentPhases: RequestPhases {
 
     func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
         client.request.id = RequestID.read(head.fields) ?? ""
+        if client.namesCaller, let caller = head.fields.value(of: .xPikoCaller) {
+            client.request.user = SessionHeader.caller(caller) ?? ""
+        }
         if client.downstream.isRecorded, head.traits.method == .get, PageFile.isNamed(by: head.pathAndQuery) {
             client.downstream.recordFile()
         }
@@ -97,9 +110,12 @@ final class AgentPhases: RequestPhases {
     func join(_ client: ClientConnection) {}
     func reason(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }
     func serviceDidFail(_ client: ClientConnection) {}
-    func refused(_ client: ClientConnection, _ error: StaticString) {}
+    func refused(_ client: ClientConnection, _ error: StaticString) { audit?.refused(client, error) }
+    func tunnel(of client: ClientConnection) -> ServerTunnel? { nil }
+    func endSession(of client: ClientConnection, error: StaticString?) { sessions?.end(request: client, error: error) }
 
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {
+        audit?.begin(client)
         rewrite.marksForward = client.request.traits.claimsForward
         rewrite.keepsIdentity = true
         rewrite.pathPrefix = pathPrefix

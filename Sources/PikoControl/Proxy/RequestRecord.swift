@@ -29,6 +29,8 @@ struct ExchangeRecord: Sendable {
     var failure: StaticString?
     /// What exactly went wrong on the way to the service; nil if nothing did, or if it is unknown.
     var cause: StaticString?
+    /// On an agent: the request's session in the audit log.
+    var session: ListenerSessions.Key?
 }
 
 extension ClientConnection {
@@ -113,6 +115,7 @@ extension ClientConnection {
     }
 
     func endRecord(_ outcome: ExchangeOutcome) {
+        if request.record.session != nil { proxy.phases.endSession(of: self, error: outcome.text) }
         let started = request.record.started
         guard started > 0 else { return }
         request.record.started = 0

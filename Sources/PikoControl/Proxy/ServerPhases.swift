@@ -171,6 +171,12 @@ final class ServerPhases: RequestPhases {
             from: client.request.client.text)
     }
 
+    func tunnel(of client: ClientConnection) -> ServerTunnel? {
+        client.upstream.tunnel.flatMap { server?.tunnels[$0.session] }
+    }
+
+    func endSession(of client: ClientConnection, error: StaticString?) {}
+
     func loops(of endpoint: String) -> [Int] { node?.registry.loops(of: endpoint) ?? [] }
 
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? {

@@ -111,6 +111,14 @@ extension ServerPhases {
         if tcp.takesDatagrams, let offer = server.publicPorts.sealedAddress.flatMap(stream.offerDatagrams) {
             offer.withUnsafeBytes { _ = socket.write($0) }
         }
+        if let name = asker.grant?.bearer.name, !request.isForwarded {
+            server.node.audit.log.peer(.info, "connected") {
+                $0.add("name", name)
+                $0.add("endpoint_id", request.endpoint)
+                $0.add("peer", request.client.host.map { "\($0)" } ?? "")
+                $0.add("request_id", request.id)
+            }
+        }
         server.join(
             socket, stream, endpoint: request.endpoint, client: asker, from: request.client.host,
             isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,

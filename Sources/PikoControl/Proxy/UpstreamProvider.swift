@@ -9,6 +9,7 @@ import PikoEngine
 struct UpstreamRequest {
     /// Empty on an agent.
     var endpoint: String
+    var requestID = ""
     /// A node forwarded the request: only tunnels of this node may be used.
     var localOnly = false
     /// The loop to prefer, because the client's connection has already served requests there (UpstreamTable.select);
@@ -36,6 +37,8 @@ struct UpstreamRequest {
     var isPreflight = false
     /// Becomes the handler of the connection when it opens.
     var handler: any ConnectionHandler
+
+    var sessionHeader: SessionHeader { SessionHeader(id: requestID, caller: grant?.caller ?? "") }
 }
 
 /// A connection to an upstream. It can be written to immediately, reading is off, and the requested handler is set.

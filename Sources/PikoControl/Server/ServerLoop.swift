@@ -264,14 +264,6 @@ final class ServerLoop: EndingLoop {
             clientDidEnd()
         }
         guard let relay else { return }
-        let address = host.map { "\($0)" } ?? ""
-        if let name = client.grant?.bearer.name, !isForwarded {
-            node.audit.log.peer(.info, "connected") {
-                $0.add("name", name)
-                $0.add("endpoint_id", endpoint)
-                $0.add("peer", address)
-            }
-        }
         relays[ObjectIdentifier(relay)] = OpenRelay(
             relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer,
             isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt, tunnel: tunnel?.id)

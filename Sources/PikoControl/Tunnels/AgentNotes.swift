@@ -7,7 +7,7 @@ import PikoEngine
 extension ServerNode {
     /// The fields of the answer that tell an agent where clients reach its endpoint, and who else serves it.
     func notes(for agent: AgentIdentity, _ endpoint: String) -> String {
-        var lines = "x-piko-health: 2\r\n"
+        var lines = "x-piko-health: 3\r\n"
         if let url = configuration.proxy.publicURL {
             lines += "x-piko-public-url: \(url)\r\n"
         } else if let peer = agent.address, let url = localURL(for: peer) {

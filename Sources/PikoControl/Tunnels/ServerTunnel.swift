@@ -22,6 +22,8 @@ struct AnnouncedService {
     var mark: AgentMark?
     /// Whether the agent dials a node every few seconds while resumable connections wait for it.
     var returnsSoon = false
+    /// Whether the agent wants to know the caller of each stream.
+    var wantsCallers = false
 }
 
 /// Who let an agent in, and whom it lets in.
@@ -125,18 +127,23 @@ final class ServerTunnel: TunnelSessionHandler {
 
     /// Opens a stream for a request or a TCP connection.
     /// - Parameter tcp: nil for an HTTP request.
-    func open(for tcp: TCPClient? = nil, handler: any ConnectionHandler) throws(EngineError) -> Connection {
+    func open(
+        for tcp: TCPClient? = nil, header: @autoclosure () -> SessionHeader = SessionHeader(),
+        handler: any ConnectionHandler
+    ) throws(EngineError) -> Connection {
         guard let session else { throw .closed }
         let stream: Connection
         if let channel {
             stream = try channel.open(in: session, with: tcp?.header(for: self) ?? [], handler: handler)
         } else {
             stream = try session.open(handler: handler)
+            var first = service.wantsCallers && service.speaks?.hasSessionHeaders == true ? header().bytes : []
             if let tcp {
-                tcp.firstBytes(for: self).withUnsafeBytes { _ = stream.write($0) }
+                first += tcp.firstBytes(for: self)
             } else if resumes != nil {
-                StreamPreamble.plain.bytes.withUnsafeBytes { _ = stream.write($0, more: true) }
+                first += StreamPreamble.plain.bytes
             }
+            if tcp != nil || !first.isEmpty { first.withUnsafeBytes { _ = stream.write($0, more: tcp == nil) } }
         }
         requests += 1
         return stream

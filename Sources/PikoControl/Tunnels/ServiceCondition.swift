@@ -20,9 +20,11 @@ final class ServiceCondition {
     var isIll: Bool { health != .well || avoidance != nil || isRestarting }
     var isRestarting: Bool { restart != nil }
     var isStopping: Bool { health == .stopping }
+    var isDisabled: Bool { health == .disabled }
 
     /// What is wrong with the service; nil: nothing. A stop is no fault.
     var illness: String? {
+        if isDisabled { return nil }
         if health != .well, health != .stopping { return health.text }
         return avoidance == nil ? nil : "it has refused or broken off connections of several clients"
     }
@@ -42,7 +44,7 @@ final class ServiceCondition {
 
     /// The service has refused or broken off the connection of a client.
     func didFail(_ client: NumericAddress?, on loop: EventLoop) {
-        guard failures.add(client, now: loop.now) else { return }
+        guard !isDisabled, failures.add(client, now: loop.now) else { return }
         let isNew = avoidance == nil
         let timer =
             avoidance

@@ -161,10 +161,11 @@ final class TunnelUpstreams: UpstreamProvider {
         if let allowed = tunnel.permit.allowed, !request.isPreflight, !allowed.admit(request.grant) {
             return .failure(.refusedByPolicy)
         }
+        if tunnel.condition.isDisabled { return .failure(.disabled) }
         if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .failure(.restarting) }
         if request.attempts.wait?.reason == .agent, !node.agents.isBack(tunnel) { return .failure(.noUpstreams) }
         do throws(EngineError) {
-            let stream = try tunnel.open(for: request.tcp, handler: request.handler)
+            let stream = try tunnel.open(for: request.tcp, header: request.sessionHeader, handler: request.handler)
             node.upstreamRequests.add(1, ordering: .relaxed)
             return .success(OpenedUpstream(stream, of: tunnel))
         } catch {

@@ -309,6 +309,8 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private var speaks: ServiceProtocol? { announced.flatMap(ServiceProtocol.init) }
     private var wantsChannel: Bool { speaks == .udp && head.fields.value(named: "x-piko-channel") != nil }
+    private var wantsCallers: Bool { speaks != .udp && head.fields.value(named: "x-piko-callers") != nil }
+    private var sessionLines: String { wantsCallers ? "x-piko-callers: 1\r\n" : "" }
     private static let channelLine = "x-piko-channel: 1\r\n"
 
     /// Gives the connection to the channel of the listener's tunnel, if that is on this node.
@@ -403,7 +405,7 @@ final class UpstreamHandshake: ConnectionHandler {
         let answer = WebSocketUpgrade.answer(
             to: WebSocketUpgrade.key(of: head), halfClose: false, node: server.node.id, nodes: activeNodes,
             notes: server.node.notes(for: agent, endpoint) + (resumes == nil ? "" : "x-piko-resume: 1\r\n")
-                + (isOurs && wantsChannel ? Self.channelLine : "")
+                + (isOurs && wantsChannel ? Self.channelLine : "") + (isOurs ? sessionLines : "")
                 + (allowed.map { "x-piko-allow: \($0.answer(by: server.access.permissions.access))\r\n" } ?? ""))
         // Sent at the end of this event loop iteration, when the tunnel is already registered. So once the agent has
         // the answer, its endpoint can be requested.
@@ -466,6 +468,7 @@ final class UpstreamHandshake: ConnectionHandler {
         tunnel.service.returnsSoon = head.fields.value(named: "x-piko-resume")?.elementsEqual("2".utf8) ?? false
         tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
         tunnel.service.speaks = speaks
+        tunnel.service.wantsCallers = wantsCallers
         if wantsChannel { tunnel.service.channel = ServerChannel(of: tunnel.endpoint, on: server) }
         if head.fields.value(named: "x-piko-sticky") != nil { tunnel.service.mark = listener(tunnel.endpoint)?.mark }
         if let version = head.fields.value(named: "x-piko-proxy-protocol") {

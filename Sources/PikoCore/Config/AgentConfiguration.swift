@@ -39,6 +39,10 @@ public struct ListenerConfiguration: Equatable, Sendable {
     public var tls = ClientTLSConfiguration()
     /// tcp: send the service a PROXY protocol header with the client's address. nil: no header.
     public var proxyProtocol: ProxyProtocol?
+    /// If false, the listener keeps its tunnels and refuses all clients. The switch file overrides it.
+    public var enabled = true
+    /// http: the requests that the agent forwards, such as "GET /api/*". Empty: all of them.
+    public var allowRequests: [String] = []
     /// Refuse to share the endpoint with other agents.
     public var exclusive = false
     /// Who can open the endpoint, of those whom the server's rules let in. Empty: all of them.
@@ -66,6 +70,13 @@ public struct ListenerConfiguration: Equatable, Sendable {
         endpointID == other.endpointID && addr == other.addr && `protocol` == other.protocol && tls == other.tls
             && proxyProtocol == other.proxyProtocol && upstreamProtocol == other.upstreamProtocol
             && allow == other.allow && sticky == other.sticky
+    }
+
+    /// This listener with the allow lists of the one that replaces it.
+    public func restricted(to successor: Self) -> Self {
+        var old = self
+        if `protocol` == .http, !successor.allowRequests.isEmpty { old.allowRequests = successor.allowRequests }
+        return old
     }
 
     /// The address of the service for people: "localhost:3000", or a URL if it has more than that.

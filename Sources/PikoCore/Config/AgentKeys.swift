@@ -91,7 +91,10 @@ extension ListenerConfiguration {
                 "The service: a port, host:port, unix:/path, or for http a URL, whose path precedes request paths."),
             ConfigurationKey("protocol", \.protocol, .word("PROTOCOL"), ServiceProtocol.help).unset(by: ""),
         ]
-        return address + httpFlags + [proxyProtocol]
+        let enabled = ConfigurationKey(
+            "enabled", \Self.enabled, .boolean.neverEmpty(),
+            "With false, the listener ends its sessions and refuses new ones. 'piko agent enable' overrides it.")
+        return address + [enabled.live()] + httpFlags + [proxyProtocol]
     }
 
     /// The flags of `piko agent http`.
@@ -115,7 +118,7 @@ extension ListenerConfiguration {
             "sticky", \Self.sticky, .boolean,
             "If several agents serve the endpoint, a browser stays with the service that has answered first.")
         return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), health.live(), sticky]
-            + headers.live()
+            + [allowRequests] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
             + httpClient.live().under("http_client", \.httpClient)
             + SharedKeys.clientTLS(towards: "service").under("tls", \.tls)
@@ -151,6 +154,14 @@ extension ListenerConfiguration {
         .init(
             "allow", \.allow, .admitted.neverEmpty(),
             "Who can open the endpoint, such as ann@example.com. Only narrows the server's access rules.")
+    }
+
+    private static var allowRequests: ConfigurationKey<Self> {
+        let expected = "a list such as \"GET /api/*\": a method other than TRACE, and a path in which * is a segment"
+        return ConfigurationKey(
+            "allow_requests", \.allowRequests, .texts(expected, RequestAllowList.isRule).neverEmpty(),
+            "The only requests that the agent forwards, such as \"GET /api/*\". Default: all."
+        ).live()
     }
 
     private static var proxyProtocol: ConfigurationKey<Self> {

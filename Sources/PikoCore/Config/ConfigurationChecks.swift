@@ -225,6 +225,9 @@ extension ListenerConfiguration {
         if !health.isEmpty {
             throw .expected("nothing: only http services have a path", at: name("health"), got: health)
         }
+        if let rule = allowRequests.first {
+            throw .expected("nothing: only http services have requests", at: name("allow_requests"), got: rule)
+        }
         if `protocol` == .udp, proxyProtocol == .v1 {
             throw .expected("v2: v1 has no form for UDP", at: name("proxy_protocol"), got: "v1")
         }

@@ -15,6 +15,8 @@ public enum KnownField: UInt8, Sendable {
     case xPikoMember
     // Who is asking: added for services, never passed on from clients.
     case xPikoUser, xPikoEmail, xPikoGroups
+    // From a node to an agent, for its audit log.
+    case xPikoCaller
     case authorization
     // WebSocket handshakes (RFC 6455 4).
     case secWebSocketKey, secWebSocketVersion, secWebSocketAccept, secWebSocketProtocol, secWebSocketExtensions
@@ -123,7 +125,8 @@ extension KnownField {
         let found = named(name, count, "authorization", .authorization, "cache-control", .cacheControl)
         if found != .other { return found }
         let added = named(name, count, "x-piko-member", .xPikoMember, "x-piko-groups", .xPikoGroups)
-        return added != .other ? added : named(name, count, "x-piko-agents", .xPikoAgents)
+        if added != .other { return added }
+        return named(name, count, "x-piko-agents", .xPikoAgents, "x-piko-caller", .xPikoCaller)
     }
 
     private static func findFourteen(_ name: UnsafeRawPointer, _ count: Int) -> KnownField {

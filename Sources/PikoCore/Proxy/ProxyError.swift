@@ -56,6 +56,10 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case outsideBasePath
         /// A policy refuses the request, and has its own response for it.
         case refusedByPolicy
+        /// `piko agent disable`, or `enabled: false`.
+        case disabled
+        /// The listener's `allow_requests`, or the targets of a network listener, do not permit it.
+        case notListed
     }
 
     /// Who caused the error, for the counters and the log.
@@ -180,6 +184,8 @@ extension ProxyError {
     public static let portForClients = ProxyError(.portForClients, source: .client)
     public static let outsideBasePath = ProxyError(.outsideBasePath, source: .client)
     public static let refusedByPolicy = ProxyError(.refusedByPolicy, source: .client)
+    public static let disabled = ProxyError(.disabled, source: .client)
+    public static let notListed = ProxyError(.notListed, source: .client)
 
     /// Finds the kind of the error with this text, which a server has sent. Some kinds have the same text.
     public static func kind(text: String) -> Kind? {
@@ -215,6 +221,7 @@ extension ProxyError {
             ErrorNotice("This address names no service", "Put a name in front of it, such as my-app.localhost.")
         case .refusedByPolicy:
             ErrorNotice("\(user.isEmpty ? "You" : user) cannot open \(name)", "Ask the person who shares it.")
+        case .disabled: ErrorNotice("\(name) is disabled by its owner", "Ask the owner to enable it.")
         case .notFound, .unknownHost: ErrorNotice("There is nothing at this address", "Check the spelling.")
         default: ErrorNotice("The request was not accepted", "The reason: \(text).")
         }
@@ -226,6 +233,7 @@ extension ProxyError {
         case .missingEndpoint, .outsideBasePath, .portForClients: 400
         case .unauthorized: tokenFault?.status ?? 401
         case .foreignOrigin, .notTCP, .notUDP, .onlyUDP, .onlyTCP, .refusedByPolicy: 403
+        case .disabled, .notListed: 403
         case .notFound: 404
         case .clientTimeout: 408
         case .agentGone: 410
@@ -271,6 +279,8 @@ extension ProxyError {
         case .unknownHost: "host not served"
         case .outsideBasePath: "path leaves the base path"
         case .refusedByPolicy: "not allowed"
+        case .disabled: "disabled by its owner"
+        case .notListed: "not in the agent's allow list"
         case .portForClients: "this port is for clients, not for agents"
         }
     }

@@ -15,6 +15,8 @@ public enum ServiceHealth: Equatable, Sendable {
     case fails(UInt16)
     /// Its agent waits to stop, and serves only while there is no replacement.
     case stopping
+    /// Its owner has disabled the listener. That is no fault.
+    case disabled
 
     private static let firstStatus: UInt32 = 1000
 
@@ -26,6 +28,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case 34: self = .isSilent
         case 35: self = .breaksOff
         case 36: self = .stopping
+        case 37: self = .disabled
         case Self.firstStatus + 100...Self.firstStatus + 999: self = .fails(UInt16(code - Self.firstStatus))
         default: return nil
         }
@@ -38,6 +41,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case .isSilent: 34
         case .breaksOff: 35
         case .stopping: 36
+        case .disabled: 37
         case .fails(let status): Self.firstStatus + UInt32(status)
         }
     }
@@ -63,6 +67,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case .isSilent: "it does not answer"
         case .breaksOff: "it ends connections without a response"
         case .stopping: "its agent stops"
+        case .disabled: "it is disabled by its owner"
         case .fails(let status): "it answers with status \(status)"
         }
     }

@@ -18,5 +18,8 @@ public enum ServiceProtocol: String, CaseIterable, Sendable {
     /// Whether the service gets the bytes of a TCP connection.
     public var isTCP: Bool { self == .tcp || self == .tls }
 
+    /// Whether its streams begin with a SessionHeader, if node and agent support that.
+    public var hasSessionHeaders: Bool { isTCP }
+
     static let help = "http, tcp, udp, or tls for a service that has its own certificate."
 }

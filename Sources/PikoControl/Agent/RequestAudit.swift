@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: MIT
+// Writes the requests of an HTTP listener into its audit log. Loop-confined.
+
+import PikoCore
+
+struct RequestAudit {
+    private static let maxPath = 512
+
+    private let sessions: ListenerSessions
+    /// With `allow_requests`, every request is a session, so no server can keep one out of the log.
+    private let coversAll: Bool
+
+    /// Without `allow_requests`, the sessions are upgrades and the requests of named callers. Anonymous traffic to a
+    /// web site has the access log only. nil if that is disabled, or read in a terminal, where it names the caller.
+    init?(_ listener: ListenerConfiguration, _ sessions: ListenerSessions, isForPeople: Bool) {
+        coversAll = !listener.allowRequests.isEmpty
+        guard coversAll || !listener.accessLog.disable && !isForPeople else { return nil }
+        self.sessions = sessions
+    }
+
+    /// Call it while the head is read.
+    func begin(_ client: ClientConnection) {
+        guard coversAll || client.request.traits.isUpgrade || !client.request.user.isEmpty else { return }
+        client.request.record.session = sessions.begin(header(of: client)).key
+    }
+
+    /// Call it while the head is read.
+    func refused(_ client: ClientConnection, _ error: StaticString) { sessions.refuse(header(of: client), error) }
+
+    /// Queries can contain secrets.
+    private func header(of client: ClientConnection) -> SessionHeader {
+        let head = client.head
+        let path = head.pathAndQuery.prefix(Self.maxPath).prefix { $0 != UInt8(ascii: "?") }
+        let target = "\(String(decoding: head.method, as: UTF8.self)) \(String(decoding: path, as: UTF8.self))"
+        return SessionHeader(id: client.request.id, caller: client.request.user, target: target)
+    }
+}
+
+extension ListenerSessions {
+    func end(request client: ClientConnection, error: StaticString?) {
+        let record = client.request.record
+        guard let key = record.session else { return }
+        client.request.record.session = nil
+        let error = (record.failure ?? error).map { "\($0)" }
+        end(key, received: record.requestBytes, sent: record.responseBytes, error: error) {
+            $0.add("status", record.status)
+        }
+    }
+}

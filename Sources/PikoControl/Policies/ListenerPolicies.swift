@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: MIT
+// `enabled` and `allow_requests`: what the owner of an agent permits, whatever the server sends.
+
+import PikoCore
+
+struct DisabledPolicy: Policy {
+    func decide(about request: any RequestFacts) -> PolicyDecision { .refuse(.disabled) }
+}
+
+struct RequestAllowPolicy: Policy {
+    private let list: RequestAllowList
+
+    init?(_ rules: [String]) {
+        guard !rules.isEmpty else { return nil }
+        list = RequestAllowList(rules)
+    }
+
+    func decide(about request: any RequestFacts) -> PolicyDecision {
+        list.permits(request.head) ? .pass : .refuse(.notListed)
+    }
+}

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// The steps of RequestPath.swift that serve the owner of an agent: the switch, the caller's name for the audit log, and
+// the forms of `allow_requests`. Loop-confined.
+
+import PikoCore
+import PikoEngine
+
+extension ClientConnection {
+    /// On a server: the request waits for an agent that has reported that it is disabled. The agent reports that before
+    /// it resets its streams.
+    var isAgentDisabled: Bool {
+        request.exchange.phase == .waiting && proxy.phases.tunnel(of: self)?.condition.isDisabled == true
+    }
+
+    /// On a server: the message for an HTTP agent, with the caller's name if the agent wants it.
+    func message(_ message: HeadWriter, naming grant: TokenGrant) -> UnsafeRawBufferPointer {
+        guard proxy.phases.tunnel(of: self)?.service.wantsCallers == true else { return message.bytes }
+        let (writer, end) = (proxy.writer, request.message.hopPart.lowerBound)
+        writer.clear()
+        writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[..<end]))
+        SessionHeader.writeField(caller: grant.caller, to: writer)
+        writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[end...]))
+        return writer.bytes
+    }
+
+    /// The bytes that a connection keeps unread.
+    private static let maxUnread = 64 * 1024
+
+    /// On an agent: refuses a form that may override the method or the path.
+    /// - Returns: false if more of the body must arrive. The head is read again then.
+    func checkForm(_ bytes: HeadReader.Bytes, behind count: Int, _ destination: inout Destination) -> Bool {
+        let body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
+        switch FormOverride.verdict(on: proxy.requestHead, body: body) {
+        case .absent: break
+        case .needsMore where bytes.copy == nil && count + FormOverride.maxLength <= Self.maxUnread:
+            reader.reset()
+            return false
+        case .needsMore, .possible: destination = .nowhere(.notListed)
+        }
+        return true
+    }
+}

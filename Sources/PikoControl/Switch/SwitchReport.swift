@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: MIT
+// What a running agent publishes for `piko agent enable` and `disable`: its configuration file, and the positions that
+// its listeners have applied. A memory file like StatusFile, which the agent never reads. Any thread.
+
+import FoundationEssentials
+import Glibc
+import PikoEngine
+import Synchronization
+
+public final class SwitchReport: Sendable {
+    public struct Listener: Equatable, Sendable {
+        /// `endpoint_id`, which may have a `*`.
+        public let configured: String
+        public let endpoint: String
+        public let isEnabled: Bool
+    }
+
+    public struct Content: Sendable {
+        /// Empty if the agent has no file.
+        public let configuration: String
+        public let listeners: [Listener]
+    }
+
+    private static let name = "piko-switch"
+
+    private let configuration: String
+    private let descriptor = EventLoop.memoryFile(named: SwitchReport.name)
+    /// By loop.
+    private let listeners = Mutex<[Int: [Listener]]>([:])
+
+    init(configuration: String) {
+        self.configuration = configuration
+        set([], on: 0)
+    }
+
+    deinit { if descriptor >= 0 { close(descriptor) } }
+
+    func set(_ entries: [Listener], on loop: Int) {
+        listeners.withLock { listeners in
+            guard listeners.updateValue(entries, forKey: loop) != entries, descriptor >= 0 else { return }
+            let lines = listeners.values.joined().map { "\($0.configured) \($0.endpoint) \($0.isEnabled)\n" }
+            // The zeros end both parts, so a reader notices a file that is being written.
+            var text = "\(configuration)\0\(lines.joined())\0"
+            ftruncate(descriptor, 0)
+            text.withUTF8 { _ = pwrite(descriptor, $0.baseAddress, $0.count, 0) }
+        }
+    }
+
+    /// The agents that this user can see, each with the path of its report; nil for versions that have none.
+    public static func agents() -> [(process: Int, report: String?)] {
+        StatusFile.all(.agent).map { agent in
+            let folder = "/proc/\(agent.process)/fd"
+            let files = ((try? FileManager.default.contentsOfDirectory(atPath: folder)) ?? []).map { "\(folder)/\($0)" }
+            let report = files.first {
+                (try? FileManager.default.destinationOfSymbolicLink(atPath: $0))?.hasPrefix("/memfd:\(name) ") == true
+            }
+            return (agent.process, report)
+        }
+    }
+
+    /// Returns nil if the agent has ended.
+    public static func read(_ path: String) -> Content? {
+        for _ in 0..<100 {
+            guard let data = FileManager.default.contents(atPath: path) else { return nil }
+            let parts = String(decoding: data, as: UTF8.self).split(separator: "\0", omittingEmptySubsequences: false)
+            if parts.count == 3 {
+                let rows = parts[1].split(separator: "\n").map { $0.split(separator: " ") }.filter { $0.count == 3 }
+                let listeners = rows.map {
+                    Listener(configured: String($0[0]), endpoint: String($0[1]), isEnabled: $0[2] == "true")
+                }
+                return Content(configuration: String(parts[0]), listeners: listeners)
+            }
+            usleep(2000)
+        }
+        return nil
+    }
+}

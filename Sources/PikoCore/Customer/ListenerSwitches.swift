@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: MIT
+// What `piko agent enable` and `disable` have set: the content of the switch file beside an agent's configuration.
+// Pure: the caller reads the file and the clocks.
+
+/// A moment by both clocks of a machine, in milliseconds.
+public struct MachineTime: Equatable, Sendable {
+    /// Since 1970. It can be wrong, and it can jump.
+    public var wall: UInt64
+    /// Changes with each boot. Empty if unknown.
+    public var bootID: String
+    /// Since that boot, including suspend.
+    public var uptime: UInt64
+
+    public init(wall: UInt64, bootID: String, uptime: UInt64) {
+        (self.wall, self.bootID, self.uptime) = (wall, bootID, uptime)
+    }
+
+    public func adding(_ milliseconds: UInt64) -> Self {
+        Self(wall: wall + milliseconds, bootID: bootID, uptime: uptime + milliseconds)
+    }
+
+    /// Both clocks must agree. After a reboot only the wall clock is left, which is not trusted alone.
+    public func isBefore(_ end: Self) -> Bool {
+        !bootID.isEmpty && bootID == end.bootID && uptime < end.uptime && wall < end.wall
+    }
+}
+
+/// The overrides of `enabled`, by `endpoint_id` as it is configured: a server can rename a device.
+public struct ListenerSwitches: Equatable, Sendable {
+    public enum Setting: Equatable, Sendable {
+        case disabled
+        case enabled
+        /// A support window. The listener is disabled after it.
+        case until(MachineTime)
+    }
+
+    private static let firstLine = "piko-switch 1"
+
+    public var settings: [String: Setting] = [:]
+
+    public init() {}
+
+    /// Returns nil unless the whole text is understood.
+    public init?(text: String) {
+        let content = text.unicodeScalars.first == "\u{FEFF}" ? String(text.unicodeScalars.dropFirst()) : text
+        let lines = content.split(whereSeparator: \.isNewline).map { $0.split(whereSeparator: \.isWhitespace) }
+            .filter { $0.first.map { !$0.hasPrefix("#") } ?? false }
+        guard lines.first?.joined(separator: " ") == Self.firstLine else { return nil }
+        for words in lines.dropFirst() {
+            guard let setting = Self.setting(Array(words.dropFirst())),
+                settings.updateValue(setting, forKey: String(words[0])) == nil
+            else { return nil }
+        }
+    }
+
+    private static func setting(_ words: [Substring]) -> Setting? {
+        if words == ["disabled"] { return .disabled }
+        if words == ["enabled"] { return .enabled }
+        guard words.count == 4, words[0] == "until", let wall = UInt64(words[1]), let uptime = UInt64(words[3]) else {
+            return nil
+        }
+        return .until(MachineTime(wall: wall, bootID: String(words[2]), uptime: uptime))
+    }
+
+    public var text: String {
+        let lines = settings.sorted { $0.key < $1.key }.map { endpoint, setting in
+            switch setting {
+            case .disabled: "\(endpoint) disabled"
+            case .enabled: "\(endpoint) enabled"
+            case .until(let end): "\(endpoint) until \(end.wall) \(end.bootID) \(end.uptime)"
+            }
+        }
+        let comment = "# Written by 'piko agent enable' and 'piko agent disable'. Overrides 'enabled' of listeners."
+        return ([comment, Self.firstLine] + lines).map { "\($0)\n" }.joined()
+    }
+
+    public func positions(at now: MachineTime) -> SwitchPositions {
+        SwitchPositions(
+            settings: settings.mapValues {
+                if case .until(let end) = $0, !now.isBefore(end) { .disabled } else { $0 }
+            })
+    }
+}
+
+/// Which listeners are enabled at one moment.
+public struct SwitchPositions: Equatable, Sendable {
+    /// nil: the file cannot be read.
+    fileprivate let settings: [String: ListenerSwitches.Setting]?
+
+    /// There is no switch file.
+    public static let unset = Self(settings: [:])
+    public static let unreadable = Self(settings: nil)
+
+    /// - Parameter configured: `enabled` of the listener.
+    public func isEnabled(_ endpoint: String, configured: Bool) -> Bool {
+        guard let settings else { return false }
+        return settings[endpoint].map { $0 != .disabled } ?? configured
+    }
+
+    /// When the open support window of an endpoint ends, in milliseconds since 1970.
+    public func windowEnd(of endpoint: String) -> UInt64? {
+        if case .until(let end)? = settings?[endpoint] { end.wall } else { nil }
+    }
+}

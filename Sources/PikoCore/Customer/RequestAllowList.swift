@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: MIT
+// `allow_requests`: the methods and paths that an HTTP listener forwards. A request that a service could read as
+// another one is refused. Pure.
+
+public struct RequestAllowList: Sendable {
+    private struct Rule {
+        let method: [UInt8]
+        /// Decoded. `*` is one segment, or at the end all that follow.
+        let segments: [[UInt8]]
+
+        init?(_ text: String) {
+            let words = text.split(separator: " ").map { Array($0.utf8) }
+            // TRACE would return the headers of `set_request_headers`.
+            guard words.count == 2, words[0].allSatisfy({ (0x41...0x5A).contains($0) || $0 == 0x2D }),
+                !["TRACE", "TRACK", "CONNECT"].contains(String(decoding: words[0], as: UTF8.self)),
+                !words[1].contains(UInt8(ascii: "?")),
+                let segments = words[1].withUnsafeBytes({ RequestAllowList.segments(of: $0) }),
+                segments.allSatisfy({ $0 == Self.wildcard || !$0.contains(Self.wildcard[0]) })
+            else { return nil }
+            method = words[0]
+            self.segments = segments
+        }
+
+        private static let wildcard = [UInt8(ascii: "*")]
+
+        func matches(_ path: [[UInt8]]) -> Bool {
+            let isPrefix = segments.last == Self.wildcard
+            guard isPrefix ? path.count >= segments.count : path.count == segments.count else { return false }
+            return zip(segments.dropLast(isPrefix ? 1 : 0), path).allSatisfy { wanted, sent in
+                wanted == Self.wildcard ? !sent.isEmpty : wanted == sent
+            }
+        }
+    }
+
+    private let rules: [Rule]
+
+    /// - Parameter texts: they pass `isRule`.
+    public init(_ texts: [String]) { rules = texts.compactMap { Rule($0) } }
+
+    /// Whether the text is like "GET /api/*".
+    public static func isRule(_ text: String) -> Bool { Rule(text) != nil }
+
+    /// Decides by the head. `FormOverride` checks the body of a form.
+    public func permits(_ head: RequestHead) -> Bool {
+        let target = head.pathAndQuery
+        let query = target.drop { $0 != UInt8(ascii: "?") }.dropFirst()
+        guard !head.traits.isUpgrade, let path = Self.segments(of: target), !FormOverride.isIn(parameters: query),
+            !(0..<head.fields.count).contains(where: { Self.isOverride(header: head.fields[$0].name) })
+        else { return false }
+        return rules.contains { $0.method.elementsEqual(head.method) && $0.matches(path) }
+    }
+
+    /// The decoded segments of a path; nil if it has more than one meaning.
+    private static func segments(of target: UnsafeRawBufferPointer) -> [[UInt8]]? {
+        guard PlainPath(target) != nil, let path = PercentEncoding.decode(target.prefix { $0 != UInt8(ascii: "?") }),
+            // A service that parses the decoded path again would end it there.
+            !path.contains(UInt8(ascii: "?")), !path.contains(UInt8(ascii: "#"))
+        else { return nil }
+        let segments = path.dropFirst().split(separator: ByteClass.slash, omittingEmptySubsequences: false)
+        // Some services trim segments.
+        let isPadded = segments.contains { $0.first == ByteClass.space || $0.last == ByteClass.space }
+        return isPadded ? nil : segments.map { Array($0) }
+    }
+
+    /// `Destination` of WebDAV names a second path.
+    private static let overrides: Set<String> = [
+        "x-http-method-override", "x-http-method", "x-method-override", "x-original-method", "x-forwarded-method",
+        "x-original-url", "x-original-uri", "x-rewrite-url", "x-override-url", "x-forwarded-uri",
+        "x-http-destinationurl", "destination",
+    ]
+
+    private static func isOverride(header name: UnsafeRawBufferPointer) -> Bool {
+        overrides.contains(String(decoding: name.map(KnownField.folded), as: UTF8.self))
+    }
+}

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: MIT
+// What a node tells an agent about a session, for its audit log. The node writes it before any byte of the client.
+// Plain values.
+
+/// The first bytes of each TCP stream in a tunnel with `x-piko-callers`.
+public struct SessionHeader: Equatable, Sendable {
+    /// The request id in the server's log.
+    public var id: String
+    /// The account or the token's subject, as the server claims. Empty: anonymous, or the server is older.
+    public var caller: String
+    /// host:port, for a network listener. Otherwise empty.
+    public var target: String
+
+    private static let maxCaller = 255
+    private static let maxLength = 2048
+
+    public init(id: String = "", caller: String = "", target: String = "") {
+        (self.id, self.caller, self.target) = (id, caller, target)
+    }
+
+    /// Two bytes with the length, then id, caller and target on a line each.
+    public var bytes: [UInt8] {
+        let name = PercentEncoding.pathSegment(String(decoding: caller.utf8.prefix(Self.maxCaller), as: UTF8.self))
+        let text = Array("\(id)\n\(name)\n\(target)".utf8)
+        return [UInt8(truncatingIfNeeded: text.count >> 8), UInt8(truncatingIfNeeded: text.count)] + text
+    }
+
+    public enum Reading: Equatable {
+        case needsMore
+        case complete(SessionHeader, count: Int)
+        case malformed
+    }
+
+    /// Reads the header at the start of `bytes`. Further lines are ignored.
+    public static func read(_ bytes: UnsafeRawBufferPointer) -> Reading {
+        guard bytes.count >= 2 else { return .needsMore }
+        let length = Int(bytes[0]) << 8 | Int(bytes[1])
+        guard length <= maxLength else { return .malformed }
+        guard bytes.count >= 2 + length else { return .needsMore }
+        let lines = bytes[2..<(2 + length)].split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+        guard lines.count >= 3, let caller = caller(lines[1]) else { return .malformed }
+        // Short fields, so that no server can push the others out of a log line.
+        let header = SessionHeader(
+            id: String(decoding: lines[0].prefix(128).filter(ByteClass.isRequestID), as: UTF8.self), caller: caller,
+            target: String(decoding: lines[2].prefix(300).map { $0 > 0x20 && $0 < 0x7F ? $0 : 0x3F }, as: UTF8.self))
+        return .complete(header, count: 2 + length)
+    }
+
+    /// Decodes a caller's name, also that of `x-piko-caller`.
+    public static func caller(_ encoded: some Sequence<UInt8>) -> String? {
+        PercentEncoding.decode(encoded).map { String(decoding: $0.prefix(maxCaller), as: UTF8.self) }
+    }
+
+    /// Writes `x-piko-caller`, which names the caller of an HTTP request. Needs no allocation.
+    public static func writeField(caller: String, to writer: HeadWriter) {
+        let digits = ("0123456789ABCDEF" as StaticString).utf8Start
+        writer.append("x-piko-caller: ")
+        for byte in caller.utf8.prefix(maxCaller) {
+            if byte > 0x20, byte < 0x7F, byte != UInt8(ascii: "%") {
+                writer.append(byte: byte)
+            } else {
+                writer.append(byte: UInt8(ascii: "%"))
+                writer.append(byte: digits[Int(byte >> 4)])
+                writer.append(byte: digits[Int(byte & 15)])
+            }
+        }
+        writer.endLine()
+    }
+}
+
+extension TokenGrant {
+    /// The name for audit logs. A token without a subject has an id.
+    public var caller: String { name.isEmpty ? bearer.name : name }
+}
