@@ -31,8 +31,8 @@ struct AgentLine {
     var listener = ListenerConfiguration()
 
     static func usualFlags(_ serviceProtocol: ServiceProtocol) -> [String] {
-        let own =
-            serviceProtocol == .http ? ["host_header", "upstream_protocol"] : ["connect.resume", "proxy_protocol"]
+        let others = ["connect.resume"] + (serviceProtocol == .network ? [] : ["proxy_protocol"])
+        let own = serviceProtocol == .http ? ["host_header", "upstream_protocol"] : others
         return ["connect.url", "connect.token_file", "connect.tls.root_cas", "connect.proxy_url"] + own
             + ["exclusive", "allow", "log.level", "config.path"]
     }

@@ -18,7 +18,9 @@ private protocol ServiceKind {
 }
 
 enum AgentServices {
-    private static var kinds: [any ServiceKind.Type] { [HTTPKind.self, TCPKind.self, UDPKind.self, TLSKind.self] }
+    private static var kinds: [any ServiceKind.Type] {
+        [HTTPKind.self, TCPKind.self, UDPKind.self, TLSKind.self, NetworkKind.self]
+    }
 
     static var commands: [any KeyedCommand.Type] { kinds.map { command($0) } }
     static var installs: [any KeyedCommand.Type] { kinds.map { install($0) } }
@@ -106,6 +108,26 @@ private enum UDPKind: ServiceKind {
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.udpFlags }
+}
+
+private enum NetworkKind: ServiceKind {
+    static let speaks = ServiceProtocol.network
+    static let abstract = "Connect clients to the targets of an allow list."
+    static let service = "For the targets of an allow list."
+    static let about = """
+        Connects each client to the host and port that it names, if the list permits that. ADDR is the
+        list: names, *.domains, addresses and CIDR ranges, each with a port or a range of ports. Clients
+        need a token or a login.
+        """
+    static var examples: [CommandHelp.Example] {
+        [
+            .init(
+                "a database, some brokers and a subnet",
+                "agent network acme 'db.corp:5432,*.kafka.corp:9092,10.2.0.0/24:443'"),
+            .init("for its clients, on their machine", "forward 5432 acme --to db.corp:5432"),
+        ]
+    }
+    static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.networkFlags }
 }
 
 private enum TLSKind: ServiceKind {

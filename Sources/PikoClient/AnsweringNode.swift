@@ -47,6 +47,8 @@ public struct AnsweringNode: Equatable, Sendable {
     var takesDisabled = false
     /// Whether it names the caller of each stream: in a SessionHeader, or for HTTP in `x-piko-caller`.
     var namesCallers = false
+    /// Whether it has confirmed a network listener, which it opens to clients with a token or a login only.
+    var confirmsNetwork = false
     /// Whether the node checks whom the agent lets in (AllowedClients). Older nodes let in everybody.
     var checksAllow = false
     /// The groups of the agent's list that no rule of the server names.
@@ -94,6 +96,7 @@ public struct AnsweringNode: Equatable, Sendable {
         takesOutages = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 2 } ?? false
         takesDisabled = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 3 } ?? false
         namesCallers = text("x-piko-callers") != nil
+        confirmsNetwork = namesCallers && text("x-piko-protocol") == ServiceProtocol.network.rawValue
         let allow = text("x-piko-allow")
         checksAllow = allow != nil
         unknownGroups = allow.map { AllowedClients.unknownGroups($0) } ?? []

@@ -15,6 +15,8 @@ public struct EndpointDial: Sendable {
     public var resumeTimeout: UInt64 = 0
     /// tcp or udp.
     public var service = ServiceProtocol.tcp
+    /// What a network listener is to connect to; nil for other endpoints.
+    public var target: NetworkTarget?
 
     public init(_ server: ServerLink) { self.server = server }
 
@@ -38,7 +40,8 @@ public struct EndpointDial: Sendable {
     /// Builds the request for one connection.
     /// - Throws: `DialFailure.token`.
     public func request(for endpoint: String) throws(DialFailure) -> WebSocketRequest {
-        var request = try server.request(ReservedPath.path(to: endpoint, service), timeout: timeout)
+        let path = target.map { ReservedPath.path(to: endpoint, target: $0) }
+        var request = try server.request(path ?? ReservedPath.path(to: endpoint, service), timeout: timeout)
         request.offersHalfClose = true
         if service == .udp { request.fields.append(("x-piko-datagrams", "1")) }
         return request

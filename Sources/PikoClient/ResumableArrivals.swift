@@ -26,6 +26,8 @@ final class ResumableArrivals {
     var limit: Int
     /// Called when a connection is reset because of `limit`.
     var onLimit: () -> Void = {}
+    /// For a network listener: gets the new streams instead of `onNew`.
+    var onTarget: ((TargetRequest) -> Void)?
     private var entries: [ResumptionID: Entry] = [:]
     private var lateCount = 0
     /// Whether no more streams arrive, so that lost connections cannot be continued.
@@ -51,6 +53,9 @@ final class ResumableArrivals {
 
     private func take(_ stream: Connection, _ header: SessionHeader?, _ preamble: StreamPreamble) {
         switch preamble {
+        case .plain where onTarget != nil: request(stream, header) { stream }
+        case .begins(let id, let first) where onTarget != nil:
+            request(stream, header) { [weak self] in self?.begin(stream, id, first) }
         case .plain:
             stream.stopReading()
             stream.handler = nil
@@ -64,6 +69,12 @@ final class ResumableArrivals {
             stream.accept()
             resume(ticket, on: stream)
         }
+    }
+
+    private func request(_ stream: Connection, _ header: SessionHeader?, open: @escaping () -> Connection?) {
+        guard let header else { return stream.abort() }
+        stream.stopReading()
+        onTarget?(TargetRequest(header: header, stream: stream, open: open))
     }
 
     private func begin(_ stream: Connection, _ id: ResumptionID, _ first: [UInt8]) -> Connection? {

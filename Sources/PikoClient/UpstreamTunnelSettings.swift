@@ -115,7 +115,7 @@ public struct UpstreamTunnelSettings: Sendable {
         if !visited.isEmpty { fields.append(("x-piko-visited", visited.joined(separator: ","))) }
         fields.append(("x-piko-protocol", service.rawValue))
         fields.append(("x-piko-lost-timeout", String(lostTimeout)))
-        if service.isTCP, resumeTimeout > 0 { fields.append(("x-piko-resume", "2")) }
+        if service.hasConnections, resumeTimeout > 0 { fields.append(("x-piko-resume", "2")) }
         if wantsCallers { fields.append(("x-piko-callers", "1")) }
         if service == .udp { fields.append(("x-piko-channel", "1")) }
         if let proxyProtocol { fields.append(("x-piko-proxy-protocol", proxyProtocol.rawValue)) }
@@ -148,6 +148,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection)
     /// The same with `wantsCallers`, if the node supports it. For HTTP the header is empty: the request has the caller.
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader)
+    /// A client of a network listener has arrived. Answer it now or later.
+    func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetRequest)
     /// The node has opened a channel for UDP clients.
     /// - Parameter node: where the tunnel has reached it.
     func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?)
@@ -178,6 +180,7 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 }
 
 extension UpstreamTunnelsHandler {
+    public func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetRequest) { request.refuse(.declined) }
     public func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}

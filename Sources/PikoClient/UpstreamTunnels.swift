@@ -77,6 +77,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             [unowned self] in deliver($0, $1)
         }
         arrivals.onLimit = { [unowned self] in handler.tunnelsDidReachResumeLimit(self) }
+        if settings.service == .network {
+            arrivals.onTarget = { [unowned self] in handler.tunnels(self, didReceive: $0) }
+        }
         return arrivals
     }()
 
@@ -177,7 +180,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     @discardableResult
     private func take(_ event: TunnelPlan.Event) -> UInt64? {
         guard stage == .running else { return nil }
-        plan.isMissed = settings.service.isTCP && resumables.areAwaited
+        plan.isMissed = settings.service.hasConnections && resumables.areAwaited
         var wait: UInt64?
         let wasConnected = plan.servingCount > 0
         defer { if wasConnected != (plan.servingCount > 0) { handler.tunnelsDidChange(self) } }
@@ -294,6 +297,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             socket.abort()
             return giveUp(.unsupported("this server does not check who may open the endpoint"))
         }
+        // Such a node would pass on any client, and the client's own bytes would name the target.
+        guard settings.service != .network || node.confirmsNetwork else {
+            socket.abort()
+            return didFail(.unsupported("this server does not support network listeners"), node)
+        }
         lastNumber &+= 1
         do throws(EngineError) {
             let session = try TunnelSession.start(on: socket, settings: settings.session, handler: self)
@@ -366,7 +374,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func session(_ session: TunnelSession, didAccept stream: Connection) {
         let tunnel = tunnels.first { $0.session === session }
         let (namesCallers, hasPreamble) = (tunnel?.namesCallers == true, tunnel?.sendsPreambles == true)
-        let hasHeader = namesCallers && settings.service.hasSessionHeaders
+        let hasHeader = namesCallers && settings.service.hasConnections
         if tunnel?.hasChannels == true {
             handler.tunnels(self, didAcceptChannel: stream, from: tunnel?.address)
         } else if hasHeader || hasPreamble {

@@ -117,9 +117,9 @@ public final class Dialer: ConnectionHandler {
         }
     }
 
-    /// Dials several addresses of the same host.
+    /// Dials several addresses of the same host. If no attempt can begin, the completion runs inside this call.
     @discardableResult
-    static func dial(
+    public static func dial(
         _ addresses: [SocketAddress], timeout: UInt64, on loop: EventLoop,
         completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {

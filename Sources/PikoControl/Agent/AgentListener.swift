@@ -56,8 +56,11 @@ final class AgentListener: UpstreamTunnelsHandler {
     private static func service(_ configuration: ListenerConfiguration, _ sessions: ListenerSessions, owner: AgentLoop)
         -> any AgentService
     {
-        guard let url = configuration.service else {
-            preconditionFailure("the configuration's check admits no such address")
+        var url: ConfiguredURL {
+            guard let url = configuration.service else {
+                preconditionFailure("the configuration's check admits no such address")
+            }
+            return url
         }
         return switch configuration.protocol {
         case .http:
@@ -65,6 +68,8 @@ final class AgentListener: UpstreamTunnelsHandler {
                 configuration, url: url, tls: owner.tls.service(of: configuration), sessions: sessions, owner: owner)
         case .tcp, .tls: TCPService(configuration, url: url, sessions: sessions, owner: owner)
         case .udp: UDPService(configuration, url: url, sessions: sessions, owner: owner)
+        case .network:
+            NetworkService(configuration, sessions: sessions, openConnections: owner.openConnections, on: owner.loop)
         }
     }
 
@@ -229,6 +234,11 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.serve(stream, header: header)
     }
 
+    func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetRequest) {
+        guard let service = service as? NetworkService else { return request.refuse(.declined) }
+        service.serve(request)
+    }
+
     func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {
         (service as? UDPService)?.serve(channel: stream, from: node) { [weak tunnels] in
             tunnels?.request(forLaneOf: $0)
@@ -356,6 +366,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         if case .refused(status: 404, _) = failure, !EndpointName.part(configuration.endpointID).isEmpty {
             return "upgrade the server: it does not know parts of endpoints"
         }
+        if case .unsupported = failure, configuration.protocol == .network { return "upgrade the server" }
         return failure.hint(owner.configuration.connect.url, .upstream, owner.names)
     }
 

@@ -130,6 +130,10 @@ struct LogText: Sendable {
         let service = fields["addr"] ?? ""
         let url = fields["public_url"]
         let isUDP = fields["protocol"] == "udp"
+        if fields["protocol"] == "network" {
+            let command = "piko forward PORT \(UntrustedText.escaped(name, for: .command)) --to HOST:PORT"
+            return "\(link(name)) at \(fields["url"] ?? "") → \(service)\n         clients use: \(command)"
+        }
         guard fields["protocol"] == "tcp" || isUDP else {
             if let url { return "\(link(url)) → \(service)" }
             let hint = "\n         clients send this header to the server: x-piko-endpoint: \(name)"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The steps of RequestPath.swift that serve the owner of an agent: the switch, the caller's name for the audit log, and
-// the forms of `allow_requests`. Loop-confined.
+// The steps of RequestPath.swift that serve the owner of an agent: the switch, the caller's name for the audit log, the
+// answer of a network listener, and the forms of `allow_requests`. Loop-confined.
 
 import PikoCore
 import PikoEngine
@@ -21,6 +21,24 @@ extension ClientConnection {
         SessionHeader.writeField(caller: grant.caller, to: writer)
         writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[end...]))
         return writer.bytes
+    }
+
+    /// On a server: the agent has accepted the stream of a TCP client. A network listener first sends its answer.
+    func agentDidAccept(_ stream: Connection) {
+        if request.tcp?.target != nil, request.tcp?.holder == nil { return stream.startReading() }
+        proxy.phases.join(self)
+    }
+
+    /// Returns how many bytes were consumed. Those behind the answer are for the client.
+    func readTargetAnswer(_ bytes: UnsafeRawBufferPointer) -> Int {
+        guard let answer = bytes.first else { return 0 }
+        guard let error = TargetAnswer.error(of: answer) else {
+            proxy.phases.join(self)
+            return 1
+        }
+        request.attempts.reachedAgent = true
+        handle(.upstreamDeclined(error))
+        return bytes.count
     }
 
     /// The bytes that a connection keeps unread.

@@ -133,7 +133,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     // MARK: Events of both connections
 
     func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
-        if connection === upstream.connection { return readResponse(bytes) }
+        if connection === upstream.connection { return isTCPStream ? readTargetAnswer(bytes) : readResponse(bytes) }
         guard connection === downstream else {
             if connection === login?.upstream.connection { loginDidEnd() }
             return readSilent(connection, bytes)
@@ -166,7 +166,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         if connection === downstream, !proxy.isDraining { setClock(proxy.settings.readHeaderTimeout) }
         guard connection === upstream.connection else { return }
         handle(.upstreamConfirmed)
-        if isTCPStream { proxy.phases.join(self) }
+        if isTCPStream { agentDidAccept(connection) }
     }
 
     func connectionDidEnd(_ connection: Connection) {

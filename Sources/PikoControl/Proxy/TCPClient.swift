@@ -19,6 +19,8 @@ final class TCPClient: Sendable {
     let holder: ListenerName?
     /// Whether a forward, or the node of a UDP client, can use datagrams.
     fileprivate let takesDatagrams: Bool
+    /// What a network listener is to connect to; nil for other endpoints.
+    let target: NetworkTarget?
     /// Counts the clients that no agent has accepted.
     let refusals: Counter
 
@@ -27,6 +29,7 @@ final class TCPClient: Sendable {
         let request = client.request
         self.refusals = refusals
         key = WebSocketUpgrade.key(of: head)
+        target = ReservedPath.network(head.pathAndQuery)?.target
         offersHalfClose = head.fields.value(named: "x-piko-half-close") != nil
         address = request.client.end
         localAddress = client.downstream.localAddress
@@ -39,6 +42,7 @@ final class TCPClient: Sendable {
     init(_ client: ClientConnection, refusals: Counter) {
         self.refusals = refusals
         takesDatagrams = false
+        target = nil
         (key, offersHalfClose, ticket, holder) = ("", true, nil, nil)
         address = client.request.client.end
         localAddress = client.downstream.localAddress
@@ -117,6 +121,7 @@ extension ServerPhases {
                 $0.add("endpoint_id", request.endpoint)
                 $0.add("peer", request.client.host.map { "\($0)" } ?? "")
                 $0.add("request_id", request.id)
+                if let target = tcp.target { $0.add("target", target.description) }
             }
         }
         server.join(

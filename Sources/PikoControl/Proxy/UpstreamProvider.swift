@@ -38,7 +38,9 @@ struct UpstreamRequest {
     /// Becomes the handler of the connection when it opens.
     var handler: any ConnectionHandler
 
-    var sessionHeader: SessionHeader { SessionHeader(id: requestID, caller: grant?.caller ?? "") }
+    var sessionHeader: SessionHeader {
+        SessionHeader(id: requestID, caller: grant?.caller ?? "", target: tcp?.target?.description ?? "")
+    }
 }
 
 /// A connection to an upstream. It can be written to immediately, reading is off, and the requested handler is set.

@@ -137,7 +137,7 @@ final class ServerTunnel: TunnelSessionHandler {
             stream = try channel.open(in: session, with: tcp?.header(for: self) ?? [], handler: handler)
         } else {
             stream = try session.open(handler: handler)
-            var first = service.wantsCallers && service.speaks?.hasSessionHeaders == true ? header().bytes : []
+            var first = service.wantsCallers && service.speaks?.hasConnections == true ? header().bytes : []
             if let tcp {
                 first += tcp.firstBytes(for: self)
             } else if resumes != nil {

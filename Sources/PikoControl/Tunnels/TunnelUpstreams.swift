@@ -146,6 +146,7 @@ final class TunnelUpstreams: UpstreamProvider {
         let all = count(nil)
         // One that fits may be full, or on a loop that the connection cannot move to.
         guard all > 0, count(filter) == 0 else { return nil }
+        if count(TunnelFilter(.network)) == all { return .onlyNetwork }
         return count(TunnelFilter(.udp)) == all ? .onlyUDP : filter.misfit
     }
 
@@ -161,6 +162,8 @@ final class TunnelUpstreams: UpstreamProvider {
         if let allowed = tunnel.permit.allowed, !request.isPreflight, !allowed.admit(request.grant) {
             return .failure(.refusedByPolicy)
         }
+        // A rule can change after the agent has connected.
+        if tunnel.service.speaks == .network, request.grant == nil { return .failure(.anonymous) }
         if tunnel.condition.isDisabled { return .failure(.disabled) }
         if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .failure(.restarting) }
         if request.attempts.wait?.reason == .agent, !node.agents.isBack(tunnel) { return .failure(.noUpstreams) }

@@ -228,6 +228,11 @@ final class UpstreamHandshake: ConnectionHandler {
         if allowed != nil, let endpoint, server.access.permissions.access.rule(for: endpoint)?.admitsEveryone ?? true {
             return .failure(Refusal(status: 403, text: "no access rule asks who opens this endpoint"))
         }
+        if speaks == .network, let endpoint,
+            server.access.permissions.access.rule(for: endpoint)?.admitsEveryone ?? true
+        {
+            return .failure(Refusal(status: 403, text: ProxyError.anonymous.text))
+        }
         var agent = agent
         agent.device = nil  // all others of the endpoint stand in the way, not only copies of the device
         if let endpoint, let taken = server.node.conflict(of: agent, at: endpoint) {
@@ -310,7 +315,9 @@ final class UpstreamHandshake: ConnectionHandler {
     private var speaks: ServiceProtocol? { announced.flatMap(ServiceProtocol.init) }
     private var wantsChannel: Bool { speaks == .udp && head.fields.value(named: "x-piko-channel") != nil }
     private var wantsCallers: Bool { speaks != .udp && head.fields.value(named: "x-piko-callers") != nil }
-    private var sessionLines: String { wantsCallers ? "x-piko-callers: 1\r\n" : "" }
+    private var sessionLines: String {
+        wantsCallers ? "x-piko-callers: 1\r\n" + (speaks == .network ? "x-piko-protocol: network\r\n" : "") : ""
+    }
     private static let channelLine = "x-piko-channel: 1\r\n"
 
     /// Gives the connection to the channel of the listener's tunnel, if that is on this node.

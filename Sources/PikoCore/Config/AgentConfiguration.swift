@@ -29,6 +29,7 @@ public struct ListenerConfiguration: Equatable, Sendable {
 
     public var endpointID = ""
     /// The service as configured: a port, host:port, unix:/path, or a URL for http. `service` is the parsed form.
+    /// For `network`, a TargetList.
     public var addr = ""
     public var `protocol` = ServiceProtocol.http
     /// Timeout for connecting to the service, and for http also for its response head. 0: connecting is limited to 10
@@ -67,7 +68,9 @@ public struct ListenerConfiguration: Equatable, Sendable {
     /// Whether both describe the same endpoint and service. The listener then keeps its tunnels when the configuration
     /// is reloaded, whatever other settings changed.
     public func isSame(as other: Self) -> Bool {
-        endpointID == other.endpointID && addr == other.addr && `protocol` == other.protocol && tls == other.tls
+        // The list of a network listener changes in place, so the sessions that it still permits continue.
+        endpointID == other.endpointID && (addr == other.addr || `protocol` == .network)
+            && `protocol` == other.protocol && tls == other.tls
             && proxyProtocol == other.proxyProtocol && upstreamProtocol == other.upstreamProtocol
             && allow == other.allow && sticky == other.sticky
     }
@@ -76,11 +79,13 @@ public struct ListenerConfiguration: Equatable, Sendable {
     public func restricted(to successor: Self) -> Self {
         var old = self
         if `protocol` == .http, !successor.allowRequests.isEmpty { old.allowRequests = successor.allowRequests }
+        if `protocol` == .network, successor.protocol == .network { old.addr = successor.addr }
         return old
     }
 
     /// The address of the service for people: "localhost:3000", or a URL if it has more than that.
     public var shownService: String {
+        if `protocol` == .network { return TargetList.words(addr).joined(separator: ",") }
         guard let service else { return addr }
         return service.scheme == .http && service.path.isEmpty ? service.hostPort.description : service.description
     }
@@ -107,8 +112,9 @@ public struct ListenerConfiguration: Equatable, Sendable {
 
     /// The address of the service: `addr` parsed according to `protocol`. A port alone is on `localhost`; a missing
     /// scheme means http. Scheme and path are irrelevant for tcp. nil if `addr` is invalid, which the configuration
-    /// check rejects.
+    /// check rejects, and for a network listener.
     public var service: ConfiguredURL? {
+        if `protocol` == .network { return nil }
         let addr = `protocol` != .http && addr.hasPrefix("tcp://") ? String(addr.dropFirst(6)) : addr
         if let socket = HostPort(socket: addr) { return ConfiguredURL(host: socket.host, port: 0) }
         if let hostPort = HostPort(addr, portAloneOn: "localhost") {

@@ -88,7 +88,8 @@ extension ListenerConfiguration {
                 "Id of the endpoint, or a part of one, such as shop/api."),
             .init(
                 "addr", \.addr, .text,
-                "The service: a port, host:port, unix:/path, or for http a URL, whose path precedes request paths."),
+                "The service: a port, host:port, unix:/path, or for http a URL, whose path precedes request paths. "
+                    + "For network: the allowed targets."),
             ConfigurationKey("protocol", \.protocol, .word("PROTOCOL"), ServiceProtocol.help).unset(by: ""),
         ]
         let enabled = ConfigurationKey(
@@ -180,6 +181,11 @@ extension ListenerConfiguration {
                 .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0: 10s."),
                 proxyProtocol, exclusive, allow,
             ]
+    }
+
+    /// The flags of `piko agent network`.
+    public static var networkFlags: [ConfigurationKey<Self>] {
+        tcpFlags.filter { ["timeout", "exclusive", "allow"].contains($0.path) }
     }
 
     /// The flags of `piko agent udp`.

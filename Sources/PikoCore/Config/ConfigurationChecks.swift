@@ -207,7 +207,10 @@ extension ListenerConfiguration {
         return listener.hasService
     }
 
-    private var hasService: Bool { service.map { $0.port > 0 || $0.hostPort.isSocket } ?? false }
+    private var hasService: Bool {
+        if `protocol` == .network { return TargetList.mistake(in: addr) == nil }
+        return service.map { $0.port > 0 || $0.hostPort.isSocket } ?? false
+    }
 
     /// `name` identifies this listener in errors.
     func check(_ name: String) throws(ConfigurationError) {
@@ -224,6 +227,9 @@ extension ListenerConfiguration {
         guard `protocol` != .http else { return }
         if !health.isEmpty {
             throw .expected("nothing: only http services have a path", at: name("health"), got: health)
+        }
+        if `protocol` == .network, let proxyProtocol {
+            throw .expected("nothing for a network listener", at: name("proxy_protocol"), got: proxyProtocol.rawValue)
         }
         if let rule = allowRequests.first {
             throw .expected("nothing: only http services have requests", at: name("allow_requests"), got: rule)
@@ -245,6 +251,9 @@ extension ListenerConfiguration {
     }
 
     private func checkService(_ name: String) throws(ConfigurationError) {
+        if `protocol` == .network, let entry = TargetList.mistake(in: addr) {
+            throw .expected(TargetList.expected, at: name, got: entry)
+        }
         guard hasService else {
             let expected =
                 `protocol` == .http ? "a port, host:port, unix:/path or URL" : "a port, host:port or unix:/path"

@@ -12,6 +12,24 @@ public enum ReservedPath {
         start + (service == .udp ? "udp/" : "tcp/") + PercentEncoding.pathSegment(endpoint)
     }
 
+    private static let networkStart = "\(start)network/"
+
+    /// The path has the target, so that an older server refuses it instead of connecting to another service.
+    public static func path(to endpoint: String, target: NetworkTarget) -> String {
+        "\(networkStart)\(PercentEncoding.pathSegment(endpoint))/\(PercentEncoding.pathSegment("\(target)"))"
+    }
+
+    /// The parts of `/_piko/v1/network/{endpoint}/{host:port}`. nil for any other path.
+    public static func network(_ target: UnsafeRawBufferPointer) -> (endpoint: String, target: NetworkTarget)? {
+        guard target.starts(with: networkStart.utf8) else { return nil }
+        let rest = target.dropFirst(networkStart.utf8.count).prefix { $0 != UInt8(ascii: "?") }
+        let parts = rest.split(separator: ByteClass.slash, omittingEmptySubsequences: false)
+        guard parts.count == 2, let endpoint = endpoint(parts[0]), let text = PercentEncoding.decode(parts[1]) else {
+            return nil
+        }
+        return NetworkTarget(String(decoding: text, as: UTF8.self)).map { (endpoint, $0) }
+    }
+
     /// Where a cluster member opens a session.
     public static let nodeSession = "/_piko/v1/node"
 
@@ -32,13 +50,13 @@ public enum ReservedPath {
         target.elementsEqual(nodeSession.utf8)
     }
 
-    /// The endpoint of `/_piko/v1/tcp/{endpoint}`, or `udp` instead of `tcp`. nil for any other path.
+    /// The endpoint of `/_piko/v1/tcp/{endpoint}`, or of such a path for `udp` or `network`. nil for any other path.
     public static func service(_ target: UnsafeRawBufferPointer) -> (speaks: ServiceProtocol, endpoint: String)? {
         let path = target.prefix { $0 != UInt8(ascii: "?") }
         for (service, start) in connections where path.starts(with: start.utf8) {
             return endpoint(path.dropFirst(start.utf8.count)).map { (service, $0) }
         }
-        return nil
+        return network(target).map { (.network, $0.endpoint) }
     }
 
     private static func endpoint(_ segment: Slice<UnsafeRawBufferPointer>) -> String? {

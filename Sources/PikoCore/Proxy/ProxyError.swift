@@ -60,6 +60,10 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case disabled
         /// The listener's `allow_requests`, or the targets of a network listener, do not permit it.
         case notListed
+        /// The client has named a target, and the endpoint is no network listener; or the reverse.
+        case notNetwork, onlyNetwork
+        /// A network listener needs a token or a login, and the access rule asks for neither.
+        case anonymous
     }
 
     /// Who caused the error, for the counters and the log.
@@ -185,6 +189,9 @@ extension ProxyError {
     public static let outsideBasePath = ProxyError(.outsideBasePath, source: .client)
     public static let refusedByPolicy = ProxyError(.refusedByPolicy, source: .client)
     public static let disabled = ProxyError(.disabled, source: .client)
+    public static let notNetwork = ProxyError(.notNetwork, source: .client)
+    public static let onlyNetwork = ProxyError(.onlyNetwork, source: .client)
+    public static let anonymous = ProxyError(.anonymous, source: .client)
     public static let notListed = ProxyError(.notListed, source: .client)
 
     /// Finds the kind of the error with this text, which a server has sent. Some kinds have the same text.
@@ -233,7 +240,7 @@ extension ProxyError {
         case .missingEndpoint, .outsideBasePath, .portForClients: 400
         case .unauthorized: tokenFault?.status ?? 401
         case .foreignOrigin, .notTCP, .notUDP, .onlyUDP, .onlyTCP, .refusedByPolicy: 403
-        case .disabled, .notListed: 403
+        case .disabled, .notListed, .notNetwork, .onlyNetwork, .anonymous: 403
         case .notFound: 404
         case .clientTimeout: 408
         case .agentGone: 410
@@ -279,6 +286,9 @@ extension ProxyError {
         case .unknownHost: "host not served"
         case .outsideBasePath: "path leaves the base path"
         case .refusedByPolicy: "not allowed"
+        case .notNetwork: "endpoint takes no target"
+        case .onlyNetwork: "endpoint needs a target"
+        case .anonymous: "a network endpoint needs an access rule with a token or a login"
         case .disabled: "disabled by its owner"
         case .notListed: "not in the agent's allow list"
         case .portForClients: "this port is for clients, not for agents"

@@ -10,6 +10,8 @@ public enum ServiceProtocol: String, CaseIterable, Sendable {
     case tls
     /// Packets. Their streams have two bytes with its length in front of each.
     case udp
+    /// TCP connections to targets that the client names, and the agent's list permits.
+    case network
 
     /// What nodes tell each other about their endpoints, because a node that does not know it would serve clients
     /// wrongly.
@@ -18,8 +20,8 @@ public enum ServiceProtocol: String, CaseIterable, Sendable {
     /// Whether the service gets the bytes of a TCP connection.
     public var isTCP: Bool { self == .tcp || self == .tls }
 
-    /// Whether its streams begin with a SessionHeader, if node and agent support that.
-    public var hasSessionHeaders: Bool { isTCP }
+    /// Whether each stream is a TCP connection, which is resumable and can begin with a SessionHeader.
+    public var hasConnections: Bool { isTCP || self == .network }
 
-    static let help = "http, tcp, udp, or tls for a service that has its own certificate."
+    static let help = "http, tcp, udp, tls for a service that has its own certificate, or network."
 }

@@ -35,7 +35,7 @@ public struct TunnelFilter: Equatable, Sendable {
         switch speaks {
         case .http: service == nil || service == .http || exclusion == nil && service?.isTCP == true
         case .tcp, .tls: service?.isTCP ?? !isStrict
-        case .udp: service == .udp
+        case .udp, .network: service == speaks
         }
     }
 
@@ -45,6 +45,7 @@ public struct TunnelFilter: Equatable, Sendable {
         case .http: exclusion == nil ? .onlyUDP : exclusion == .rule ? .onlyTCP : .foreignOrigin
         case .tcp, .tls: .notTCP
         case .udp: .notUDP
+        case .network: .notNetwork
         }
     }
 }

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: MIT
+// The service of a network listener: connects each session to the target that its client has named, if the listener's
+// list permits it. TargetList decides. Loop-confined.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+
+final class NetworkService: AgentService {
+    fileprivate private(set) var list: TargetList
+    fileprivate private(set) var configuration: ListenerConfiguration
+    fileprivate let sessions: ListenerSessions
+    private let loop: EventLoop
+    /// Those of the loop, for which a stop waits.
+    private let openConnections: OpenConnections
+    private var open: [ListenerSessions.Key: NetworkSession] = [:]
+    /// There is no single service to monitor.
+    var outages: OutageMonitor?
+
+    init(
+        _ configuration: ListenerConfiguration, sessions: ListenerSessions, openConnections: OpenConnections,
+        on loop: EventLoop
+    ) {
+        list = TargetList(configuration.addr)
+        self.configuration = configuration
+        self.sessions = sessions
+        self.openConnections = openConnections
+        self.loop = loop
+    }
+
+    func configure(_ configuration: ListenerConfiguration) {
+        let hasNewList = configuration.addr != self.configuration.addr
+        self.configuration = configuration
+        guard hasNewList else { return }
+        list = TargetList(configuration.addr)
+        for (key, session) in open where !session.isPermitted(by: list) {
+            sessions.willAbort(key, ProxyError.notListed.text)
+            session.abort()
+        }
+    }
+
+    /// A stream without a target is refused.
+    func serve(_ stream: Connection, header: SessionHeader?) {}
+
+    func serve(_ request: TargetRequest) {
+        func refuse(_ answer: TargetAnswer, _ error: ProxyError) {
+            sessions.refuse(request.header, error.text)
+            request.refuse(answer)
+        }
+        guard configuration.enabled else { return refuse(.disabled, .disabled) }
+        guard !request.header.caller.isEmpty else { return refuse(.declined, .anonymous) }
+        guard let target = NetworkTarget(request.header.target), list.permits(target) else {
+            return refuse(.notListed, .notListed)
+        }
+        let (key, isLogged) = sessions.begin(request.header)
+        guard isLogged else {
+            sessions.end(key, error: "the audit log could not be written")
+            return request.refuse(.declined)
+        }
+        let session = NetworkSession(request, to: target, key: key, service: self)
+        open[key] = session
+        openConnections.add(session) { session.abort() }
+        session.start(on: loop)
+    }
+
+    fileprivate func remove(_ session: NetworkSession) {
+        open[session.key] = nil
+        openConnections.remove(session)
+    }
+
+    func drain() {}
+    func abortSessions() { for session in Array(open.values) { session.abort() } }
+    func end() {}
+    /// The open sessions are counted by the loop's `openConnections`.
+    var count: Int { 0 }
+}
+
+/// One session, from the lookup of its target to its end.
+private final class NetworkSession: ConnectionHandler {
+    let key: ListenerSessions.Key
+    private let target: NetworkTarget
+    private let service: NetworkService
+    /// nil once it is answered.
+    private var request: TargetRequest?
+    /// The addresses that are being dialled, and then the one that is connected.
+    private var addresses: [NumericAddress] = []
+    private var resolver: Resolver?
+    private var dialer: Dialer?
+    private var timeout: Timer?
+    private var relay: Relay?
+
+    init(_ request: TargetRequest, to target: NetworkTarget, key: ListenerSessions.Key, service: NetworkService) {
+        self.request = request
+        self.target = target
+        self.key = key
+        self.service = service
+        request.stream.handler = self
+    }
+
+    func isPermitted(by list: TargetList) -> Bool {
+        list.permits(target) && addresses.allSatisfy { list.permits(target, at: $0) }
+    }
+
+    func start(on loop: EventLoop) {
+        timeout = Timer(on: loop) { [unowned self] in fail(.timeout, EngineError.timeout.description) }
+        timeout?.arm(service.configuration.dialTimeout)
+        switch target.host {
+        case .address(let address):
+            dial([SocketAddress(host: address.description, port: target.port)].compactMap(\.self), on: loop)
+        case .name(let name):
+            resolver = Resolver.resolve(host: name, port: target.port, on: loop) { [self] in
+                resolver = nil
+                switch $0 {
+                case .success(let found): dial(found, on: loop)
+                case .failure(let error): fail(.unresolved, error.description)
+                }
+            }
+        }
+    }
+
+    /// The name is not resolved again, so it cannot change between the check and the dial.
+    private func dial(_ found: [SocketAddress], on loop: EventLoop) {
+        let permitted = found.filter { service.list.permits(target, at: NumericAddress($0)) }
+        guard !permitted.isEmpty else { return fail(.notListed, "\(ProxyError.notListed.text)") }
+        addresses = permitted.map { NumericAddress($0) }
+        dialer = Dialer.dial(permitted, timeout: 0, on: loop) { [self] in
+            dialer = nil
+            switch $0 {
+            case .success(let connection): join(connection)
+            case .failure(let error):
+                let answer: TargetAnswer =
+                    error.cause == .refused ? .refused : error.cause == .unreachable ? .noRoute : .declined
+                fail(answer, error.description)
+            }
+        }
+    }
+
+    private func join(_ connection: Connection) {
+        timeout = nil
+        guard let request, !request.stream.isClosing, let client = request.accept() else {
+            connection.abort()
+            return fail(.declined, EngineError.closed.description)
+        }
+        self.request = nil
+        let peer = connection.peerAddress
+        if let peer { addresses = [NumericAddress(peer)] }
+        // Sends what the resumable connection has held back.
+        client.accept()
+        connection.boundReceiving()
+        relay = Relay.join(client, connection) { [self] end in
+            relay = nil
+            service.sessions.end(key, end) { if let peer { $0.add("addr", peer.description) } }
+            service.remove(self)
+        }
+    }
+
+    private func fail(_ answer: TargetAnswer, _ error: String) {
+        guard let request else { return }
+        self.request = nil
+        resolver?.cancel()
+        dialer?.cancel()
+        (resolver, dialer, timeout) = (nil, nil, nil)
+        request.refuse(answer)
+        service.sessions.end(key, error: error)
+        service.remove(self)
+    }
+
+    func abort() {
+        if let relay { return relay.abort() }
+        let answer: TargetAnswer =
+            !service.configuration.enabled ? .disabled : isPermitted(by: service.list) ? .declined : .notListed
+        fail(answer, EngineError.aborted.description)
+    }
+
+    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { 0 }
+
+    func connectionDidClose(_ connection: Connection, error: EngineError?) {
+        fail(.declined, (error ?? .closed).description)
+    }
+}

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: MIT
+// The host and port that a client asks a network listener for, and the agent's answer. Plain values.
+
+/// A target with one meaning: no resolver reads its name as an address, or its address as another one.
+public struct NetworkTarget: Hashable, Sendable, CustomStringConvertible {
+    public enum Host: Hashable, Sendable {
+        /// In lower case, without a final dot.
+        case name(String)
+        case address(NumericAddress)
+
+        /// - Parameter text: without brackets.
+        init?(_ text: some StringProtocol) {
+            if let address = NumericAddress(text) {
+                // Not 010.0.0.1, which is octal for some, and not ::ffff:10.0.0.1.
+                guard !address.isIPv4 || address.description == text else { return nil }
+                self = .address(address)
+                return
+            }
+            var name = text.utf8.map(TokenList.lower)
+            if name.last == ByteClass.dot { name.removeLast() }
+            let labels = name.split(separator: ByteClass.dot, omittingEmptySubsequences: false)
+            let isLetter = { (byte: UInt8) in (0x61...0x7A).contains(byte) }
+            let isValid = labels.allSatisfy { label in
+                (1...63).contains(label.count) && label.first != UInt8(ascii: "-")
+                    && label.allSatisfy { isLetter($0) || ByteClass.isDigit($0) || $0 == 0x2D || $0 == 0x5F }
+            }
+            // Resolvers read 127.1, 2130706433 and 0x7f000001 as addresses.
+            guard isValid, name.count <= 253, labels.last?.first.map(isLetter) == true else { return nil }
+            self = .name(String(decoding: name, as: UTF8.self))
+        }
+    }
+
+    public static let expected = "host:port, such as db.corp:5432 or [fd00::7]:443"
+
+    public let host: Host
+    public let port: UInt16
+
+    /// - Parameter host: a name, or an address without brackets.
+    public init?(host: some StringProtocol, port: UInt16) {
+        guard let host = Host(host), port > 0 else { return nil }
+        (self.host, self.port) = (host, port)
+    }
+
+    /// Reads `host:port` or `[v6]:port`.
+    public init?(_ text: some StringProtocol) {
+        guard let (host, digits) = Self.split(text), let port = HostPort.port(digits) else { return nil }
+        self.init(host: host, port: port)
+    }
+
+    /// Splits at the last colon. An IPv6 host must have brackets, and only such a host may.
+    static func split(_ text: some StringProtocol) -> (host: Substring, port: Substring)? {
+        let text = Substring(String(text))
+        guard text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }), let colon = text.lastIndex(of: ":") else { return nil }
+        let (head, port) = (text[..<colon], text[text.index(after: colon)...])
+        let hasBrackets = head.first == "[" && head.last == "]"
+        guard hasBrackets == head.contains(":") else { return nil }
+        return (hasBrackets ? head.dropFirst().dropLast() : head, port)
+    }
+
+    public var description: String {
+        switch host {
+        case .name(let name): "\(name):\(port)"
+        case .address(let address): HostPort(host: address.description, port: port).description
+        }
+    }
+}
+
+/// The first byte that a network listener sends on a new stream.
+public enum TargetAnswer: UInt8, Sendable {
+    case connected = 0
+    case notListed, disabled
+    /// The agent could not write the audit line, or has failed in another way.
+    case declined
+    case refused, unresolved, noRoute, timeout
+
+    /// nil if the session begins.
+    public static func error(of byte: UInt8) -> ProxyError? {
+        let unreachable = { (cause: ProxyError.Cause) in
+            ProxyError(.unreachable, source: .upstream, retry: .always, cause: cause)
+        }
+        return switch TargetAnswer(rawValue: byte) {
+        case .connected: nil
+        case .notListed: .notListed
+        case .disabled: .disabled
+        case .declined, nil: .refusedByAgent
+        case .refused: unreachable(.refused)
+        case .unresolved: unreachable(.unresolved)
+        case .noRoute: unreachable(.noRoute)
+        case .timeout: unreachable(.dialTimeout)
+        }
+    }
+}

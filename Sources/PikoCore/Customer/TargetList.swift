@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: MIT
+// The allow list of a network listener: which targets it resolves, and which addresses it dials. Pure.
+
+public struct TargetList: Sendable {
+    private struct Entry {
+        enum Hosts {
+            case exact(NetworkTarget.Host)
+            /// `*.kafka.corp`, kept as ".kafka.corp".
+            case below(String)
+            case block(AddressBlock)
+        }
+
+        let hosts: Hosts
+        let ports: ClosedRange<UInt16>
+
+        init?(_ text: Substring) {
+            guard let (host, digits) = NetworkTarget.split(text), let hosts = Self.hosts(host) else { return nil }
+            let ends = digits.split(separator: "-", omittingEmptySubsequences: false).map(HostPort.port)
+            guard ends.count <= 2, let first = ends[0], let last = ends[ends.count - 1], first > 0, first <= last else {
+                return nil
+            }
+            (self.hosts, ports) = (hosts, first...last)
+        }
+
+        private static func hosts(_ text: Substring) -> Hosts? {
+            if text.hasPrefix("*.") {
+                guard case .name(let name)? = NetworkTarget.Host(text.dropFirst(2)) else { return nil }
+                return .below(".\(name)")
+            }
+            guard let slash = text.firstIndex(of: "/") else { return NetworkTarget.Host(text).map { .exact($0) } }
+            guard NetworkTarget.Host(text[..<slash]) != nil, let block = AddressBlock(text), block.length > 0 else {
+                return nil
+            }
+            return .block(block)
+        }
+
+        func matches(_ host: NetworkTarget.Host) -> Bool {
+            switch (hosts, host) {
+            case (.exact(let own), _): own == host
+            case (.below(let suffix), .name(let name)): name.hasSuffix(suffix)
+            case (.block(let block), .address(let address)): block.contains(address) && !address.isSpecial
+            case (.below, .address), (.block, .name): false
+            }
+        }
+    }
+
+    public static let expected =
+        "targets with ports, such as db.corp:5432,*.kafka.corp:9092,10.2.0.0/24:443, and no bare * or /0"
+
+    private let entries: [Entry]
+
+    /// - Parameter text: entries between commas or spaces. Invalid ones permit nothing.
+    public init(_ text: String) { entries = Self.words(text).compactMap { Entry($0) } }
+
+    /// The first invalid entry, which is empty if there is no entry at all; nil if the list is valid.
+    public static func mistake(in text: String) -> String? {
+        let words = words(text)
+        return words.isEmpty ? "" : words.first { Entry($0) == nil }.map(String.init)
+    }
+
+    static func words(_ text: String) -> [Substring] { text.split { $0 == "," || $0.isWhitespace } }
+
+    /// Whether the target may be resolved. A range matches address literals only.
+    public func permits(_ target: NetworkTarget) -> Bool { permits(target.host, target.port) }
+
+    private func permits(_ host: NetworkTarget.Host, _ port: UInt16) -> Bool {
+        entries.contains { $0.ports.contains(port) && $0.matches(host) }
+    }
+
+    /// Whether this address may be dialled for the target. DNS cannot lead to a special address that is not listed.
+    public func permits(_ target: NetworkTarget, at address: NumericAddress) -> Bool {
+        guard permits(target) else { return false }
+        guard case .name(let name) = target.host else { return target.host == .address(address) }
+        // No pattern matches this name, so it is listed literally.
+        if name == "localhost", address.isLoopback { return true }
+        return !address.isSpecial || permits(.address(address), target.port)
+    }
+}
+
+extension NumericAddress {
+    private static let specialBlocks = [
+        // Unspecified, loopback, link-local, multicast and broadcast.
+        "0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "fe80::/10", "ff00::/8",
+        // With the deprecated forms of IPv4 addresses.
+        "::/96", "::ffff:0:0:0/96",
+        // Metadata services outside of those: Alibaba, Azure, Oracle, AWS, Google, Akamai, Scaleway.
+        "100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32", "fd00:c1::a9fe:a9fe/128", "fd00:ec2::/32",
+        "fd20:ce::254/128", "fd00:a9fe:a9fe::1/128", "fd00:42::42/128",
+    ].compactMap { AddressBlock($0) }
+
+    /// Whether it leads to the agent's own machine, its link or its cloud provider, also through NAT64 or 6to4.
+    var isSpecial: Bool {
+        let embedded: UInt64? = high >> 32 == 0x64_FF9B ? low : high >> 48 == 0x2002 ? high >> 16 : nil
+        let address = embedded.map { NumericAddress(high: 0, low: 0xFFFF << 32 | $0 & 0xFFFF_FFFF) } ?? self
+        return Self.specialBlocks.contains { $0.contains(address) }
+    }
+}
