@@ -104,7 +104,7 @@ def test_an_error_in_a_file_names_the_file_the_line_and_the_key(run, file, text,
         ),
         (
             "listeners:\n  - {endpoint_id: a, addr: 1, protocol: sctp}\n",
-            'piko.yaml:2: listeners[0].protocol: expected http, tcp, tls or udp, got "sctp"',
+            'piko.yaml:2: listeners[0].protocol: expected http, tcp, tls, udp or network, got "sctp"',
         ),
         ("listeners:\n  - {endpoint_id: a, addr: 1, frob: 1}\n", "piko.yaml:2: listeners[0].frob: unknown key"),
         ("listeners: {}\n", "listeners: expected a list"),

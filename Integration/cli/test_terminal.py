@@ -127,7 +127,7 @@ def test_tcp_connections_show_their_bytes_on_both_sides(piko, terminal):
             wire.send(b"four")
             wire.shut()
             assert wire.read_to_end() == b"fourfour"
-        agent.shows(r"TCP db [\d.]+[mµ]?s, 4 B received, 8 B sent")
+        agent.shows(r"TCP db [\d.]+[mµ]?s, 4 B received, 8 B sent \w+")
         forward.shows(r"TCP db [\d.]+[mµ]?s, 8 B received, 4 B sent")
 
 

@@ -115,7 +115,8 @@ extension ServerPhases {
         if tcp.takesDatagrams, let offer = server.publicPorts.sealedAddress.flatMap(stream.offerDatagrams) {
             offer.withUnsafeBytes { _ = socket.write($0) }
         }
-        if let name = asker.grant?.bearer.name, !request.isForwarded {
+        // Only the node with the tunnel joins a client that has a name.
+        if let name = asker.grant?.bearer.name {
             server.node.audit.log.peer(.info, "connected") {
                 $0.add("name", name)
                 $0.add("endpoint_id", request.endpoint)

@@ -260,7 +260,7 @@ struct ConfigFileTests {
             ),
             (
                 ["endpoint_id": "a", "addr": "1", "protocol": "sctp"],
-                #"listeners[0].protocol: expected http, tcp, tls or udp, got "sctp""#
+                #"listeners[0].protocol: expected http, tcp, tls, udp or network, got "sctp""#
             ),
             (
                 ["endpoint_id": "a", "addr": "http://h/p", "protocol": "tcp"],

@@ -79,6 +79,7 @@ struct ConfigSurfaceTests {
         }
         let heads = [
             "host_header", "upstream_protocol", "set_request_headers", "remove_request_headers", "set_response_headers",
+            "enabled", "allow_requests",
             "remove_response_headers", "strip_path", "health", "sticky",
         ]
         let listener =

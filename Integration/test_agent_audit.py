@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: MIT
+# The audit log of an agent, and `allow_requests`.
+
+import json
+import time
+
+import pytest
+from harness.customer import AS_ANN, AUTH, BEARER, Customer, is_served, mirror, session
+from harness.piko import listening
+from harness.ports import free_port
+from harness.usage import eventually
+from peer.client import Client, fetch
+from peer.server import FakeServer, ask
+from peer.service import Service, echo
+from peer.wire import connect
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.plain("the agent has only the settings of its file"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+]
+QUIET = {"log": {"level": "error"}}
+NOT_LISTED = "not in the agent's allow list"
+FORM = ("Content-Type", "application/x-www-form-urlencoded")
+
+
+@pytest.fixture
+def database():
+    with Service(mirror, raw=True) as service:
+        yield service
+
+
+@pytest.mark.parametrize("resume", ["2m", "0"])
+def test_a_session_has_a_line_before_it_reaches_the_service_and_one_at_its_end(piko, resume):
+    entrance, holder = piko.servers(2, AUTH)
+    seen = []
+
+    def handler(conn):
+        seen.extend(customer.lines("session started"))
+        conn.read_exact(4)
+        conn.send(b"answer")
+
+    with Service(handler, raw=True) as service:
+        listener = {"endpoint_id": "db", "addr": service.addr, "protocol": "tcp", "access_log": {"disable": True}}
+        customer = Customer(piko, holder.upstream_url, [listener], connect={"resume": resume}, **QUIET).start(holder)
+        forward = piko.forward(entrance, "db", *AS_ANN)
+        eventually(lambda: is_served(forward.addr) or seen)
+    (started,), (ended,) = seen, customer.wait("session ended")
+    known = {"subsystem": "audit", "endpoint_id": "db", "user": "ann", "target": service.addr}
+    known["request_id"] = entrance.wait_line(lambda line: line["msg"] == "connected")["request_id"]
+    assert started.items() >= known.items()
+    assert ended.items() >= {**known, "received": 4, "sent": 6}.items()
+    customer.kill()
+
+
+def test_after_a_kill_every_session_that_reached_the_service_has_its_line(piko, database):
+    """More of them at once than the rate limit of other lines permits."""
+    node = piko.server(*AUTH)
+    listener = {"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}
+    customer = Customer(piko, node.upstream_url, [listener], **QUIET).start(node)
+    forward = piko.forward(node, "db", *AS_ANN)
+    clients = [connect(forward.addr) for _ in range(450)]
+    eventually(lambda: database.count >= 350)
+    customer.kill()
+    eventually(lambda: not database.live)
+    assert len({line["request_id"] for line in customer.lines("session started")}) >= database.count
+    for client in clients:
+        client.close()
+
+
+def test_a_line_that_cannot_be_written_is_counted(piko, database):
+    node, pages = piko.server(*AUTH), f"127.0.0.1:{free_port()}"
+    listener = {"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}
+    customer = Customer(piko, node.upstream_url, [listener], server={"enabled": True, "bind_addr": pages})
+    customer.start(node, prefix=["sh", "-c", 'exec "$@" 2>/dev/full', "sh"])
+    assert listening(pages)
+    with session(piko.forward(node, "db", *AS_ANN).addr):
+        assert b"\npiko_agent_audit_lines_lost_total 1\n" in fetch(pages, "admin", "/metrics").body
+    customer.kill()
+
+
+def test_a_request_is_logged_with_the_name_from_the_server_and_never_with_one_from_the_client(piko):
+    node, forged = piko.server(*AUTH), [("X-Piko-Caller", "bob"), ("X-Request-ID", "one")]
+    with Service(echo) as service, FakeServer() as older:
+        listener = {"endpoint_id": "web", "addr": service.addr}
+        customer = Customer(piko, node.upstream_url, [listener], **QUIET).start(node)
+        assert fetch(node.proxy, "web", "/a?key=secret", "POST", [BEARER, *forged], b"four").body == b"four"
+        known = {"user": "ann", "target": "POST /a", "request_id": "one"}
+        assert customer.lines("session started")[0].items() >= known.items()
+        assert customer.wait("session ended")[0].items() >= {**known, "received": 4, "sent": 4, "status": 200}.items()
+        customer.kill()
+        # A server that does not know the header passes that of the client on.
+        customer = Customer(piko, older.url, [{**listener, "allow_requests": ["GET /"]}]).start()
+        assert ask(older.tunnel().open(), headers=forged).status == 200
+        assert "user" not in customer.lines("session started")[0]
+        assert [service.request().get("x-piko-caller") for _ in range(2)] == [None, None]
+
+
+def test_allow_requests_forwards_the_listed_requests_only(piko):
+    node = piko.server(*AUTH)
+    with Service(echo) as service:
+        listener = {
+            "endpoint_id": "jira",
+            "addr": service.addr,
+            "allow_requests": ["GET /rest/api/2/*", "POST /rest/api/2/issue"],
+            "set_request_headers": ["Authorization: Basic c2VjcmV0"],
+        }
+        customer = Customer(piko, node.upstream_url, [listener]).start(node)
+        refused = [
+            ("GET", "/admin", [], None),
+            ("DELETE", "/rest/api/2/issue", [], None),
+            ("GET", "/rest/api/2/../../../admin", [], None),
+            ("GET", "/rest/api/2/x", [("Connection", "Upgrade"), ("Upgrade", "websocket")], None),
+            ("POST", "/rest/api/2/issue", [("X-HTTP-Method-Override", "DELETE")], b""),
+            ("POST", "/rest/api/2/issue?_method=DELETE", [], b""),
+            ("POST", "/rest/api/2/issue", [FORM], b"a=1&_method=DELETE"),
+        ]
+        for method, path, headers, body in refused:
+            response = fetch(node.proxy, "jira", path, method, [BEARER, *headers], body)
+            assert (response.status, json.loads(response.body)["error"]) == (403, NOT_LISTED), (method, path)
+        assert service.count == 0
+        lines = customer.lines("session refused")
+        assert [(line["user"], line["error"]) for line in lines] == [("ann", NOT_LISTED)] * len(refused)
+        assert fetch(node.proxy, "jira", "/rest/api/2/issue/7?fields=a", headers=[BEARER]).status == 200
+        assert service.request().get("authorization") == b"Basic c2VjcmV0"
+        # A form that arrives in pieces is checked as a whole.
+        for rest, status in ((b"hod=PUT", 403), (b"er=1234", 200)):
+            with Client(node.proxy) as client:
+                client.request("jira", "/rest/api/2/issue", "POST", [BEARER, FORM, ("Content-Length", "11")])
+                client.send(b"_met")
+                time.sleep(0.1)
+                client.send(rest)
+                assert client.response().status == status
+        assert service.request().body == b"_meter=1234"

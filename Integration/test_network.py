@@ -1,0 +1,187 @@
+# SPDX-License-Identifier: MIT
+# Network listeners: the agent reaches what its list permits, whatever the server asks for, and the server opens them to
+# clients with a token only. Every target here is a listener of the test on loopback. Special addresses are tested in
+# Tests/PikoCoreTests/Customer, where nothing is dialled.
+
+import json
+import queue
+import signal
+import struct
+import urllib.parse
+
+import pytest
+from harness.customer import AUTH, BEARER, Customer, mirror, unique
+from harness.dns import dns
+from harness.ports import free_port
+from harness.usage import eventually
+from peer.client import fetch
+from peer.server import FakeServer
+from peer.service import Service
+from peer.websocket import Refused, WebSocket
+from peer.wire import Ended, Wire, connect
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.plain("the agent has only the settings of its file"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+]
+NOT_LISTED = "not in the agent's allow list"
+CONFIRMATION = [("x-piko-callers", "1"), ("x-piko-protocol", "network")]
+CONNECTED, UNLISTED, DECLINED = b"\0", b"\1", b"\3"
+
+
+@pytest.fixture
+def listed():
+    with Service(mirror, raw=True, host="127.0.0.2") as service:
+        yield service
+
+
+@pytest.fixture
+def unlisted(listed):
+    """The same port at another address."""
+    with Service(mirror, raw=True, host="127.0.0.3", port=listed.port) as service:
+        yield service
+
+
+def network(name, *targets):
+    return [{"endpoint_id": name, "protocol": "network", "addr": ",".join(targets)}]
+
+
+def dial(node, name, target, headers=(BEARER,)):
+    return WebSocket.dial(node.proxy, f"/_piko/v1/network/{name}/{urllib.parse.quote(target)}", list(headers))
+
+
+def refusal(action):
+    with pytest.raises(Refused) as refused:
+        action()
+    return refused.value.status, json.loads(refused.value.message.body)["error"]
+
+
+def mirrors(socket):
+    socket.send(b"ping")
+    return socket.recv() == b"ping"
+
+
+def request(tunnel, target, caller="ann"):
+    """Opens a stream as a node does. Returns it, and the agent's answer."""
+    header, wire = f"id\n{caller}\n{target}".encode(), Wire(tunnel.open())
+    wire.send(struct.pack(">H", len(header)) + header)
+    return wire, wire.read_exact(1)
+
+
+def test_a_client_reaches_a_listed_target_through_any_node(piko, listed, unlisted):
+    entrance, holder = piko.servers(2, AUTH)
+    closed = f"127.0.0.2:{free_port()}"
+    customer = Customer(piko, holder.upstream_url, network("acme", listed.addr, closed)).start(holder)
+    eventually(lambda: fetch(entrance.proxy, "acme", headers=[BEARER]).status == 403)
+    for node in (holder, entrance):
+        with dial(node, "acme", listed.addr) as socket:
+            assert mirrors(socket)
+        assert refusal(lambda node=node: dial(node, "acme", unlisted.addr)) == (403, NOT_LISTED)
+        assert refusal(lambda node=node: dial(node, "acme", closed)) == (502, "upstream unreachable")
+    assert unlisted.count == 0
+    refused = customer.lines("session refused")[0]
+    assert (refused["user"], refused["target"], refused["error"]) == ("ann", unlisted.addr, NOT_LISTED)
+    ended, joined = customer.wait("session ended")[0], holder.wait_line(lambda line: line["msg"] == "connected")
+    assert (ended["request_id"], ended["addr"], ended["sent"]) == (joined["request_id"], joined["target"], 4)
+
+
+def test_bytes_of_a_service_that_speaks_first_arrive(piko):
+    node = piko.server(*AUTH)
+    with Service(lambda conn: conn.send(b"\0hello"), raw=True) as service:
+        Customer(piko, node.upstream_url, network("acme", service.addr)).start(node)
+        for _ in range(20):
+            with dial(node, "acme", service.addr) as socket:
+                assert socket.recv() == b"\0hello"
+
+
+@pytest.mark.namespaces
+def test_a_server_that_asks_for_anything_reaches_nothing_outside_the_list(piko, listed, unlisted, tmp_path):
+    port, hosts = listed.port, tmp_path / "hosts"
+    hosts.write_text("127.0.0.2 db.corp a.kafka.corp\n127.0.0.3 b.kafka.corp other.corp\n")
+    targets = (f"{host}:{port}" for host in ("db.corp", "*.kafka.corp", "127.0.0.2", "127.0.0.0/24"))
+    with (
+        FakeServer(upgrade=lambda wire: WebSocket.accept(wire, CONFIRMATION)) as server,
+        Service(mirror, raw=True, host="::1", port=port) as version6,
+        dns(tmp_path) as resolver,
+    ):
+        prefix = [*resolver, "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+        Customer(piko, server.url, network("acme", *targets)).start(prefix=prefix)
+        tunnel = server.tunnel()
+        for host in ("db.corp", "A.Kafka.Corp", "127.0.0.2"):
+            wire, answer = request(tunnel, f"{host}:{port}")
+            wire.send(b"ping")
+            assert (answer, wire.read_exact(4)) == (CONNECTED, b"ping")
+            wire.reset()
+        assert request(tunnel, listed.addr, caller="")[1] == DECLINED
+        hosts.write_text("127.0.0.3 db.corp a.kafka.corp b.kafka.corp other.corp\n")
+        spellings = ["127.0.0.3", "0177.0.0.3", "2130706435", "0x7f000003", "127.3", "[::ffff:127.0.0.3]", "[::1]"]
+        for host in ["db.corp", "b.kafka.corp", "other.corp", f"other.corp:{port}#.kafka.corp", *spellings]:
+            assert request(tunnel, f"{host}:{port}")[1] == UNLISTED, host
+        assert (listed.count, unlisted.count, version6.count) == (3, 0, 0)
+
+
+@pytest.mark.parametrize("fields", [[], CONFIRMATION[:1], CONFIRMATION[1:]])
+def test_the_agent_closes_a_tunnel_unless_the_node_confirms_the_protocol(piko, listed, fields):
+    tunnels = queue.Queue()
+    with FakeServer(upgrade=lambda wire: tunnels.put(WebSocket.accept(wire, fields))) as server:
+        customer = Customer(piko, server.url, network("acme", listed.addr)).start()
+        with pytest.raises(Ended):
+            tunnels.get(timeout=30).wire.read_exact(1)
+        assert "does not support network listeners" in customer.wait("not connected to server")[0]["error"]
+        assert tunnels.get(timeout=30), "it dials again"
+
+
+def test_only_clients_with_a_token_and_a_target_reach_it(piko, listed):
+    public, file = f"127.0.0.1:{free_port()}", piko.directory / "server.yaml"
+    ports = [{"addr": public, "endpoint_id": "acme"}]
+    file.write_text(json.dumps({"access": [{"endpoints": ["*"], "allow": ["token"]}]}))
+    node = piko.server(*AUTH, "--config.path", file)
+    listeners = [*network("acme", listed.addr), {"endpoint_id": "db", "protocol": "tcp", "addr": listed.addr}]
+    customer = Customer(piko, node.upstream_url, listeners).start(node)
+    assert refusal(lambda: dial(node, "acme", listed.addr, ()))[0] == 401
+    assert refusal(lambda: dial(node, "db", listed.addr)) == (403, "endpoint takes no target")
+    plain = "/_piko/v1/tcp/acme"
+    assert refusal(lambda: WebSocket.dial(node.proxy, plain, [BEARER])) == (403, "endpoint needs a target")
+    assert fetch(node.proxy, "acme", headers=[BEARER]).status == 403
+
+    file.write_text(json.dumps({"access": [{"endpoints": ["*"], "allow": ["everyone"]}], "ports": ports}))
+    node.signal(signal.SIGHUP)
+    node.wait_line(lambda line: line["msg"] == "configuration read again")
+    eventually(lambda: refusal(lambda: dial(node, "acme", listed.addr, ()))[0] == 403)
+    assert "needs an access rule" in refusal(lambda: dial(node, "acme", listed.addr))[1]
+    with Wire(connect(public)) as wire:
+        assert wire.read_to_end() == b""
+    assert listed.count == 0 and not customer.lines("session refused")
+
+
+def test_a_server_without_client_authentication_refuses_the_agent(piko, listed):
+    done = piko.run("agent", "network", "acme", listed.addr, "--connect.url", piko.server().upstream_url)
+    assert done.child.returncode == 1 and "needs an access rule with a token or a login" in done.log
+
+
+def test_a_shorter_list_and_the_switch_end_what_they_no_longer_permit(piko, listed, unlisted):
+    node, name = piko.server(*AUTH), unique("acme")
+    customer = Customer(piko, node.upstream_url, network(name, listed.addr, unlisted.addr)).start(node)
+    with dial(node, name, listed.addr) as kept, dial(node, name, unlisted.addr):
+        eventually(lambda: unlisted.live)
+        customer.reload(network(name, listed.addr))
+        eventually(lambda: not unlisted.live, what="the end of the session")
+        assert mirrors(kept) and customer.wait("session ended")[0]["error"] == NOT_LISTED
+        customer.set("disable", name)
+        eventually(lambda: not listed.live, what="the end of the session")
+    assert refusal(lambda: dial(node, name, listed.addr)) == (403, "disabled by its owner")
+
+
+def test_a_session_without_an_audit_line_is_refused(piko, listed):
+    node = piko.server(*AUTH)
+    customer = Customer(piko, node.upstream_url, network("acme", listed.addr))
+    customer.start(node, prefix=["sh", "-c", 'exec "$@" 2>/dev/full', "sh"])
+    assert refusal(lambda: dial(node, "acme", listed.addr))[0] == 502 and listed.count == 0
+    customer.kill()
+
+
+@pytest.mark.parametrize("entry", ["*:443", "10.0.0.0/0:443", "db.corp"])
+def test_an_error_names_the_entry(piko, entry):
+    done = piko.run("agent", "network", "acme", f"db.corp:5432,{entry}", "--config.check")
+    assert done.child.returncode == 1 and entry in done.log and "db.corp:5432," + entry not in done.log
