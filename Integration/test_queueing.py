@@ -92,9 +92,15 @@ def test_after_the_queue_timeout_clients_get_the_real_cause(piko, timeout):
     with Service(reply(headers=[("Connection", "close")]), port=free_port()) as service:
         serve(piko, nodes, "http", service.addr)
         assert fetch(nodes[1].proxy, "shop").status == 200
-    for node in reversed(nodes):
+
+    def has_cause(node):
+        """The first request's own timeout can end just before the node stops expecting the restart."""
         response = fetch(node.proxy, "shop", timeout=8)
-        assert response.status == 502 and REFUSED in response.body
+        assert response.status == 502
+        return REFUSED in response.body
+
+    for node in reversed(nodes):
+        eventually(lambda node=node: has_cause(node))
 
 
 @pytest.mark.alone

@@ -12,8 +12,9 @@ from peer.client import Client
 from peer.service import Service
 from peer.wire import Wire, connect
 
+pytestmark = pytest.mark.alone
 ROUNDS = 10
-PAUSE = 0.035  # less than the delay, and more than a busy machine needs in its best round
+PAUSE = 0.035  # less than the delay
 
 
 class Pieces(http.server.BaseHTTPRequestHandler):
