@@ -2,6 +2,7 @@
 # A TCP relay that acts as a middlebox: it acknowledges every byte, as an ingress does, but can be slow or drop them.
 
 import contextlib
+import socket
 import threading
 import time
 
@@ -14,8 +15,10 @@ class Link(Service):
 
     `count` is the number of connections so far."""
 
-    def __init__(self, behind, rate=None):
-        self.behind, self.rate = behind, rate
+    def __init__(self, behind, rate=None, receive_buffer=None):
+        self.behind, self.rate, self.receive_buffer = behind, rate, receive_buffer
+        self.flows = threading.Event()
+        self.flows.set()
         self.dropped = set()
         super().__init__(self.relay, raw=True, record=False)
 
@@ -25,8 +28,25 @@ class Link(Service):
         with self.lock:
             self.dropped |= {(conn, direction) for conn in self.live for direction in directions}
 
+    @contextlib.contextmanager
+    def stalled(self):
+        """Holds back the bytes of all connections, also of new ones."""
+        self.flows.clear()
+        try:
+            yield
+        finally:
+            self.flows.set()
+
+    def refuse(self):
+        """Closes new connections. The open ones continue."""
+        self.behind = None
+
     def relay(self, near):
+        if self.behind is None:
+            return
         far = Wire(connect(self.behind, None), keep=False)
+        if self.receive_buffer:
+            far.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self.receive_buffer)
         threading.Thread(target=self.copy, args=(far, near, (near, "down")), daemon=True).start()
         self.copy(near, far, (near, "up"))
         far.close()
@@ -34,6 +54,7 @@ class Link(Service):
     def copy(self, source, sink, direction):
         with contextlib.suppress(OSError):
             while data := source.sock.recv(2048 if self.rate else 65536):
+                self.flows.wait()
                 if direction not in self.dropped:
                     sink.sock.sendall(data)
                 if self.rate:

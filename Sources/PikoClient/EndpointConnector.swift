@@ -47,6 +47,8 @@ public final class EndpointConnector {
     private var isAgentGone = false
     /// Runs when the agent knows that the connection has ended.
     private var farewell: (() -> Void)?
+    /// Whether the server has named itself. Piko 0.9 does not, and connects to the service for any request.
+    private(set) var answersProbes = false
 
     private init(
         _ endpoint: String, _ settings: EndpointDial, on loop: EventLoop, completion: @escaping Completion
@@ -59,12 +61,14 @@ public final class EndpointConnector {
 
     /// Dials the server. The completion runs once, never inside this call; the connection arrives open, without a
     /// handler.
+    /// - Parameter spares: may have a connection to the server that is open already.
     /// - Throws: `DialFailure.token`.
     public static func connect(
-        to endpoint: String, _ settings: EndpointDial, on loop: EventLoop, completion: @escaping Completion
+        to endpoint: String, _ settings: EndpointDial, spares: SpareDialer? = nil, on loop: EventLoop,
+        completion: @escaping Completion
     ) throws(DialFailure) -> EndpointConnector {
         let this = EndpointConnector(endpoint, settings, on: loop, completion: completion)
-        try this.start(timeout: firstTimeout, left: settings.timeout)
+        try this.start(timeout: firstTimeout, left: settings.timeout, spares: spares)
         return this
     }
 
@@ -77,28 +81,36 @@ public final class EndpointConnector {
     }
 
     /// - Parameter left: milliseconds for this attempt and all further ones.
-    private func start(timeout: UInt64, left: UInt64) throws(DialFailure) {
+    private func start(timeout: UInt64, left: UInt64, spares: SpareDialer? = nil) throws(DialFailure) {
         var request = try settings.request(for: endpoint)
         let isLast = left < 3 * timeout
-        request.timeout = isLast ? left : timeout
-        let deadline = loop.now &+ request.timeout
+        let spare = spares?.take()
+        request.timeout = spare.map { min($0.timeout, left / 2) } ?? (isLast ? left : timeout)
+        let (began, deadline) = (loop.now, loop.now &+ request.timeout)
         if settings.resumeTimeout > 0 {
             request.fields.append((String(describing: ResumptionTicket.field), ticket.fieldValue))
         }
-        dial = WebSocketDial.dial(request, on: loop) { [self] result in
+        let isSpare = spare != nil
+        let completion: WebSocketDial.Completion = { [self] result in
             let node = dial?.node
             dial = nil
-            guard case .failure = result, !isLast, loop.now >= deadline else {
+            // The server or a NAT may have dropped the spare while it waited.
+            guard case .failure(let failure) = result, isSpare ? failure.isTransport : !isLast && loop.now >= deadline
+            else {
+                answersProbes = node?.id != nil
                 return pending.give(result.flatMap { open($0, node?.listener) })
             }
             // The agent may have accepted the last attempt.
             ticket = ResumptionTicket(id: ResumptionID(), attempt: 0)
             do throws(DialFailure) {
-                try start(timeout: 2 * timeout, left: left - timeout)
+                try start(timeout: isSpare ? timeout : 2 * timeout, left: left - min(loop.now &- began, left / 2))
             } catch {
                 pending.give(.failure(error))
             }
         }
+        dial =
+            spare.map { WebSocketDial.dial(request, over: $0.connection, completion: completion) }
+            ?? WebSocketDial.dial(request, on: loop, completion: completion)
     }
 
     private func open(_ socket: Connection, _ listener: String?) -> Result<Connection, DialFailure> {
@@ -253,4 +265,8 @@ public final class EndpointConnector {
             farewell?()
         }
     }
+}
+
+extension DialFailure {
+    fileprivate var isTransport: Bool { if case .transport = self { true } else { false } }
 }

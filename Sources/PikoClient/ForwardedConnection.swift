@@ -24,6 +24,8 @@ public final class ForwardedConnection: ConnectionHandler {
     /// next packet.
     public var restAfterFailure: UInt64 = 0
     private var rest: Timer?
+    /// Keeps a connection to the server ready for the next client; nil: none is kept.
+    public var spares: SpareDialer?
     /// Called when the connection was interrupted and could not be continued within a second, with the reason if known.
     public var onInterruption: (DialFailure?) -> Void = { _ in }
     /// Called when the connection continues after an interruption, with the length of the pause in milliseconds.
@@ -38,19 +40,32 @@ public final class ForwardedConnection: ConnectionHandler {
     /// noticed before the dial has finished or timed out. `onEnd` runs once, perhaps inside this call.
     public func start(_ endpoint: String, _ settings: EndpointDial, onEnd: @escaping (End) -> Void) {
         self.onEnd = onEnd
+        let generation = spares?.generation
         do throws(DialFailure) {
-            dial = try EndpointConnector.connect(to: endpoint, settings, on: client.loop) { [self] in
+            dial = try EndpointConnector.connect(to: endpoint, settings, spares: spares, on: client.loop) { [self] in
                 connector = dial
                 connector?.onResume = onResume
                 connector?.onInterruption = onInterruption
                 dial = nil
                 switch $0 {
-                case .success(let socket): join(socket)
+                case .success(let socket):
+                    if connector?.answersProbes == true { keepSpare(for: endpoint, settings, generation) }
+                    join(socket)
                 case .failure(let failure): fail(failure)
                 }
             }
         } catch {
             fail(error)
+        }
+    }
+
+    /// The next client often comes while this one is connected, or soon after it has left.
+    private func keepSpare(for endpoint: String, _ settings: EndpointDial, _ generation: Int?) {
+        guard let spares, spares.generation == generation, let onEnd else { return }
+        spares.prepare(for: endpoint, settings)
+        self.onEnd = { [loop = client.loop, start = client.loop.now] end in
+            if spares.generation == generation { spares.prepare(for: endpoint, settings, age: loop.now &- start) }
+            onEnd(end)
         }
     }
 

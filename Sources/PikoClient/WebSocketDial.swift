@@ -17,6 +17,8 @@ public struct WebSocketRequest: Sendable {
     public var offersHalfClose: Bool
     /// If false, the server only says why it would refuse the upgrade, or that it expects one.
     var isUpgrade = true
+    /// Without an upgrade: if the server expects one, the result is the connection, ready for the next request.
+    var keepsConnection = false
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
     /// Milliseconds for the whole attempt.
@@ -135,6 +137,15 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         return dial
     }
 
+    /// Like `dial`, on a connection to the server that is open already.
+    static func dial(
+        _ request: WebSocketRequest, over connection: Connection, completion: @escaping Completion
+    ) -> WebSocketDial {
+        let dial = WebSocketDial(request, on: connection.loop, completion: completion)
+        dial.didConnect(connection)
+        return dial
+    }
+
     /// Opens a stream of the session and makes the same handshake on it. The connection arrives open, without a
     /// handler and without a WebSocket.
     /// - Parameter localAddress: our own end of the session's connection.
@@ -195,7 +206,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     private func requestHead() -> String {
         var head = "GET \(request.url.path)\(request.path) HTTP/1.1\r\nHost: \(request.url.authority)\r\n"
         for (name, value) in request.fields { head += "\(name): \(value)\r\n" }
-        guard request.isUpgrade else { return head + "Connection: close\r\n\r\n" }
+        guard request.isUpgrade else { return head + (request.keepsConnection ? "\r\n" : "Connection: close\r\n\r\n") }
         if request.offersHalfClose { head += "\(HandshakeAnswer.halfCloseField): 1\r\n" }
         return head
             + "Connection: Upgrade\r\nUpgrade: websocket\r\n"
@@ -206,6 +217,11 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         guard pending.isAwaited else { return bytes.count }
         switch answer.read(bytes, key: key) {
         case .needsMore: return 0
+        // With a text, the whole body has arrived.
+        case .failed(.refused(426, let text)) where request.keepsConnection && !text.isEmpty:
+            connection.stopReading()
+            handOver(connection)
+            return bytes.count
         case .failed(let failure):
             fail(failure)
             return bytes.count
@@ -215,12 +231,14 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         }
     }
 
+    private func handOver(_ connection: Connection) {
+        self.connection = nil
+        connection.handler = nil
+        finish(.success(connection))
+    }
+
     private func upgrade(_ connection: Connection) {
-        if isStream {
-            self.connection = nil
-            connection.handler = nil
-            return finish(.success(connection))
-        }
+        if isStream { return handOver(connection) }
         let halfClose = request.offersHalfClose && answer.agreesToHalfClose
         do throws(EngineError) {
             let socket = try connection.upgradeToWebSocket(client: true, halfClose: halfClose)

@@ -31,11 +31,13 @@ final class ForwardLoop: EndingLoop {
     /// The paths of Unix sockets, which are deleted when draining.
     private var sockets: [SocketFile] = []
     private var isStopping = false
+    private let spares: SpareDialer
 
     init(
         loop: EventLoop, configuration: ForwardConfiguration, tls: TLSIdentity, log: Log, names: SettingNames,
-        status: StatusFile, mainThread: MainThread
+        status: StatusFile, mainThread: MainThread, spare: SpareConnection
     ) {
+        spares = SpareDialer(spare, on: loop)
         self.status = status
         self.names = names
         self.mainThread = mainThread
@@ -47,7 +49,10 @@ final class ForwardLoop: EndingLoop {
     }
 
     /// Applies a new configuration to later connections.
-    func configure(_ configuration: ForwardConfiguration) { self.configuration = configuration }
+    func configure(_ configuration: ForwardConfiguration) {
+        self.configuration = configuration
+        spares.discard()
+    }
 
     func listen(for port: PortConfiguration, at address: SocketAddress) throws(EngineError) {
         if port.protocol == .udp {
@@ -120,6 +125,7 @@ final class ForwardLoop: EndingLoop {
     /// Connections no longer resume. A supervisor may kill the process, and the agent must not wait for them then.
     func announceStop() {
         isStopping = true
+        spares.stop()
         for connection in forwarded.values { connection.drain() }
     }
 
@@ -128,6 +134,7 @@ final class ForwardLoop: EndingLoop {
         probe?.cancel()
         probe = nil
         nextProbe = nil
+        spares.stop()
         for listener in listeners { listener.close() }
         listeners = []
         for port in packetPorts { port.close() }
@@ -158,6 +165,7 @@ final class ForwardLoop: EndingLoop {
         let forwarded = ForwardedConnection(client)
         openConnections.add(forwarded) { forwarded.abort() }
         self.forwarded[ObjectIdentifier(forwarded)] = forwarded
+        if service == .tcp, standard == nil { forwarded.spares = spares }
         if service == .udp {
             forwarded.restAfterFailure = 1_000
             packetClients.add(forwarded) { forwarded.abort() }

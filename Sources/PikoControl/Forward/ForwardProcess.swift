@@ -2,6 +2,7 @@
 // Runs `piko forward`: listens on local ports, waits for a signal, drains the open connections and exits. Runs on the
 // main thread; everything it starts lives on loops.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 
@@ -67,12 +68,12 @@ public final class ForwardProcess {
         let configuration = self.configuration
         let log = self.log
         let mainThread = self.mainThread
-        let (names, status) = (live.names, status)
+        let (names, status, spare) = (live.names, status, SpareConnection())
         for member in loops.members {
             member.loop.sync {
                 member.value = ForwardLoop(
                     loop: member.loop, configuration: configuration, tls: tls, log: log, names: names,
-                    status: status, mainThread: mainThread)
+                    status: status, mainThread: mainThread, spare: spare)
             }
         }
         for port in configuration.ports {
