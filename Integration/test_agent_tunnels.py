@@ -369,7 +369,8 @@ def test_a_busy_tunnel_is_not_pinged(piko):
         for _ in range(25):
             session.ping()
             time.sleep(0.2)
-        assert not [frame for frame in session.frames if frame.type == 2 and frame.flags & 1]
+        # The first one measures the round trip.
+        assert [frame.length for frame in session.frames if frame.type == 2 and frame.flags & 1] == [1]
         service.errors.clear()
 
 

@@ -190,7 +190,7 @@ def test_our_agent_answers_the_recorded_server(piko):
         piko.agent("http", recorded.server.url, "web", service.addr)
         _, wire = recorded.dials.get(timeout=10)
         frames = Frames(wire, client=False)
-        answer = frames.until(lambda f: f.flags & (FIN | RST))
+        answer = [frame for frame in frames.until(lambda f: f.flags & (FIN | RST)) if frame.stream]
         assert answer[0].flags & ACK and answer[0].stream == 2
         assert not answer[-1].flags & RST
         assert data(answer).startswith(b"HTTP/1.1 200 ") and data(answer).endswith(b"hello")

@@ -92,11 +92,9 @@ void cuv_tcp_set_lost_timeout(cuv_stream *stream, uint32_t milliseconds) {
 // it.
 enum {
     PROVEN = 1024 * 1024,   // more than all queues between two connections hold if the reader has stalled
-    // Limits for the unsent bytes that the system buffers: UNSENT_FIRST until PROVEN bytes were sent, then UNSENT. In
-    // many small pieces, these bytes take 2.4 times as much memory. More than UNSENT would only add delay: the frames
-    // of a tunnel's other streams would wait behind these bytes.
+    // Limit for the unsent bytes that the system buffers until PROVEN bytes were sent; then CUV_TCP_UNSENT. In many
+    // small pieces, these bytes take 2.4 times as much memory. More would only delay the other streams of a tunnel.
     UNSENT_FIRST = 32 * 1024,
-    UNSENT = 128 * 1024,
     LOCK_NONE = 0,
     LOCK_RECEIVING = 2,   // SOCK_RCVBUF_LOCK of <linux/socket.h>: the buffer keeps its size
 };
@@ -123,7 +121,7 @@ void cuv_tcp_bound_receiving(cuv_stream *stream) {
 static void widen_sending(cuv_tcp *tcp) {
     if (tcp->sends_much || tcp->stream.bytes_written < PROVEN) return;
     tcp->sends_much = true;
-    bound_unsent(cuv_tcp_fd(tcp), UNSENT);
+    bound_unsent(cuv_tcp_fd(tcp), CUV_TCP_UNSENT);
 }
 
 void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes) {
@@ -601,7 +599,9 @@ static ssize_t try_write(cuv_tcp *tcp, const cuv_span *spans, int count) {
     for (int i = 0; i < used; i++) bufs[i] = uv_buf_init((char *)(uintptr_t)all[i].bytes, (unsigned)all[i].count);
     for (int i = 0; i < count; i++)
         bufs[used + i] = uv_buf_init((char *)(uintptr_t)spans[i].bytes, (unsigned)spans[i].count);
-    int sent = uv_try_write((uv_stream_t *)&tcp->handle, bufs, (unsigned)(used + count));
+    unsigned total = (unsigned)(used + count);
+    int sent = tcp->is_paced ? cuv_tcp_fd_write_paced(cuv_tcp_fd(tcp), (struct iovec *)bufs, total)
+                             : uv_try_write((uv_stream_t *)&tcp->handle, bufs, total);
     return sent == UV_EAGAIN ? 0 : sent;
 }
 

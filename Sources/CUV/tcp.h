@@ -32,6 +32,7 @@ typedef struct cuv_tcp {
     uint32_t turn;                 // loop iteration of the last read
     uint32_t turn_bytes;           // bytes read in that iteration
     uint8_t pieces;                // while above 0, pieces are acknowledged at once (acknowledge_pieces)
+    bool is_paced;                 // the limit for unsent bytes follows the speed of the path (tcp_pace.h)
     uint64_t read_at;              // when bytes were last read, in milliseconds of the loop's clock
     uint64_t written_at_read;      // how many bytes had been written by then
     uint64_t deadline;             // timeout of a graceful close, in milliseconds of the loop's clock
@@ -41,6 +42,9 @@ typedef struct cuv_tcp {
     struct cuv_pair *pair;         // of an end of cuv_unix_pair, otherwise NULL
     cuv_link closing;              // in the loop's list of graceful closes
 } cuv_tcp;
+
+/// The limit for the unsent bytes that the system buffers for a fast connection.
+enum { CUV_TCP_UNSENT = 128 * 1024 };
 
 extern const cuv_stream_ops cuv_tcp_ops;
 
@@ -71,6 +75,8 @@ int cuv_descriptor_to_dial(int fd);
 /// cuv_tcp_acknowledged and cuv_tcp_unheard_ms for a socket.
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged);
 uint32_t cuv_tcp_fd_unheard_ms(int fd);
+/// uv_try_write for a paced connection, with an exact limit for unsent bytes.
+int cuv_tcp_fd_write_paced(int fd, struct iovec *pieces, unsigned count);
 /// Implements cuv_tcp_silent_ms.
 uint32_t cuv_tcp_fd_silent_ms(int fd, bool counts_acks);
 /// Acknowledges what has arrived now. The system would wait for 40 ms, in case we answer.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Acknowledgements of TCP: those of the peer, and when the system sends our own. A file of its own, because the C
 // library's <netinet/tcp.h> lacks some fields and cannot be included together with the kernel's header. Any thread.
+#include <errno.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/ioctl.h>
@@ -11,11 +12,14 @@
 #include <linux/tcp.h>
 #endif
 
+#include "tcp_pace.h"
+
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged);
 uint32_t cuv_tcp_fd_unheard_ms(int fd);
 uint32_t cuv_tcp_fd_silent_ms(int fd, bool counts_acks);
 size_t cuv_tcp_fd_unacknowledged(int fd);
 void cuv_tcp_fd_acknowledge(int fd);
+int cuv_tcp_fd_write_paced(int fd, struct iovec *pieces, unsigned count);
 
 void cuv_tcp_fd_acknowledge(int fd) {
 #ifdef __linux__
@@ -39,6 +43,31 @@ bool cuv_tcp_fd_acknowledged(int fd, uint64_t *acknowledged) {
     (void)acknowledged;
     return false;
 #endif
+}
+
+cuv_path cuv_tcp_fd_path(int fd) {
+#ifdef __linux__
+    struct tcp_info info = {0};
+    socklen_t length = sizeof info;
+    if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0 || !info.tcpi_rtt) return (cuv_path){0};
+    return (cuv_path){
+        .rate = (uint64_t)info.tcpi_snd_cwnd * info.tcpi_snd_mss * 1000000 / info.tcpi_rtt,
+        .segment = info.tcpi_snd_mss, .shortest_us = info.tcpi_min_rtt};
+#else
+    (void)fd;
+    return (cuv_path){0};
+#endif
+}
+
+// Linux checks the limit for unsent bytes only when it begins a new buffer, and fills each up to 64 KiB. MSG_EOR ends
+// the buffer. Short writes still share packets.
+int cuv_tcp_fd_write_paced(int fd, struct iovec *pieces, unsigned count) {
+    enum { SHORT_WRITE = 1024 };
+    size_t total = 0;
+    for (unsigned i = 0; i < count; i++) total += pieces[i].iov_len;
+    struct msghdr message = {.msg_iov = pieces, .msg_iovlen = count};
+    ssize_t sent = sendmsg(fd, &message, MSG_NOSIGNAL | (total < SHORT_WRITE ? 0 : MSG_EOR));
+    return sent >= 0 ? (int)sent : errno == EINTR ? -EAGAIN : -errno;
 }
 
 uint32_t cuv_tcp_fd_unheard_ms(int fd) {

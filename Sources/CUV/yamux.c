@@ -23,8 +23,9 @@ static void carrier_broken(void *ctx, cuv_stream *carrier, int error) {
 }
 
 static void carrier_drained(void *ctx, cuv_stream *carrier) {
+    (void)carrier;
     cuv_yamux *session = ctx;
-    if (session->over || cuv_stream_queued(carrier) > YAMUX_CARRIER_ROOM) return;
+    if (session->over || !yamux_has_room(session)) return;
     session->congested = false;
     yamux_pump(session);
 }
@@ -63,6 +64,11 @@ static void finish(cuv_hook *hook) {
 
 static uint64_t or_default(uint64_t value, uint64_t standard) { return value ? value : standard; }
 
+// 49 days are as good as any longer time.
+static uint32_t duration(uint64_t milliseconds, uint32_t standard) {
+    return (uint32_t)cuv_smaller(or_default(milliseconds, standard), UINT32_MAX);
+}
+
 static void configure(cuv_yamux *session, const cuv_yamux_config *config) {
     session->client = config->client;
     session->next_id = config->client ? 1 : 2;
@@ -71,15 +77,15 @@ static void configure(cuv_yamux *session, const cuv_yamux_config *config) {
     session->growth = yamux_growth_new(
         (uint32_t)or_default(config->max_window, DEFAULT_WINDOW),
         or_default(config->session_window, DEFAULT_SESSION_WINDOW));
-    session->ping_interval_ms = or_default(config->ping_interval_ms, config->client ? CLIENT_PING_MS : SERVER_PING_MS);
-    session->ping_timeout_ms = or_default(config->ping_timeout_ms, PING_TIMEOUT_MS);
-    session->idle_interval_ms = or_default(config->idle_ping_interval_ms, session->ping_interval_ms);
-    session->lost_timeout_ms = config->lost_timeout_ms;
+    session->ping_interval_ms = duration(config->ping_interval_ms, config->client ? CLIENT_PING_MS : SERVER_PING_MS);
+    session->ping_timeout_ms = duration(config->ping_timeout_ms, PING_TIMEOUT_MS);
+    session->idle_interval_ms = duration(config->idle_ping_interval_ms, session->ping_interval_ms);
+    session->lost_timeout_ms = duration(config->lost_timeout_ms, 0);
     session->peer_serves_late = config->peer_serves_late;
 }
 
 static void prepare(cuv_yamux *session) {
-    cuv_link *lists[] = {&session->due,     &session->ready, &session->waiting,
+    cuv_link *lists[] = {&session->due,     &session->fresh, &session->ready,    &session->waiting,
                          &session->streams, &session->half,  &session->lingering};
     for (size_t i = 0; i < sizeof lists / sizeof *lists; i++) cuv_list_init(lists[i]);
     session->flush.run = yamux_run_flush;
@@ -119,8 +125,11 @@ cuv_yamux *cuv_yamux_new(
     uint64_t early = session->table.seed % (session->ping_interval_ms / 4 + 1);
     session->tidied_ms = cuv_loop_now_ms(loop);
     session->heard_ms = session->tidied_ms - early;
+    session->wrote_ms = (uint32_t)session->tidied_ms;
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     take_over(session, carrier);
+    // Later, the answer may wait behind an upload in the buffers of an ingress.
+    if (session->client && session->lost_timeout_ms) yamux_measure(session);
     return session;
 }
 

@@ -170,7 +170,7 @@ static void take_ping(cuv_yamux *session, const cw_yamux_header *header) {
 static void take_go_away(cuv_yamux *session, uint32_t code) {
     if (code < CW_YAMUX_FIRST_NOTE) {
         session->no_more_opens = true;
-        yamux_refuse_unsent(session);
+        yamux_refuse_unsent(session, CUV_E_REFUSED);
     }
     if (session->events->on_go_away) session->events->on_go_away(session->ctx, session, code);
 }
@@ -226,5 +226,6 @@ size_t yamux_on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_
         bool in_payload = session->payload_left > 0;
         taken += (in_payload ? take_payload : take_header)(session, bytes + taken, count - taken);
     }
+    yamux_show_progress(session, count);
     return count;
 }

@@ -2,15 +2,22 @@
 // Decides what a session sends, and when. All frames of a loop iteration are collected in a batch, which is sent with
 // one write to the carrier. Frames without payload (window updates, SYN, FIN, RST, pings) are sent at the end of each
 // iteration, even if the carrier's queue is full. Data waits in the queue of its stream while the carrier's queue is
-// full; then the streams take turns. Large payloads are written together with the batch, without a copy. Loop thread
-// only.
+// full; then the streams take turns, short ones first. Large payloads are written together with the batch, without a
+// copy. On a slow path, a frame holds a few milliseconds of data, and the carrier queues at most one. Loop thread only.
 #include <string.h>
 
+#include "tcp_pace.h"
 #include "yamux_parts.h"
 
 enum { SLICES = 24, FRAMES = 4, PUMP_SPANS = 20 };   // maximum number of spans and of frames per write
 
 enum { NO_TAIL = UINT32_MAX };
+
+enum {
+    PACE_MS = 50,       // time between two measurements of the path, ...
+    PACE_BYTES = 1024,  // ... while a stream sends more than this at once
+    FRESH_TURNS = 8,    // after so many turns of short streams, a long one gets a turn
+};
 
 // A position in the spans of the payload that is being sent.
 typedef struct cursor {
@@ -19,10 +26,26 @@ typedef struct cursor {
     size_t skip;   // bytes of the first span that were already sent
 } cursor;
 
+static void pace(cuv_yamux *session) {
+    uint32_t now = (uint32_t)cuv_loop_now_ms(session->loop);
+    if (now - session->paced_ms < PACE_MS || session->over) return;
+    session->paced_ms = now;
+    if (session->below) pace(session->below);
+    session->frame = session->below ? session->below->frame : cuv_tcp_pace(session->carrier);
+}
+
+static bool has_turns(const cuv_yamux *session) {
+    return !cuv_list_is_empty(&session->fresh) || !cuv_list_is_empty(&session->ready);
+}
+
+bool yamux_has_room(const cuv_yamux *session) {
+    return cuv_stream_queued(session->carrier) <= (session->frame ? 0 : YAMUX_CARRIER_ROOM);
+}
+
 static void look_at_carrier(cuv_yamux *session) {
     size_t queued = cuv_stream_queued(session->carrier);
-    bool waited = session->congested && !cuv_list_is_empty(&session->ready);
-    if (queued >= YAMUX_CARRIER_FULL) session->congested = true;
+    bool waited = session->congested && has_turns(session);
+    if (queued >= (session->frame ? 1 : YAMUX_CARRIER_FULL)) session->congested = true;
     else if (queued <= YAMUX_CARRIER_ROOM) session->congested = false;
     if (waited && !session->congested) cuv_loop_flush(session->loop, &session->flush);
     if (queued < YAMUX_CARRIER_MAX) return;
@@ -33,6 +56,8 @@ static void look_at_carrier(cuv_yamux *session) {
 
 static void write_out(cuv_yamux *session, const cuv_span *spans, int count) {
     cuv_stream *carrier = session->carrier;
+    session->unanswered = 0;
+    session->wrote_ms = (uint32_t)cuv_loop_now_ms(session->loop);
     int error = cuv_stream_write_spans(carrier, spans, count, false);
     if (!error) {
         look_at_carrier(session);
@@ -211,10 +236,15 @@ size_t yamux_send(yamux_stream *stream, const cuv_span *spans, int spans_count, 
     cuv_yamux *session = stream->session;
     cursor at = {spans, spans_count, 0};
     size_t sent = 0;
+    if (wanted > PACE_BYTES) pace(session);
     while (sent < wanted && !session->congested && !session->over) {
-        size_t rest = wanted - sent;
-        sent += rest > YAMUX_COPY_MAX ? send_in_place(stream, &at, rest) : send_copied(stream, &at, rest);
+        size_t rest = wanted - sent, frame = session->frame;
+        if (frame && rest + (session->batch ? session->batch->end : 0) >= frame)
+            sent += send_in_place(stream, &at, cuv_smaller(rest, frame));
+        else sent += rest > YAMUX_COPY_MAX ? send_in_place(stream, &at, rest) : send_copied(stream, &at, rest);
     }
+    stream->burst = (uint32_t)cuv_smaller(stream->burst + sent, YAMUX_FRESH);
+    stream->sent_ms = cuv_loop_now_ms(session->loop);
     stream->send_window -= (uint32_t)sent;
     if (session->batch) yamux_leave_soon(session);
     return sent;
@@ -247,14 +277,15 @@ void yamux_speak(cuv_yamux *session) {
 void yamux_enlist(yamux_stream *stream) {
     cuv_yamux *session = stream->session;
     if (stream->queue.count == 0 || stream->send_window == 0 || (stream->state & (YAMUX_WAITING | YAMUX_GONE))) return;
-    cuv_list_add(&session->ready, &stream->turn);
+    cuv_list_add(stream->burst < YAMUX_FRESH ? &session->fresh : &session->ready, &stream->turn);
     if (!session->congested) cuv_loop_flush(session->loop, &session->flush);
 }
 
 // Sends one frame of one stream. Calls on_drain as its last action.
 static void take_turn(yamux_stream *stream) {
     cuv_span spans[PUMP_SPANS];
-    size_t count = cuv_smaller(cuv_smaller(stream->queue.count, YAMUX_FRAME_MAX), stream->send_window);
+    size_t frame = stream->session->frame ? stream->session->frame : YAMUX_FRAME_MAX;
+    size_t count = cuv_smaller(cuv_smaller(stream->queue.count, frame), stream->send_window);
     int used = cuv_queue_spans(&stream->queue, 0, &count, spans, PUMP_SPANS);
     cuv_link_remove(&stream->turn);
     count = yamux_send(stream, spans, used, count);
@@ -265,9 +296,15 @@ static void take_turn(yamux_stream *stream) {
     cuv_stream_left(&stream->base, count);
 }
 
+static yamux_stream *next_in_turn(cuv_yamux *session) {
+    bool is_fair = session->fresh_turns < FRESH_TURNS || cuv_list_is_empty(&session->ready);
+    bool is_fresh = is_fair && !cuv_list_is_empty(&session->fresh);
+    session->fresh_turns = is_fresh ? (uint8_t)cuv_smaller(session->fresh_turns + 1u, FRESH_TURNS) : 0;
+    return CUV_CONTAINER((is_fresh ? &session->fresh : &session->ready)->next, yamux_stream, turn);
+}
+
 void yamux_pump(cuv_yamux *session) {
-    while (!session->over && !session->congested && !cuv_list_is_empty(&session->ready))
-        take_turn(CUV_CONTAINER(session->ready.next, yamux_stream, turn));
+    while (!session->over && !session->congested && has_turns(session)) take_turn(next_in_turn(session));
 }
 
 static void open_waiting(cuv_yamux *session) {

@@ -17,6 +17,8 @@ void yamux_put_lazily(cuv_yamux *session, uint8_t type, uint16_t flags, uint32_t
 /// Sends up to `wanted` bytes of the spans in data frames, until the carrier is full. The first frame carries SYN if it
 /// was not sent yet. The send window must allow `wanted` bytes. Returns how many bytes were sent.
 size_t yamux_send(yamux_stream *stream, const cuv_span *spans, int spans_count, size_t wanted);
+/// Returns whether the carrier has queued so little that data may follow.
+bool yamux_has_room(const cuv_yamux *session);
 /// Writes the batch to the carrier.
 void yamux_write_batch(cuv_yamux *session);
 /// Schedules a frame for the end of this loop iteration. `what`: YAMUX_SYN_DUE, YAMUX_GRANT_DUE or YAMUX_FIN_DUE.
@@ -50,8 +52,8 @@ void yamux_take_reset(yamux_stream *stream);
 void yamux_reset(yamux_stream *stream, int error);
 /// Ends the stream without sending a frame, because the session has ended.
 void yamux_stream_lose(yamux_stream *stream);
-/// Refuses all streams whose SYN was not sent, because the peer accepts no new streams.
-void yamux_refuse_unsent(cuv_yamux *session);
+/// Refuses all streams whose SYN was not sent, with `error`, because the peer accepts no new streams.
+void yamux_refuse_unsent(cuv_yamux *session, int error);
 
 // yamux_time.c
 /// Makes sure that the session's timer fires at `at_ms` or earlier.
@@ -67,6 +69,8 @@ void yamux_take_pong(cuv_yamux *session, uint32_t opaque);
 bool yamux_check_quiet(cuv_yamux *session);
 /// Records that bytes have arrived. Runs callbacks of the user.
 void yamux_heard(cuv_yamux *session);
+/// Shows the peer that its bytes arrive, if it has got nothing from us for a while.
+void yamux_show_progress(cuv_yamux *session, size_t received);
 /// Sends a ping after our GO_AWAY. The answer shows that the peer has read the GO_AWAY.
 void yamux_confirm_go_away(cuv_yamux *session);
 /// Start the timeout of a half-closed stream, and that of a closed stream.

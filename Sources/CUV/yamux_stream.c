@@ -105,10 +105,10 @@ static bool is_untaken(const yamux_stream *stream) {
     return session->no_more_opens && !session->peer_serves_late && (stream->state & YAMUX_UNACKED);
 }
 
-void yamux_refuse_unsent(cuv_yamux *session) {
+void yamux_refuse_unsent(cuv_yamux *session, int error) {
     for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next) {
         yamux_stream *stream = CUV_CONTAINER(at, yamux_stream, all);
-        if (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) yamux_reset(stream, CUV_E_REFUSED);
+        if (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) yamux_reset(stream, error);
     }
 }
 
@@ -137,6 +137,8 @@ static int write_spans(cuv_stream *base, const cuv_span *spans, int count, bool 
     (void)more;   // the batch is sent at the end of the iteration anyway
     yamux_stream *stream = of(base);
     if (stream->state & YAMUX_GONE) return CUV_E_CLOSED;
+    if (stream->burst && stream->queue.count == 0 && cuv_loop_now_ms(base->loop) - stream->sent_ms >= YAMUX_PAUSE_MS)
+        stream->burst = 0;
     size_t total = cuv_spans_total(spans, count), now = sendable(stream, total);
     size_t sent = now ? yamux_send(stream, spans, count, now) : 0;
     if (sent == total || (stream->state & YAMUX_GONE)) return 0;

@@ -10,6 +10,9 @@ enum {
     LAST_LOOK_MS = 50,         // extra time before the session is lost, to read what has already arrived
     TIDY_MS = 30000,           // time between two tidy-ups
     QUIET_MS = 500,            // extra time for the answer to a ping before the peer counts as quiet
+    LONGEST_LAG_MS = 8000,     // extra time for the answer of a peer that has been answering late
+    PROGRESS_MS = 1000,        // a receiver writes at least this often, ...
+    PROGRESS_BYTES = 4096,     // ... once it has received this much
 };
 // An idle session on a stream of another session sends no pings: those of the other session are enough.
 static const uint64_t NEVER_MS = 1ull << 40;
@@ -28,16 +31,29 @@ static bool read_acknowledged(cuv_yamux *session) {
     return cuv_tcp_acknowledged(lowest->carrier, &session->acknowledged);
 }
 
-static void ping(cuv_yamux *session) {
+static void send_ping(cuv_yamux *session) {
     session->pinging = true;
-    session->looked_once = false;
     session->ping_id += 1;
     session->ping_sent_ns = cuv_now_ns();
+    yamux_put(session, CW_YAMUX_PING, CW_YAMUX_SYN, 0, session->ping_id);
+}
+
+static uint64_t ping_timeout(const cuv_yamux *session) { return (uint64_t)session->ping_timeout_ms + session->lag_ms; }
+
+// Sends a ping whose timeout makes the peer silent.
+static void ping(cuv_yamux *session) {
+    session->looked_once = false;
     session->asked_ms = cuv_loop_now_ms(session->loop);
     read_acknowledged(session);
-    session->ping_expires_ms = session->asked_ms + session->ping_timeout_ms;
-    yamux_put(session, CW_YAMUX_PING, CW_YAMUX_SYN, 0, session->ping_id);
+    session->ping_expires_ms = session->asked_ms + ping_timeout(session);
+    send_ping(session);
     yamux_need_timer(session, session->ping_expires_ms);
+}
+
+// Sends a ping without a timeout. The peer was just heard, or the session is new.
+static void ping_without_timeout(cuv_yamux *session) {
+    session->asked_ms = 0;
+    send_ping(session);
 }
 
 void yamux_confirm_go_away(cuv_yamux *session) {
@@ -46,12 +62,23 @@ void yamux_confirm_go_away(cuv_yamux *session) {
 }
 
 void yamux_measure(cuv_yamux *session) {
-    if (!session->pinging && cuv_now_ns() - session->ping_sent_ns >= MEASURE_NS) ping(session);
+    if (!session->pinging && cuv_now_ns() - session->ping_sent_ns >= MEASURE_NS) ping_without_timeout(session);
+}
+
+// Behind an ingress or a proxy, the sender sees no acknowledgements of our system, and its pings wait behind its data.
+// On a slow link, the next window update is many seconds away.
+void yamux_show_progress(cuv_yamux *session, size_t received) {
+    session->unanswered = (uint16_t)cuv_smaller(session->unanswered + received, PROGRESS_BYTES);
+    if (session->unanswered < PROGRESS_BYTES || session->urgent || session->over) return;
+    if ((uint32_t)cuv_loop_now_ms(session->loop) - session->wrote_ms >= PROGRESS_MS) ping_without_timeout(session);
 }
 
 static void measured(cuv_yamux *session) {
     session->pinging = false;
+    uint64_t last_ns = session->round_trip_ns;
     session->round_trip_ns = cuv_now_ns() - session->ping_sent_ns;
+    // One late answer is an outage that is over. Two in a row are a slow path.
+    session->lag_ms = (uint16_t)cuv_smaller(cuv_smaller(last_ns, session->round_trip_ns) / 1000000, LONGEST_LAG_MS);
     yamux_growth_learn(&session->growth, session->round_trip_ns);
 }
 
@@ -172,13 +199,13 @@ static void tell_carried(cuv_yamux *session, void (*tell)(cuv_yamux *)) {
 
 void yamux_heard(cuv_yamux *session) {
     session->heard_ms = cuv_loop_now_ms(session->loop);
-    if (session->probing) cuv_loop_flush(session->loop, &session->flush);
-    session->probing = false;
-    if (!session->silent) return;
-    session->silent = false;
+    bool was_silent = session->silent;
+    if (!session->probing && !was_silent) return;
+    session->probing = session->silent = false;
+    cuv_loop_flush(session->loop, &session->flush);
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, false);
-    tell_carried(session, yamux_heard);
+    if (was_silent) tell_carried(session, yamux_heard);
 }
 
 // A thin uplink can take a minute to send what is queued before the ping. The peer is alive as long as its system
@@ -202,7 +229,7 @@ static void share_silence(cuv_yamux *session) {
 static void fall_silent(cuv_yamux *session) {
     session->silent = true;
     session->probing = false;
-    yamux_refuse_unsent(session);
+    yamux_refuse_unsent(session, CUV_E_GOING_AWAY);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, true);
     tell_carried(session, share_silence);
     if (session->below) share_silence(session->below);
@@ -212,7 +239,7 @@ static void judge(cuv_yamux *session, uint64_t now) {
     if (is_sending(session)) {
         session->progress_ms = now;
         if (session->silent) yamux_heard(session);
-        session->ping_expires_ms = now + session->ping_timeout_ms;
+        session->ping_expires_ms = now + ping_timeout(session);
         return;
     }
     if (!session->looked_once) {

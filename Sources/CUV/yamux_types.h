@@ -20,6 +20,8 @@ enum {
     YAMUX_CARRIER_FULL = 64 * 1024,   // data waits in the streams' queues when the carrier has queued this much, ...
     YAMUX_CARRIER_ROOM = 16 * 1024,   // ... until it has queued no more than this
     YAMUX_CARRIER_MAX = 2 << 20,      // bytes queued for a peer that does not read; above this, the session ends
+    YAMUX_FRESH = 4096,               // a stream's first bytes go before the data of long streams, ...
+    YAMUX_PAUSE_MS = 20,              // ... also after a pause of this length
     YAMUX_LAZY_MAX = 32,              // with this many deferred frames, the batch is sent at the end of the iteration
     // Deferred frames are sent after this time at the latest. A timer before the system's next tick costs more.
     YAMUX_LAZY_MS = 20,
@@ -53,10 +55,12 @@ typedef struct yamux_stream {
     uint32_t id;
     uint32_t state;               // YAMUX_...
     uint32_t send_window;         // bytes that the peer still accepts
+    uint32_t burst;               // bytes sent since the last pause, counted up to YAMUX_FRESH
+    uint64_t sent_ms;             // when data was last sent
     yamux_window window;          // the receive window
     cuv_queue queue;              // accepted bytes that wait for the send window or for room on the carrier
     cuv_link due;                 // in session->due while a frame is scheduled
-    cuv_link turn;                // in session->ready while the stream can send, or in ->waiting before its SYN
+    cuv_link turn;                // in session->fresh or ->ready while it can send, in ->waiting before its SYN
     cuv_link deadline;            // in session->half or ->lingering, in order of `until_ms`
     cuv_link all;                 // in session->streams until the stream is freed
     uint64_t until_ms;            // when the timeout expires
@@ -67,6 +71,7 @@ struct cuv_yamux {
     cuv_stream *carrier;          // NULL after its on_closed
     cuv_yamux *below;             // the session whose stream is the carrier; NULL: the carrier is a connection
     uint32_t carried;             // number of streams that carry a session
+    uint32_t frame;               // payload of a data frame on a slow path (tcp_pace.h); 0 on a fast one
     cuv_loop *loop;
     const cuv_yamux_events *events;
     void *ctx;
@@ -82,6 +87,7 @@ struct cuv_yamux {
     bool probing;                 // new streams wait until the peer is heard
     bool silent;                  // the last ping timed out, and lost_timeout_ms has not passed yet
     bool looked_once;             // the ping timeout was extended once, to read bytes that have already arrived
+    uint16_t unanswered;          // bytes received since our last write; saturates
 
     // Sending
     cuv_hook flush;
@@ -90,9 +96,12 @@ struct cuv_yamux {
     uint32_t tail_header;   // offset in the batch of the last frame's header, while the frame can grow; else UINT32_MAX
     uint32_t tail_stream;         // id of that frame's stream
     bool urgent;                  // the batch is sent at the next flush
+    uint8_t fresh_turns;          // turns of `fresh` since the last one of `ready`
+    uint16_t lag_ms;              // how late the peer answers pings lately; extends their timeout
     uint32_t lazy_count;          // deferred frames in the batch
     cuv_link due;                 // streams with a scheduled frame
     cuv_link ready;               // streams with queued data and a send window; they take turns
+    cuv_link fresh;               // the same for streams with a burst below YAMUX_FRESH; they go first
     cuv_link waiting;             // streams that wait until others are acknowledged
 
     // Receiving
@@ -100,6 +109,7 @@ struct cuv_yamux {
     uint8_t head_count;
     uint16_t end_flags;           // FIN and RST of the current data frame; they take effect after its payload
     uint32_t payload_left;        // payload bytes of the current data frame that are still to come
+    uint32_t wrote_ms;            // when the carrier was last written to; wraps around
     yamux_stream *sink;           // the stream that gets the payload; NULL: the payload is discarded
 
     // Streams
@@ -121,13 +131,13 @@ struct cuv_yamux {
     uint64_t timer_at_ms;         // when the timer fires; 0: not armed
     uint64_t lazy_at_ms;          // when the deferred frames are sent; 0: there are none
     uint64_t heard_ms;            // when the last bytes were received
-    uint64_t asked_ms;            // when the last ping was sent
+    uint64_t asked_ms;            // when the last ping was sent; 0 if it only measures
     uint64_t ping_expires_ms;          // when the last ping times out
     uint64_t tidied_ms;           // when the last tidy-up ran
-    uint64_t ping_interval_ms;    // idle time until a ping is sent
-    uint64_t ping_timeout_ms;     // idle time after a ping until the peer counts as silent
-    uint64_t idle_interval_ms;    // like ping_interval_ms, while the session has no streams
-    uint64_t lost_timeout_ms;     // idle time until the session is lost; 0: when a ping times out
+    uint32_t ping_interval_ms;    // idle time until a ping is sent
+    uint32_t ping_timeout_ms;     // idle time after a ping until the peer counts as silent
+    uint32_t idle_interval_ms;    // like ping_interval_ms, while the session has no streams
+    uint32_t lost_timeout_ms;     // idle time until the session is lost; 0: when a ping times out
     uint64_t progress_ms;         // when the peer's system last acknowledged bytes while the peer was quiet
     uint64_t acknowledged;        // cuv_tcp_acknowledged of the carrier at the last look
     uint64_t ping_sent_ns;
@@ -135,6 +145,7 @@ struct cuv_yamux {
     uint32_t ping_id;             // id of the last ping
     uint32_t ping_answered;       // id of the last ping that was answered
     uint32_t go_away_ping;        // id of the ping that followed our GO_AWAY
+    uint32_t paced_ms;            // when `frame` was measured; wraps around
     cuv_link half;                // half-closed streams
     cuv_link lingering;           // closed streams that wait for the peer's FIN
 };

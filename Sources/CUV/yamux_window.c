@@ -12,6 +12,7 @@
 enum {
     FASTEST = 1,            // bytes per nanosecond; one core relays less
     FAR_NS = 1000000000,    // more than a satellite link takes; the peer answers late
+    BUSY_NS = 10000000,     // what busy machines add to a round trip without any queue
     SLOW = 8,               // if a quarter or half a window takes this many round trips, it is far too large
 };
 
@@ -50,7 +51,9 @@ bool yamux_window_is_half_due(const yamux_window *window) { return window->owed 
 static bool holds_the_peer_back(const yamux_window *window, const yamux_growth *growth, uint64_t now_ns) {
     uint64_t taken_ns = now_ns - window->since_ns;
     if (!yamux_window_is_half_due(window) || taken_ns / 2 >= growth->round_trip_ns) return false;
-    return taken_ns * window->size < 2 * growth->round_trip_ns * window->owed;
+    // The recent round trip includes the queue that the window itself has filled.
+    uint64_t round_trip_ns = cuv_smaller(growth->round_trip_ns, growth->shortest_ns + BUSY_NS);
+    return taken_ns * window->size < 2 * round_trip_ns * window->owed;
 }
 
 // Returns how many more bytes can be taken after `taken` bytes: in total, at most a quarter of left + taken.

@@ -17,7 +17,7 @@ public protocol TunnelSessionHandler: AnyObject {
     /// continues or is about to close. For counting only: do not call any method of the session from here.
     func sessionDidMeetFault(_ session: TunnelSession)
     /// With a `lostTimeout`: the peer did not answer a ping (true), or was heard again (false). A silent session opens
-    /// no streams; open streams continue.
+    /// no streams; open streams continue. The answer of a quiet peer (`awaitsAnswer`) is reported as false, too.
     func session(_ session: TunnelSession, isSilent: Bool)
     /// The last call, after all streams have closed. `error` is nil for a clean close.
     func sessionDidClose(_ session: TunnelSession, error: EngineError?)

@@ -388,7 +388,7 @@ static void a_quiet_session_without_an_answer_refuses_its_new_stream(void) {
     heard *a = open_one(f);
     turn_until(f->loop, is_silent, f, 5);
     turn(f->loop);
-    CHECK(a->closed == 1 && a->status == CUV_E_REFUSED && f->closed == 0);
+    CHECK(a->closed == 1 && a->status == CUV_E_GOING_AWAY && f->closed == 0);
     end(f);
 }
 

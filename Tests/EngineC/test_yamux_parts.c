@@ -129,6 +129,17 @@ static void full_queues_do_not_widen_the_window(void) {
     CHECK(w.size > 1 << 20 && w.size < 4 << 20);
 }
 
+// An upload at 20 Mbit/s across 50 ms. The buffers of an ingress make pings take 400 ms.
+static void windows_grow_by_the_shortest_round_trip(void) {
+    yamux_window w;
+    yamux_budget budget = {plenty};
+    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(400 * ms), .largest = 16 << 20};
+    growth.shortest_ns = 50 * ms;
+    yamux_window_init(&w, 0);
+    run(&w, &growth, 50, 2500, 0);
+    CHECK(w.size <= 512 << 10);
+}
+
 // 4 MB/s with a round trip of 10 ms, to a peer that answers pings after 5 s.
 static void who_answers_pings_late_has_no_larger_window_for_it(void) {
     yamux_window w;
@@ -213,6 +224,7 @@ int main(void) {
     those_that_stand_still_leave_room_for_others();
     sessions_share_what_the_process_has();
     full_queues_do_not_widen_the_window();
+    windows_grow_by_the_shortest_round_trip();
     who_answers_pings_late_has_no_larger_window_for_it();
     a_slow_reader_gives_back_what_its_window_grew_by();
     a_reader_that_goes_on_after_a_stop_gets_all();

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT
 // A yamux session (hashicorp yamux spec, version 0) on a carrier stream, and the streams of the session. The session
 // collects the frames of a loop iteration in a batch and writes it to the carrier at once, as one WebSocket message.
-// Data frames carry at most 64 KiB and the streams take turns, so no stream starves another. One slow stream never
-// stops the session. Loop thread only.
+// Data frames carry at most 64 KiB, on a slow path a few milliseconds of data. The streams take turns, short ones
+// first, so no stream starves another. One slow stream never stops the session. Loop thread only.
 #ifndef CUV_YAMUX_H
 #define CUV_YAMUX_H
 
@@ -31,7 +31,8 @@ typedef struct cuv_yamux_events {
     /// be NULL.
     void (*on_fault)(void *ctx, cuv_yamux *session);
     /// Called only with a lost_timeout_ms. `silent` is true when the peer did not answer a ping: the session accepts no
-    /// new streams, and the open ones continue. It is false when the peer was heard again. May be NULL.
+    /// new streams, and the open ones continue. It is false when the peer was heard again, and when a quiet peer has
+    /// answered (cuv_yamux_awaits_answer). May be NULL.
     void (*on_silence)(void *ctx, cuv_yamux *session, bool silent);
 } cuv_yamux_events;
 
@@ -51,13 +52,14 @@ typedef struct cuv_yamux_config {
     /// Milliseconds without a byte from the peer until the session sends a ping. 0: 2,400 for a server, so that it
     /// usually sends the pings, and 2,800 for a client.
     uint64_t ping_interval_ms;
-    /// Milliseconds without a byte from the peer after a ping until the session is lost. 0: 2,000.
+    /// Milliseconds without a byte from the peer after a ping until the session is lost. 0: 2,000. The round trip of a
+    /// peer that keeps answering late is added, up to 8,000.
     uint64_t ping_timeout_ms;
     /// Like ping_interval_ms, while the session has no streams. 0: the same as ping_interval_ms.
     uint64_t idle_ping_interval_ms;
     /// Milliseconds without a byte from the peer until the session is lost, if that is later than a ping's timeout.
     /// The session then survives a network failure. If the peer was quiet, the session sends a ping before it opens a
-    /// stream: new streams wait for the answer, or end with CUV_E_REFUSED.
+    /// stream: new streams wait for the answer, or end unsent with CUV_E_GOING_AWAY.
     /// 0: the session is lost when a ping times out.
     uint64_t lost_timeout_ms;
     /// The peer still serves streams that we open before we read its GO_AWAY (this implementation does). If false, and
@@ -104,9 +106,9 @@ void cuv_yamux_close(cuv_yamux *session);
 /// Closes the session immediately and resets the carrier. Loop thread only.
 void cuv_yamux_abort(cuv_yamux *session);
 
-/// Asks a peer that was quiet whether it is still there. Returns whether its answer is still due: call it again until
-/// it returns false. Without an answer, on_silence follows. Only for sessions with a lost_timeout_ms; the others notice
-/// a lost peer by themselves. Loop thread only.
+/// Asks a peer that was quiet whether it is still there. Returns whether its answer is still due; on_silence
+/// then follows with the result, unless the session ends. Only for sessions with a lost_timeout_ms; the others notice a
+/// lost peer by themselves. Loop thread only.
 bool cuv_yamux_awaits_answer(cuv_yamux *session);
 
 /// Returns the number of streams that were not freed yet. Loop thread only.

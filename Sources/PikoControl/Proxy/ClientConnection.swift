@@ -213,6 +213,8 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         if connection === upstream.connection {
             upstream.connection = nil
             if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }
+            // The tunnel became silent before the stream was sent.
+            if error == .goingAway, upstream.tunnel != nil { return handle(.upstreamDeclined(.noUpstreams)) }
             if error == .refused, upstream.tunnel != nil {
                 proxy.phases.serviceDidFail(self)
                 request.attempts.reachedAgent = true

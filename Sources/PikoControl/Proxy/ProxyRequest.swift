@@ -118,8 +118,12 @@ struct Attempts: Sendable {
     /// node.
     var usedSession = false
 
-    /// The service may be back, so every tunnel is worth another try.
-    mutating func forgetRefusals() { (tunnels, moves, reachedAgent, metRestart) = ([], 0, false, false) }
+    /// The agent or the service may be back, so every node and tunnel is worth another try.
+    /// - Parameter silent: the tunnel that still has the request.
+    mutating func endWait(keeping silent: TunnelID?) {
+        (nodes, tunnels, moves) = ([], silent.map { [$0] } ?? [], 0)
+        if wait?.reason == .service { (reachedAgent, metRestart) = (false, false) }
+    }
 }
 
 /// A request as it is sent, for as long as it may be sent again.

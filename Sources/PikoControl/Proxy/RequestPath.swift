@@ -227,6 +227,9 @@ extension ClientConnection {
         case .later(let wait):
             isSelecting = true
             request.attempts.wait = wait
+        case .probing(let tunnel):
+            isSelecting = true
+            request.attempts.selected = tunnel
         case .elsewhere(let tunnel): leave(for: tunnel)
         case .none(let error): handle(.refused(error))
         }
@@ -253,8 +256,8 @@ extension ClientConnection {
 
     func selectAgain() {
         isSelecting = false
-        request.attempts.nodes = []
-        if request.attempts.wait?.reason == .service { request.attempts.forgetRefusals() }
+        // After a probe, the request only continues with the tunnel that it had selected.
+        if request.attempts.selected == nil { request.attempts.endWait(keeping: silent?.leg.tunnel) }
         selectUpstream()
     }
 

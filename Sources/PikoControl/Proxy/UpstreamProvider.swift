@@ -135,6 +135,8 @@ enum UpstreamAnswer {
     case elsewhere(TunnelID)
     /// An agent or a service may be back soon: the receiver is told to select again, unless it cancels first.
     case later(UpstreamWait)
+    /// The tunnel was quiet and got a ping. Like `later`; the caller asks again with this tunnel as `selected`.
+    case probing(TunnelID)
     case none(ProxyError)
 }
 
@@ -150,7 +152,7 @@ struct UpstreamWait: Sendable {
 protocol UpstreamReceiver: AnyObject {
     func upstreamDidOpen(_ upstream: OpenedUpstream)
     func upstreamDidFail(_ error: ProxyError)
-    /// Ends `later`.
+    /// Ends `later` and `probing`.
     func selectAgain()
     /// The address of the client, as far as it is known.
     var sender: NumericAddress? { get }
@@ -160,7 +162,7 @@ protocol UpstreamReceiver: AnyObject {
 protocol UpstreamProvider: AnyObject {
     /// Returns the upstream immediately or passes it to `receiver` later, never both.
     func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer
-    /// After `later`.
+    /// After `later` or `probing`.
     func cancel(_ receiver: any UpstreamReceiver)
 }
 

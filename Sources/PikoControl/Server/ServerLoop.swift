@@ -332,7 +332,10 @@ final class ServerLoop: EndingLoop {
             tunnel.condition.expectRestart(within: $0.wait(timeout: upstreams.queueTimeout), on: loop)
         }
         node.agents.noteBack(ListenerName(endpoint: tunnel.endpoint))
-        tunnel.onSilence = { [unowned self, id = tunnel.id] in proxy.isSilent(id) }
+        tunnel.onSilence = { [unowned self, id = tunnel.id] isSilent in
+            if isSilent { proxy.isSilent(id) }
+            upstreams.probeDidEnd(of: id)
+        }
         if let bearer = tunnel.agent.bearer {
             remember(tunnel, isOpen: true)
             node.audit.note("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.client.text)
@@ -369,6 +372,7 @@ final class ServerLoop: EndingLoop {
     func didClose(_ tunnel: ServerTunnel, _ error: EngineError?) {
         node.refusals.agentFaults.count(endedBy: error)
         tunnels[tunnel.id.session] = nil
+        upstreams.probeDidEnd(of: tunnel.id)
         // An agent of a node that leaves moves to another one.
         if tunnel.agent.bearer != nil, !isDraining || node.otherNodes.isEmpty { remember(tunnel, isOpen: false) }
         // Unless the agent closed the tunnel itself, it may only have lost its network.

@@ -91,8 +91,8 @@ final class ServerTunnel: TunnelSessionHandler {
     let expiry: Double
     private var expiryWatch: TokenExpiry?
     private var successor = Successor.none
-    /// Called when nothing is heard from the agent any more.
-    var onSilence: () -> Void = {}
+    /// Called with the result of a ping that requests may wait for: true if the agent is silent.
+    var onSilence: (Bool) -> Void = { _ in }
     private let onClosed: (ServerTunnel, EngineError?) -> Void
     private(set) var session: TunnelSession?
 
@@ -203,10 +203,11 @@ final class ServerTunnel: TunnelSessionHandler {
 
     /// Removes a silent tunnel from selection until the agent is heard again.
     func session(_ session: TunnelSession, isSilent: Bool) {
+        defer { onSilence(isSilent) }
+        guard isSilent != self.isSilent else { return }
         log.peer(.info, isSilent ? "upstream silent" : "upstream heard again") { $0.add("endpoint_id", endpoint) }
         self.isSilent = isSilent
         if isSilent { resumables.abortAll() }
-        defer { if isSilent { onSilence() } }
         guard stage != .retired else { return }
         if isSilent { registry.retire(id) } else { open() }
     }

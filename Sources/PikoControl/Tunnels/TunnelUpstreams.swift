@@ -19,6 +19,7 @@ final class TunnelUpstreams: UpstreamProvider {
     private(set) var queueTimeout: UInt64 = 0
     /// A fast generator: a system call per selection would cost as much as the selection.
     private var random = GossipRandom(seed: .random(in: 0 ... .max))
+    private var probed = ProbedTunnels()
 
     init(server: ServerLoop) {
         self.server = server
@@ -41,6 +42,7 @@ final class TunnelUpstreams: UpstreamProvider {
 
     func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
         let answer = find(request, for: receiver)
+        if case .probing(let tunnel) = answer { probed.add(receiver, to: tunnel) }
         guard case .none(let error) = answer, let reason = reasonToWait(request, after: error) else { return answer }
         let wait = UpstreamWait(reason: reason, end: request.attempts.wait?.end ?? server.loop.now &+ queueTimeout)
         if waitsHere(request), awaited.add(receiver, for: request, wait) { return .later(wait) }
@@ -67,7 +69,14 @@ final class TunnelUpstreams: UpstreamProvider {
             && node.cluster.remoteListeners(endpoint, excluding: unfit) < node.cluster.remoteListeners(endpoint)
     }
 
-    func cancel(_ receiver: any UpstreamReceiver) { awaited.cancel(receiver) }
+    func cancel(_ receiver: any UpstreamReceiver) {
+        if !probed.remove(receiver) { awaited.cancel(receiver) }
+    }
+
+    /// The tunnel has answered its ping, has become silent, or has closed.
+    func probeDidEnd(of tunnel: TunnelID) {
+        for receiver in probed.receivers(of: tunnel) where probed.remove(receiver) { receiver.selectAgain() }
+    }
 
     private func find(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
         if let holder = request.tcp?.holder, !request.localOnly, isGone(holder) { return .none(.agentGone) }
@@ -98,10 +107,9 @@ final class TunnelUpstreams: UpstreamProvider {
             selected = nil
             guard let choice else { break }
             if choice.loop != loop { return .elsewhere(choice) }
-            switch open(choice, for: request) {
-            case .success(let opened): return .opened(opened)
-            case .failure(let error): failure = error
-            }
+            let answer = open(choice, for: request)
+            guard case .none(let error) = answer else { return answer }
+            failure = error
             // Such tunnels come last, so no better one is left.
             if failure == .restarting { break }
             tried.append(choice)
@@ -116,10 +124,7 @@ final class TunnelUpstreams: UpstreamProvider {
         }
         guard id.loop == loop else { return .elsewhere(id) }
         guard server.tunnels[id.session]?.resumes == holder else { return .none(.unreachable) }
-        switch open(id, for: request) {
-        case .success(let opened): return .opened(opened)
-        case .failure(let error): return .none(error)
-        }
+        return open(id, for: request)
     }
 
     /// Whether the agent that holds a TCP connection has ended for good.
@@ -157,24 +162,25 @@ final class TunnelUpstreams: UpstreamProvider {
     }
 
     /// Opens a stream of a certain tunnel on this loop.
-    private func open(_ id: TunnelID, for request: UpstreamRequest) -> Result<OpenedUpstream, ProxyError> {
-        guard let tunnel = server.tunnels[id.session] else { return .failure(.noUpstreams) }
+    private func open(_ id: TunnelID, for request: UpstreamRequest) -> UpstreamAnswer {
+        guard let tunnel = server.tunnels[id.session], !tunnel.isSilent else { return .none(.noUpstreams) }
         if let allowed = tunnel.permit.allowed, !request.isPreflight, !allowed.admit(request.grant) {
-            return .failure(.refusedByPolicy)
+            return .none(.refusedByPolicy)
         }
         // A rule can change after the agent has connected.
-        if tunnel.service.speaks == .network, request.grant == nil { return .failure(.anonymous) }
-        if tunnel.condition.isDisabled { return .failure(.disabled) }
-        if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .failure(.restarting) }
-        if request.attempts.wait?.reason == .agent, !node.agents.isBack(tunnel) { return .failure(.noUpstreams) }
+        if tunnel.service.speaks == .network, request.grant == nil { return .none(.anonymous) }
+        if tunnel.condition.isDisabled { return .none(.disabled) }
+        if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .none(.restarting) }
+        if request.attempts.wait?.reason == .agent, !node.agents.isBack(tunnel) { return .none(.noUpstreams) }
+        if tunnel.awaitsAnswer { return .probing(id) }
         do throws(EngineError) {
             let stream = try tunnel.open(for: request.tcp, header: request.sessionHeader, handler: request.handler)
             node.upstreamRequests.add(1, ordering: .relaxed)
-            return .success(OpenedUpstream(stream, of: tunnel))
+            return .opened(OpenedUpstream(stream, of: tunnel))
         } catch {
-            guard error == .limit else { return .failure(.unreachable) }
+            guard error == .limit else { return .none(error == .goingAway ? .noUpstreams : .unreachable) }
             node.refusals.streams.add()
-            return .failure(.overloaded)
+            return .none(.overloaded)
         }
     }
 

@@ -437,6 +437,7 @@ final class UpstreamHandshake: ConnectionHandler {
         var settings = server.node.tunnelSettings
         settings.peerServesLate = isOurs
         if isOurs { settings.wait(for: head.fields.value(named: "x-piko-lost-timeout")) }
+        if !isOurs { settings.lostTimeout = TunnelSettings.originalLostTimeout }
         var carrier = connection
         do throws(EngineError) {
             if shared == nil { carrier = try connection.upgradeToWebSocket(client: false, halfClose: false) }
@@ -583,6 +584,8 @@ final class UpstreamHandshake: ConnectionHandler {
 extension TunnelSettings {
     /// Maximum milliseconds for which an agent can keep a dead tunnel.
     private static let longestLostTimeout: UInt64 = 600_000
+    /// Milliseconds for agents of Piko 0.9. Its own server waits 10 s for the answer to a ping.
+    fileprivate static let originalLostTimeout: UInt64 = 15_000
 
     /// Waits for a silent agent as long as the agent waits for this node. Piko 0.9 agents do not announce that timeout.
     fileprivate mutating func wait(for value: UnsafeRawBufferPointer?) {

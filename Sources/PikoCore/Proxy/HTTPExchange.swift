@@ -162,8 +162,8 @@ extension HTTPExchange {
     }
 
     private mutating func lost(_ error: ProxyError) -> Directives {
-        // A node that only reports a restart has tried nothing. The queue timeout limits these rounds.
-        if error == .restarting { attempts -= 1 }
+        // Nothing was sent to an agent. The number of nodes and the queue timeout limit these rounds.
+        if error == .restarting || error == .noUpstreams { attempts -= 1 }
         guard canSendAgain(after: error) else { return fail(refusal?.retry == .idempotent ? .lost : error) }
         // Once a service may have seen the request, the error has to say so, whatever happens on later attempts.
         if refusal?.retry != .idempotent { refusal = error }

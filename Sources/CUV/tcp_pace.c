@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: MIT
+// Implements tcp_pace.h. Loop thread only.
+#include "tcp_pace.h"
+
+#include <uv.h>
+
+#include "tcp.h"
+
+enum {
+    NEARBY_US = 1000,
+    FRAME_MS = 3,
+    // The loop wakes when half of this is left. With less, a busy machine refills too late and loses throughput.
+    UNSENT_MS = 10,
+    LARGEST_FRAME = 64 * 1024,
+    SMALLEST_SEGMENT = 536,
+    HEADERS = 20,          // of a yamux frame and of its WebSocket message
+    RECORD = 16 * 1024,    // payload of a TLS record, ...
+    RECORD_HEADERS = 22,   // ... and its overhead
+};
+
+cuv_pace cuv_pace_for(cuv_path path) {
+    uint64_t frame = path.rate * FRAME_MS / 1000;
+    if (!path.rate || path.shortest_us < NEARBY_US || frame >= LARGEST_FRAME) return (cuv_pace){0};
+    // The congestion window counts packets, so a frame fills whole ones.
+    uint64_t segment = path.segment > SMALLEST_SEGMENT ? cuv_smaller(path.segment, LARGEST_FRAME) : SMALLEST_SEGMENT;
+    uint64_t wire = (frame > segment ? frame / segment : 1) * segment;
+    uint64_t unsent = path.rate * UNSENT_MS / 1000;
+    return (cuv_pace){
+        .frame = (uint32_t)(wire - HEADERS - RECORD_HEADERS * (wire / RECORD + 1)),
+        .unsent = (uint32_t)cuv_smaller(unsent > segment ? unsent : segment, CUV_TCP_UNSENT)};
+}
+
+// A window update releases much data at once. Cubic would send it as one burst, overflow the queue of the slowest link,
+// and stay slow for many seconds. Any maximum rate makes Linux spread the packets over the round trip.
+static void spread_packets(int fd) {
+#ifdef SO_MAX_PACING_RATE
+    setsockopt(fd, SOL_SOCKET, SO_MAX_PACING_RATE, &(uint32_t){UINT32_MAX - 1}, sizeof(uint32_t));
+#else
+    (void)fd;
+#endif
+}
+
+uint32_t cuv_tcp_pace(cuv_stream *stream) {
+    stream = cuv_stream_bottom(stream);
+    if (stream->ops != &cuv_tcp_ops || (stream->flags & CUV_S_CLOSING)) return 0;
+    cuv_tcp *tcp = cuv_tcp_of(stream);
+    cuv_pace pace = cuv_pace_for(cuv_tcp_fd_path(cuv_tcp_fd(tcp)));
+    if (pace.frame || tcp->is_paced) cuv_tcp_bound_unsent(stream, pace.frame ? (int)pace.unsent : CUV_TCP_UNSENT);
+    if (pace.frame && !tcp->is_paced) spread_packets(cuv_tcp_fd(tcp));
+    tcp->is_paced = pace.frame > 0;
+    return pace.frame;
+}

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: MIT
+// Sizes the send queues of a connection that many streams share in time, not in bytes: 128 KiB are no delay on
+// loopback, but half a second at 2 Mbit/s. Linux only; elsewhere nothing changes. Loop thread only.
+#ifndef CUV_TCP_PACE_H
+#define CUV_TCP_PACE_H
+
+#include "cuv_stream.h"
+
+/// What the system has measured of a connection's path.
+typedef struct cuv_path {
+    uint64_t rate;          ///< bytes a second that the congestion window allows; 0: unknown
+    uint32_t segment;       ///< payload of a full packet
+    uint32_t shortest_us;   ///< shortest round trip
+} cuv_path;
+
+/// Queue sizes for a path. Both are 0 if it is so near or so fast that the default sizes cause no delay.
+typedef struct cuv_pace {
+    uint32_t frame;    ///< payload of one write
+    uint32_t unsent;   ///< unsent bytes that the system keeps
+} cuv_pace;
+
+/// Returns the queue sizes for a path. Pure.
+cuv_pace cuv_pace_for(cuv_path path);
+
+/// Measures the path of the TCP connection below `stream`, and adjusts its limit for unsent bytes. Returns the payload
+/// for one write, or 0 for no limit.
+uint32_t cuv_tcp_pace(cuv_stream *stream);
+
+/// Implemented in tcp_acknowledged.c.
+cuv_path cuv_tcp_fd_path(int fd);
+
+#endif

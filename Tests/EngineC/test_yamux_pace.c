@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: MIT
+// A session on a slow path: queue sizes, the order of short and long streams, and signs of life.
+#include "tcp_pace.h"
+#include "yamux_fixture.h"
+
+static const uint8_t zeroes[FIRST];
+
+static void queues_hold_milliseconds(void) {
+    for (uint64_t rate = 16000; rate < 20000000; rate *= 2) {
+        cuv_pace pace = cuv_pace_for((cuv_path){.rate = rate, .segment = 1448, .shortest_us = 50000});
+        CHECK(pace.frame > 1400 && (pace.frame < 1448 || pace.frame * 1000 / rate <= 4));
+        CHECK(pace.unsent >= 1448 && (pace.unsent == 1448 || pace.unsent * 1000 / rate <= 16));
+    }
+    CHECK_EQUAL(cuv_pace_for((cuv_path){.rate = 250000, .segment = 1448, .shortest_us = 200}).frame, 0);
+    CHECK_EQUAL(cuv_pace_for((cuv_path){.rate = 125000000, .segment = 1448, .shortest_us = 50000}).frame, 0);
+    CHECK_EQUAL(cuv_pace_for((cuv_path){0}).frame, 0);
+}
+
+static void put(heard *h, size_t count) { CHECK_EQUAL(cuv_stream_write(h->stream, zeroes, count, false), 0); }
+
+// Opens a stream that fills the carrier, and has more data in its queue.
+static heard *download(fixture *f) {
+    heard *h = open_one(f);
+    f->t->blocked = true;
+    put(h, YAMUX_CARRIER_FULL);
+    put(h, FIRST / 2);
+    turn(f->loop);
+    tap_forget(f->t);
+    return h;
+}
+
+// Returns how many data frames of other streams leave before the first one of `h`.
+static int frames_before(fixture *f, const heard *h) {
+    tap_unblock(f->t);
+    turn(f->loop);
+    cw_yamux_header frame;
+    size_t at = 0;
+    for (int count = 0; next_frame(f, &at, &frame); count += frame.type == DATA)
+        if (frame.type == DATA && frame.stream == cuv_yamux_stream_id(h->stream)) return count;
+    return -1;
+}
+
+static void a_new_stream_goes_before_a_download(void) {
+    fixture *f = begin(true);
+    download(f);
+    heard *query = open_one(f);
+    put(query, 100);
+    CHECK_EQUAL(frames_before(f, query), 0);
+    end(f);
+}
+
+static void a_stream_is_short_again_after_a_pause(void) {
+    fixture *f = begin(true);
+    heard *session = open_one(f);
+    put(session, 2 * YAMUX_FRESH);
+    download(f);
+    ((yamux_stream *)session->stream)->sent_ms -= YAMUX_PAUSE_MS;
+    put(session, 100);
+    CHECK_EQUAL(frames_before(f, session), 0);
+    end(f);
+}
+
+static void short_streams_do_not_starve_a_download(void) {
+    fixture *f = begin(true);
+    heard *bulk = download(f);
+    for (int i = 0; i < 20; i++) put(open_one(f), 100);
+    CHECK_EQUAL(frames_before(f, bulk), 8);
+    end(f);
+}
+
+static void a_slow_receiver_shows_that_it_is_alive(void) {
+    fixture *f = begin(true);
+    feed(f, WINDOW, SYN, 2, 0);
+    turn(f->loop);
+    tap_forget(f->t);
+    f->session->wrote_ms -= 1000;
+    size_t at = 0;
+    feed_zeroes(f, 2, 100);
+    expect_nothing(f, &at);
+    feed_zeroes(f, 2, 8000);
+    turn(f->loop);
+    expect(f, &at, PING, SYN, 0, 1);
+    end(f);
+}
+
+static void answer_after(fixture *f, uint64_t milliseconds) {
+    f->session->ping_sent_ns = 0;
+    yamux_measure(f->session);
+    f->session->ping_sent_ns -= milliseconds * 1000000;
+    feed(f, PING, ACK, 0, f->session->ping_id);
+}
+
+// Returns the timeout of the next ping.
+static uint64_t ping_timeout(fixture *f) {
+    f->session->heard_ms = cuv_loop_now_ms(f->loop) - 20000;
+    f->session->asked_ms = 0;
+    CHECK(cuv_yamux_awaits_answer(f->session));
+    uint64_t timeout = f->session->ping_expires_ms - f->session->asked_ms;
+    feed(f, PING, ACK, 0, f->session->ping_id);
+    return timeout;
+}
+
+static void a_peer_that_keeps_answering_late_gets_more_time(void) {
+    fixture *f = begin_with((cuv_yamux_config){.lost_timeout_ms = 60000});
+    answer_after(f, 2500);
+    CHECK_EQUAL(ping_timeout(f), 2000);
+    answer_after(f, 2500);
+    answer_after(f, 2500);
+    CHECK(ping_timeout(f) >= 4500);
+    end(f);
+}
+
+int main(void) {
+    queues_hold_milliseconds();
+    a_new_stream_goes_before_a_download();
+    a_stream_is_short_again_after_a_pause();
+    short_streams_do_not_starve_a_download();
+    a_slow_receiver_shows_that_it_is_alive();
+    a_peer_that_keeps_answering_late_gets_more_time();
+    return 0;
+}
