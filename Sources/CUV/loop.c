@@ -268,6 +268,27 @@ int cuv_loop_post(cuv_loop *loop, void (*fn)(void *ctx), void *ctx) {
 void cuv_loop_soon(cuv_loop *loop, cuv_hook *hook) { cuv_list_add(&loop->soon, &hook->link); }
 void cuv_loop_flush(cuv_loop *loop, cuv_hook *hook) { cuv_list_add(&loop->flush, &hook->link); }
 
+typedef struct deferred {
+    cuv_hook hook;
+    cuv_loop *loop;
+    void (*fn)(void *ctx);
+    void *ctx;
+} deferred;
+
+static void run_deferred(cuv_hook *hook) {
+    deferred *call = CUV_CONTAINER(hook, deferred, hook);
+    call->fn(call->ctx);
+    cuv_object_give(call->loop, call, sizeof *call);
+}
+
+bool cuv_loop_defer(cuv_loop *loop, void (*fn)(void *ctx), void *ctx) {
+    deferred *call = cuv_object_take(loop, sizeof *call);
+    if (!call) return false;
+    *call = (deferred){.hook.run = run_deferred, .loop = loop, .fn = fn, .ctx = ctx};
+    cuv_loop_flush(loop, &call->hook);
+    return true;
+}
+
 void cuv_loop_in_turn(cuv_loop *loop, cuv_hook *hook, bool begun) {
     cuv_list_add(begun ? &loop->begun_turns : &loop->turns, &hook->link);
 }

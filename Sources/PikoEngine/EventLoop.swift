@@ -41,6 +41,15 @@ public final class EventLoop: @unchecked Sendable {
         return status == 0
     }
 
+    /// Runs `body` at the end of this loop iteration, before the loop blocks. Loop thread only.
+    public func atEndOfIteration(_ body: @escaping () -> Void) {
+        let letter = Unmanaged.passRetained(Letter(body))
+        if cuv_loop_defer(raw, { Unmanaged<Letter>.fromOpaque($0!).takeRetainedValue().body() }, letter.toOpaque()) {
+            return
+        }
+        letter.takeRetainedValue().body()
+    }
+
     /// Runs `body` when the loop was asked to stop and only timers are left on it. Loop thread only.
     func atEnd(_ body: @escaping () -> Void) {
         cuv_loop_at_end(

@@ -59,6 +59,10 @@ void cuv_loop_stop(cuv_loop *loop);
 /// more, so `fn` frees these and with them the timers. Loop thread only.
 void cuv_loop_at_end(cuv_loop *loop, void (*fn)(void *ctx), void *ctx);
 
+/// Runs `fn(ctx)` at the end of this loop iteration, before the loop blocks. Returns false when out of memory. Loop
+/// thread only.
+bool cuv_loop_defer(cuv_loop *loop, void (*fn)(void *ctx), void *ctx);
+
 /// Waits until the loop's thread ends. Writes the final counters to `last` (may be NULL). Until cuv_loop_free, other
 /// threads can still call cuv_loop_post, which refuses. Any thread except the loop's own.
 void cuv_loop_wait(cuv_loop *loop, cuv_counts *last);

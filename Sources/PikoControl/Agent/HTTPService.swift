@@ -69,7 +69,7 @@ final class HTTPService: AgentService {
         pool.onUnreached = { [unowned owner, endpoint = configuration.endpointID] in
             owner.faults.countService(of: endpoint)
         }
-        let accessLog = AccessLog(log: log, configuration: configuration.accessLog)
+        let accessLog = AccessLog(log: log, configuration: configuration.accessLog, on: owner.loop)
         accessLog.showsEndpoint = !log.isForPeople || owner.configuration.listeners.count > 1
         let phases = AgentPhases(behind: url.path)
         (phases.sessions, phases.audit) = (sessions, audit)

@@ -5,6 +5,7 @@
 
 import PikoClient
 import PikoCore
+import PikoEngine
 
 /// The parts of a request head that a line shows. The bytes are borrowed for the duration of the call.
 struct AccessRequest {
@@ -53,6 +54,7 @@ final class AccessLog {
     /// Whether lines name the endpoint. People do not need it if there is only one.
     var showsEndpoint = true
     private let log: Log
+    private let loop: EventLoop?
     private var level: LogLevel
     private var isDisabled: Bool
     private var requestFilter: HeaderFilter
@@ -78,7 +80,9 @@ final class AccessLog {
     private static let redacted: StaticString = "[redacted]"
 
     /// `log` is the proxy's log; access lines use its subsystem with the suffix ".access".
-    init(log: Log, configuration: AccessLogConfiguration) {
+    /// - Parameter loop: writes the lines of each iteration together; nil: each line is written at once.
+    init(log: Log, configuration: AccessLogConfiguration, on loop: EventLoop? = nil) {
+        self.loop = loop
         precondition(log.subsystem.utf8.count <= 64, "a subsystem's name is at most 64 bytes")
         self.log = log.named(log.subsystem + ".access")
         level = configuration.level
@@ -166,7 +170,7 @@ final class AccessLog {
             }
             let start = Self.prefixRoom - prefix.count
             scratch.baseAddress!.advanced(by: start).copyMemory(from: memory.baseAddress!, byteCount: prefix.count)
-            log.sink.write(UnsafeRawBufferPointer(rebasing: scratch[start..<line.count]), isRequest: true)
+            log.sink.write(request: UnsafeRawBufferPointer(rebasing: scratch[start..<line.count]), on: loop)
         }
     }
 
@@ -207,7 +211,7 @@ final class AccessLog {
         let fields = self.fields
         let name = fields[first].name
         guard line.beginList(fieldName: name) else { return }
-        for index in first..<end where fields[index].name.equalsName(name) {
+        for index in first..<end where index == first || fields[index].name.equalsName(name) {
             fields[index].isDone = true
             line.element(bytes: fields[index].isRedacted ? Self.bytes(of: Self.redacted) : fields[index].value)
         }

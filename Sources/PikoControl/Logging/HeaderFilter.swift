@@ -48,6 +48,9 @@ struct HeaderFilter: Sendable {
     /// The part of a value that is shown: a URL ends before its query or fragment, which can contain secrets. nil if
     /// nothing is shown, because a URL contains a user or password.
     static func shown(_ value: UnsafeRawBufferPointer, isURL: Bool) -> UnsafeRawBufferPointer? {
+        // Few values have a query, a fragment or a user.
+        guard value.contains(where: { $0 == UInt8(ascii: "?") || $0 == UInt8(ascii: "#") || $0 == UInt8(ascii: "@") })
+        else { return value }
         var isURL = isURL || value.first == UInt8(ascii: "/")
         var rest = value[...]
         while let start = authority(in: rest) {
@@ -104,25 +107,35 @@ private func isOfPiko(_ name: UnsafeRawBufferPointer) -> Bool {
 
 /// A small set of field names with a fast lookup: the length alone excludes most other names.
 private struct NameSet: Sendable {
-    private let names: [[UInt8]]
-    /// Bit n is set if the set contains a name of n bytes; bit 63 stands for all longer names.
-    private let lengths: UInt64
+    /// The names in lower case, ordered by their length.
+    private let bytes: [UInt8]
+    /// Where the names of each length begin, and where the longest ones end.
+    private let starts: [Int]
 
     init(_ names: [String]) {
-        self.names = names.map { Array($0.lowercased().utf8) }
-        lengths = self.names.reduce(0) { $0 | Self.bit($1.count) }
+        let names = names.map { Array($0.lowercased().utf8) }.sorted { $0.count < $1.count }
+        bytes = Array(names.joined())
+        starts = names.last.map { longest in
+            (0...longest.count + 1).map { length in names.reduce(0) { $0 + ($1.count < length ? $1.count : 0) } }
+        } ?? []
     }
 
-    var isEmpty: Bool { lengths == 0 }
+    var isEmpty: Bool { starts.isEmpty }
 
     func contains(_ name: UnsafeRawBufferPointer) -> Bool {
-        guard lengths & Self.bit(name.count) != 0 else { return false }
-        return names.contains { $0.count == name.count && zip($0, name).allSatisfy { $0 == Self.lower($1) } }
+        let count = name.count
+        guard count + 1 < starts.count else { return false }
+        var start = starts[count]
+        while start < starts[count + 1] {
+            var same = 0
+            while same < count, bytes[start &+ same] == Self.lower(name[same]) { same &+= 1 }
+            if same == count { return true }
+            start &+= count
+        }
+        return false
     }
 
-    private static func bit(_ length: Int) -> UInt64 { 1 << UInt64(min(length, 63)) }
-
-    static func lower(_ byte: UInt8) -> UInt8 { byte >= 0x41 && byte <= 0x5A ? byte | 0x20 : byte }
+    static func lower(_ byte: UInt8) -> UInt8 { byte &- 0x41 < 26 ? byte | 0x20 : byte }
 }
 
 extension UnsafeRawBufferPointer {

@@ -16,6 +16,9 @@ struct LogDescriptor: Sendable {
         mayBlock = fstat(number, &about) != 0 || about.st_mode & S_IFMT != S_IFREG
     }
 
+    /// Maximum bytes of one write.
+    var writeLimit: Int { mayBlock ? LogSink.lineLimit : 8 * LogSink.lineLimit }
+
     var isTerminal: Bool { isatty(number) == 1 }
 
     /// Whether the descriptor is a terminal with colours and the user wants them (no-color.org).
@@ -25,8 +28,8 @@ struct LogDescriptor: Sendable {
         return isTerminal && !refusal && !isDumb
     }
 
-    /// Writes a line of at most 4096 bytes. Returns false if the reader is too slow or has closed the pipe. A writable
-    /// pipe accepts up to 4096 bytes at once (POSIX PIPE_BUF), so the write cannot block.
+    /// Writes lines of at most `writeLimit` bytes. Returns false if the reader is too slow or has closed the pipe. A
+    /// writable pipe accepts up to 4096 bytes at once (POSIX PIPE_BUF), so the write cannot block.
     func write(_ line: UnsafeRawBufferPointer) -> Bool {
         if mayBlock, !isWritable() { return false }
         var rest = line[...]

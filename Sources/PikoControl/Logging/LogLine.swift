@@ -144,14 +144,17 @@ public struct LogLine {
     /// replaced by "?".
     private mutating func canonical(_ name: UnsafeRawBufferPointer) {
         let target = memory.baseAddress! + count
-        var upper = true
+        var previous = UInt8(ascii: "-")
         for index in 0..<name.count {
             let byte = name[index]
-            let isLetter = byte | 0x20 >= 0x61 && byte | 0x20 <= 0x7A
-            let isHarmless = byte > 0x20 && byte < 0x7F && byte != 0x22 && byte != 0x5C
-            let shown = isLetter ? (upper ? byte & 0xDF : byte | 0x20) : (isHarmless ? byte : UInt8(ascii: "?"))
+            var shown = byte
+            if (byte | 0x20) &- 0x61 < 26 {
+                shown = previous == UInt8(ascii: "-") ? byte & 0xDF : byte | 0x20
+            } else if byte == 0x20 || !Self.isPlain(byte) {
+                shown = UInt8(ascii: "?")
+            }
             target.storeBytes(of: shown, toByteOffset: index, as: UInt8.self)
-            upper = byte == UInt8(ascii: "-")
+            previous = byte
         }
         count += name.count
     }
@@ -173,16 +176,19 @@ public struct LogLine {
 
     /// Writes a decimal number with at least `width` digits.
     mutating func digits(_ value: UInt64, width: Int = 1) {
-        var divisor: UInt64 = 1
-        var digits = 1
-        while digits < width || value / divisor >= 10 {
-            divisor *= 10
-            digits += 1
+        var length = 1
+        var rest = value / 10
+        while rest > 0 || length < width {
+            rest /= 10
+            length &+= 1
         }
-        while divisor > 0 {
-            put(UInt8(truncatingIfNeeded: value / divisor % 10) + 0x30)
-            divisor /= 10
+        guard length <= memory.count - count else { return }
+        rest = value
+        for index in (count..<count + length).reversed() {
+            memory[index] = UInt8(truncatingIfNeeded: rest % 10) &+ 0x30
+            rest /= 10
         }
+        count += length
     }
 
     private mutating func comma() {
@@ -201,7 +207,8 @@ public struct LogLine {
         comma()
         put(UInt8(ascii: "\""))
         put(key)
-        put("\":")
+        put(UInt8(ascii: "\""))
+        put(UInt8(ascii: ":"))
         return true
     }
 
@@ -227,9 +234,11 @@ public struct LogLine {
             if special != 0 { return at + special.trailingZeroBitCount / 8 }
             at += 8
         }
-        while at < bytes.count, Self.special(UInt64(bytes[at]) | 0x6161_6161_6161_6100) == 0 { at += 1 }
+        while at < bytes.count, Self.isPlain(bytes[at]) { at &+= 1 }
         return at
     }
+
+    private static func isPlain(_ byte: UInt8) -> Bool { byte &- 0x20 < 0x5F && byte != 0x22 && byte != 0x5C }
 
     /// Checks eight bytes, the first one in the lowest bits. Sets the high bit of each byte that needs escaping or is
     /// not ASCII. Only the lowest bit set is reliable.

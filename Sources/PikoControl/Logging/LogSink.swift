@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: MIT
-// The destination of all log lines: one write per line, in order, from any thread. It never blocks the caller: a line
-// that cannot be written immediately is dropped and counted, and the next successful line is preceded by a report of
-// the number. Lines that peers can cause are limited to a number per second.
+// The destination of all log lines: whole lines, in order, from any thread. It never blocks the caller: a line that
+// cannot be written immediately is dropped and counted, and the next successful line is preceded by a report of the
+// number. Lines that peers can cause are limited to a number per second.
 
 import PikoCore
+import PikoEngine
 import Synchronization
 
 /// The log output of a process. Any thread.
@@ -19,6 +20,8 @@ public final class LogSink: Sendable {
 
     private let thresholds: Mutex<LogThresholds>
     private let output: Output
+    /// Maximum bytes of access log lines in one write; 0: `output` takes one line at a time.
+    private let batchLimit: Int
     private let state = Mutex(State())
 
     private struct State {
@@ -27,10 +30,13 @@ public final class LogSink: Sendable {
         var unreported: UInt64 = 0
         var dropped: UInt64 = 0
         var allowance = PeerAllowance(rate: LogSink.peerRate, burst: LogSink.peerBurst)
+        /// Lines of the access log that wait for the end of a loop iteration, and their number.
+        var batch: [UInt8] = []
+        var batched: UInt64 = 0
 
-        mutating func count() {
-            unreported &+= 1
-            dropped &+= 1
+        mutating func count(_ lines: UInt64 = 1) {
+            unreported &+= lines
+            dropped &+= lines
         }
     }
 
@@ -47,12 +53,16 @@ public final class LogSink: Sendable {
                 return shown.withUTF8 { descriptor.write(UnsafeRawBufferPointer($0)) }
             }
         } else {
-            self.init(configuration: configuration) { descriptor.write($0) }
+            self.init(configuration: configuration, batchLimit: descriptor.writeLimit) { descriptor.write($0) }
         }
     }
 
-    /// Writes to `output`, which is called under a lock with one line at a time.
-    public init(configuration: LogConfiguration, isForPeople: Bool = false, output: @escaping Output) {
+    /// Writes to `output`, which is called under a lock with one line at a time, or with up to `batchLimit` bytes of
+    /// the access log.
+    public init(
+        configuration: LogConfiguration, isForPeople: Bool = false, batchLimit: Int = 0, output: @escaping Output
+    ) {
+        self.batchLimit = batchLimit
         thresholds = Mutex(LogThresholds(configuration))
         self.isForPeople = isForPeople
         self.output = output
@@ -88,20 +98,46 @@ public final class LogSink: Sendable {
     }
 
     /// Writes one complete line including its newline, or drops it.
-    /// - Parameter isRequest: the line of the access log, which is no news for operators: others say what is wrong.
     /// - Returns: false if it was dropped.
     @discardableResult
-    func write(_ line: UnsafeRawBufferPointer, isRequest: Bool = false) -> Bool {
+    func write(_ line: UnsafeRawBufferPointer) -> Bool {
         state.withLock { state in
-            if !isRequest, Self.isWarning(line) {
+            if Self.isWarning(line) {
                 if state.warnings.count == Self.mostWarnings { state.warnings.removeFirst() }
                 state.warnings.append(String(decoding: line.dropLast(), as: UTF8.self))
             }
-            if state.unreported > 0, report(state.unreported) { state.unreported = 0 }
-            if state.unreported == 0, output(line) { return true }
-            state.count()
-            return false
+            writeBatch(&state)
+            return write(line, lines: 1, &state)
         }
+    }
+
+    /// Writes a line of the access log, which is never one of the recent warnings. A system call costs more than
+    /// formatting the line, so the lines of one iteration of `loop` are written together.
+    func write(request line: UnsafeRawBufferPointer, on loop: EventLoop?) {
+        guard let loop, batchLimit > 0 else { return state.withLock { _ = write(line, lines: 1, &$0) } }
+        let isFirst = state.withLock { state in
+            let isFirst = state.batched == 0
+            if state.batch.count + line.count > batchLimit { writeBatch(&state) }
+            state.batch.append(contentsOf: line)
+            state.batched += 1
+            return isFirst
+        }
+        if isFirst { loop.atEndOfIteration { [self] in state.withLock { writeBatch(&$0) } } }
+    }
+
+    private func writeBatch(_ state: inout State) {
+        guard state.batched > 0 else { return }
+        var batch = exchange(&state.batch, with: [])
+        batch.withUnsafeBytes { _ = write($0, lines: state.batched, &state) }
+        batch.removeAll(keepingCapacity: true)
+        (state.batch, state.batched) = (batch, 0)
+    }
+
+    private func write(_ bytes: UnsafeRawBufferPointer, lines: UInt64, _ state: inout State) -> Bool {
+        if state.unreported > 0, report(state.unreported) { state.unreported = 0 }
+        if state.unreported == 0, output(bytes) { return true }
+        state.count(lines)
+        return false
     }
 
     private func report(_ dropped: UInt64) -> Bool {

@@ -75,12 +75,14 @@ extension LogLine {
     private mutating func fraction(_ value: UInt64, of unit: UInt64, _ name: StaticString) {
         digits(value / unit)
         var rest = value % unit
-        var scale = unit / 10
-        if rest > 0 { put(".") }
-        while rest > 0 {
-            digits(rest / scale)
-            rest %= scale
-            scale /= 10
+        if rest > 0 {
+            var width = unit == 1000 ? 3 : unit == 1_000_000 ? 6 : 9
+            while rest % 10 == 0 {
+                rest /= 10
+                width -= 1
+            }
+            put(UInt8(ascii: "."))
+            digits(rest, width: width)
         }
         put(name)
     }

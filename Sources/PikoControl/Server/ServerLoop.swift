@@ -72,7 +72,7 @@ final class ServerLoop: EndingLoop {
             HTTPProxySettings(configuration, node), policies: policies(configuration),
             phases: ServerPhases(of: self), loop: loop, index: index,
             provider: upstreams, heads: node.heads, owner: self, log: log, metrics: metrics,
-            accessLog: AccessLog(log: log, configuration: configuration.proxy.accessLog))
+            accessLog: AccessLog(log: log, configuration: configuration.proxy.accessLog, on: loop))
     }
 
     /// Applies a new configuration to everything that begins from now on, and ends what it no longer permits.
