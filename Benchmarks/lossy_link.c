@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
-// A link between two network namespaces that delays and loses packets, for Benchmarks/bench/loss_rows.py. It makes the
-// TUN device "far" in each namespace. Needs root.
-// Usage: lossy_link NAMESPACE NAMESPACE DELAY-MS LOSS-PERCENT MBIT-PER-SECOND [no-udp]
+// A link between two network namespaces that delays and loses packets, for Benchmarks/bench/link.py. It makes the TUN
+// device "far" in each namespace. Needs root.
+// Usage: lossy_link NAMESPACE NAMESPACE DELAY-MS LOSS-PERCENT MBIT-PER-SECOND [no-udp] [queue=MS]
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <linux/if_tun.h>
@@ -13,11 +13,12 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/ioctl.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { SLOTS = 8192, LONGEST_QUEUE_NS = 25000000, IP_PROTOCOL = 9 };
+enum { SLOTS = 8192, IP_PROTOCOL = 9 };
 
 typedef struct packet {
     uint64_t due;
@@ -32,7 +33,7 @@ typedef struct direction {
 } direction;
 
 static direction directions[2];
-static double delay_ns, loss, mbit;
+static double delay_ns, loss, mbit, queue_ms = 25;
 static bool drops_udp;
 
 static uint64_t now(void) {
@@ -57,7 +58,7 @@ static void take(int fd, direction *way) {
         ssize_t count = read(fd, next->bytes, sizeof next->bytes);
         if (count <= 0) return;
         uint64_t time = now(), start = way->free_at > time ? way->free_at : time;
-        bool is_full = start - time > LONGEST_QUEUE_NS || way->last - way->first == SLOTS - 1;
+        bool is_full = (double)(start - time) > queue_ms * 1e6 || way->last - way->first == SLOTS - 1;
         if (is_full || drand48() < loss || (drops_udp && next->bytes[IP_PROTOCOL] == IPPROTO_UDP)) continue;
         way->free_at = start + (uint64_t)((double)count * 8e3 / mbit);
         next->due = way->free_at + (uint64_t)delay_ns;
@@ -83,7 +84,8 @@ int main(int count, char **words) {
     delay_ns = atof(words[3]) * 1e6;
     loss = atof(words[4]) / 100;
     mbit = atof(words[5]);
-    drops_udp = count > 6;
+    for (int i = 6; i < count; i++)
+        if (sscanf(words[i], "queue=%lf", &queue_ms) != 1 && strcmp(words[i], "no-udp") == 0) drops_udp = true;
     srand48((long)now());
     for (;;) {
         uint64_t one = give(devices[1].fd, &directions[0]), other = give(devices[0].fd, &directions[1]);

@@ -3,7 +3,6 @@
 # delays and loses packets. Needs root.
 """The rows with lost packets."""
 
-import ctypes
 import json
 import os
 import select
@@ -13,49 +12,22 @@ import struct
 import subprocess
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from typing import Any
 
+from . import link
 from .figure import Figure
-from .process import BenchError, Stage
-from .subjects import ENDPOINT, REPOSITORY, piko
+from .link import NODE, SITE, Link, Network, run, together, within
+from .subjects import ENDPOINT, piko
 
-NODE, AGENT = "10.79.0.1", "10.79.0.2"
 PORT, SERVICE = 7000, 7001
 DELAY = 0.025
 PLAYERS, MOVES = 20, 50
 STAMP = struct.Struct("d")
-NETWORK_NAMESPACE = 0x40000000
-
-
-@dataclass
-class Network:
-    stage: Stage
-    node: str
-    agent: str
-
-
-def within(space: str) -> list[str]:
-    return ["ip", "netns", "exec", space]
-
-
-def run(space: str, *commands: str) -> None:
-    for command in commands:
-        subprocess.run([*within(space), *command.split()], check=True, stdout=subprocess.DEVNULL)
 
 
 def udp_socket(space: str, port: int = 0) -> socket.socket:
-    """A socket stays in the namespace of the thread that has made it."""
-
-    def make() -> socket.socket:
-        with open(f"/run/netns/{space}", "rb") as file:
-            ctypes.CDLL(None).setns(file.fileno(), NETWORK_NAMESPACE)
-        return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-
-    with ThreadPoolExecutor(1) as thread:
-        made = thread.submit(make).result()
+    (made,) = together(space, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
     made.bind(("127.0.0.1", port))
     made.setblocking(False)
@@ -65,29 +37,18 @@ def udp_socket(space: str, port: int = 0) -> socket.socket:
 @contextmanager
 def network(loss: float, mbit: int = 1000, blocks_udp: bool = False) -> Iterator[Network]:
     """A node with a public port, and an agent behind the link."""
-    if os.getuid() != 0:
-        raise BenchError("network namespaces need root")
-    node, agent = (f"piko-bench-{os.getpid()}-{side}" for side in ("node", "agent"))
-    with ExitStack() as stack:
+    with link.network(Link(mbit, DELAY * 2e3, loss, blocks_udp=blocks_udp)) as net:
+        stage, node, agent = net.stage, net.node, net.site
+        # For the connections inside WireGuard. Like cubic, reno reacts to loss; bbr would hide most of it.
         for space in (node, agent):
-            subprocess.run(["ip", "netns", "add", space], check=True)
-            stack.callback(subprocess.run, ["ip", "netns", "del", space], check=False)
-        stage = stack.enter_context(Stage())
-        link = stage.path("lossy_link")
-        subprocess.run(["cc", "-O2", "-Wall", "-o", link, f"{REPOSITORY}/Benchmarks/lossy_link.c"], check=True)
-        stage.start("link", link, node, agent, str(DELAY * 1e3), str(loss), str(mbit), *["no-udp"] * blocks_udp)
-        time.sleep(0.5)
-        for space, own, other in ((node, NODE, AGENT), (agent, AGENT, NODE)):
-            # Like Debian's cubic, reno reacts to loss. bbr would hide most of it.
-            run(space, f"ip addr add {own} peer {other} dev far", "ip link set far txqueuelen 5000 up",
-                "ip link set lo up", "sysctl -w net.ipv4.tcp_congestion_control=reno")
+            run(space, "sysctl -w net.ipv4.tcp_congestion_control=reno")
         ports = f"ports: [{{addr: '127.0.0.1:{PORT}', protocol: udp, endpoint_id: {ENDPOINT}}}]\n"
         piko(stage, "server", "server", "--config.path", stage.write("udp.yaml", ports),
              "--upstream.bind-addr", f"{NODE}:8001", "--cluster.gossip.bind-addr", "127.0.0.1:8003",
              prefix=within(node))
         piko(stage, "agent", "agent", "udp", ENDPOINT, f"127.0.0.1:{SERVICE}", "--connect.url", f"http://{NODE}:8001",
              prefix=within(agent))
-        yield Network(stage, node, agent)
+        yield net
 
 
 def play(net: Network, seconds: float, greedy_rate: int = 0) -> list[float]:
@@ -95,7 +56,7 @@ def play(net: Network, seconds: float, greedy_rate: int = 0) -> list[float]:
 
     greedy_rate: the packets of 1,200 bytes that one more client sends in a second."""
     with ExitStack() as stack:
-        service = stack.enter_context(udp_socket(net.agent, SERVICE))
+        service = stack.enter_context(udp_socket(net.site, SERVICE))
         greedy, *players = (stack.enter_context(udp_socket(net.node)) for _ in range(PLAYERS + 1))
         # The first seconds find the way, and make the clients known.
         begin = time.monotonic()
@@ -123,11 +84,11 @@ def play(net: Network, seconds: float, greedy_rate: int = 0) -> list[float]:
     return late + [float("inf")] * (counted - len(late))
 
 
-def late_share(plan: Any, limit: float, greedy_rate: int = 0, **link: Any) -> float:
+def late_share(plan: Any, limit: float, greedy_rate: int = 0, **settings: Any) -> float:
     """The percentage of packets that are lost or later than the limit, in seconds."""
     shares = []
     for number in range(plan.rounds):
-        with network(**link) as net:
+        with network(**settings) as net:
             late = sorted(play(net, 2 * plan.seconds, greedy_rate))
         shares.append(100 * sum(one >= limit for one in late) / len(late))
         print(f"    round {number + 1}: {shares[-1]:.2f} % of {len(late):,}; late by {late[len(late) // 2] * 1e3:.0f} ms"
@@ -139,7 +100,7 @@ def wireguard(net: Network, peer: str, seconds: int) -> float:
     """The Mbit/s of eight TCP connections inside WireGuard, whose first side sends its packets to `peer`."""
     keys = [subprocess.check_output(["wg", "genkey"], text=True) for _ in range(2)]
     public = [subprocess.check_output(["wg", "pubkey"], input=key, text=True).strip() for key in keys]
-    for side, space in enumerate((net.node, net.agent)):
+    for side, space in enumerate((net.node, net.site)):
         name = f"wg{os.getpid() % 10000}x{side}"
         net.stage.start(name, *within(space), "wireguard-go", "--foreground", name)
         time.sleep(1)
@@ -147,7 +108,7 @@ def wireguard(net: Network, peer: str, seconds: int) -> float:
         run(space, f"wg set {name} private-key {net.stage.write(name, keys[side])} {own} peer {public[1 - side]} "
             f"allowed-ips 10.80.0.0/24 {other}", f"ip addr add 10.80.0.{side + 1}/24 dev {name}",
             f"ip link set {name} up")
-    net.stage.start("iperf3", *within(net.agent), "iperf3", "-s", "-B", "10.80.0.2")
+    net.stage.start("iperf3", *within(net.site), "iperf3", "-s", "-B", "10.80.0.2")
     time.sleep(1)
     client = f"iperf3 -J -c 10.80.0.2 -P 8 -O 2 -t {seconds}".split()
     report = json.loads(subprocess.check_output([*within(net.node), *client], timeout=seconds + 60))
@@ -155,7 +116,7 @@ def wireguard(net: Network, peer: str, seconds: int) -> float:
 
 
 def wireguard_figure(plan: Any) -> Figure:
-    speeds: dict[str, list[float]] = {f"{AGENT}:{SERVICE}": [], f"127.0.0.1:{PORT}": []}
+    speeds: dict[str, list[float]] = {f"{SITE}:{SERVICE}": [], f"127.0.0.1:{PORT}": []}
     for _ in range(plan.rounds):
         for peer, taken in speeds.items():
             with network(loss=1) as net:

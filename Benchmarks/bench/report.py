@@ -1,33 +1,23 @@
 # SPDX-License-Identifier: MIT
 # The table of figures, for the terminal and for docs/reference/benchmarks.md.
-# Rewrites the whole page except for the text under "## Notes".
+# Rewrites the sections of the page whose rows were measured, and keeps the others.
 """Writes the results."""
 
 import datetime
 import os
+import re
 import subprocess
 
 HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", "", "Piko 0.9"]
 PAGE_HEADINGS = ["workload", "baseline", "piko", "ratio", "Piko 0.9"]
-NOTES = "## Notes"
-PAGE = """# Benchmarks
+MEASURED = "Measured {date} on {machine}, {plan}.\nCommit {commit}. {noise}"
+NETWORK = "Across a real network"
+DEFAULTS = "With the default settings"
+OTHERS = "CPU, memory and UDP"
 
-Measured {date} on {machine}, {plan}.
-Commit {commit}. {noise}
 
-`make bench` generates this page; `make bench ROWS="small idle"` measures some rows and only prints them.
-
-The baseline is two chained nginx proxies for HTTP, gRPC and UDP, and three HAProxy for TCP, each with one worker or
-thread and keep-alive. piko is a server and an agent, plus a forward for TCP, with one event loop each. Access logs are
-off. In rows with "beside" or "instead of", the baseline is piko itself.
-
-CPU is the user and system time of the proxies alone, from `/proc/PID/task/*/schedstat`. The service (nginx, iperf3) and
-the load generator (wrk, iperf3) share the machine. Both sides are measured in turn. Each figure is the median of the
-rounds, with their range in parentheses where it was recorded. Piko 0.9 was measured on a similar machine.
-
-{table}
-
-"""
+def section_of(row):
+    return NETWORK if row.startswith("wan-") else DEFAULTS if row == "defaults" else OTHERS
 
 
 def table(figures):
@@ -39,31 +29,23 @@ def markdown(headings, rows):
     return "\n".join("| " + " | ".join(cells) + " |" for cells in lines)
 
 
-def write(path, figures, plan):
+def write(path, section, figures, plan):
+    """Replaces a section's table and the lines on how it was measured."""
     noise = max((figure.noise for figure in figures), default=0)
-    page = PAGE.format(
+    measured = MEASURED.format(
         date=datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         machine=machine(),
-        plan=f"{plan.rounds} rounds of {plan.seconds} s",
+        plan=f"{plan.rounds} rounds" + (f" of {plan.seconds} s" if section != NETWORK else ""),
         commit=commit(),
-        noise=(
-            f"Other programs used up to {noise:.0%} of the machine meanwhile."
-            if noise > 0.03
-            else "The machine was quiet."
-        ),
-        table=markdown(PAGE_HEADINGS, [figure.page_cells() for figure in figures]),
-    )
-    page += notes(path)
-    with open(path, "w", encoding="utf-8") as file:
-        file.write(page)
-
-
-def notes(path):
-    """Returns the notes of the existing page."""
-    if not os.path.exists(path):
-        return NOTES + "\n"
+        noise=f"Other programs used up to {noise:.0%} of the machine meanwhile." if noise > 0.03 else "",
+    ).strip()
+    columns = len(PAGE_HEADINGS) - (section != OTHERS)
+    rows = markdown(PAGE_HEADINGS[:columns], [figure.page_cells()[:columns] for figure in figures])
     with open(path, encoding="utf-8") as file:
-        return NOTES + (file.read().partition(NOTES)[2] or "\n")
+        before, heading, rest = file.read().partition(f"\n## {section}\n")
+    rest = re.sub(r"^Measured .*\n.*\n\n(\|.*\n)+", lambda _: f"{measured}\n\n{rows}\n", rest, count=1, flags=re.MULTILINE)
+    with open(path, "w", encoding="utf-8") as file:
+        file.write(before + heading + rest)
 
 
 def machine():

@@ -11,12 +11,13 @@ import time
 import urllib.error
 import urllib.request
 
-from . import load, loss_rows, sdk_rows, storm_rows, tls_rows, udp_rows
+from . import load, loss_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, haproxy_chain, http_service, nginx_chain,
-                       nginx_grpc_chain, nginx_http2_chain, piko, piko_grpc_chain, piko_guarded_chain, piko_http_chain,
-                       piko_server, piko_tcp_chain, piko_two_node_chain, server_ports, tcp_service, token)
+                       nginx_grpc_chain, nginx_http2_chain, nginx_logging_chain, piko, piko_default_chain,
+                       piko_grpc_chain, piko_guarded_chain, piko_http_chain, piko_server, piko_tcp_chain,
+                       piko_two_node_chain, server_ports, tcp_service, token)
 
 HOST = ENDPOINT + ".test"
 GIBIBYTE = 1 << 30
@@ -136,6 +137,12 @@ def small(plan):
             "nginx",
         ),
     ]
+
+
+def defaults(plan):
+    samples = http_row(plan, "/", 32, nginx_logging_chain, piko_default_chain)
+    figure = Figure("defaults", "12-byte responses, 32 connections: CPU a request", "µs", 0.7, True)
+    return [fill(figure, samples, cpu_per_request, "nginx")]
 
 
 def tokens(plan):
@@ -485,6 +492,8 @@ def udp(plan):
 
 
 ROWS = {
+    **wan_rows.ROWS,
+    "defaults": defaults,
     "small": small,
     "tokens": tokens,
     "nodes": nodes,

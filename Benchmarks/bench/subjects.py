@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
-# The compared chains of proxies in front of one service. Every process has one worker, one thread, one loop and no
-# access log. A chain has the port for clients and the processes whose CPU time is measured. All chains use the same
-# service (nginx, iperf3), whose CPU time is not counted.
+# The compared chains of proxies in front of one service. Unless a chain says otherwise, every process has one worker,
+# one thread, one loop and no access log. A chain has the port for clients and the processes whose CPU time is measured.
+# All chains use the same service (nginx, iperf3), whose CPU time is not counted.
 """The service and the chains in front of it."""
 
 import base64
@@ -114,6 +114,17 @@ def nginx_chain(stage, service):
     return Chain("nginx", front, [first, second])
 
 
+def nginx_logging_chain(stage, service):
+    """The same, and each nginx writes its access log to a file."""
+    hops, to = [], service
+    for name in ("nginx-back", "nginx-front"):
+        (port,) = free_ports(1)
+        hop = HOP.format(port=port, to=to).replace("location / {", f"access_log {stage.path(name)}.access; location / {{")
+        hops.append(nginx(stage, name, hop, port))
+        to = port
+    return Chain("nginx", to, hops)
+
+
 def nginx_http2_chain(stage, service):
     """The same, with HTTP/2 in front."""
     front, back = free_ports(2)
@@ -150,11 +161,11 @@ def haproxy_chain(stage, service):
     return Chain("haproxy", to, hops)
 
 
-def piko(stage, name, *args, prefix=()):
+def piko(stage, name, *args, prefix=(), level="warn"):
     """Starts the program. `prefix`: a command that runs it, such as nice."""
     if not os.access(PIKO, os.X_OK):
         raise BenchError(f"{PIKO} is missing: make build")
-    return stage.start(name, *prefix, PIKO, *args, "--log.level", "warn")
+    return stage.start(name, *prefix, PIKO, *args, "--log.level", level)
 
 
 def server_ports():
@@ -199,6 +210,16 @@ def piko_http_chain(stage, service, loops=1, flags=()):
     """server ← agent → service, for HTTP."""
     server, proxy, upstream = piko_server(stage, loops)
     agent = piko_agent(stage, "http", service, upstream, loops, flags=flags)
+    return Chain("piko", proxy, [server, agent])
+
+
+def piko_default_chain(stage, service):
+    """The same with the default settings: one loop per core, and access logs, which go to files."""
+    proxy, upstream, binds = server_ports()
+    server = piko(stage, "piko-server", "server", *binds, level="info")
+    stage.wait_port(upstream)
+    agent = piko(stage, "piko-agent", "agent", "http", ENDPOINT, f"127.0.0.1:{service}",
+                 "--connect.url", f"http://127.0.0.1:{upstream}", level="info")
     return Chain("piko", proxy, [server, agent])
 
 

@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: MIT
+# The rows across an emulated link: piko with TLS, beside plain TCP connections over the same link. Needs root.
+"""The rows with a real distance."""
+
+import http.client
+import multiprocessing
+import resource
+import socket
+import statistics
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from .figure import Figure
+from .link import NODE, SITE, Link, Network, network, together, within
+from .process import BenchError, machine_busy
+from .subjects import ENDPOINT, piko
+from .wan_load import (
+    Results,
+    Service,
+    Target,
+    alone,
+    busy,
+    crowd,
+    json_rows,
+    new_connections,
+)
+
+HOME = "127.0.0.1"
+SERVICE, PUBLIC, FORWARD, PROXY, UPSTREAM, INGRESS = 9000, 7000, 7001, 8000, 8001, 8443
+# The links limit the speed, so some measurements can share the machine.
+AT_ONCE = 3
+HAPROXY = """
+global
+    nbthread 1
+    maxconn 500
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 60s
+    timeout server 60s
+    timeout tunnel 1h
+listen agents
+    bind {address} ssl crt {pem} alpn http/1.1
+    server node {node}
+"""
+
+
+@dataclass
+class Quantity:
+    key: str
+    label: str
+    unit: str
+    # For the ratio to plain connections. It is a minimum for speeds, and a maximum for times.
+    limit: float
+
+
+@dataclass
+class Row:
+    title: str
+    link: Link
+    load: Callable[[Target], Results]
+    quantities: list[Quantity]
+    protocol: str = "tcp"
+    has_ingress: bool = False
+    # The link is between a forward and the node, not between the node and the agent.
+    has_forward: bool = False
+    flags: list[str] = field(default_factory=list)
+
+
+def small(limit: float = 1.3) -> Quantity:
+    return Quantity("p50", "small requests, p50", "ms", limit)
+
+
+SPEED = Quantity("mbit", "throughput", "Mbit/s", 0.85)
+PAGE = Quantity("page", "30 kB on a new connection, p50", "ms", 1.5)
+FIRST = Quantity("time", "first answer, p50", "ms", 1.2)
+TIME = Quantity("time", "time", "ms", 1.2)
+THIN, USUAL, FAST, LOSSY = Link(2, queue_ms=96), Link(20, queue_ms=35), Link(100), Link(100, loss=1)
+uploads = partial(busy, uploads=True)
+GROUPS = {
+    "wan-busy": [
+        Row("2 downloads, 2 Mbit/s", THIN, busy, [small(), SPEED]),
+        Row("2 downloads, 2 Mbit/s, HTTP, `connect.share`", THIN, busy, [small()], "http", flags=["--connect.share"]),
+        Row("2 uploads, 2 Mbit/s, HAProxy", THIN, uploads, [small(), SPEED], has_ingress=True),
+        Row("2 downloads, 20 Mbit/s", USUAL, busy, [small(), SPEED]),
+        Row("2 uploads, 20 Mbit/s, HAProxy", USUAL, uploads, [small(), SPEED], has_ingress=True),
+    ],
+    "wan-loss": [
+        Row("8 downloads, 1 % loss", LOSSY, partial(busy, count=8, pooled=True), [small(2), SPEED, PAGE]),
+        Row("8 uploads, 1 % loss, HTTP, HAProxy", LOSSY, partial(uploads, count=8), [small(), SPEED], "http", True),
+        Row("8 clients fetch 30 kB, 1 % loss", LOSSY, partial(crowd, clients=8, path="/30000", pause=0.01),
+            [Quantity("rate", "responses", "/s", 0.9)]),
+        Row("20 clients, 1 % loss", LOSSY, partial(crowd, clients=20, path="/5", pause=0.02),
+            [small(), Quantity("p99", "p99", "ms", 1.3)]),
+    ],
+    "wan-far": [
+        Row("2 downloads, 2 Mbit/s, 80 ms, queue of 1.5 s", Link(2, 80, queue_ms=1460), partial(busy, seconds=25),
+            [small(1.2), SPEED]),
+        Row("2 downloads, 10 Mbit/s, 600 ms", Link(10, 600, queue_ms=300), partial(busy, seconds=25), [small(), SPEED]),
+    ],
+    "wan-single": [
+        Row("200 kB alone, 100 Mbit/s", FAST, partial(alone, path="/200000"), [TIME]),
+        Row("1 download, 100 Mbit/s", FAST, partial(busy, count=1), [small(), SPEED]),
+        Row("5 MB of JSON, 10 Mbit/s", Link(10, queue_ms=35), partial(alone, path="/rows"), [TIME]),
+    ],
+    "wan-dial": [
+        Row("new connection through a forward", FAST, new_connections, [FIRST], has_forward=True),
+        Row("new connection through a public port", FAST, new_connections, [FIRST]),
+    ],
+}
+
+
+def certificate(net: Network) -> tuple[str, str]:
+    cert, key = net.stage.path("node.pem"), net.stage.path("node.pem.key")
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                    "-keyout", key, "-out", cert, "-subj", "/CN=node", "-addext", f"subjectAltName=IP:{NODE}"],
+                   check=True, capture_output=True)
+    return cert, key
+
+
+def start_piko(net: Network, row: Row) -> int:
+    """Returns the port for clients."""
+    cert, key = certificate(net)
+    secured = ["upstream"] * (not row.has_ingress) + ["proxy"] * row.has_forward
+    tls = [word for port in secured for word in (f"--{port}.tls.cert", cert, f"--{port}.tls.key", key)]
+    ports = f"ports: [{{addr: '{HOME}:{PUBLIC}', endpoint_id: {ENDPOINT}}}]\n" if row.protocol == "tcp" else "{}"
+    piko(net.stage, "server", "server", "--config.path", net.stage.write("server.yaml", ports), *tls,
+         "--cluster.gossip.bind-addr", f"{HOME}:8003", prefix=within(net.node))
+    if row.has_ingress:
+        config = HAPROXY.format(address=f"{NODE}:{INGRESS}", pem=cert, node=f"{HOME}:{UPSTREAM}")
+        net.stage.start("ingress", *within(net.node), "haproxy", "-db", "-f", net.stage.write("haproxy.cfg", config))
+
+    def connect(port: int) -> list[str]:
+        return ["--connect.url", f"https://{NODE}:{port}", "--connect.tls.root-cas", cert]
+
+    piko(net.stage, "agent", "agent", row.protocol, ENDPOINT, f"{HOME}:{SERVICE}", *row.flags,
+         *connect(INGRESS if row.has_ingress else UPSTREAM), prefix=within(net.node if row.has_forward else net.site))
+    if not row.has_forward:
+        return PUBLIC if row.protocol == "tcp" else PROXY
+    piko(net.stage, "forward", "forward", "tcp", f"{HOME}:{FORWARD}", ENDPOINT, *connect(PROXY),
+         prefix=within(net.site))
+    return FORWARD
+
+
+def measure(row: Row, through_piko: bool) -> Results:
+    json_rows()
+    with network(row.link) as net:
+        clients, services, address = (net.site, net.node, NODE) if row.has_forward else (net.node, net.site, SITE)
+        (listener,) = together(services, partial(socket.create_server, ("", SERVICE), backlog=256))
+        host, port = (HOME, start_piko(net, row)) if through_piko else (address, SERVICE)
+        target = Target(clients, host, port, Service(listener), row.link.round_trip_ms)
+        deadline = time.monotonic() + 40
+        while True:
+            net.stage.check()
+            try:
+                target.once()
+                break
+            except (OSError, http.client.HTTPException, BenchError) as error:
+                if time.monotonic() > deadline:
+                    raise BenchError(f"no answer across the link: {error}") from error
+                time.sleep(0.2)
+        return row.load(target)
+
+
+def figures(name: str, plan: Any) -> list[Figure]:
+    sides = [False] if plan.yardsticks_only else [False, True]
+    found = []
+    busy_before, began = machine_busy(), time.monotonic()
+    ours_before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    # Each measurement has a process of its own, which ends the service's threads.
+    with multiprocessing.get_context("fork").Pool(AT_ONCE, maxtasksperchild=1) as pool:
+        jobs = [[[pool.apply_async(measure, (row, side)) for _ in range(plan.rounds)] for side in sides]
+                for row in GROUPS[name]]
+        for row, row_jobs in zip(GROUPS[name], jobs, strict=True):
+            direct, *ours = ([job.get() for job in side] for side in row_jobs)
+            for quantity in row.quantities:
+                figure = Figure(name, f"{row.title}: {quantity.label}", quantity.unit, quantity.limit,
+                                at_most=quantity.unit == "ms")
+                figure.yardstick = statistics.median(one[quantity.key] for one in direct)
+                if ours:
+                    figure.set_rounds(one[quantity.key] for one in ours[0])
+                found.append(figure)
+        pool.close()
+        pool.join()
+    strangers = machine_busy() - busy_before - (sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - ours_before)
+    for figure in found:
+        figure.noise = strangers / (time.monotonic() - began) / multiprocessing.cpu_count()
+    return found
+
+
+ROWS = {name: partial(figures, name) for name in GROUPS}
