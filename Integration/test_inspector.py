@@ -8,6 +8,7 @@ import os
 import re
 import threading
 import time
+import urllib.parse
 
 import pytest
 from harness.piko import Piko, listening
@@ -15,7 +16,9 @@ from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import allocated, eventually
 from peer.client import Client, fetch
-from peer.service import Service, echo, reply
+from peer.http1 import chunked
+from peer.service import Service, echo, reply, script
+from peer.websocket import UPGRADE
 
 MEBI = 1 << 20
 
@@ -102,6 +105,42 @@ def test_chunked_and_long_bodies_are_shown_without_their_framing(scene):
     assert scene.body(row, "request") == scene.body(row, "response") == b"".join(parts)
     assert scene.ask(f"/requests/{row['id']}/request?from=69999")[2] == b"a" + parts[1]
     assert scene.get(f"/requests/{row['id']}")["request"]["size"] == 270_000
+
+
+def test_the_search_finds_what_the_page_shows(scene):
+    scene.service.fresh(reply(200, b"ok"))
+    form = urllib.parse.urlencode({"mail": "ann@example.com", "from": "+4917012", "payload": json.dumps(["Zoë"])})
+    requests = {
+        "/form": (form.encode(), ["ann@example.com", "ann%40example", "+4917012", "zoë"]),
+        "/json": (json.dumps(["Müller", "🎉", "Иван"]).encode() + rb'"a\/z"', ["Müller", "MÜLLER", "🎉", "иван", "a/z"]),
+        "/files/K%C3%B6ln": (b"100% \\u12", ["köln", "100%"]),
+        "/chunks": ([b"Donau", b"dampf caf%C3", b"%A9"], ["donaudampf", "café"]),
+    }
+    for target, (body, _) in requests.items():
+        fetch(scene.node.proxy, "web", target, "POST", body=body)
+        scene.row(target)
+    scene.service.fresh(script(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked(b"Rhein", b"schiff")))
+    fetch(scene.node.proxy, "web", "/response")
+    scene.row("/response")
+    for target, (_, words) in (requests | {"/response": (None, ["rheinschiff"])}).items():
+        for word in words:
+            assert [row["target"] for row in scene.rows(urllib.parse.quote(word))] == [target], word
+    assert scene.rows(urllib.parse.quote("Möller")) == []
+
+
+def test_the_search_finds_the_masked_messages_of_a_websocket(scene):
+    def accept(conn, head):
+        conn.send(b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+        conn.read_until(b"the end")
+
+    def frame(first, text):
+        return bytes([first, 0x80 | len(text), 1, 2, 3, 4, *(byte ^ (at % 4 + 1) for at, byte in enumerate(text))])
+
+    scene.service.fresh(accept)
+    with Client(scene.node.proxy) as client:
+        assert client.request("web", "/socket", headers=UPGRADE).head().status == 101
+        client.send(frame(0x01, b"Elbphil") + frame(0x80, b"harmonie"))
+        eventually(lambda: [row["target"] for row in scene.rows("elbphilharmonie")] == ["/socket"])
 
 
 @pytest.mark.slow

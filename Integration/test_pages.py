@@ -341,6 +341,16 @@ def test_a_webhook_is_signed_anew(inspected, service, name, sign):
     new = {field: message.get(field).decode() for field in old}
     assert message.body == body and any(new == sign(secret, int(time.time()) - age, body) for age in range(60))
     inspected.shows("sent again from")
+    inspected.press("Edit and send")
+    path, _, text = inspected.browser.find_elements(inspected.css, "[aria-label=Path], textarea")
+    for box, value in ((path, "/menü/a%20b c?q=ö"), (text, '{"order":4712}')):
+        box.clear()
+        box.send_keys(value)
+    inspected.find("button[title='Ctrl+Enter']").click()
+    message = service.request()
+    assert (message.head.target, message.body) == (b"/men%C3%BC/a%20b%20c?q=%C3%B6", b'{"order":4712}')
+    new = {field: message.get(field).decode() for field in old}
+    assert any(new == sign(secret, int(time.time()) - age, message.body) for age in range(60))
     kept = "return JSON.stringify([localStorage, sessionStorage, document.cookie])"
     assert secret not in inspected.browser.execute_script(kept)
 
@@ -385,6 +395,57 @@ def test_other_programs_can_repeat_the_requests_of_a_har_file(inspected, service
         connection.close()
     bodies = [service.request().body.decode() for _ in range(3)]
     assert bodies == ["password=(left out)&order=4711", "order 4711", "päid 4711"]
+
+
+# Holds the page's requests for older entries from the fourth on, until the test calls `window.release()`.
+HOLD_OLDER = """
+const [plain, released] = [window.fetch, new Promise((release) => { window.release = release; })];
+let count = 0;
+window.fetch = async (path, options) => {
+  if (path.includes('before=') && ++count > 3) { window.isHeld = true; await released; }
+  return plain(path, options);
+};
+"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_a_har_file_has_all_requests_although_more_arrive(inspected, service, tmp_path):
+    service.fresh(reply(204))
+    with Client(inspected.node.proxy) as client:
+        for number in range(2600):
+            client.request("web", f"/{number}").response()
+    inspected.find("#list tbody tr", "/2599")
+    inspected.browser.refresh()
+    inspected.find("#list tbody tr", "/2599")
+    inspected.browser.execute_script(HOLD_OLDER)
+    inspected.press("Save all as HAR")
+    eventually(lambda: inspected.browser.execute_script("return window.isHeld"), 60)
+    fetch(inspected.node.proxy, "web", "/late")
+    inspected.find("#list tbody tr", "/late")
+    inspected.browser.execute_script("window.release()")
+    path = tmp_path / "downloads/piko.har"
+    eventually(path.exists, 300)
+    saved = [entry["request"]["url"].rpartition("/")[2] for entry in json.loads(path.read_text())["log"]["entries"]]
+    assert saved == [str(number) for number in reversed(range(2600))]
+
+
+def test_a_har_file_says_what_it_lacks(piko, service, browser, tmp_path):
+    page = inspect(piko, browser, service.addr)
+    fetch(page.node.proxy, "web", "/gone")
+    fetch(page.node.proxy, "web", "/binary", "POST", body=b"\x00\xff")
+    page.find("#exchange h2", "/binary")
+    browser.execute_script(
+        """const [plain, gone] = [window.fetch, `requests/${arguments[0]}`];
+        window.fetch = (path, options) => plain(path === gone ? 'requests/0' : path, options);""",
+        page.inspector.row("/gone")["id"],
+    )
+    page.press("Save all as HAR")
+    page.shows("Saved 1 request. 1 more could not be saved")
+    path = tmp_path / "downloads/piko.har"
+    eventually(path.exists, 20)
+    (entry,) = json.loads(path.read_text())["log"]["entries"]
+    assert entry["request"]["postData"] == {"params": [], "mimeType": "", "text": "AP8=", "_encoding": "base64"}
 
 
 # Delays the page's requests for bodies until the test calls `window.release()`.

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The memory of a recorder: blocks of equal size, which the records share. Each direction of a record is a list of
 // blocks. The lock is held while the bytes of one read or write are copied.
-#define _GNU_SOURCE  // memmem
 #include "record.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 #include <uv.h>
@@ -337,31 +335,4 @@ size_t cuv_recorder_read(
     }
     uv_mutex_unlock(&recorder->lock);
     return copied;
-}
-
-static uint8_t lower(uint8_t letter) { return letter >= 'A' && letter <= 'Z' ? letter | 0x20 : letter; }
-
-// Whether no other letter or digit is next to a text at `at`. `is_first`, `is_last`: the bytes have no neighbours.
-static bool is_alone(const uint8_t *bytes, size_t length, size_t at, size_t count, bool is_first, bool is_last) {
-    size_t end = at + count;
-    return (at == 0 ? is_first : !isalnum(bytes[at - 1])) && (end == length ? is_last : !isalnum(bytes[end]));
-}
-
-bool cuv_recorder_contains(
-    cuv_recorder *recorder, uint64_t id, cuv_side side, const uint8_t *text, size_t count, bool alone) {
-    uint8_t bytes[PIECE], wanted[CUV_RECORD_TEXT];
-    if (count == 0 || count > sizeof wanted) return count == 0;
-    for (size_t i = 0; i < count; i++) wanted[i] = lower(text[i]);
-    for (size_t from = 0;;) {
-        size_t length = cuv_recorder_read(recorder, id, side, from, bytes, sizeof bytes);
-        bool is_last = length < sizeof bytes;
-        for (size_t i = 0; i < length; i++) bytes[i] = lower(bytes[i]);
-        const uint8_t *found = bytes;
-        while ((found = memmem(found, length - (size_t)(found - bytes), wanted, count))) {
-            size_t at = (size_t)(found++ - bytes);
-            if (!alone || is_alone(bytes, length, at, count, from == 0, is_last)) return true;
-        }
-        if (is_last) return false;
-        from += length - count - 1;  // the next piece repeats what may continue there, and the letter before it
-    }
 }

@@ -86,15 +86,6 @@ public final class Recorder: @unchecked Sendable {
     /// Removes all records.
     public func clear() { cuv_recorder_clear(raw) }
 
-    /// The maximum length of a text to search for, in bytes.
-    public static let longestText = Int(CUV_RECORD_TEXT)
-
-    /// Whether the kept bytes of a record contain a text, in any case.
-    /// - Parameter isAlone: no other letter or digit may be next to it.
-    public func contains(_ id: UInt64, _ text: [UInt8], isAlone: Bool) -> Bool {
-        [CUV_RECEIVED, CUV_SENT].contains { cuv_recorder_contains(raw, id, $0, text, text.count, isAlone) }
-    }
-
     /// Returns when the messages of a record passed.
     public func moments(of id: UInt64) -> [Moment] {
         let room = Int(CUV_RECORD_TIMES) / MemoryLayout<cuv_record_time>.stride

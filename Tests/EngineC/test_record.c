@@ -110,37 +110,6 @@ static void messages(void *ctx) {
     cuv_stream_close(&f->stream);
 }
 
-static uint64_t carry(const char *text) {
-    fake *f = recorded(0);
-    uint64_t id = f->stream.record;
-    CHECK_EQUAL(cuv_stream_deliver(&f->stream, (const uint8_t *)text, strlen(text)), 0);
-    cuv_stream_close(&f->stream);
-    return id;
-}
-
-static bool contains(uint64_t id, const char *text, bool alone) {
-    return cuv_recorder_contains(recorder, id, CUV_RECEIVED, (const uint8_t *)text, strlen(text), alone);
-}
-
-static void search(void *ctx) {
-    (void)ctx;
-    uint64_t id = carry("Order=4711&sig=a4712f");
-    CHECK(contains(id, "order=47", false) && contains(id, "4711", true) && contains(id, "4712", false));
-    CHECK(!contains(id, "4712", true) && !contains(id, "4713", false));
-    // A text may lie on the border of two pieces. Each place of it has its turn.
-    static char text[40000];
-    for (size_t at = 16370; at < 16400; at++) {
-        memset(text, '.', sizeof text - 1);
-        memcpy(text + at, "4711", 4);
-        CHECK(contains(carry(text), "4711", true));
-        text[at + 4] = 'a';
-        CHECK(!contains(carry(text), "4711", true));
-        memcpy(text + at - 1, "a4711.", 6);
-        uint64_t joined = carry(text);
-        CHECK(!contains(joined, "4711", true) && contains(joined, "4711", false));
-    }
-}
-
 // As many streams as there is place for, each with a head and a long body in both directions. 5,000 keep the beginning
 // of them, whatever pages load.
 static void many_streams(void *ctx) {
@@ -196,7 +165,6 @@ int main(void) {
     on_loop(loop, is_broken, NULL);
     on_loop(loop, long_stream, NULL);
     on_loop(loop, messages, NULL);
-    on_loop(loop, search, NULL);
     on_loop(loop, many_streams, NULL);
     on_loop(loop, outlived, NULL);
     loop_down(loop);

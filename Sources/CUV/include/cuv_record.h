@@ -17,7 +17,6 @@ enum {
     CUV_RECORD_BYTES = (1 << 20) + (64 << 10), ///< for one direction: a body of 1 MiB and its head
     CUV_RECORD_ALWAYS = 4 << 10,             ///< of one direction behind its head, which stay as long as the record
     CUV_RECORD_TIMES = 64 << 10,             ///< for the times of one record
-    CUV_RECORD_TEXT = 256,                   ///< the longest text that can be searched for
 };
 
 /// The direction of recorded bytes. CUV_TIMES: a cuv_record_time for each time when messages passed.
@@ -76,9 +75,5 @@ void cuv_recorder_clear(cuv_recorder *recorder);
 /// none, or if the record is gone.
 size_t cuv_recorder_read(
     cuv_recorder *recorder, uint64_t id, cuv_side side, size_t from, uint8_t *into, size_t count);
-/// Whether the kept bytes of a side contain a text of at most CUV_RECORD_TEXT bytes. Ignores the case of A to Z.
-/// `alone`: no other letter or digit may be next to it.
-bool cuv_recorder_contains(
-    cuv_recorder *recorder, uint64_t id, cuv_side side, const uint8_t *text, size_t count, bool alone);
 
 #endif

@@ -94,7 +94,7 @@ final class InspectorNews {
         _ query: InspectorQuery, in records: [Recorder.Record], atMost most: Int, isExact: Bool
     ) -> [RecordedExchange] {
         var found: [RecordedExchange] = []
-        for record in records where query.isIn(record, recorder, isExact: isExact) {
+        for record in records where query.isIn(record, recorder, heads, isExact: isExact) {
             guard let exchange = exchange(record) else { continue }
             let end = record.ended ?? EventLoop.nanoseconds
             guard query.fits(status: exchange.status, duration: end - min(record.began ?? end, end)) else { continue }

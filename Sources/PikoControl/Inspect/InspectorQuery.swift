@@ -7,7 +7,7 @@ import PikoEngine
 struct InspectorQuery {
     private enum Word {
         /// Somewhere in the heads or bodies. Numbers that stand alone count more than those within a signature.
-        case text([UInt8], isNumber: Bool)
+        case text(spellings: [[UInt8]], isNumber: Bool)
         /// Status 500 to 599 is 5.
         case statusClass(UInt16)
         /// In nanoseconds.
@@ -21,7 +21,7 @@ struct InspectorQuery {
             } else if let time = Self.time(word) {
                 self = .longer(than: time)
             } else {
-                self = .text(Array(letters.prefix(Recorder.longestText)), isNumber: letters.allSatisfy(isDigit))
+                self = .text(spellings: SearchableText.spellings(of: word), isNumber: letters.allSatisfy(isDigit))
             }
         }
 
@@ -49,11 +49,26 @@ struct InspectorQuery {
 
     /// Whether a record contains the words of the text.
     /// - Parameter isExact: numbers have to stand alone.
-    func isIn(_ record: Recorder.Record, _ recorder: Recorder, isExact: Bool) -> Bool {
-        words.allSatisfy { word in
-            guard case .text(let text, let isNumber) = word else { return true }
-            return recorder.contains(record.id, text, isAlone: isExact && isNumber)
+    func isIn(_ record: Recorder.Record, _ recorder: Recorder, _ heads: RecordedHeads, isExact: Bool) -> Bool {
+        var missing = words.filter { if case .text = $0 { true } else { false } }
+        func search(_ text: SearchableText) {
+            missing.removeAll { word in
+                guard case .text(let spellings, let isNumber) = word else { return true }
+                return spellings.contains { text.contains($0, isAlone: isExact && isNumber) }
+            }
         }
+        for side in [Recorder.Side.received, .sent] where !missing.isEmpty {
+            let text = SearchableText(recorder.bytes(of: record.id, side))
+            search(text)
+            // Parsing the heads costs more than the search, and few bodies have framing.
+            let isChunked = text.contains(Array("chunked".utf8))
+            guard !missing.isEmpty, isChunked || side == .received && text.contains(Array("websocket".utf8)),
+                let exchange = RecordedExchange(record, in: recorder, heads)
+            else { continue }
+            let body = exchange.body(side, in: recorder).payload
+            search(SearchableText(exchange.status == 101 && side == .received ? SearchableText.unmasked(body) : body))
+        }
+        return missing.isEmpty
     }
 
     /// Whether the status and the duration fit.

@@ -52,7 +52,7 @@ export function fileName({head}, message) {
   return name.includes('.') || !end ? name : `${name}.${end}`;
 }
 
-/** Saves requests as a HAR file. Returns how many there are, and how many secrets were left out. */
+/** Saves requests as a HAR file. Returns how many there are, how many are missing, and how many secrets were left out. */
 export async function save(exchanges) {
   const entries = [];
   let count = 0;
@@ -61,7 +61,8 @@ export async function save(exchanges) {
     count += result.count;
     return result.text;
   };
-  for (const exchange of exchanges) {
+  // The oldest first, because new requests push them out of the agent's memory.
+  for (const exchange of exchanges.toReversed()) {
     try {
       const loaded = exchange.head ? exchange : await load({id: exchange.id});
       if (!loaded.head.request) continue;
@@ -74,10 +75,14 @@ export async function save(exchanges) {
       entries.push(one);
     } catch { /* It is gone. */ }
   }
-  const comment = count ? `${count} values were left out, such as passwords and tokens.` : '';
+  entries.reverse();
+  const missing = exchanges.length - entries.length;
+  const comment = [
+    ...(missing ? [`${missing} requests are missing.`] : []), ...(count ? [`${count} values were left out, such as passwords and tokens.`] : []),
+  ].join(' ');
   const log = {version: '1.2', creator: {name: 'piko', version: ''}, entries, comment};
   download(new Blob([JSON.stringify({log}, null, 2)]), 'piko.har');
-  return {entries: entries.length, count};
+  return {entries: entries.length, count, missing};
 }
 
 const nothing = {request: new Uint8Array(), response: new Uint8Array(), readable: {}};
@@ -117,9 +122,11 @@ function entry({head, request, response, readable}, clean, leaveOut) {
     headersSize: -1, bodySize: head.request.size,
   };
   if (request.length) {
-    sent.postData = {params: [], ...content(head.request, request, readable.request)};
+    // HAR 1.2 has `encoding` for responses only, and custom fields begin with an underscore.
+    const {encoding, ...posted} = content(head.request, request, readable.request);
+    sent.postData = {params: [], ...posted, _encoding: encoding};
     // Programs that send the request again believe these, and the text may be shorter than the body was.
-    if (!sent.postData.encoding) sent.bodySize = bytesIn(sent.postData.text);
+    if (!encoding) sent.bodySize = bytesIn(sent.postData.text);
     const others = sent.headers.filter(({name}) => !/^(transfer-encoding|content-(encoding|length))$/i.test(name));
     sent.headers = [...others, {name: 'Content-Length', value: `${sent.bodySize}`}];
   }

@@ -28,7 +28,10 @@ function withLineEnds(text, original) {
   return lines.map((line, index) => index < lines.length - 1 ? line + (ends.get(line) ?? '\r\n') : line).join('');
 }
 
-/** Returns the form. `send` gets the new request, and returns whether the agent has sent it. */
+/** Percent-encodes what a request line cannot contain. Escapes stay as they are. */
+const encoded = (target) => target.toWellFormed().replace(/[^!$-~]+/gu, encodeURIComponent);
+
+/** Returns the form. `send` gets the parts of the new request, and returns whether the agent has sent it. */
 export function editor({head, request: bytes}, {send, cancel, tell}) {
   const exact = !bytes.length ? '' : field(head.request, 'content-encoding') ? null : exactText(bytes);
   const text = exact?.includes('\0') ? null : exact;
@@ -55,7 +58,8 @@ export function editor({head, request: bytes}, {send, cancel, tell}) {
       });
       if (lines.some((line) => line.includes(dots))) return tell('Not sent: replace the whole value of a covered header, not a part of it.');
       const content = body.value === before ? bytes : new TextEncoder().encode(withLineEnds(body.value, text));
-      await send(requestOf(head, {method: method.value.trim(), target: target.value.trim(), lines, body: content}));
+      const path = target.value === head.target ? head.target : encoded(target.value.trim());
+      await send({method: method.value.trim(), target: path, lines, body: content});
     },
     onkeydown(event) {
       if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) form.requestSubmit();

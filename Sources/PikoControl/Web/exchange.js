@@ -48,15 +48,22 @@ const signingSecrets = new Map(); // by kind and endpoint; only here
 
 const keyOf = (exchange, signature) => `${signature.name} ${exchange.head.endpoint}`;
 
+/** Returns header lines with a new signature; null if the page does not know the secret, or if the user has changed it. */
+async function signed(exchange, lines, body) {
+  const original = exchange.head.request;
+  const signature = signatureOf(original);
+  const secret = signature && signingSecrets.get(keyOf(exchange, signature));
+  const message = {fields: lines.map((line) => [line.split(':')[0], line.slice(line.indexOf(':') + 1).trim()])};
+  if (!secret || field(message, signature.header) !== field(original, signature.header)) return null;
+  const made = await signature.sign(message, secret, body, Math.floor(Date.now() / 1000));
+  return message.fields.map(([name], index) => made[name.toLowerCase()] ? `${name}: ${made[name.toLowerCase()]}` : lines[index]);
+}
+
 /** Sends the request again. If the page knows the secret of its signature, it makes a new one. */
 async function again(exchange, page) {
   const {head, request: body} = exchange;
-  const signature = signatureOf(head.request);
-  const secret = signature && signingSecrets.get(keyOf(exchange, signature));
-  if (!secret) return page.send(exchange);
-  const made = await signature.sign(head.request, secret, body, Math.floor(Date.now() / 1000));
-  const lines = ownFields(head).map(([name, text]) => `${name}: ${made[name.toLowerCase()] ?? text}`);
-  return page.send(exchange, requestOf(head, {lines, body}));
+  const lines = await signed(exchange, ownFields(head).map(([name, text]) => `${name}: ${text}`), body);
+  return page.send(exchange, lines ? requestOf(head, {lines, body}) : undefined);
 }
 
 /** Says how old the signature is, and asks for the secret of a new one. */
@@ -120,8 +127,9 @@ function edit(exchange, page) {
     parts.actions.hidden = false;
     parts.edit.focus();
   };
-  const form = editor(exchange, {cancel, tell: page.tell, send: async (request) => {
-    if (await page.send(exchange, request)) cancel();
+  const form = editor(exchange, {cancel, tell: page.tell, send: async (edited) => {
+    const lines = await signed(exchange, edited.lines, edited.body) ?? edited.lines;
+    if (await page.send(exchange, requestOf(exchange.head, {...edited, lines}))) cancel();
   }});
   parts.actions.hidden = true;
   parts.sides.replaceWith(form);

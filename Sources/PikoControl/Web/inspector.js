@@ -287,8 +287,28 @@ async function send(exchange, body) {
 
 async function saveThese(exchanges) {
   tell('Saving…');
-  const {entries, count} = await save(exchanges);
-  tell(`Saved ${entries} request${entries === 1 ? '' : 's'}. ${count ? `${count} passwords, tokens and similar values were left out.` : 'Nothing was left out.'}`);
+  const {entries, count, missing} = await save(exchanges);
+  const lacks = missing ? `${missing} more could not be saved: the agent no longer has them, or does not answer. ` : '';
+  const secrets = count ? `${count} passwords, tokens and similar values were left out.` : missing ? '' : 'Nothing was left out.';
+  tell(`Saved ${entries} request${entries === 1 ? '' : 's'}. ${lacks}${secrets}`);
+}
+
+/** Saves all requests that match the search. The list is no source for them: it holds the newest only. */
+async function saveAll() {
+  const [text, shown] = [search, listed()];
+  const all = [];
+  tell('Saving…');
+  try {
+    for (let more = true; more;) {
+      const query = new URLSearchParams({text, ...(all.length ? {before: all.at(-1).id} : {})});
+      const news = await (await ask(`requests?${query}`)).json();
+      all.push(...news.requests);
+      more = news.more;
+    }
+  } catch (error) {
+    return tell(`Not saved: ${error.message}`);
+  }
+  return saveThese([...all, ...shown.filter(({id}) => id < 0).map((row) => opened.get(row.id) ?? row)]);
 }
 
 const page = {choose, close, send, tell, save: saveThese, hasEndpoints: () => endpoints.length > 1};
@@ -336,10 +356,7 @@ find('search').onkeydown = function press({key}) {
   else opensFirst = true;
   this.blur();
 };
-find('save').onclick = async () => {
-  while (!find('older').hidden) await loadOlder();
-  saveThese(listed().map((row) => row.id < 0 ? opened.get(row.id) ?? row : row));
-};
+find('save').onclick = saveAll;
 find('older').onclick = loadOlder;
 new IntersectionObserver(([{isIntersecting}]) => isIntersecting && loadOlder()).observe(find('older'));
 // Nothing changes under the pointer.

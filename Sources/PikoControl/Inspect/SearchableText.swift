@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: MIT
+// A recorded message as the inspector's search reads it: as it was sent, and as the page shows it, without framing and
+// escapes. Plain values, any thread.
+
+import Glibc
+import PikoCore
+
+struct SearchableText {
+    /// The forms of the message, with A to Z in lower case.
+    private var forms: [[UInt8]]
+
+    init(_ bytes: [UInt8]) {
+        forms = [Self.folded(bytes)]
+        if let plain = Self.replacing("%", in: bytes, by: Self.percentEscape) {
+            forms.append(Self.folded(plain))
+            // A form can have JSON in a field.
+            if let text = Self.replacing("\\", in: plain, by: Self.jsonEscape) { forms.append(Self.folded(text)) }
+        } else if let text = Self.replacing("\\", in: bytes, by: Self.jsonEscape) {
+            forms.append(Self.folded(text))
+        }
+    }
+
+    /// The spellings of a word to search for, because only A to Z are compared without case.
+    static func spellings(of word: String) -> [[UInt8]] {
+        let capital = word.prefix(1).uppercased() + word.dropFirst().lowercased()
+        return Array(Set([word, word.lowercased(), word.uppercased(), capital].map { folded(Array($0.utf8)) }))
+    }
+
+    /// - Parameters:
+    ///   - word: one of `spellings`.
+    ///   - isAlone: no other letter or digit may be next to it.
+    func contains(_ word: [UInt8], isAlone: Bool = false) -> Bool {
+        forms.contains { form in
+            var start = 0
+            while let at = Self.find(word, in: form, from: start) {
+                let neighbours = [at - 1, at + word.count].filter(form.indices.contains)
+                if !isAlone || !neighbours.contains(where: { isalnum(Int32(form[$0])) != 0 }) { return true }
+                start = at + 1
+            }
+            return false
+        }
+    }
+
+    private static func find(_ word: [UInt8], in bytes: [UInt8], from start: Int) -> Int? {
+        bytes.withUnsafeBytes { bytes in
+            guard let base = bytes.baseAddress, let first = word.first else { return nil }
+            var at = start
+            while at + word.count <= bytes.count,
+                let found = memchr(base + at, Int32(first), bytes.count - word.count - at + 1)
+            {
+                at = base.distance(to: UnsafeRawPointer(found))
+                if memcmp(found, word, word.count) == 0 { return at }
+                at += 1
+            }
+            return nil
+        }
+    }
+
+    private static func folded(_ bytes: [UInt8]) -> [UInt8] {
+        var bytes = bytes
+        bytes.withUnsafeMutableBufferPointer { bytes in
+            guard var at = bytes.baseAddress else { return }
+            let end = at + bytes.count
+            while at < end {
+                if at.pointee &- 0x41 < 26 { at.pointee |= 0x20 }
+                at += 1
+            }
+        }
+        return bytes
+    }
+
+    // MARK: Escapes
+
+    private typealias Escape = (text: [UInt8], length: Int)
+
+    /// Decodes the escapes that begin with `mark`. Returns nil if there is none.
+    private static func replacing(
+        _ mark: Unicode.Scalar, in bytes: [UInt8], by decode: (ArraySlice<UInt8>) -> Escape?
+    ) -> [UInt8]? {
+        let mark = [UInt8(ascii: mark)]
+        var (out, copied, start) = ([UInt8](), 0, 0)
+        while let at = find(mark, in: bytes, from: start) {
+            start = at + 1
+            guard let escape = decode(bytes[at...]) else { continue }
+            out += bytes[copied..<at]
+            out += escape.text
+            copied = at + escape.length
+            start = copied
+        }
+        return copied == 0 ? nil : out + bytes[copied...]
+    }
+
+    private static func percentEscape(_ bytes: ArraySlice<UInt8>) -> Escape? {
+        PercentEncoding.decode(bytes.prefix(3)).map { ($0, 3) }
+    }
+
+    private static func jsonEscape(_ bytes: ArraySlice<UInt8>) -> Escape? {
+        guard let letter = bytes.dropFirst().first else { return nil }
+        if "\"\\/".utf8.contains(letter) { return ([letter], 2) }
+        if "bfnrt".utf8.contains(letter) { return ([UInt8(ascii: " ")], 2) }
+        guard let first = codeUnit(bytes) else { return nil }
+        var units = [first]
+        if UTF16.isLeadSurrogate(first), let second = codeUnit(bytes.dropFirst(6)) { units.append(second) }
+        return (Array(String(decoding: units, as: UTF16.self).utf8), 6 * units.count)
+    }
+
+    private static func codeUnit(_ bytes: ArraySlice<UInt8>) -> UInt16? {
+        guard bytes.count >= 6, bytes.starts(with: "\\u".utf8) else { return nil }
+        return UInt16(String(decoding: bytes.prefix(6).dropFirst(2), as: UTF8.self), radix: 16)
+    }
+
+    // MARK: Framing
+
+    /// The payloads of the WebSocket frames of a client, without their masks (RFC 6455 5.2).
+    static func unmasked(_ frames: [UInt8]) -> [UInt8] {
+        var (out, rest) = ([UInt8](), frames[...])
+        while let first = rest.popFirst(), let second = rest.popFirst(), second & 0x80 != 0 {
+            let extra = second & 0x7F == 127 ? 8 : second & 0x7F == 126 ? 2 : 0
+            let length = extra == 0 ? UInt64(second & 0x7F) : rest.prefix(extra).reduce(0) { $0 << 8 | UInt64($1) }
+            let mask = Array(rest.dropFirst(extra).prefix(4))
+            let payload = rest.dropFirst(extra + 4).prefix(Int(clamping: length))
+            out += payload.enumerated().map { $1 ^ mask[$0 & 3] }
+            if first & 0x80 != 0 { out.append(UInt8(ascii: "\n")) }
+            rest = rest[payload.endIndex...]
+        }
+        return out
+    }
+}
