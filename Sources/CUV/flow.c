@@ -26,7 +26,7 @@ struct cuv_flow {
     uint64_t moved_at;       // when the last bytes moved, in milliseconds of the loop's clock
     cw_chunked chunked;
     cuv_queue trailer;       // the trailer section so far, if it is edited
-    size_t (*edit_trailer)(void *ctx, uint8_t *bytes, size_t count);
+    cuv_span (*edit_trailer)(void *ctx, const uint8_t *bytes, size_t count);
     cuv_timer *timer;        // NULL if there is no idle timeout
     cuv_hook hook;           // calls on_done later, when it must not run inside the current call
     cuv_flow_result result;
@@ -81,15 +81,15 @@ static flow_step after_scan(const cuv_flow *flow, int64_t scanned, int *error) {
     return cw_chunked_done(&flow->chunked) ? STEP_END : STEP_ON;
 }
 
-// Writes the complete trailer section without the lines that are to be removed.
+// Writes what replaces the complete trailer section.
 static flow_step put_edited(cuv_flow *flow, int *error) {
     size_t count = flow->trailer.count;
     cuv_buf *whole = cuv_buf_take(flow->loop, count);
     *error = CUV_E_NO_MEMORY;
     if (!whole) return STEP_SINK;
     count = cuv_queue_read(flow->loop, &flow->trailer, whole->bytes, count);
-    count = flow->edit_trailer(flow->ctx, whole->bytes, count);
-    flow_step step = put_one(flow, whole->bytes, count, error);
+    cuv_span edited = flow->edit_trailer(flow->ctx, whole->bytes, count);
+    flow_step step = put_one(flow, edited.bytes, edited.count, error);
     cuv_buf_give(flow->loop, whole);
     return step;
 }

@@ -134,6 +134,7 @@ enum CommandTree {
                 ServerRun.self,
                 next: [
                     "status": status, "revoke": Word(Revoke.self), "install": Word(ServerInstall.self),
+                    "routes": Word(Routes.self),
                     "uninstall": Word(),
                 ],
                 takesArguments: false, valued: { flags(ServerConfiguration.keys) }),

@@ -9,7 +9,7 @@ struct Server: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "server", abstract: "Start a server node, or ask one for its status.",
         version: CommandExit.version,
-        subcommands: [Status.self, Revoke.self, ServerInstall.self, ServerUninstall.self]
+        subcommands: [Status.self, Revoke.self, Routes.self, ServerInstall.self, ServerUninstall.self]
     )
 }
 
@@ -23,7 +23,7 @@ struct ServerRun: KeyedCommand {
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "server [flags]\n       piko server status [flags]\n       piko server revoke [NAME] [flags]\n"
-                + "       piko server install --help",
+                + "       piko server routes [flags]\n       piko server install --help",
             about: """
                 Starts a server. It has four ports:
                   proxy     8000  for clients

@@ -45,6 +45,7 @@ public final class Flow {
     /// nil after the end.
     private var handler: (any FlowHandler)?
     private let editTrailer: EditTrailer?
+    private var editedTrailer: UnsafeMutableBufferPointer<UInt8>?
     private var finalBytes: UInt64 = 0
     /// Whether the chunked body was malformed and was repaired for the sink. Valid after the flow has ended.
     public private(set) var wasRepaired = false
@@ -55,8 +56,10 @@ public final class Flow {
         self.editTrailer = editTrailer
     }
 
-    /// Removes lines from a complete trailer section, in place, and returns its new length.
-    public typealias EditTrailer = (UnsafeMutableRawBufferPointer) -> Int
+    deinit { editedTrailer?.deallocate() }
+
+    /// Returns what replaces a complete trailer section.
+    public typealias EditTrailer = (UnsafeRawBufferPointer) -> [UInt8]
 
     /// Starts copying. The flow takes over reading from `source` and the drain events of `sink`; call
     /// `source.startReading` afterwards to take reading back. Bytes that the source has buffered are copied first. If
@@ -84,8 +87,7 @@ public final class Flow {
         config.on_done = { Unmanaged<Flow>.fromOpaque($0!).takeRetainedValue().didEnd($2) }
         if editTrailer != nil {
             config.edit_trailer = {
-                let lines = UnsafeMutableRawBufferPointer(start: $1, count: $2)
-                return Unmanaged<Flow>.fromOpaque($0!).takeUnretainedValue().editTrailer?(lines) ?? lines.count
+                Unmanaged<Flow>.fromOpaque($0!).takeUnretainedValue().edit(UnsafeRawBufferPointer(start: $1, count: $2))
             }
         }
         config.ctx = Unmanaged.passRetained(flow).toOpaque()
@@ -109,6 +111,14 @@ public final class Flow {
 
     /// The number of bytes copied so far.
     public var bytes: UInt64 { raw.map { cuv_flow_bytes($0) } ?? finalBytes }
+
+    fileprivate func edit(_ trailer: UnsafeRawBufferPointer) -> cuv_span {
+        let bytes = editTrailer?(trailer) ?? Array(trailer)
+        let copy = UnsafeMutableBufferPointer<UInt8>.allocate(capacity: bytes.count)
+        _ = copy.initialize(from: bytes)
+        editedTrailer = copy
+        return cuv_span(bytes: copy.baseAddress, count: copy.count)
+    }
 
     fileprivate func didEnd(_ result: cuv_flow_result) {
         raw = nil

@@ -7,7 +7,7 @@ static cuv_loop *loop;
 static fake *source, *sink;
 static int dones;
 static cuv_flow_result result;
-static size_t (*edit_trailer)(void *ctx, uint8_t *bytes, size_t count);
+static cuv_span (*edit_trailer)(void *ctx, const uint8_t *bytes, size_t count);
 static cuv_flow *flow;
 static taker intruder;
 
@@ -238,12 +238,11 @@ static void starts_patient(void *ctx) {
 }
 
 // Gets the whole section, and removes its first line.
-static size_t without_first(void *ctx, uint8_t *bytes, size_t count) {
+static cuv_span without_first(void *ctx, const uint8_t *bytes, size_t count) {
     (void)ctx;
     CHECK_EQUAL(count, strlen("A: b\r\nC: d\r\n\r\n"));
     CHECK(memcmp(bytes, "A: b\r\n", 6) == 0);
-    memmove(bytes, bytes + 6, count - 6);
-    return count - 6;
+    return (cuv_span){bytes + 6, count - 6};
 }
 
 static void trailers_are_edited(void *ctx) {

@@ -243,13 +243,70 @@ import Testing
         }
         let lines = "X_Admin: 1\r\nx.ADMIN: 1\r\nX-Admins: 2\r\nX_User: you\r\n"
         #expect(request(view, lines) == "X-User: me\r\nX-Admins: 2\r\n")
-        func edited(_ edit: ServiceView.TrailerEdit?, _ lines: String) -> String {
-            var bytes = Array(lines.utf8)
-            let count = bytes.withUnsafeMutableBytes { edit?($0) ?? -1 }
-            return text(Array(bytes[..<count]))
+        func edited(_ changes: HeaderChanges?, _ lines: String) -> String {
+            text(Array(lines.utf8).withUnsafeBytes { changes?.edit(trailer: $0) ?? [] })
         }
-        #expect(edited(view?.requestTrailer, lines + "\r\n") == "X-Admins: 2\r\n\r\n")
-        #expect(edited(view?.responseTrailer, "A: 1\r\nX-Debug: 1\r\nB: 2\r\n\r\n") == "A: 1\r\nB: 2\r\n\r\n")
+        #expect(edited(view?.request(from: client), lines + "\r\n") == "X-Admins: 2\r\n\r\n")
+        #expect(edited(view?.response(to: client), "A: 1\r\nX-Debug: 1\r\nB:\r\n\r\n") == "A: 1\r\nB:\r\n\r\n")
+    }
+
+    private func route(_ change: (inout ListenerConfiguration) -> Void = { _ in }) -> ServiceView? {
+        view("3000") {
+            ($0.endpointID, $0.stripPath) = ("app/git", true)
+            change(&$0)
+        }
+    }
+
+    @Test("a route is added to an address once, and not to one that names the public origin")
+    func routeAddresses() {
+        let unchanged = ["/git", "/git/", "/git/a", "/git?a", "https://app.example.com/git/a", "https://app.example.com/a"]
+        let rows =
+            unchanged.map { ($0, $0) } + [
+                ("/", "/git/"), ("/github", "/git/github"), ("/a/git", "/git/a/git"),
+                ("http://app.example.com/git/a", "https://app.example.com/git/a"),
+                ("http://app.example.com/a", "https://app.example.com/git/a"),
+            ]
+        let lines = [
+            "Location: @", "Link: <@>; rel=next", "Refresh: 0; url=@", "Refresh: 0;URL='@'", "Refresh: 1.5, url = \"@\"",
+            "Refresh: 0; @", "HX-Location: {\"path\":\"@\",\"target\":\"/b\"}",
+        ]
+        for (sent, expected) in rows {
+            for line in lines {
+                let got = response(route(), line.replacing("@", with: sent) + "\r\n")
+                #expect(got == line.replacing("@", with: expected) + "\r\n")
+            }
+        }
+        let plain = ClientOrigin(scheme: "http", host: "app.example.com:8000")
+        let outside = "Location: http://app.example.com:8000/a\r\n"
+        #expect(response(route(), outside, to: plain) == outside)
+    }
+
+    @Test("map_cookies chooses which cookies get the route")
+    func routeCookies() {
+        let rows: [(ListenerConfiguration.CookieMapping, [String])] = [
+            (.auto, ["/", "/git/a", "/git", "/git/a", "/git/github", "a"]),
+            (.all, ["/git", "/git/a", "/git", "/git/a", "/git/github", "a"]),
+            (.off, ["/", "/a", "/git", "/git/a", "/github", "a"]),
+        ]
+        for (mapping, paths) in rows {
+            for (sent, expected) in zip(["/", "/a", "/git", "/git/a", "/github", "a"], paths) {
+                let got = response(route { $0.mapCookies = mapping }, "Set-Cookie: a=b; Path=\(sent)\r\n")
+                #expect(got == "Set-Cookie: a=b; Path=\(expected)\r\n")
+            }
+        }
+    }
+
+    @Test("the service of a route gets the prefix that was stripped, and never the client's")
+    func prefix() {
+        let sent = "X-Forwarded-Prefix: /forged\r\nx_forwarded_prefix: /forged\r\n"
+        #expect(request(route(), sent) == "X-Forwarded-Prefix: /git\r\n")
+        #expect(request(route { $0.stripPath = false }, sent) == "")
+        #expect(request(route { $0.removeRequestHeaders = ["x-forwarded-prefix"] }, sent) == "")
+        let own = route { $0.setRequestHeaders = ["X-Forwarded-Prefix: /a"] }
+        #expect(request(own, sent) == "X-Forwarded-Prefix: /a\r\n")
+        var direct = client
+        direct.usesPart = false
+        #expect(request(route(), sent, from: direct) == "")
     }
 
     @Test("headers that HTTP or Piko needs cannot be configured")

@@ -47,9 +47,9 @@ typedef struct cuv_flow_config {
     bool keep_open;          ///< RAW: do not half-close the sink when the source ends
     uint64_t timeout_ms;    ///< idle timeout in milliseconds; 0 disables it
     void (*on_done)(void *ctx, cuv_flow *flow, cuv_flow_result result);
-    /// CHUNKED: removes lines from the complete trailer section, in place, and returns its new length. The section ends
-    /// with its empty line. It must not touch the streams. NULL: trailers are copied unchanged.
-    size_t (*edit_trailer)(void *ctx, uint8_t *bytes, size_t count);
+    /// CHUNKED: returns what replaces the complete trailer section, valid until the flow ends. The section ends with
+    /// its empty line. It must not touch the streams. NULL: trailers are copied unchanged.
+    cuv_span (*edit_trailer)(void *ctx, const uint8_t *bytes, size_t count);
     void *ctx;
 } cuv_flow_config;
 

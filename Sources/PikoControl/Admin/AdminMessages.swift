@@ -32,7 +32,7 @@ struct AdminRequest: Sendable {
     }
 
     /// Whether the request gives an order or asks for orders. These always need a token.
-    var isOrder: Bool { path.first == "revoked" || path.first == "names" }
+    var isOrder: Bool { path.first == "revoked" || path.first == "names" || path.first == "routes" }
 
     /// Whether the page has this method.
     var isAllowed: Bool {

@@ -43,6 +43,7 @@ final class AdminPages {
         case .here(.allAgents): allAgents(request, answer)
         case .here(.revocation(let name)): order(name, request, answer)
         case .here(.names(let name)): swapNames(name, request, answer)
+        case .here(.release(let route)): release(route, request, answer)
         case .here(.visitors): orders.traces(request) { answer(.json($0.json)) }
         case .here(.overview): overview.respond(to: request, answer)
         case .here(.gossipNodes): gossipNodes(answer)
@@ -58,9 +59,10 @@ final class AdminPages {
     private func page(_ page: AdminPage, _ request: AdminRequest) -> AdminAnswer {
         switch page {
         case .health, .metrics, .agents, .allAgents, .overview, .gossipNodes, .gossipNode, .revocation, .names,
-            .visitors:
+            .visitors, .release:
             .text(200)
         case .revoked: .json(orders.list)
+        case .routes: .json(routes.list)
         case .problems: .json(JSONValue(node.troubles.list))
         case .login: operators.logIn(request)
         case .ready: ready(request)
@@ -166,6 +168,15 @@ final class AdminPages {
             guard isShared else { return answer(.error(409, AdminOrders.needsKeys)) }
             let fault = DeviceNaming.swap(name, request.query["with"] ?? "", on: node, by: by)
             answer(fault.map { .error(409, $0) } ?? .json(.object([("swapped", .flag(true))])))
+        })
+    }
+
+    private var routes: OfflineRoutes { OfflineRoutes(table: node.table, cluster: node.cluster, audit: node.audit.log) }
+
+    private func release(_ route: String, _ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+        guard let by = request.by, request.method == .delete else { return answer(.error(405, "method not allowed")) }
+        askGossip({ $0?.sharesTable ?? false }, { [routes] isShared in
+            answer(isShared ? routes.release(route, by: by) : .error(409, AdminOrders.needsKeys))
         })
     }
 

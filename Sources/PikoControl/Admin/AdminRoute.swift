@@ -12,6 +12,8 @@ enum AdminPage: Equatable {
     case revoked, revocation(String)
     /// An order that two devices swap their names.
     case names(String)
+    /// The path routes without an agent, and the release of one.
+    case routes, release(String)
     /// The id `local` stands for this node.
     case clusterNode(String)
     case gossipNode(String)
@@ -25,6 +27,8 @@ enum AdminPage: Equatable {
         case 2 where path == ["status", "visitors"]: self = .visitors
         case 2 where path[0] == "revoked": self = .revocation(path[1])
         case 2 where path[0] == "names": self = .names(path[1])
+        case 2 where path == ["status", "routes"]: self = .routes
+        case 2 where path[0] == "routes": self = .release(path[1])
         case 3: self.init(list: path)
         case 4 where path.starts(with: ["status", "cluster", "nodes"]): self = .clusterNode(path[3])
         case 4 where path.starts(with: ["status", "gossip", "nodes"]): self = .gossipNode(path[3])

@@ -37,6 +37,7 @@ extension ListenerConfiguration {
             enabled ? nil : DisabledPolicy(),
             RequestAllowPolicy(allowRequests),
             BasePathPolicy(self),
+            TrailingSlashPolicy(self),
         ]
         return list.compactMap(\.self)
     }

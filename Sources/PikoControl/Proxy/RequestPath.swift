@@ -364,10 +364,11 @@ extension ClientConnection {
         releaseMessage()
         clocks.uploaded = 0
         let framing = FlowFraming(request.traits.framing)
+        let view = framing == .chunked ? proxy.settings.view : nil
+        let changes = request.clientOrigin.flatMap { view?.request(from: $0) }
         upload = Flow.start(
-            from: downstream, to: connection, framing: framing,
-            editTrailer: framing == .chunked ? proxy.settings.view?.requestTrailer : nil, tag: Self.uploadTag,
-            handler: self)
+            from: downstream, to: connection, framing: framing, editTrailer: changes?.edit(trailer:),
+            tag: Self.uploadTag, handler: self)
         if upload == nil { handle(.uploadEnded(.sinkBroke)) }
     }
 
@@ -503,10 +504,16 @@ extension ClientConnection {
         return view
     }
 
+    /// What a listener changes in a response, in its interim heads and in its trailers.
+    private func responseChanges(_ view: ServiceView?) -> HeaderChanges? {
+        guard let view, let client = request.clientOrigin else { return nil }
+        return view.response(to: client) { [proxy] in proxy.serviceDemandsTLS = true }
+    }
+
     private func writeInterim() {
         let writer = proxy.writer
         writer.clear()
-        proxy.responseHead.write(ResponseRewrite(), to: writer)
+        proxy.responseHead.write(ResponseRewrite(), responseChanges(proxy.settings.view), to: writer)
         downstream.write(writer.bytes)
     }
 
@@ -535,10 +542,7 @@ extension ClientConnection {
         if request.isForwarded, let cause = upstream.cause(in: proxy.responseHead) {
             rewrite.lines += "x-piko-cause: \(cause.text)\r\n"
         }
-        let changes = request.clientOrigin.flatMap { client in
-            view?.response(to: client) { [proxy] in proxy.serviceDemandsTLS = true }
-        }
-        proxy.responseHead.write(rewrite, changes, to: writer)
+        proxy.responseHead.write(rewrite, responseChanges(view), to: writer)
         if response.isUpgrade, request.tcp != nil {
             request.attempts.isResumable = proxy.responseHead.fields.value(named: "x-piko-listener") != nil
         }
@@ -589,11 +593,11 @@ extension ClientConnection {
         }
         let framing = removesChunks ? FlowFraming.dechunked : FlowFraming(upstream.response.framing)
         if !request.exchange.showsBreak { downstream.resetIfKilled() }
+        let changes = framing == .chunked ? responseChanges(proxy.settings.view) : nil
         guard let connection = upstream.connection,
             let flow = Flow.start(
                 from: connection, to: downstream, framing: framing, isLenient: true, keepOpen: true,
-                editTrailer: framing == .chunked ? proxy.settings.view?.responseTrailer : nil, tag: Self.downloadTag,
-                handler: self)
+                editTrailer: changes?.edit(trailer:), tag: Self.downloadTag, handler: self)
         else { return handle(.downloadEnded(.sourceBroke)) }
         download = flow
         if behindHead.body.isEmpty { connection.askForMore() }

@@ -27,6 +27,14 @@ public struct ListenerConfiguration: Equatable, Sendable {
         case h2c
     }
 
+    /// Which cookies of an http service are translated for its clients.
+    public enum CookieMapping: String, CaseIterable, Sendable {
+        /// All but `Path=/`, which other routes of the host may need.
+        case auto
+        case all
+        case off = "none"
+    }
+
     public var endpointID = ""
     /// The service as configured: a port, host:port, unix:/path, or a URL for http. `service` is the parsed form.
     /// For `network`, a TargetList.
@@ -53,6 +61,7 @@ public struct ListenerConfiguration: Equatable, Sendable {
     public var hostHeader = ""
     /// http, for a part of an endpoint: the service gets /x instead of /api/x.
     public var stripPath = false
+    public var mapCookies = CookieMapping.auto
     /// http: the path that the agent asks to find out whether the service can answer. Empty: it does not ask.
     public var health = ""
     /// http: the next requests of a browser go to the service that has answered first.

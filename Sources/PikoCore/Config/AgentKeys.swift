@@ -115,11 +115,14 @@ extension ListenerConfiguration {
         let health = ConfigurationKey(
             "health", \Self.health, .requestPath,
             "Path that the agent asks, such as /healthz. While the service fails there, others get its requests.")
+        let mapCookies = ConfigurationKey(
+            "map_cookies", \Self.mapCookies, .word("WHICH"),
+            "Which cookies get the client's Path and Domain: all, none, or auto, which keeps Path=/ as it is.")
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
             "If several agents serve the endpoint, a browser stays with the service that has answered first.")
         return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), health.live(), sticky]
-            + [allowRequests] + headers.live()
+            + [allowRequests, mapCookies.live()] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
             + httpClient.live().under("http_client", \.httpClient)
             + SharedKeys.clientTLS(towards: "service").under("tls", \.tls)

@@ -115,7 +115,7 @@ extension ConfigurationKey {
             path: name.isEmpty ? path : "\(name).\(path)", help: help, support: support, isLive: isLive,
             unsetTexts: unsetTexts, placeholder: placeholder, isList: isList, hasHeaders: hasHeaders,
             isSecret: isSecret, isValue: isValue, hasFlag: hasFlag, takesNothing: takesNothing,
-            access: { access().under(keyPath()) }, shortFlag: nil)
+            access: { access().under(keyPath()) }, shortFlag: name.isEmpty ? shortFlag : nil)
     }
 
     /// - Parameter help: explains why; nil keeps the existing help text.

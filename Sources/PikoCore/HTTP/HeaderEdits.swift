@@ -19,22 +19,8 @@ public struct HeaderEdits: Equatable, Sendable {
 
     public var isEmpty: Bool { removed.isEmpty }
 
-    /// Removes lines from a complete trailer section, in place. Returns its new length. Nothing is added.
-    func edit(trailer: UnsafeMutableRawBufferPointer) -> Int {
-        let kept = trailer.split(separator: ByteClass.lineFeed).filter { line in
-            let name = line.prefix { $0 != ByteClass.colon }
-            return name.count == line.count || !removed.contains(Self.folded(name))
-        }
-        var end = 0
-        for line in kept {
-            // A line ends before the LF that separates it from the next one.
-            for byte in trailer[line.startIndex...line.endIndex] {
-                trailer[end] = byte
-                end += 1
-            }
-        }
-        return end
-    }
+    /// Whether lines with this name are removed or replaced.
+    func removes(_ name: some Sequence<UInt8>) -> Bool { removed.contains(Self.folded(name)) }
 
     fileprivate static let lineEnd: [UInt8] = [ByteClass.carriageReturn, ByteClass.lineFeed]
 
@@ -82,6 +68,22 @@ public struct HeaderChanges {
         let value = translate(String(decoding: folded, as: UTF8.self), Array(field.value)[...])
         guard let value else { return nil }
         return field.name + [ByteClass.colon, ByteClass.space] + value + HeaderEdits.lineEnd
+    }
+
+    /// Returns a complete trailer section with the same lines removed and translated as in the head. Adds none.
+    public func edit(trailer: UnsafeRawBufferPointer) -> [UInt8] {
+        var out: [UInt8] = []
+        for text in trailer.split(separator: ByteClass.lineFeed) {
+            var new: [UInt8]?
+            if let colon = text.firstIndex(of: ByteClass.colon) {
+                let name = UnsafeRawBufferPointer(rebasing: text[..<colon])
+                let rest = text[(colon + 1)...].drop(while: ByteClass.isOptionalSpace)
+                let value = UnsafeRawBufferPointer(rebasing: rest.prefix { $0 != ByteClass.carriageReturn })
+                new = line(insteadOf: (name, value))
+            }
+            out += new ?? Array(text) + [ByteClass.lineFeed]
+        }
+        return out
     }
 }
 

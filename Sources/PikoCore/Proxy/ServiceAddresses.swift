@@ -74,8 +74,12 @@ struct ServiceAddresses: Equatable, Sendable {
         let isOwn =
             !host.isEmpty && isSecure == (service.scheme == .https) && isService
             || isDemand(url, client) || isOwnPort(url, authority, client)
+        let isPublic = Self.areSame(authority, client.host)
+        // A service that names the public origin means that path, even outside its route.
+        var client = client
+        if isPublic, !isOwn || isSecure == client.isSecure { client.usesPart = false }
         guard isOwn, !client.host.isEmpty else {
-            guard Self.areSame(authority, client.host), let rest = clientPath(rest, client) else { return nil }
+            guard isPublic, let rest = clientPath(rest, client) else { return nil }
             return url.prefix(url.count - (url.endIndex - authority.endIndex)) + rest
         }
         return client.scheme + "://".utf8 + client.host + (clientPath(rest, client) ?? Array(rest))
@@ -101,12 +105,14 @@ struct ServiceAddresses: Equatable, Sendable {
         return authority.dropFirst(name.count + 1).elementsEqual("\(service.port)".utf8)
     }
 
-    /// Translates the addresses that begin and end with a quote, as in challenges and JSON.
+    /// Translates the addresses that begin and end with a quote, as in challenges and JSON. A path alone is one only
+    /// as the value of `path`, which htmx uses.
     func quoted(_ value: ArraySlice<UInt8>, _ client: Client) -> [UInt8]? {
         var parts = value.split(separator: UInt8(ascii: "\""), omittingEmptySubsequences: false)
         var isChanged = false
-        for index in parts.indices where index % 2 == 1 && Self.split(parts[index]) != nil {
-            guard let new = link(parts[index], client) else { continue }
+        for index in parts.indices where index % 2 == 1 {
+            let isAddress = Self.split(parts[index]) != nil || index > 2 && parts[index - 2].elementsEqual("path".utf8)
+            guard isAddress, let new = link(parts[index], client) else { continue }
             parts[index] = new[...]
             isChanged = true
         }
@@ -114,16 +120,19 @@ struct ServiceAddresses: Equatable, Sendable {
     }
 
     /// Translates a path of the service. Returns nil if that changes nothing, or if it is not below the base path.
+    /// A service that knows its public path has added the route itself.
     func clientPath(_ target: ArraySlice<UInt8>, _ client: Client) -> [UInt8]? {
-        let stripped = client.usesPart ? stripped : []
         guard let rest = path.isEmpty ? Array(target) : Self.below(path, target) else { return nil }
-        return path.isEmpty && stripped.isEmpty ? nil : stripped + rest
+        let route = client.usesPart && Self.below(stripped, rest[...]) == nil ? stripped : []
+        return path.isEmpty && route.isEmpty ? nil : route + rest
     }
 
-    /// Translates the path of a cookie. The one for / is also for clients that leave out the last slash.
-    func cookiePath(_ target: ArraySlice<UInt8>, _ client: Client) -> [UInt8]? {
+    /// Translates the path of a cookie. The one for the route is also for clients that leave out the last slash.
+    /// - Parameter keepsRoot: a cookie for / stays one for the whole host.
+    func cookiePath(_ target: ArraySlice<UInt8>, _ client: Client, keepsRoot: Bool) -> [UInt8]? {
+        // Browsers ignore a path that does not begin with a slash (RFC 6265 5.2.4).
+        guard target.first == ByteClass.slash, !keepsRoot || target.count > 1 else { return nil }
         let path = clientPath(target, client)
-        let stripped = client.usesPart ? stripped : []
         return path == stripped + [ByteClass.slash] && !stripped.isEmpty ? stripped : path
     }
 

@@ -5,11 +5,24 @@
 /// The changes that a listener makes to the message heads between its clients and its service.
 public final class ServiceView: Sendable {
     private let addresses: ServiceAddresses
-    private let requestEdits: HeaderEdits
-    /// For a service that is told the client's scheme.
-    private let openRequestEdits: HeaderEdits
+    private let requestEdits: RequestEdits
+    /// For a client that reaches a route by its name, with a path outside it.
+    private let unprefixedEdits: RequestEdits
     private let responseEdits: HeaderEdits
+    private let cookies: ListenerConfiguration.CookieMapping
 
+    private struct RequestEdits {
+        let usual: HeaderEdits
+        /// For a service that is told the client's scheme.
+        let withScheme: HeaderEdits
+
+        init(set lines: [String], remove names: [String], hiding hidden: [String]) {
+            usual = HeaderEdits(set: lines, remove: names + hidden)
+            withScheme = HeaderEdits(set: lines, remove: names + hidden.filter { $0 != "X-Forwarded-Proto" })
+        }
+    }
+
+    private static let prefixName = "X-Forwarded-Prefix"
     /// Headers that tell a service how the client calls it. Services compare them with Host and Origin.
     private static let clientNames = [
         "Forwarded", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto", "X-Forwarded-Protocol",
@@ -27,20 +40,25 @@ public final class ServiceView: Sendable {
         let stripped = listener.strippedPath
         addresses = ServiceAddresses(
             service, host: isRewritten ? service.authority : listener.hostHeader, stripped: stripped)
+        cookies = listener.mapCookies
+        let lines = listener.setRequestHeaders
         let removed =
             listener.removeRequestHeaders + (service.path.isEmpty && stripped.isEmpty ? [] : Self.otherPaths)
-        let names = isRewritten ? Self.clientNames : []
-        requestEdits = HeaderEdits(set: listener.setRequestHeaders, remove: removed + names)
-        openRequestEdits = HeaderEdits(
-            set: listener.setRequestHeaders, remove: removed + names.filter { $0 != "X-Forwarded-Proto" })
+            + (EndpointName.part(listener.endpointID).isEmpty ? [] : [Self.prefixName])
+        let hidden = isRewritten ? Self.clientNames : []
+        let isConfigured = HeaderEdits(set: lines, remove: listener.removeRequestHeaders).removes(Self.prefixName.utf8)
+        let prefix = stripped.isEmpty || isConfigured ? [] : ["\(Self.prefixName): /\(stripped)"]
+        requestEdits = RequestEdits(set: lines + prefix, remove: removed, hiding: hidden)
+        unprefixedEdits = prefix.isEmpty ? requestEdits : RequestEdits(set: lines, remove: removed, hiding: hidden)
         responseEdits = HeaderEdits(set: listener.setResponseHeaders, remove: listener.removeResponseHeaders)
-        let isPlain = listener.hostHeader.isEmpty && requestEdits.isEmpty && responseEdits.isEmpty
+        let isPlain = listener.hostHeader.isEmpty && requestEdits.usual.isEmpty && responseEdits.isEmpty
         if isPlain, !isForAddresses { return nil }
     }
 
     /// What changes in a request for the service.
     public func request(from client: ClientOrigin) -> HeaderChanges {
-        HeaderChanges(edits: client.isToldAsSecure ? openRequestEdits : requestEdits) { [self] name, value in
+        let edits = client.usesPart ? requestEdits : unprefixedEdits
+        return HeaderChanges(edits: client.isToldAsSecure ? edits.withScheme : edits.usual) { [self] name, value in
             switch name {
             case "host": addresses.host.isEmpty ? nil : addresses.host
             case "origin", "referer", "hx-current-url": addresses.page(value, client)
@@ -84,30 +102,21 @@ public final class ServiceView: Sendable {
             case "www-authenticate": addresses.quoted(value, client)
             case "link": ServiceAddresses.translated(value) { addresses.link($0, client) }
             case "refresh": refresh(value, client)
-            case "set-cookie": cookie(value, client)
+            case "set-cookie": cookies == .off ? nil : cookie(value, client)
             default: nil
             }
         }
     }
 
-    /// Removes lines from a complete trailer section, in place, and returns its new length.
-    public typealias TrailerEdit = (UnsafeMutableRawBufferPointer) -> Int
-
-    /// Removes from a request's trailer section what the listener removes from its head. nil if that is nothing.
-    public var requestTrailer: TrailerEdit? { Self.trailerEdit(requestEdits) }
-
-    /// Does the same for a response.
-    public var responseTrailer: TrailerEdit? { Self.trailerEdit(responseEdits) }
-
-    private static func trailerEdit(_ edits: HeaderEdits) -> TrailerEdit? {
-        if edits.isEmpty { return nil }
-        return { edits.edit(trailer: $0) }
-    }
-
-    /// Translates the address in `5; url=/login`.
+    /// Translates the address in `5; url=/login`. It may be quoted, and `url=` may be missing (HTML 4.2.5.3).
     private func refresh(_ value: ArraySlice<UInt8>, _ client: ClientOrigin) -> [UInt8]? {
-        guard let equals = value.firstIndex(of: UInt8(ascii: "=")) else { return nil }
-        return addresses.link(value[(equals + 1)...], client).map { value[...equals] + $0 }
+        var url = value.drop { ByteClass.isDigit($0) || ByteClass.isOptionalSpace($0) || ".;,".utf8.contains($0) }
+        if Self.isName(url.prefix(3), "url") {
+            url = url.dropFirst(3).drop { ByteClass.isOptionalSpace($0) || $0 == UInt8(ascii: "=") }
+        }
+        if let quote = url.first, "'\"".utf8.contains(quote) { url = url.dropFirst().prefix { $0 != quote } }
+        guard let link = addresses.link(url, client) else { return nil }
+        return Array(value[..<url.startIndex]) + link + Array(value[url.endIndex...])
     }
 
     /// Translates the attributes of a cookie (RFC 6265 5.2) into the client's terms, because a browser neither accepts
@@ -128,7 +137,9 @@ public final class ServiceView: Sendable {
                 continue
             }
             out.append(UInt8(ascii: ";"))
-            if Self.isName(name, "path"), !isOfHost, let path = addresses.cookiePath(value, client) {
+            if Self.isName(name, "path"), !isOfHost,
+                let path = addresses.cookiePath(value, client, keepsRoot: cookies == .auto)
+            {
                 isChanged = true
                 out += " Path=".utf8 + path
             } else {

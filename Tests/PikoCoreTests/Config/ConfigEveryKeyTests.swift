@@ -40,6 +40,7 @@ struct ConfigEveryKeyTests {
         "WHERE": ("cluster", ["", "here"]),
         "PROTOCOL": ("tcp", ["", "sctp"]),
         "HTTP": ("h2c", ["", "h3"]),
+        "WHICH": ("none", ["", "off"]),
         "FORMAT": ("json", ["", "xml"]),
     ]
 

@@ -80,7 +80,7 @@ struct ConfigSurfaceTests {
         let heads = [
             "host_header", "upstream_protocol", "set_request_headers", "remove_request_headers", "set_response_headers",
             "enabled", "allow_requests",
-            "remove_response_headers", "strip_path", "health", "sticky",
+            "remove_response_headers", "strip_path", "map_cookies", "health", "sticky",
         ]
         let listener =
             ["endpoint_id", "addr", "protocol", "timeout", "proxy_protocol", "exclusive", "allow"] + heads + Self.accessLog

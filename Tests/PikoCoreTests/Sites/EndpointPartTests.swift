@@ -107,8 +107,7 @@ struct EndpointPartTests {
         var client = ClientOrigin(scheme: "https", host: "shop.example.com")
         for (sent, wanted) in [
             ("Location: /login", "Location: /api/login"), ("Location: //a.example/x", "Location: //a.example/x"),
-            ("Location: https://shop.example.com/x", "Location: https://shop.example.com/api/x"),
-            ("Set-Cookie: a=b; Path=/", "Set-Cookie: a=b; Path=/api"),
+            ("Location: http://shop.example.com:3000/x", "Location: https://shop.example.com/api/x"),
             ("Set-Cookie: a=b; Path=/x", "Set-Cookie: a=b; Path=/api/x"), ("Set-Cookie: a=b", "Set-Cookie: a=b"),
             ("Set-Cookie: __Host-a=b; Secure; Path=/", "Set-Cookie: __Host-a=b; Secure; Path=/"),
         ] {

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// The command `piko server routes`: lists the path routes without an agent, and releases one. Main thread; blocks until
+// the server responds.
+
+import ArgumentParser
+import PikoControl
+import PikoCore
+
+struct Routes: KeyedCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "routes", abstract: "List path routes without an agent, or release one.")
+
+    private static let help = CommandHelp(
+        usage: "server routes [flags]",
+        about: """
+            Lists the path routes that have no agent. Their requests get a 502 for up to
+            seven days. After a rename, --release ends that at once on all nodes. For this,
+            the server needs admin.auth or admin.allow.
+            """)
+
+    func run(_ arguments: [String]) throws {
+        let reader = FlagReader(RoutesConfiguration.keys)
+        let given = try reader.split(arguments)
+        var configuration = RoutesConfiguration()
+        if given.wantsHelp { throw Self.help.page(RoutesConfiguration.keys, defaults: configuration) }
+        if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
+        try reader.apply(given, to: &configuration)
+        if let extra = given.rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
+        try configuration.server.check()
+        configuration.server.useLogin()
+        let (route, server) = (configuration.release, configuration.server)
+        let path = route.isEmpty ? "/status/routes" : "/routes/\(PercentEncoding.pathSegment(route))"
+        let answer: String
+        do throws(PageFailure) {
+            answer = try AdminQuery.send(route.isEmpty ? "GET" : "DELETE", path, to: server)
+        } catch {
+            throw StatusQuery.failure(error, server)
+        }
+        if !route.isEmpty, server.output ?? .table == .table { throw CommandExit.text("\(route) is released.") }
+        throw CommandExit.text(try StatusAnswer.read(answer).printed(as: server.output ?? .table))
+    }
+}

@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: MIT
+// The path routes that have lost their agent and still hold their paths, and their release by an operator. Any thread.
+
+import PikoCore
+
+struct OfflineRoutes {
+    let table: NodeTable
+    let cluster: Cluster
+    let audit: Log
+
+    /// Seconds for which a release outlives the entry of a node that has missed it.
+    private static let releaseMemory: UInt64 = 7 * 86_400
+
+    var list: JSONValue {
+        .list(
+            table.entries(of: TableEntry.parts).filter { !cluster.isServed($0.name) }.map {
+                .object([("route", .text($0.name)), ("reserved_until", .text(AgentRow.text(Double($0.end))))])
+            })
+    }
+
+    /// Gives the paths of a route back to the rest of its endpoint, on all nodes that share the table.
+    func release(_ route: String, by admin: AdminOperator) -> AdminAnswer {
+        if cluster.isServed(route) { return .error(409, "an agent serves \(route): stop it first") }
+        guard table[TableEntry.parts, route] != nil else { return .error(404, "no route \(route)") }
+        do throws(TableFault) {
+            try table.write(TableEntry.parts, route, value: "", end: TimeOfDay.seconds + Self.releaseMemory)
+        } catch {
+            return .error(503, "the shared table is full")
+        }
+        audit.info("route released") {
+            $0.add("endpoint_id", route)
+            $0.add("by", admin.bearer.name)
+            $0.add("peer", admin.address)
+        }
+        return .json(.object([("route", .text(route)), ("released", .flag(true))]))
+    }
+}

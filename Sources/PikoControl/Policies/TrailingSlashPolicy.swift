@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: MIT
+// A listener with `strip_path`: its service gets / for both /code and /code/, so it cannot redirect the first one
+// itself. Without the slash, a browser resolves relative links outside the route.
+
+import PikoCore
+
+struct TrailingSlashPolicy: Policy {
+    private let route: String
+
+    init?(_ listener: ListenerConfiguration) {
+        guard !listener.strippedPath.isEmpty else { return nil }
+        route = "/\(listener.strippedPath)"
+    }
+
+    func decide(about request: any RequestFacts) -> PolicyDecision {
+        let target = request.head.pathAndQuery
+        let path = target.prefix { $0 != UInt8(ascii: "?") }
+        guard path.elementsEqual(route.utf8), request.head.opensPage else { return .pass }
+        // Browsers would cache a 301 beyond the life of the route.
+        var response = ErrorResponse(302, "trailing slash required")
+        response.lines = "location: \(route)/\(String(decoding: target[path.endIndex...], as: UTF8.self))\r\n"
+        return .answer(response)
+    }
+}
