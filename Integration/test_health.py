@@ -1,30 +1,43 @@
 # SPDX-License-Identifier: MIT
 # Two agents serve an endpoint, and the service of one is ill: its requests go to the other, on every node.
 
+import http.client
 import json
+import signal
 import socket
-from collections.abc import Iterator
-from contextlib import contextmanager
+import threading
+from collections.abc import Callable, Iterator
+from concurrent import futures
+from contextlib import closing, contextmanager
+from pathlib import Path
 
+import grpc
+import pytest
+from harness.certificates import Authority
 from harness.piko import Piko
+from harness.process import PikoProcess
 from harness.usage import eventually
 from peer import http1
 from peer.client import fetch
 from peer.service import Connection, Service
 
+GRPC_CHECK = "/grpc.health.v1.Health/Check"
+
 
 class Patient(Service):
     """A service that answers its health check with `status`, and knows the headers of the last one."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, status: int = 200, port: int = 0) -> None:
         self.name = name
-        self.status = 200
+        self.status = status
+        self.checks = 0
         self.checked: http1.Head | None = None
-        super().__init__(self.answer)
+        super().__init__(self.answer, port=port)
 
     def answer(self, conn: Connection, head: http1.Head) -> None:
         if head.target == b"/healthz":
             self.checked = head
+            self.checks += 1
             return conn.reply(self.status, b"", [("Location", "/elsewhere")])
         conn.reply(200 if self.status < 400 else 500, self.name.encode())
 
@@ -88,27 +101,163 @@ def test_a_service_that_refuses_several_clients_comes_last(piko: Piko) -> None:
         assert refusals() == before
 
 
-def test_a_browser_stays_with_the_service_that_has_answered_first(piko: Piko) -> None:
-    one = piko.server("--cluster.node-id", "one")
-    two = piko.server("--cluster.node-id", "two", "--cluster.join", one.gossip)
-    piko.until(two, lambda: one.active == two.active == 2)
-    seen: list[bytes | None] = []
+def reason(agent: PikoProcess) -> str:
+    return agent.wait_line(lambda line: line["msg"] == "the service is ill")["error"]
 
-    def answer(conn: Connection, head: http1.Head) -> None:
-        seen.append(head.get("Cookie"))
-        conn.reply(200, name_of[conn.service.addr])
 
-    with Service(answer) as first, Service(answer) as second:
-        name_of = {first.addr: b"first", second.addr: b"second"}
-        agent = piko.agent("http", one, "shop", first.addr, "--sticky", "--connect.tunnels", "1")
-        piko.agent("http", two, "shop", second.addr, "--sticky", "--connect.tunnels", "1")
-        eventually(lambda: names(one, 1) == {b"first"} and names(two, 1) == {b"second"})
-        cookie = fetch(one.proxy, "shop", "/").head.get("Set-Cookie")
-        assert cookie.startswith(b"__Host-piko-agents=") and b"HttpOnly" in cookie
-        own = [("Cookie", cookie.split(b";")[0].decode() + "; a=b")]
-        for node in (one, two, two):
-            again = fetch(node.proxy, "shop", "/", headers=own)
-            assert again.body == b"first" and not again.head.get("Set-Cookie") and seen[-1] == b"a=b"
-        agent.stop()
-        eventually(lambda: fetch(one.proxy, "shop", "/", headers=own).body == b"second")
-        assert fetch(two.proxy, "shop", "/", headers=own).head.get("Set-Cookie")
+@pytest.mark.parametrize("balancing", ["local", "cluster"])
+def test_a_new_agent_gets_requests_only_after_its_first_good_check(piko: Piko, balancing: str) -> None:
+    one, two = piko.servers(2, ["--proxy.load-balancing", balancing])
+    ready = threading.Event()
+
+    def starting(conn: Connection, head: http1.Head) -> None:
+        if head.target == b"/healthz":
+            ready.wait(60)
+        conn.reply(200, b"new")
+
+    flags = ("--health", "/healthz", "--connect.tunnels", "1")
+    with Patient("old") as old, Service(starting) as new:
+        piko.agent("http", one, "shop", old.addr, "--connect.tunnels", "1")
+        eventually(lambda: names(two, 1) == {b"old"})
+        piko.agent("http", two, "shop", new.addr, *flags)
+        assert names(one) | names(two) == {b"old"}
+        ready.set()
+        eventually(lambda: b"new" in names(two))
+
+
+def test_a_service_that_restarts_behind_its_agent_gets_requests_only_when_it_is_ready(piko: Piko) -> None:
+    node = piko.server()
+    with Patient("other") as other, Patient("first") as first:
+        piko.agent("http", node, "shop", other.addr, "--health", "/healthz")
+        piko.agent("http", node, "shop", first.addr, "--health", "/healthz")
+        eventually(lambda: names(node) == {b"first", b"other"})
+        first.close()
+        assert names(node) == {b"other"}
+        with Patient("second", 503, first.port) as second:
+            while second.checks < 2:
+                assert names(node, 2) == {b"other"}
+            second.status = 200
+            eventually(lambda: names(node) == {b"second", b"other"})
+
+
+def test_after_a_reload_the_old_address_serves_until_the_new_one_is_healthy(piko: Piko, tmp_path: Path) -> None:
+    node = piko.server()
+    config = tmp_path / "agent.yaml"
+    with Patient("blue") as blue, Patient("green", 503) as green:
+        config.write_text(f"listeners: [{{endpoint_id: shop, addr: '{blue.addr}', health: /healthz}}]")
+        command = ["agent", "start", "--config.path", config, "--connect.url", node.upstream_url, *piko.dialling]
+        agent = piko.start(PikoProcess, "agent", command)
+        eventually(lambda: blue.checks and names(node, 1) == {b"blue"})
+        config.write_text(config.read_text().replace(blue.addr, green.addr))
+        agent.signal(signal.SIGHUP)
+        while green.checks < 4:
+            assert names(node, 2) == {b"blue"}
+        green.status = 200
+        eventually(lambda: names(node) == {b"green"})
+
+
+@pytest.mark.parametrize(
+    "flags, host",
+    [([], "shop.example.com"), ([], "shop.example.org"), (["--host-header", "app.internal"], "app.internal")],
+)
+def test_the_check_has_a_host_that_the_service_accepts(piko: Piko, tmp_path: Path, flags: list[str], host: str) -> None:
+    config = tmp_path / "server.yaml"
+    config.write_text("hosts: [{host: shop.example.org, endpoint_id: shop}]\nproxy: {domains: [example.com]}")
+    node = piko.server("--config.path", config, "--proxy.public-url", "https://*.example.com")
+    passed = threading.Event()
+
+    def virtual_host(conn: Connection, head: http1.Head) -> None:
+        if head.target == b"/healthz" and head.get("Host") == host.encode():
+            passed.set()
+            return conn.reply(200)
+        conn.reply(400 if head.target == b"/healthz" else 200, b"strict")
+
+    with Patient("other") as other, Service(virtual_host) as strict:
+        piko.agent("http", node, "shop", other.addr)
+        agent = piko.agent("http", node, "shop", strict.addr, "--health", "/healthz", *flags)
+        eventually(lambda: passed.is_set() and b"strict" in names(node))
+        assert "is ill" not in agent.log
+
+
+@contextmanager
+def grpc_service(check: Callable[[bytes, grpc.ServicerContext], bytes] | None) -> Iterator[int]:
+    """The port of a gRPC server with this method Check."""
+    server = grpc.server(futures.ThreadPoolExecutor(2))
+    methods = {"Check": grpc.unary_unary_rpc_method_handler(check)} if check else {}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        yield port
+    finally:
+        server.stop(None)
+
+
+@pytest.mark.parametrize("health, asked", [("/healthz", b""), (f"{GRPC_CHECK}?service=shop.Cart", b"\x0a\x09shop.Cart")])
+def test_a_grpc_service_is_asked_with_the_grpc_health_protocol(piko: Piko, health: str, asked: bytes) -> None:
+    node = piko.server()
+    status, requests = [2], set()
+
+    def check(request: bytes, _: grpc.ServicerContext) -> bytes:
+        requests.add(request)
+        return bytes([8, *status])
+
+    with grpc_service(check) as port:
+        agent = piko.agent("http", node, "shop", port, "--upstream-protocol", "h2c", "--health", health)
+        assert reason(agent) == "its gRPC health service does not report SERVING"
+        status[0] = 1
+        agent.wait_line(lambda line: line["msg"] == "the service is well again")
+        assert requests == {asked}
+
+
+def test_a_check_can_use_another_port_or_only_a_connection(piko: Piko) -> None:
+    node = piko.server()
+    with Patient("primary") as primary, Patient("replica") as replica, Patient("manager", 503) as manager:
+        piko.agent("tcp", node, "shop", primary.addr, "--health", "tcp")
+        url = f"http://{manager.addr}/healthz"
+        agents = [piko.agent(kind, node, "shop" if kind == "tcp" else "web", replica.addr, "--health", url)
+                  for kind in ("tcp", "http")]
+        assert [reason(agent) for agent in agents] == ["it answers with status 503"] * 2
+        forward = piko.forward(node, "shop")
+
+        def reached() -> set[bytes]:
+            return {plain_get(forward.addr) for _ in range(6)}
+
+        assert reached() == {b"primary"} and replica.checks == 0
+        manager.status = 200
+        eventually(lambda: reached() == {b"primary", b"replica"})
+
+
+def plain_get(addr: str) -> bytes:
+    connection = http.client.HTTPConnection(addr, timeout=20)
+    with closing(connection):
+        connection.request("GET", "/")
+        return connection.getresponse().read()
+
+
+def test_a_failed_check_says_its_reason_in_the_log_and_in_the_list_of_problems(piko: Piko, tmp_path: Path) -> None:
+    node = piko.server()
+    authority = Authority(tmp_path)
+    context = authority.server_context(authority.identity())
+
+    def with_tls(conn: Connection) -> None:
+        context.wrap_socket(conn.sock.dup(), server_side=True).close()
+
+    with (
+        refusing() as closed, grpc_service(None) as bare, Service(with_tls, raw=True) as secure,
+        Service(lambda conn, head: conn.send(b"SSH-2.0-OpenSSH\r\n")) as ssh,
+    ):
+        cases = {
+            "it accepts no connections": ("tcp", closed, "tcp"),
+            "its certificate is not trusted": ("http", f"https://localhost:{secure.port}", "/"),
+            "it speaks TLS, but its address does not begin with https://": ("http", secure.addr, "/"),
+            "its response is not valid HTTP": ("http", ssh.addr, "/"),
+            "it does not implement the gRPC health service": ("http", closed, f"http://127.0.0.1:{bare}{GRPC_CHECK}"),
+        }
+        agents = [
+            piko.agent(kind, node, f"app-{number}", addr, "--health", health)
+            for number, (kind, addr, health) in enumerate(cases.values())
+        ]
+        assert [reason(agent) for agent in agents] == list(cases)
+        for text in cases:
+            eventually(lambda text=text: text[1:] in json.dumps(ill(node)), what=text)

@@ -28,6 +28,8 @@ public struct AnsweringNode: Equatable, Sendable {
     var address: SocketAddress?
     /// Where clients reach endpoints; nil if the node does not say.
     public var publicURL: PublicURL?
+    /// Custom domains of the endpoint.
+    public var hosts: [String] = []
     /// Addresses that lead clients to a TCP endpoint. Those without a host are ports of the server.
     public var ports: [HostPort] = []
     /// The address of another agent that serves the same endpoint, or "?" if the node does not tell it; nil if there is
@@ -43,8 +45,8 @@ public struct AnsweringNode: Equatable, Sendable {
     var takesHealth = false
     /// Whether it also wants to know when the service restarts (ServiceOutage).
     var takesOutages = false
-    /// Whether it knows `ServiceHealth.disabled`.
-    var takesDisabled = false
+    /// Whether it knows all reasons of ServiceHealth, and keeps a stop apart from them.
+    var takesReasons = false
     /// Whether it names the caller of each stream: in a SessionHeader, or for HTTP in `x-piko-caller`.
     var namesCallers = false
     /// Whether it has confirmed a network listener, which it opens to clients with a token or a login only.
@@ -94,7 +96,8 @@ public struct AnsweringNode: Equatable, Sendable {
         hasChannels = text("x-piko-channel") != nil
         takesHealth = text("x-piko-health") != nil
         takesOutages = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 2 } ?? false
-        takesDisabled = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 3 } ?? false
+        takesReasons = text("x-piko-health").flatMap { Int($0) }.map { $0 >= 3 } ?? false
+        hosts = text("x-piko-hosts")?.split(separator: ",").prefix(3).map(String.init) ?? []
         namesCallers = text("x-piko-callers") != nil
         confirmsNetwork = namesCallers && text("x-piko-protocol") == ServiceProtocol.network.rawValue
         let allow = text("x-piko-allow")

@@ -37,6 +37,8 @@ public struct UpstreamTunnelSettings: Sendable {
     public var isExclusive = false
     /// Whether browsers return to this agent.
     public var isSticky = false
+    /// Identifies the service beyond the life of this process, so that its clients also return after a restart.
+    public var serviceID = "1"
     /// Who can open the endpoint, of those whom the server's rules let in. Empty: all of them. A server that does not
     /// know this gets no tunnel, and the first one that says so ends the listener.
     public var allow: [String] = []
@@ -110,7 +112,7 @@ public struct UpstreamTunnelSettings: Sendable {
         fields.append(("x-piko-certificate-notes", "1"))
         if !place.isEmpty { fields.append(("x-piko-place", place)) }
         if isExclusive { fields.append(("x-piko-exclusive", "1")) }
-        if isSticky { fields.append(("x-piko-sticky", "1")) }
+        if isSticky { fields.append(("x-piko-sticky", serviceID)) }
         if !allow.isEmpty { fields.append(("x-piko-allow", AllowedClients.fieldValue(allow))) }
         if !visited.isEmpty { fields.append(("x-piko-visited", visited.joined(separator: ","))) }
         fields.append(("x-piko-protocol", service.rawValue))

@@ -16,7 +16,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let hasChannels: Bool
         let takesHealth: Bool
         let takesOutages: Bool
-        let takesDisabled: Bool
+        let takesReasons: Bool
         let namesCallers: Bool
         let address: SocketAddress?
         var saidGoAway = false
@@ -256,12 +256,15 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         } catch {
             return failLater(error)
         }
+        // A report in the tunnel would come too late for the first requests.
+        let isUnchecked = health != .well
+        if isUnchecked { request.fields.append(("x-piko-unchecked", "1")) }
         request.last = tunnels.compactMap(\.address) + occupied
         let completion: WebSocketDial.Completion = { [self] result in
             let node = dialling?.node ?? AnsweringNode()
             dialDidEnd()
             switch result {
-            case .success(let socket): didOpen(socket, node)
+            case .success(let socket): didOpen(socket, node, wasUnchecked: isUnchecked)
             case .failure(let failure): didFail(failure, node)
             }
         }
@@ -292,7 +295,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         loop.post { if this.stage == .running { this.didFail(failure, AnsweringNode()) } }
     }
 
-    private func didOpen(_ socket: Connection, _ node: AnsweringNode) {
+    private func didOpen(_ socket: Connection, _ node: AnsweringNode, wasUnchecked: Bool) {
         guard settings.allow.isEmpty || node.checksAllow else {
             socket.abort()
             return giveUp(.unsupported("this server does not check who may open the endpoint"))
@@ -309,9 +312,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                 Tunnel(
                     number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
-                    takesDisabled: node.takesDisabled, namesCallers: settings.wantsCallers && node.namesCallers,
+                    takesReasons: node.takesReasons, namesCallers: settings.wantsCallers && node.namesCallers,
                     address: node.address))
-            if health != .well || isStopAnnounced { tunnels.last.map(tellHealth) }
+            if wasUnchecked || health != .well || isStopAnnounced { tunnels.last.map(tellHealth) }
         } catch {
             socket.abort()
             return didFail(.transport(error), node)
@@ -333,10 +336,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        var state = isStopAnnounced ? stopReport(for: tunnel) ?? health : health
-        // An older node then prefers other agents, too.
-        if state == .disabled, !tunnel.takesDisabled { state = .refuses }
-        if tunnel.takesHealth { tunnel.session.note(code: state.code) }
+        guard tunnel.takesHealth else { return }
+        let stop = isStopAnnounced ? stopReport(for: tunnel) : nil
+        let reports: [ServiceHealth?] = tunnel.takesReasons ? [health, stop] : [stop ?? health.forOlderNodes]
+        for case let report? in reports { tunnel.session.note(code: report.code) }
     }
 
     private func didFail(_ failure: DialFailure, _ node: AnsweringNode) {

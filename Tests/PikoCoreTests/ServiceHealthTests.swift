@@ -6,22 +6,50 @@ import Testing
 @testable import PikoCore
 
 @Suite struct ServiceHealthTests {
-    @Test("three failures make a service ill, one answer makes it well")
-    func plan() {
+    /// The state after each result: `+` passes or is healthy, `-` fails or is unhealthy, `?` is unchecked, and `!` is a
+    /// stop of the service.
+    private func states(_ results: String) -> String {
         var plan = HealthPlan()
-        var seen: [ServiceHealth] = []
-        let waits = [ServiceHealth.well, .refuses, .fails(503), .isSilent, .well].map { answer in
-            defer { seen.append(plan.health) }
-            return plan.take(answer)
+        return String(
+            results.map { result -> Character in
+                if result == "!" { plan.serviceDidStop() } else { _ = plan.take(result == "+" ? .well : .fails(503)) }
+                return plan.health == .well ? "+" : plan.health == .unchecked ? "?" : "-"
+            })
+    }
+
+    @Test("a service is healthy after its first good check, and after three in a row once it has failed")
+    func plan() {
+        #expect(states("+") == "+")
+        #expect(states("-+++") == "???+")
+        #expect(states("+---+++") == "+++---+")
+        #expect(states("---+---+---+") == "??----------")
+        #expect(states("+-+-+-+") == "+++++--", "single good checks do not end a series of failures")
+        #expect(states("+--+++--") == "++++++++")
+        #expect(states("+!+++") == "+???+")
+        var plan = HealthPlan()
+        let waits = [ServiceHealth.well, .refuses, .isSilent, .well, .well, .well].map { plan.take($0) }
+        #expect(waits == [10_000, 1_000, 1, 1_000, 1_000, 10_000])
+    }
+
+    @Test("health is a path, a URL or tcp")
+    func targets() {
+        let origin = ConfiguredURL(host: "localhost", port: 9000)
+        #expect(HealthTarget("tcp") == .tcp)
+        #expect(HealthTarget("/a/?b=http://c") == .request(target: "/a/?b=http://c", origin: nil))
+        #expect(HealthTarget("http://localhost:9000/a/?b") == .request(target: "/a/?b", origin: origin))
+        #expect(HealthTarget("http://localhost:9000?b") == .request(target: "/?b", origin: origin))
+        for text in ["", "healthz", "localhost:9000/a", "ftp://a/b", "http://:9000/a", "/a b", "/a#b", "http://u@a/"] {
+            #expect(HealthTarget(text) == nil, "\(text)")
         }
-        #expect(waits == [10_000, 1_000, 1_000, 1, 10_000])
-        #expect(seen == [.well, .well, .well, .isSilent, .well])
     }
 
     @Test("an agent and a node mean the same by each code")
     func codes() {
-        for health in [ServiceHealth.well, .refuses, .isSilent, .breaksOff, .fails(404), .fails(503)] {
-            #expect(ServiceHealth(code: health.code) == health)
+        #expect([ServiceHealth.well, .refuses, .isSilent, .breaksOff, .stopping].map(\.code) == [32, 33, 34, 35, 36])
+        for code in UInt32(0)..<3000 {
+            guard let health = ServiceHealth(code: code) else { continue }
+            #expect(health.code == code && ServiceOutage(code: code) == nil)
+            #expect(health.forOlderNodes.code <= 36 || health.forOlderNodes.code >= 1100)
         }
         // Codes with another meaning (MoveReason).
         for code: UInt32 in [0, 1, 2, 16, 17, 18, 19] { #expect(ServiceHealth(code: code) == nil) }
@@ -61,7 +89,7 @@ import Testing
         #expect(selected() == Set(ids))
         #expect(table.marks(of: "shop").contains(.ill))
         table.remove(ids[0])
-        #expect(table.illCount == 2)
+        #expect(table.unfitCount == 2)
     }
 
     @Test("requests go to nodes with services that are well, and to the one that has the browser's agent")
@@ -83,11 +111,47 @@ import Testing
         #expect(selected() == ["one", "two"])
         view.apply(.mark(id: "two", endpoint: "shop", .ill, isSet: true))
         #expect(selected([mark]) == ["one"])
-        #expect(!view.hasWell("shop", excluding: ["one"]))
         view.apply(.mark(id: "one", endpoint: "shop", .ill, isSet: true))
         #expect(selected() == ["one", "two"])
-        view.apply(.removed(id: "one"))
-        view.apply(.mark(id: "two", endpoint: "shop", .ill, isSet: false))
-        #expect(view.hasWell("shop"))
+        view.apply(.mark(id: "one", endpoint: "shop", .draining, isSet: true))
+        #expect(selected() == ["one"], "an agent that stops comes before an unhealthy service")
+    }
+
+    private func mark(process: Character, route: Character = "r", service: Character) throws -> AgentMark {
+        let long = { (letter: Character) in "+/" + String(repeating: letter, count: 20) }
+        return try #require(AgentMark(process: long(process), route: long(route), service: long(service)))
+    }
+
+    @Test("a browser stays with its service: with its agent while that stops, then with the replacement")
+    func replacement() throws {
+        let (old, new, other) = try (
+            mark(process: "a", service: "x"), mark(process: "b", service: "x"), mark(process: "c", service: "y")
+        )
+        let ids = (1...3).map { TunnelID(loop: 0, session: $0) }
+        var table = UpstreamTable()
+        func selected(_ agents: [AgentMark]) -> Set<TunnelID?> {
+            Set((0..<6).map { _ in table.select(endpoint: "a", preferredLoop: nil, preferring: agents, excluding: []) })
+        }
+        for (id, mark) in zip(ids, [old, new, other]) { table.add(id, endpoint: "a", agent: mark) }
+        #expect(selected([old]) == [ids[0]], "two services can have the same id")
+        #expect(selected([old, other]) == [ids[2]], "the newest choice wins")
+        #expect(selected([try #require(AgentMark("cccccccccccc"))]) == [ids[2]], "the cookie of an older node")
+        _ = table.setStopping(ids[0])
+        #expect(selected([old]) == [ids[1]])
+        table.remove(ids[1])
+        #expect(selected([old]) == [ids[0]])
+        #expect(selected([]) == [ids[2]])
+        _ = table.set(ids[2], isIll: true)
+        #expect(selected([]) == [ids[0]])
+        #expect(table.marks(of: "a") == [.ill, .draining, .agent(old)])
+    }
+
+    @Test("a browser remembers one agent for each route")
+    func cookie() throws {
+        let (one, two) = try (mark(process: "a", service: "x"), mark(process: "b", service: "y"))
+        let api = try mark(process: "c", route: "s", service: "z")
+        #expect(one.cookieLines(after: [one, api]).isEmpty && api.cookieLines(after: [one, api]).isEmpty)
+        #expect(two.cookieLines(after: [one, api]).hasPrefix("set-cookie: __Host-piko-agents=\(api).\(two);"))
+        #expect(one.cookieLines(after: [one, two]).hasPrefix("set-cookie: __Host-piko-agents=\(one);"))
     }
 }

@@ -22,6 +22,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var tunnels: UpstreamTunnels?
     private let service: AgentService
     private var health: HealthCheck?
+    private var publicHosts: [String]?
     private var hasToldOfSharing = false
     private var hasToldOfCertificate = false
     private var nextLimitWarning: UInt64 = 0
@@ -34,7 +35,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Whether its first dial can end the process (`connect.once`).
     private let mayFail: Bool
 
-    /// `old`: a listener of the same endpoint, which leaves when this one has had a tunnel for a second.
+    /// `old`: a listener of the same endpoint, which leaves when this one has been usable for a second.
     init(
         _ configuration: ListenerConfiguration, pattern: ListenerConfiguration, owner: AgentLoop,
         replacing old: AgentListener?
@@ -77,32 +78,41 @@ final class AgentListener: UpstreamTunnelsHandler {
         tunnels = UpstreamTunnels(
             settings, in: owner.sharedConnections, after: owner.dials, on: owner.loop, handler: self)
         service.outages = configuration.service.map {
-            OutageMonitor($0.hostPort, on: owner.loop) { [weak self] in self?.tunnels?.report($0) }
+            OutageMonitor($0.hostPort, on: owner.loop) { [weak self] outage in
+                if outage != .ended { self?.health?.serviceDidStop() }
+                self?.tunnels?.report(outage)
+            }
         }
+        service.outages?.onKeepAliveEnd = { [weak self] in self?.health?.checkSoon() }
         apply(configuration)
+        checkHealth(from: .unchecked)
         tunnels?.start()
-        checkHealth()
         // No server can keep the old listener alive by refusing this one.
         replaced?.expire(after: owner.configuration.gracePeriod + .seconds(10))
     }
 
-    private func checkHealth() {
+    /// - Parameter known: what is known of the service so far.
+    private func checkHealth(from known: ServiceHealth) {
         health?.end()
         health = nil
-        tunnels?.health = configuration.enabled ? .well : .disabled
-        guard configuration.enabled, !isLeaving, !configuration.health.isEmpty else { return }
-        guard let service = service as? HTTPService else { return }
-        let host = configuration.service?.authority ?? "localhost"
-        health = HealthCheck(configuration.health, at: host, on: owner.loop) { [unowned service] in
-            service.check($0)
-        } onChange: { [unowned self] in
+        tunnels?.health = !configuration.enabled ? .disabled : configuration.health.isEmpty ? .well : known
+        guard configuration.enabled, !isLeaving, let target = configuration.healthTarget else { return }
+        let listener = configuration.forHealthChecks
+        var requests: HTTPService?
+        if target != .tcp, let url = listener.service {
+            let tls = owner.tls.service(of: listener)
+            requests = HTTPService(listener, url: url, tls: tls, sessions: sessions, owner: owner, isForChecks: true)
+            if url.hostPort == configuration.service?.hostPort { requests?.outages = service.outages }
+        }
+        health = HealthCheck(listener, from: known, through: requests, on: owner.loop) { [unowned self] in
             healthDidChange($0)
         }
+        health?.publicHosts = publicHosts
     }
 
     private func healthDidChange(_ health: ServiceHealth) {
-        let isIll = health != .well
-        if isIll != (tunnels?.health != .well) {
+        let isIll = health != .well && health != .unchecked
+        if isIll || health == .well && tunnels?.health != .unchecked {
             log.write(isIll ? .warn : .info, isIll ? "the service is ill" : "the service is well again") {
                 $0.add("endpoint_id", configuration.endpointID)
                 $0.add("addr", configuration.shownService)
@@ -111,6 +121,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
         tunnels?.health = health
+        if isConnected { replaceOld() }
     }
 
     /// Applies new limits and timeouts to the service, and new settings such as the token to later dials.
@@ -137,7 +148,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.configure(configuration)
         service.outages?.isPaused = !configuration.enabled
         // The nodes get this report before the resets, so their clients get the reason.
-        if old.health != configuration.health || old.enabled != configuration.enabled { checkHealth() }
+        if old != configuration { checkHealth(from: old.enabled ? tunnels?.health ?? .unchecked : .unchecked) }
         guard old.enabled != configuration.enabled || oldEnd != windowEnd else { return }
         let until = windowEnd.map { AgentRow.text(Double($0 / 1000)) }
         sessions.didSwitch(isEnabled: configuration.enabled, until: until)
@@ -175,6 +186,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         settings.allow = configuration.allow
         settings.wantsCallers = true
         settings.isSticky = configuration.sticky
+        if configuration.sticky, let url = configuration.service { settings.serviceID = Machine.serviceID(of: url) }
         settings.service = configuration.protocol
         if configuration.protocol != .http { settings.proxyProtocol = configuration.proxyProtocol }
         settings.lostTimeout = connect.lostTimeout.wholeMilliseconds
@@ -252,7 +264,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     /// The other nodes hear of the new tunnel within a second.
     private func replaceOld() {
-        guard replaced != nil, replacement == nil else { return }
+        guard replaced != nil, replacement == nil, health == nil || tunnels?.health == .well else { return }
         replacement = Timer(on: owner.loop) { [unowned self] in
             replaced?.leave()
             (replaced, replacement) = (nil, nil)
@@ -277,7 +289,10 @@ final class AgentListener: UpstreamTunnelsHandler {
             if !ports.isEmpty { $0.add("ports", ports.map(\.description).joined(separator: ", ")) }
             $0.add("tunnels", tunnels.servingCount + 1)
         }
-        if let url = node.publicURL?[configuration.endpointID] { (service as? HTTPService)?.learn(url) }
+        let url = node.publicURL?[configuration.endpointID]
+        if let url { (service as? HTTPService)?.learn(url) }
+        publicHosts = node.hosts + [url.flatMap { ConfiguredURL($0)?.authority }].compactMap(\.self)
+        health?.publicHosts = publicHosts
         if let reason = node.missingCertificate { tellOfCertificate(reason) }
         if let other = node.otherAgent { tellOfSharing(with: other == "?" ? nil : other) }
         if !node.unknownGroups.isEmpty {
@@ -404,6 +419,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnelsDidEnd(_ tunnels: UpstreamTunnels) {
         self.tunnels = nil
+        health?.end()
         service.outages?.stop()
         owner.listenerDidEnd(self)
     }

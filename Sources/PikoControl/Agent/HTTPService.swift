@@ -20,45 +20,43 @@ final class HTTPService: AgentService {
     private let sessions: ListenerSessions
     var outages: OutageMonitor?
     private var parts: Parts?
-    /// Serves health checks like clients, but no policy, log or metric knows of them.
-    private var checks: Parts?
     /// The number of the endpoint in the inspection.
     private let inspected: Int?
 
     /// `tls`: for a service with an https URL.
+    /// `isForChecks`: it serves health checks instead of clients.
     init(
         _ configuration: ListenerConfiguration, url: ConfiguredURL, tls: TLSIdentity?, sessions: ListenerSessions,
-        owner: AgentLoop
+        owner: AgentLoop, isForChecks: Bool = false
     ) {
         self.sessions = sessions
         self.tls = tls
         self.configuration = configuration
         self.url = url
         self.owner = owner
-        inspected = owner.inspection?.number(of: configuration)
+        inspected = isForChecks ? nil : owner.inspection?.number(of: configuration)
     }
 
-    /// Serves a stream of a health check.
+    /// Serves a stream of a health check like a client, but no policy, log or metric knows of it.
     func check(_ stream: Connection) {
-        let parts = checks ?? makeChecks()
-        checks = parts
+        let parts = parts ?? makeChecks()
+        self.parts = parts
         parts.proxy.serve(stream)
     }
 
     private func makeChecks() -> Parts {
+        var (settings, pooling) = (settings, pooling)
+        // The path of a health check is the service's own, and the check has its own timeout.
+        (settings.strippedPath, settings.timeout) = ("", 0)
+        // An idle connection would not show whether the service accepts new ones.
+        (pooling.maxIdle, pooling.trial) = (0, 0)
         let pool = ConnectionPool(pooling, loop: owner.loop, log: .quiet)
+        pool.names = owner.names
         pool.outages = outages
         let proxy = HTTPProxy(
-            settingsOfChecks, phases: AgentPhases(behind: url.path), loop: owner.loop, index: owner.index,
+            settings, phases: AgentPhases(behind: url.path), loop: owner.loop, index: owner.index,
             provider: pool, heads: owner.heads, owner: self, log: .quiet, metrics: nil, accessLog: nil)
         return Parts(proxy: proxy, pool: pool)
-    }
-
-    /// The path of a health check is the service's own.
-    private var settingsOfChecks: HTTPProxySettings {
-        var settings = settings
-        settings.strippedPath = ""
-        return settings
     }
 
     private func makeParts() -> Parts {
@@ -111,7 +109,6 @@ final class HTTPService: AgentService {
     func configure(_ configuration: ListenerConfiguration) {
         let hasNewRules = configuration.allowRequests != self.configuration.allowRequests
         self.configuration = configuration
-        checks?.proxy.configure(settingsOfChecks, policies: [])
         guard let parts else { return }
         parts.proxy.configure(settings, policies: configuration.policies)
         parts.proxy.accessLog?.configure(configuration.accessLog)
@@ -157,17 +154,13 @@ final class HTTPService: AgentService {
     func drain() { parts?.proxy.drain() }
 
     func abortSessions() {
-        for parts in [parts, checks].compactMap(\.self) {
-            parts.proxy.forEachConnection { $0.cut() }
-            parts.pool.closeIdle()
-        }
+        parts?.proxy.forEachConnection { $0.cut() }
+        parts?.pool.closeIdle()
     }
 
     func end() {
-        for parts in [parts, checks].compactMap(\.self) {
-            parts.proxy.abortAll()
-            parts.pool.drain()
-        }
+        parts?.proxy.abortAll()
+        parts?.pool.drain()
     }
 
     var count: Int { parts?.proxy.connectionCount ?? 0 }

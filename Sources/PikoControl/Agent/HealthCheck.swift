@@ -1,84 +1,135 @@
 // SPDX-License-Identifier: MIT
-// Asks an http service from time to time whether it can answer (`health`). The request takes the same way as those of
+// Checks from time to time whether a listener's service can answer (`health`). A request takes the same way as those of
 // clients, so it gets the listener's headers, TLS and protocol. HealthPlan decides. Loop-confined.
 
 import PikoCore
 import PikoEngine
 
 /// The health check of a listener.
-final class HealthCheck: ConnectionHandler {
-    /// Milliseconds for an answer.
+final class HealthCheck {
+    /// Milliseconds for one request or connection.
     private static let timeout: UInt64 = 3_000
 
-    private let request: [UInt8]
+    private let listener: ListenerConfiguration
     private let loop: EventLoop
-    private let serve: (Connection) -> Void
+    /// nil for `tcp`.
+    private let requests: (target: String, service: HTTPService)?
     private let onChange: (ServiceHealth) -> Void
-    private var plan = HealthPlan()
+    private var plan: HealthPlan
     private var timer: Timer?
-    private var connection: Connection?
-    private let head = ResponseHead(limits: HeadLimits(bytes: 64 * 1024, fields: 128))
-    private var scanner = HeadScanner()
+    /// Ends the running request or dial; nil between two checks.
+    private var cancel: (() -> Void)?
+    /// The form with which the service has passed last.
+    private var accepted: HealthProbe?
+    /// The check has begun before a node has named the public hosts, so a rejection is not final.
+    private var awaitsHosts = false
+    private var lastStart: UInt64 = 0
+
+    /// The names that clients use for the endpoint; nil before the first tunnel.
+    var publicHosts: [String]? {
+        didSet { if awaitsHosts, cancel == nil { timer?.arm(1) } }
+    }
 
     /// - Parameters:
-    ///   - serve: passes a connection to the service as if a client had opened it.
-    ///   - onChange: the service has become ill or well.
+    ///   - listener: `forHealthChecks`.
+    ///   - health: what is known of the service so far.
+    ///   - service: sends the requests to the listener's address; nil for `tcp`.
     init(
-        _ path: String, at host: String, on loop: EventLoop, serve: @escaping (Connection) -> Void,
-        onChange: @escaping (ServiceHealth) -> Void
+        _ listener: ListenerConfiguration, from health: ServiceHealth, through service: HTTPService?,
+        on loop: EventLoop, onChange: @escaping (ServiceHealth) -> Void
     ) {
-        request = Array("GET \(path) HTTP/1.1\r\nHost: \(host)\r\nUser-Agent: piko\r\nConnection: close\r\n\r\n".utf8)
+        self.listener = listener
         self.loop = loop
-        self.serve = serve
         self.onChange = onChange
+        if case .request(let target, _) = listener.healthTarget, let service {
+            requests = (target, service)
+        } else {
+            requests = nil
+        }
+        plan = HealthPlan(health)
         timer = Timer(on: loop) { [unowned self] in
-            if connection == nil { ask() } else { finish(.isSilent) }
+            if cancel == nil { check() } else { finish(.isSilent) }
         }
         timer?.arm(1)
     }
 
-    /// Ends the check. The service counts as well then.
     func end() {
         timer = nil
-        drop()
+        cancel?()
+        cancel = nil
+        requests?.service.end()
     }
 
-    private func ask() {
+    /// The service may have stopped or restarted.
+    func checkSoon() {
+        guard cancel == nil else { return }
+        let due = lastStart &+ HealthPlan.shortInterval
+        timer?.arm(due > loop.now ? due - loop.now : 1)
+    }
+
+    /// The service has refused a connection after it had been up.
+    func serviceDidStop() {
+        change { $0.serviceDidStop() }
+        checkSoon()
+    }
+
+    private func check() {
+        lastStart = loop.now
+        awaitsHosts = publicHosts == nil && listener.hostHeader.isEmpty
+        guard let requests else { return dial() }
+        let forms = HealthProbe.forms(of: requests.target, for: listener, publicHosts: publicHosts ?? [])
+        send(forms.filter { $0 == accepted } + forms.filter { $0 != accepted }, to: requests.service)
+    }
+
+    private func dial() {
+        guard let url = listener.service else { return }
+        timer?.arm(Self.timeout)
+        let dialer = Dialer.dial(host: url.host, port: url.port, timeout: 0, on: loop) { [unowned self] in
+            cancel = nil
+            switch $0 {
+            case .success(let connection):
+                connection.close()
+                finish(.well)
+            case .failure(let error): finish(ServiceHealth(status: 502, cause: ProxyError.Cause(error) ?? .refused))
+            }
+        }
+        cancel = { dialer.cancel() }
+    }
+
+    /// Sends one form after the other until the service accepts one.
+    /// - Parameter rejection: what the service has answered to the earlier ones.
+    private func send(_ forms: [HealthProbe], to service: HTTPService, after rejection: ServiceHealth? = nil) {
+        guard let probe = forms.first else { return didReject(rejection ?? .breaksOff) }
         timer?.arm(Self.timeout)
         guard let (near, far) = try? Connection.pair(on: loop) else { return }
-        scanner.reset()
-        connection = near
-        near.handler = self
-        near.startReading()
-        request.withUnsafeBytes { _ = near.write($0) }
-        serve(far)
+        let request = HealthRequest(probe, on: near) { [unowned self] result in
+            cancel = nil
+            guard result.isRejected else {
+                if result.health == .well { accepted = probe }
+                return finish(result.health)
+            }
+            // The response to a public host is the one that clients get. gRPC was only a guess.
+            let reason = probe.isGRPC ? rejection ?? result.health : result.health
+            send(Array(forms.dropFirst()), to: service, after: reason)
+        }
+        cancel = { request.cancel() }
+        service.check(far)
     }
 
-    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
-        guard case .head(let count) = scanner.next(bytes) else { return 0 }
-        scanner.reset()
-        let isValid = head.parse(UnsafeRawBufferPointer(rebasing: bytes[..<count]), answering: RequestTraits()) == nil
-        if isValid, head.traits.isInterim { return count }
-        let cause = head.fields.value(of: .xPikoCause).flatMap { ProxyError.Cause(text: $0) }
-        finish(isValid ? ServiceHealth(status: head.traits.status, cause: cause) : .breaksOff)
-        return bytes.count
+    private func didReject(_ health: ServiceHealth) {
+        guard awaitsHosts else { return finish(health) }
+        if publicHosts == nil { timer?.disarm() } else { timer?.arm(1) }
     }
 
-    func connectionDidClose(_ connection: Connection, error: EngineError?) {
-        if connection === self.connection { finish(.breaksOff) }
+    private func finish(_ result: ServiceHealth) {
+        cancel?()
+        (cancel, awaitsHosts) = (nil, false)
+        change { [timer] in timer?.arm($0.take(result)) }
     }
 
-    private func drop() {
-        let connection = connection
-        self.connection = nil
-        connection?.handler = nil
-        connection?.abort()
-    }
-
-    private func finish(_ answer: ServiceHealth) {
-        drop()
+    private func change(_ body: (inout HealthPlan) -> Void) {
         let last = plan.health
-        timer?.arm(plan.take(answer))
+        body(&plan)
         if plan.health != last { onChange(plan.health) }
     }
 }

@@ -21,6 +21,20 @@ enum Machine {
         return parts.map { digest($0, for: "piko place").prefix(16) }.joined(separator: "-")
     }
 
+    /// Identifies the service at an address for all agents on this machine, until the machine starts again. A loopback
+    /// address depends on the network namespace, and a socket on the container's folder.
+    static func serviceID(of url: ConfiguredURL) -> String {
+        var parts = [SystemLimits.contents("/proc/sys/kernel/random/boot_id") ?? process, url.host, "\(url.port)"]
+        var facts = stat()
+        if url.hostPort.isSocket {
+            let folder = url.host.prefix(upTo: url.host.lastIndex(of: "/") ?? url.host.startIndex)
+            if stat("\(folder)/", &facts) == 0 { parts.append("\(facts.st_dev) \(facts.st_ino)") }
+        } else if ["localhost", "::1", "0.0.0.0"].contains(url.host) || url.host.hasPrefix("127.") {
+            if stat("/proc/self/ns/net", &facts) == 0 { parts.append("\(facts.st_ino)") }
+        }
+        return String(digest(parts.joined(separator: " "), for: "piko service").prefix(16))
+    }
+
     /// Stands for the boot id where the system does not tell it.
     private static let process = TokenID.random()
 

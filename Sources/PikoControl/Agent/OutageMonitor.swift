@@ -26,6 +26,8 @@ final class OutageMonitor {
             tracker = OutageTracker()
         }
     }
+    /// Called when the service ends a connection that it had kept alive, as it does when it stops.
+    var onKeepAliveEnd: () -> Void = {}
 
     init(_ service: HostPort, on loop: EventLoop, report: @escaping (ServiceOutage) -> Void) {
         self.service = service
@@ -43,6 +45,7 @@ final class OutageMonitor {
     /// The service has closed its last idle connection: it has stopped, or it has an idle timeout.
     func didCloseIdle() {
         didUse()
+        onKeepAliveEnd()
         if tracker.probeDelay(at: loop.now) == nil { schedule(OutageTracker.idleProbeDelay) }
     }
 

@@ -320,7 +320,7 @@ extension ConnectionPool: ConnectionHandler {
 
 extension ProxyError.Cause {
     /// Why a dial failed; nil for rare reasons.
-    fileprivate init?(_ error: EngineError) {
+    init?(_ error: EngineError) {
         if error == .timeout {
             self = .dialTimeout
             return

@@ -121,6 +121,8 @@ struct Attempts: Sendable {
     /// The agent or the service may be back, so every node and tunnel is worth another try.
     /// - Parameter silent: the tunnel that still has the request.
     mutating func endWait(keeping silent: TunnelID?) {
+        // A node that has failed would use up the attempts that the other services need.
+        if wait?.reason == .sticky { return }
         (nodes, tunnels, moves) = ([], silent.map { [$0] } ?? [], 0)
         if wait?.reason == .service { (reachedAgent, metRestart) = (false, false) }
     }

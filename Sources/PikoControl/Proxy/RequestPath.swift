@@ -530,9 +530,7 @@ extension ClientConnection {
         rewrite.connection = response.isUpgrade ? .implied : connectionOption(closes: closes)
         rewrite.removesChunks = removesChunks
         rewrite.keepsNoLength = !speaksHTTP1
-        if let home = upstream.home, !request.attempts.agents.contains(home) {
-            rewrite.lines = Logins.line(OwnCookies.agents, AgentMark.text(request.attempts.agents + [home]))
-        }
+        if let home = upstream.home { rewrite.lines = home.cookieLines(after: request.attempts.agents) }
         if !response.hasDate, response.status >= 200 {
             let date = proxy.date.text(at: Int64(TimeOfDay.seconds))
             rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"

@@ -137,7 +137,10 @@ final class ServerPhases: RequestPhases {
     private func readAgents(_ client: ClientConnection, _ rewrite: inout RequestRewrite) {
         let head = client.proxy.requestHead
         let isForwarded = client.request.isForwarded
-        let value = isForwarded ? head.fields.value(of: .xPikoAgents) : head.cookie(OwnCookies.agents)
+        let value =
+            isForwarded
+            ? head.fields.value(of: .xPikoAgents)
+            : head.cookie(OwnCookies.agents) ?? head.cookie(OwnCookies.partitionedAgents)
         guard let value else { return }
         rewrite.removesLogin = true
         client.request.attempts.agents = AgentMark.read(String(decoding: value.prefix(256), as: UTF8.self))

@@ -223,6 +223,7 @@ struct UpstreamLeg {
         self.pool = nil
         connection.handler = nil
         guard let pool, !isShared else { return connection.close() }
+        if isReused, !response.keepAlive { pool.outages?.onKeepAliveEnd() }
         let endIsCertain = pool.isOfNode || !response.omitsBody
         pool.release(
             connection, reusable: reusable && endIsCertain && !isDirty && !isPrivate, idleTimeout: response.idleTimeout)

@@ -142,7 +142,8 @@ enum UpstreamAnswer {
 
 /// What a request waits for, and until when by the loop's clock.
 struct UpstreamWait: Sendable {
-    enum Reason { case agent, service }
+    /// `sticky`: other services could answer, but not the client's own.
+    enum Reason { case agent, service, sticky }
 
     let reason: Reason
     let end: UInt64

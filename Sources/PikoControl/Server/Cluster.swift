@@ -44,6 +44,7 @@ final class Cluster: Sendable {
     private let changes = Atomic<UInt64>(0)
     private let sites: Sites
     private let isSticky = Atomic(false)
+    private let departed = Mutex(DepartedAgents())
     let localID: String
     let lookups = PeerLookups()
 
@@ -56,10 +57,13 @@ final class Cluster: Sendable {
 
     /// Applies a change. Called by the gossip shell only.
     func apply(_ change: ClusterChange) {
+        if case .mark(_, let endpoint, .agent(let agent), let isSet) = change {
+            isSticky.store(true, ordering: .relaxed)
+            if !isSet { departed.withLock { $0.record(agent, of: endpoint, now: EventLoop.nanoseconds / 1_000_000) } }
+        }
         view.withLock { view in
             let endpoints = view.endpoints(in: change)
             view.apply(change)
-            isSticky.store(view.stickyCount > 0, ordering: .relaxed)
             guard !endpoints.isEmpty else { return }
             sites.change {
                 for name in endpoints {
@@ -97,7 +101,7 @@ final class Cluster: Sendable {
     /// Whether an active node, perhaps this one, has the endpoint.
     func isServed(_ endpoint: String) -> Bool { view.withLock { $0.isServed(endpoint) } }
 
-    /// Whether there are agents to which clients return.
+    /// Whether there have been agents to which clients return.
     var hasStickyAgents: Bool { isSticky.load(ordering: .relaxed) }
 
     /// Whether a node says this about the endpoint.
@@ -105,9 +109,10 @@ final class Cluster: Sendable {
 
     func remoteMarks(of endpoint: String) -> [EndpointMark] { view.withLock { $0.remoteMarks(of: endpoint) } }
 
-    /// Whether another node has one of these agents.
-    func has(_ agents: [AgentMark], of endpoint: String, excluding tried: [String]) -> Bool {
-        view.withLock { $0.has(agents, of: endpoint, excluding: tried) }
+    /// When the service of one of these agents was last announced, in milliseconds; nil if that is long ago.
+    func lastSeen(_ agents: [AgentMark], at endpoint: String, now: UInt64) -> UInt64? {
+        if view.withLock({ $0.hasService(of: agents, at: endpoint) }) { return now }
+        return departed.withLock { $0.time(of: agents, at: endpoint) }
     }
 
     /// Whether another node has an agent of the endpoint that does not wait to stop.
@@ -115,9 +120,9 @@ final class Cluster: Sendable {
         view.withLock { $0.hasStaying(endpoint, excluding: tried) }
     }
 
-    /// Whether another node has a service of the endpoint that is not ill.
-    func hasWell(_ endpoint: String, excluding tried: [String]) -> Bool {
-        view.withLock { $0.hasWell(endpoint, excluding: tried) }
+    /// The rank of the nodes that `select` chooses from; nil if there is none.
+    func rank(of endpoint: String, preferring agents: [AgentMark], excluding tried: [String]) -> UpstreamRank? {
+        view.withLock { $0.rank(of: endpoint, preferring: agents, excluding: tried) }
     }
 
     /// Number of listeners that an endpoint has on other nodes that requests can be forwarded to.

@@ -14,7 +14,7 @@ struct AgentTLS: Sendable {
         server = try store.client(connect.tls, "connect.tls", towards: [connect.url])
         for (index, listener) in configuration.listeners.enumerated() where services[listener.tls] == nil {
             services[listener.tls] = try store.client(
-                listener.tls, "listeners[\(index)].tls", towards: [listener.service])
+                listener.tls, "listeners[\(index)].tls", towards: [listener.service, listener.forHealthChecks.service])
         }
     }
 

@@ -384,10 +384,11 @@ extension ListenerName {
     }
 
     /// Names the agent in the cookies of clients that return to it.
-    var mark: AgentMark? {
-        WebSocketHandshake.accept(for: "piko mark \(id)").flatMap { digest in
-            AgentMark(digest.filter { $0.isLetter || $0.isNumber }.prefix(12))
-        }
+    /// - Parameter service: what the agent calls its service. Older agents all send 1.
+    func mark(service: UnsafeRawBufferPointer) -> AgentMark? {
+        func digest(_ text: String) -> String { WebSocketHandshake.accept(for: "piko mark \(text)") ?? "" }
+        let service = service.count > 1 ? String(decoding: service.prefix(64), as: UTF8.self) : id
+        return AgentMark(process: digest(id), route: digest(endpoint), service: digest(service))
     }
 
     /// The name that forwards send to continue their connections. It is a digest of the id, because another agent that

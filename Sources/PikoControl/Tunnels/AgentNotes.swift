@@ -8,6 +8,8 @@ extension ServerNode {
     /// The fields of the answer that tell an agent where clients reach its endpoint, and who else serves it.
     func notes(for agent: AgentIdentity, _ endpoint: String) -> String {
         var lines = "x-piko-health: 3\r\n"
+        let hosts = configuration.customDomains(of: endpoint)
+        if !hosts.isEmpty { lines += "x-piko-hosts: \(hosts.joined(separator: ","))\r\n" }
         if let url = configuration.proxy.publicURL {
             lines += "x-piko-public-url: \(url)\r\n"
         } else if let peer = agent.address, let url = localURL(for: peer) {
@@ -37,6 +39,12 @@ extension ServerNode {
 }
 
 extension ServerConfiguration {
+    /// The first host names in `hosts` that lead to an endpoint.
+    fileprivate func customDomains(of endpoint: String) -> [String] {
+        let names = [endpoint, EndpointName.whole(endpoint)]
+        return hosts.filter { names.contains($0.endpointID) && !$0.host.hasPrefix("*") }.prefix(3).map(\.host)
+    }
+
     /// The addresses that lead clients to an endpoint. Without a host if it is the server's and has no known name.
     fileprivate func publicAddresses(of endpoint: String, forUDP: Bool) -> [String] {
         let own = ports.filter { $0.endpointID == endpoint && ($0.protocol == .udp) == forUDP }

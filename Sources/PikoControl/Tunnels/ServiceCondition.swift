@@ -19,19 +19,20 @@ final class ServiceCondition {
 
     var isIll: Bool { health != .well || avoidance != nil || isRestarting }
     var isRestarting: Bool { restart != nil }
-    var isStopping: Bool { health == .stopping }
+    /// Whether the agent waits to stop. Its service may be healthy or not.
+    private(set) var isStopping = false
     var isDisabled: Bool { health == .disabled }
 
-    /// What is wrong with the service; nil: nothing. A stop is no fault.
+    /// What is wrong with the service; nil: nothing. A start is no fault.
     var illness: String? {
         if isDisabled { return nil }
-        if health != .well, health != .stopping { return health.text }
+        if health != .well, health != .unchecked { return health.text }
         return avoidance == nil ? nil : "it has refused or broken off connections of several clients"
     }
 
     func take(_ health: ServiceHealth) {
-        guard self.health != health else { return }
-        self.health = health
+        guard health == .stopping ? !isStopping : self.health != health else { return }
+        if health == .stopping { isStopping = true } else { self.health = health }
         onChange()
     }
 
@@ -62,6 +63,7 @@ final class ServiceCondition {
         avoidance = nil
         restart = nil
         health = .well
+        isStopping = false
         onChange()
     }
 }

@@ -30,8 +30,8 @@ public final class TunnelRegistry: Sendable {
     }
 
     private let state: Mutex<State>
-    /// UpstreamTable.illCount
-    private let illCount = Atomic(0)
+    /// UpstreamTable.unfitCount
+    private let unfitCount = Atomic(0)
     private let sites: Sites
 
     /// - Parameters:
@@ -86,11 +86,8 @@ public final class TunnelRegistry: Sendable {
         change { $0.table.set(id, isIll: isIll) }
     }
 
-    /// Whether the endpoint has tunnels here that the request may use, but only to services that are ill.
-    func hasOnlyIll(_ endpoint: String, filter: TunnelFilter, excluding tried: [TunnelID]) -> Bool {
-        guard illCount.load(ordering: .relaxed) > 0 else { return false }
-        return state.withLock { !$0.table.hasWell(endpoint, filter: filter, excluding: tried) }
-    }
+    /// Whether a service of any endpoint is unhealthy, or an agent waits to stop.
+    var hasUnfit: Bool { unfitCount.load(ordering: .relaxed) > 0 }
 
     /// Removes the tunnel from selection. Its slot stays taken until `leave`.
     public func retire(_ id: TunnelID) {
@@ -136,7 +133,7 @@ public final class TunnelRegistry: Sendable {
     /// Applies a change and notifies the watcher. `body` returns the endpoint whose number of tunnels changed.
     private func change(_ body: (inout State) -> String?) {
         let watcher = state.withLock { state -> (@Sendable () -> Void)? in
-            defer { illCount.store(state.table.illCount, ordering: .relaxed) }
+            defer { unfitCount.store(state.table.unfitCount, ordering: .relaxed) }
             guard let endpoint = body(&state) else { return nil }
             sites.change {
                 $0.set(endpoint, isServedHere: state.table.listenerCount(endpoint) > 0)
@@ -162,9 +159,11 @@ public final class TunnelRegistry: Sendable {
         }
     }
 
-    /// Whether one of these agents has a tunnel here, and its service is not ill.
-    func has(_ agents: [AgentMark], of endpoint: String, excluding tried: [TunnelID]) -> Bool {
-        state.withLock { $0.table.has(agents, of: endpoint, excluding: tried) }
+    /// The rank of the tunnels that `select` chooses from; nil if there is none.
+    func rank(
+        of endpoint: String, filter: TunnelFilter, preferring agents: [AgentMark], excluding tried: [TunnelID]
+    ) -> UpstreamRank? {
+        state.withLock { $0.table.rank(of: endpoint, filter: filter, preferring: agents, excluding: tried) }
     }
 
     /// The loop of each tunnel that can be selected for an HTTP request, one entry per tunnel.

@@ -41,10 +41,12 @@ final class TunnelUpstreams: UpstreamProvider {
     }
 
     func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
+        if let wait = stickyWait(request), awaited.add(receiver, for: request, wait) { return .later(wait) }
         let answer = find(request, for: receiver)
         if case .probing(let tunnel) = answer { probed.add(receiver, to: tunnel) }
         guard case .none(let error) = answer, let reason = reasonToWait(request, after: error) else { return answer }
-        let wait = UpstreamWait(reason: reason, end: request.attempts.wait?.end ?? server.loop.now &+ queueTimeout)
+        let earlier = request.attempts.wait.flatMap { $0.reason == .sticky ? nil : $0.end }
+        let wait = UpstreamWait(reason: reason, end: earlier ?? server.loop.now &+ queueTimeout)
         if waitsHere(request), awaited.add(receiver, for: request, wait) { return .later(wait) }
         return reason == .service ? .none(.restarting) : answer
     }
@@ -80,8 +82,9 @@ final class TunnelUpstreams: UpstreamProvider {
 
     private func find(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
         if let holder = request.tcp?.holder, !request.localOnly, isGone(holder) { return .none(.agentGone) }
-        let isHere = returnsHere(request)
-        if !isHere, isTurnOfOthers(request) || isOnlyWellElsewhere(request) || returnsElsewhere(request) {
+        if isBetterElsewhere(request) {
+            // The sender's view is out of date. It tries the other node after a refusal.
+            if request.localOnly { return .none(.noUpstreams) }
             let answer = forward(request, for: receiver, otherwise: .noUpstreams)
             if case .none = answer {} else { return answer }
         }
@@ -212,34 +215,53 @@ final class TunnelUpstreams: UpstreamProvider {
     /// Whether another node is known to have the endpoint.
     func hasOtherNode(for endpoint: String) -> Bool { node.cluster.remoteListeners(endpoint) > 0 }
 
-    /// Whether an agent that has answered the client before is connected here.
-    private func returnsHere(_ request: UpstreamRequest) -> Bool {
-        let agents = request.attempts.agents
-        return !agents.isEmpty
-            && node.registry.has(agents, of: request.endpoint, excluding: request.attempts.tunnels)
+    // MARK: Health and sticky sessions
+
+    private func rankHere(_ request: UpstreamRequest) -> UpstreamRank? {
+        node.registry.rank(
+            of: request.endpoint, filter: request.filter, preferring: request.attempts.agents,
+            excluding: request.attempts.tunnels)
     }
 
-    /// Whether such an agent is connected to another node.
-    private func returnsElsewhere(_ request: UpstreamRequest) -> Bool {
-        let agents = request.attempts.agents
-        guard !agents.isEmpty, !request.localOnly, request.attempts.selected == nil else { return false }
-        return node.cluster.has(agents, of: request.endpoint, excluding: request.attempts.nodes + otherNodes.unfitNodes)
+    private func rankElsewhere(_ request: UpstreamRequest) -> UpstreamRank? {
+        node.cluster.rank(
+            of: request.endpoint, preferring: request.attempts.agents,
+            excluding: request.attempts.nodes + otherNodes.unfitNodes)
     }
 
-    /// Whether the endpoint's services behind this node are ill, but not those behind others.
-    private func isOnlyWellElsewhere(_ request: UpstreamRequest) -> Bool {
-        guard !request.localOnly, request.attempts.selected == nil, request.tcp?.holder == nil,
-            node.registry.hasOnlyIll(request.endpoint, filter: request.filter, excluding: request.attempts.tunnels)
+    /// Whether another node should get the request although this one has a tunnel for it.
+    private func isBetterElsewhere(_ request: UpstreamRequest) -> Bool {
+        let mayPreferOthers = !request.localOnly && (spreads || !request.attempts.agents.isEmpty)
+        guard mayPreferOthers || node.registry.hasUnfit, request.attempts.selected == nil, request.tcp?.holder == nil,
+            let here = rankHere(request), mayPreferOthers || here.fitness != .healthy,
+            let elsewhere = rankElsewhere(request)
         else { return false }
-        return node.cluster.hasWell(
-            request.endpoint, excluding: request.attempts.nodes + otherNodes.unfitNodes)
+        if request.localOnly {
+            return request.isBuffered && here.fitness == .unhealthy && elsewhere.fitness != .unhealthy
+        }
+        return elsewhere < here || elsewhere == here && !here.isSticky && isTurnOfOthers(request)
+    }
+
+    /// Another service would take a sticky client over for good, so the client waits a moment for its own.
+    private func stickyWait(_ request: UpstreamRequest) -> UpstreamWait? {
+        let (attempts, now) = (request.attempts, server.loop.now)
+        guard !attempts.agents.isEmpty, attempts.selected == nil, !attempts.reachedAgent, request.tcp?.holder == nil,
+            attempts.wait == nil || attempts.wait?.reason == .sticky
+        else { return nil }
+        let here = rankHere(request)
+        if here?.isSticky == true { return nil }
+        let elsewhere = request.localOnly ? nil : rankElsewhere(request)
+        guard here != nil || elsewhere != nil, elsewhere?.isSticky != true,
+            let seen = node.cluster.lastSeen(attempts.agents, at: request.endpoint, now: now)
+        else { return nil }
+        let end = attempts.wait?.end ?? seen &+ min(DepartedAgents.maxWait, queueTimeout)
+        return now < end ? UpstreamWait(reason: .sticky, end: end) : nil
     }
 
     /// With cluster-wide balancing: whether this request goes to another node. Chosen at random, weighted by the number
     /// of tunnels.
     private func isTurnOfOthers(_ request: UpstreamRequest) -> Bool {
-        let isFree = request.attempts.selected == nil && request.tcp?.holder == nil
-        guard spreads, !request.localOnly, isFree else { return false }
+        guard spreads else { return false }
         let others = node.cluster.remoteListeners(
             request.endpoint, excluding: request.attempts.nodes + otherNodes.unfitNodes)
         guard others > 0 else { return false }

@@ -478,7 +478,10 @@ final class UpstreamHandshake: ConnectionHandler {
         tunnel.service.speaks = speaks
         tunnel.service.wantsCallers = wantsCallers
         if wantsChannel { tunnel.service.channel = ServerChannel(of: tunnel.endpoint, on: server) }
-        if head.fields.value(named: "x-piko-sticky") != nil { tunnel.service.mark = listener(tunnel.endpoint)?.mark }
+        if let service = head.fields.value(named: "x-piko-sticky") {
+            tunnel.service.mark = listener(tunnel.endpoint)?.mark(service: service)
+        }
+        if head.fields.value(named: "x-piko-unchecked") != nil { tunnel.condition.take(.unchecked) }
         if let version = head.fields.value(named: "x-piko-proxy-protocol") {
             tunnel.service.proxyProtocol = ProxyProtocol(rawValue: String(decoding: version.prefix(8), as: UTF8.self))
         }

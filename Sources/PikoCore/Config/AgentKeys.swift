@@ -112,16 +112,13 @@ extension ListenerConfiguration {
         let stripPath = ConfigurationKey(
             "strip_path", \Self.stripPath, .boolean,
             "For a part of an endpoint, such as shop/api: the service answers for / instead of /api.")
-        let health = ConfigurationKey(
-            "health", \Self.health, .requestPath,
-            "Path that the agent asks, such as /healthz. While the service fails there, others get its requests.")
         let mapCookies = ConfigurationKey(
             "map_cookies", \Self.mapCookies, .word("WHICH"),
             "Which cookies get the client's Path and Domain: all, none, or auto, which keeps Path=/ as it is.")
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
             "If several agents serve the endpoint, a browser stays with the service that has answered first.")
-        return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), health.live(), sticky]
+        return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), healthKey, sticky]
             + [allowRequests, mapCookies.live()] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
             + httpClient.live().under("http_client", \.httpClient)
@@ -145,6 +142,13 @@ extension ListenerConfiguration {
                 "Response headers to remove."
             ).unset(by: "[]"),
         ]
+    }
+
+    private static var healthKey: ConfigurationKey<Self> {
+        ConfigurationKey(
+            "health", \.health, .healthTarget,
+            "Health check: a path such as /healthz, a URL, or tcp. While it fails, other agents get the clients."
+        ).live()
     }
 
     private static var exclusive: ConfigurationKey<Self> {
@@ -182,7 +186,7 @@ extension ListenerConfiguration {
         ].under("access_log", \.accessLog)
             + [
                 .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0: 10s."),
-                proxyProtocol, exclusive, allow,
+                proxyProtocol, exclusive, allow, healthKey,
             ]
     }
 
@@ -193,7 +197,7 @@ extension ListenerConfiguration {
 
     /// The flags of `piko agent udp`.
     public static var udpFlags: [ConfigurationKey<Self>] {
-        tcpFlags.filter { $0.path != "timeout" }
+        tcpFlags.filter { $0.path != "timeout" && $0.path != "health" }
     }
 
     private static var httpClient: [ConfigurationKey<HTTPClientConfiguration>] {

@@ -225,8 +225,11 @@ extension ListenerConfiguration {
     /// Some settings need a service that speaks HTTP.
     private func checkHTTP(_ name: (String) -> String) throws(ConfigurationError) {
         guard `protocol` != .http else { return }
-        if !health.isEmpty {
-            throw .expected("nothing: only http services have a path", at: name("health"), got: health)
+        if `protocol` == .udp || `protocol` == .network, !health.isEmpty {
+            throw .expected("nothing: only HTTP and TCP services have a check", at: name("health"), got: health)
+        }
+        if health.hasPrefix("/") {
+            throw .expected("tcp or a URL: only http services have a path", at: name("health"), got: health)
         }
         if `protocol` == .network, let proxyProtocol {
             throw .expected("nothing for a network listener", at: name("proxy_protocol"), got: proxyProtocol.rawValue)

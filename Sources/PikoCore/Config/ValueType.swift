@@ -95,12 +95,9 @@ extension ValueType<Bool> {
 extension ValueType<String> {
     static var text: Self { Self("TEXT", "a text", read: { $0 }, write: { $0 }) }
 
-    /// The path of a request.
-    static var requestPath: Self {
-        let isPath = { (text: String) in
-            text.hasPrefix("/") && text.utf8.allSatisfy { $0 > 0x20 && $0 < 0x7F && $0 != 0x23 }
-        }
-        return Self("PATH", "a path such as /healthz", read: { $0.isEmpty || isPath($0) ? $0 : nil }, write: { $0 })
+    static var healthTarget: Self {
+        let read = { (text: String) in text.isEmpty || HealthTarget(text) != nil ? text : nil }
+        return Self("PATH", "a path such as /healthz, a URL or tcp", read: read, write: { $0 })
     }
 
     static var path: Self { location("FILE", "a path") }

@@ -66,8 +66,6 @@ public struct ClusterView: Sendable {
     private var holders: [String: [String]] = [:]
     /// How many nodes have only ill services of an endpoint.
     private var illCount = 0
-    /// How many agents there are to which clients return.
-    public private(set) var stickyCount = 0
 
     public init(localID: String) { self.localID = localID }
 
@@ -100,11 +98,7 @@ public struct ClusterView: Sendable {
     }
 
     private mutating func count(_ mark: EndpointMark, _ change: Int) {
-        switch mark {
-        case .ill: illCount += change
-        case .agent: stickyCount += change
-        case .speaks, .stopping, .exclusive, .route: break
-        }
+        if mark == .ill { illCount += change }
     }
 
     private mutating func set(_ id: String, _ endpoint: String, _ mark: EndpointMark, _ isSet: Bool) {
@@ -167,13 +161,9 @@ public struct ClusterView: Sendable {
         holders[endpoint]?.reduce(0) { tried.contains($1) ? $0 : $0 &+ weight($1, endpoint) } ?? 0
     }
 
-    /// Whether another node has one of these agents, and its service is not ill.
-    public func has(_ agents: [AgentMark], of endpoint: String, excluding tried: [String]) -> Bool {
-        guard !agents.isEmpty, let ids = holders[endpoint] else { return false }
-        return ids.contains { id in
-            !tried.contains(id) && weight(id, endpoint) > 0 && !has(id, endpoint, .ill)
-                && agents.contains { has(id, endpoint, .agent($0)) }
-        }
+    /// Whether an active node, perhaps this one, announces the service of one of these agents.
+    public func hasService(of agents: [AgentMark], at endpoint: String) -> Bool {
+        holders[endpoint]?.contains { known[$0]?.status == .active && rank($0, endpoint, agents).isSticky } ?? false
     }
 
     /// Whether another node has an agent of the endpoint that does not wait to stop.
@@ -183,24 +173,32 @@ public struct ClusterView: Sendable {
         } ?? false
     }
 
-    /// Whether another node has a service of the endpoint that is not ill.
-    public func hasWell(_ endpoint: String, excluding tried: [String] = []) -> Bool {
-        holders[endpoint]?.contains {
-            !tried.contains($0) && !has($0, endpoint, .ill) && weight($0, endpoint) > 0
-        } ?? false
+    /// The rank of the nodes that `select` chooses from; nil if there is none.
+    public func rank(of endpoint: String, preferring agents: [AgentMark], excluding tried: [String]) -> UpstreamRank? {
+        holders[endpoint]?.lazy.filter { !tried.contains($0) && weight($0, endpoint) > 0 }
+            .map { rank($0, endpoint, agents) }.min()
     }
 
-    /// Selects another node that has the endpoint, at random, weighted by its number of listeners. Nodes with ill
-    /// services come last. Returns nil if there is none. The other parameters are those of `remoteListeners`.
-    /// - Parameter agents: one of them is preferred.
+    /// The rank of a node's best tunnel.
+    private func rank(_ id: String, _ endpoint: String, _ agents: [AgentMark]) -> UpstreamRank {
+        guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(.healthy) }
+        let fitness: Fitness = !marks.contains(.ill) ? .healthy : marks.contains(.draining) ? .stopping : .unhealthy
+        var best = UpstreamRank(fitness)
+        for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
+        return best
+    }
+
+    /// Selects another node that has the endpoint, at random among those with the best rank, weighted by its number of
+    /// listeners. Returns nil if there is none. The other parameters are those of `remoteListeners`.
+    /// - Parameter agents: those that the client remembers.
     public func select(
         endpoint: String, preferring agents: [AgentMark] = [], excluding tried: [String] = [],
         using random: inout some RandomNumberGenerator
     ) -> NodeChoice? {
         guard var ids = holders[endpoint] else { return nil }
-        if illCount > 0, hasWell(endpoint, excluding: tried) { ids.removeAll { has($0, endpoint, .ill) } }
-        if has(agents, of: endpoint, excluding: tried) {
-            ids.removeAll { id in !agents.contains { has(id, endpoint, .agent($0)) } }
+        if illCount > 0 || !agents.isEmpty {
+            let best = rank(of: endpoint, preferring: agents, excluding: tried)
+            ids.removeAll { rank($0, endpoint, agents) != best }
         }
         var choice: NodeChoice?
         var total = 0

@@ -11,6 +11,8 @@ public enum OwnCookies {
     public static let logout: StaticString = "__Host-piko-logout"
     /// The agents that have answered the browser, where it stays with one of them (`sticky`).
     public static let agents: StaticString = "__Host-piko-agents"
+    /// A copy for frames in other sites.
+    public static let partitionedAgents: StaticString = "__Host-piko-agents-partitioned"
     /// What the names of all own cookies begin with.
     private static let prefix: StaticString = "__Host-piko"
 

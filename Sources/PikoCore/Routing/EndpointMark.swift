@@ -9,7 +9,9 @@ public enum EndpointMark: Hashable, Sendable {
     case ill
     /// All of its agents wait to stop.
     case stopping
-    /// An agent to which clients return is connected here (`sticky`).
+    /// Besides `ill`: an agent that waits to stop has a healthy service.
+    case draining
+    /// An agent to which clients return is connected here (`sticky`), and its service is healthy.
     case agent(AgentMark)
     /// An exclusive agent serves it.
     case exclusive(AgentOwner)
@@ -22,6 +24,8 @@ public enum EndpointMark: Hashable, Sendable {
             self = .ill
         } else if text == "stopping" {
             self = .stopping
+        } else if text == "draining" {
+            self = .draining
         } else if text.hasPrefix("agent-"), let agent = AgentMark(text.dropFirst(6)) {
             self = .agent(agent)
         } else if text.hasPrefix("exclusive-"), let owner = AgentOwner(text.dropFirst(10)) {
@@ -40,36 +44,10 @@ public enum EndpointMark: Hashable, Sendable {
         case .speaks(let service): service.rawValue
         case .ill: "ill"
         case .stopping: "stopping"
+        case .draining: "draining"
         case .agent(let agent): "agent-\(agent)"
         case .exclusive(let owner): "exclusive-\(owner)"
         case .route(let owner): "route-\(owner)"
         }
-    }
-}
-
-/// Names an agent in the cookie of a client that returns to it. It follows from the agent's listener, and is good for
-/// nothing else.
-public struct AgentMark: Hashable, Sendable, CustomStringConvertible {
-    public let description: String
-    /// How many agents a browser remembers: one for each part of an endpoint, and some that are gone.
-    private static let most = 8
-
-    /// Reads the agents that a browser remembers.
-    public static func read(_ text: String) -> [Self] {
-        text.split(separator: ".").suffix(most).compactMap { Self($0) }
-    }
-
-    /// What a browser is to remember.
-    public static func text(_ agents: [Self]) -> String {
-        agents.suffix(most).map(\.description).joined(separator: ".")
-    }
-
-    private static let lengths = 8...16
-
-    /// nil if the text is not one.
-    public init?(_ text: some StringProtocol) {
-        let isPlain = text.utf8.allSatisfy { ByteClass.isDigit($0) || ($0 | 0x20) &- 0x61 < 26 }
-        guard isPlain, Self.lengths.contains(text.utf8.count) else { return nil }
-        description = String(text)
     }
 }

@@ -17,7 +17,20 @@ public enum ServiceHealth: Equatable, Sendable {
     case stopping
     /// Its owner has disabled the listener. That is no fault.
     case disabled
+    /// It has not passed its first check.
+    case unchecked
+    case unresolved, noRoute, untrusted, failsTLS, speaksTLS, notHTTP
+    /// Its gRPC health service reports something else than SERVING.
+    case notServing
+    /// Its gRPC health service answers with this status.
+    case failsGRPC(UInt8)
 
+    /// The states with the codes from `firstReason` on.
+    private static let reasons: [Self] = [
+        .unchecked, .unresolved, .noRoute, .untrusted, .failsTLS, .speaksTLS, .notHTTP, .notServing,
+    ]
+    private static let firstReason: UInt32 = 64
+    private static let firstGRPCStatus: UInt32 = 256
     private static let firstStatus: UInt32 = 1000
 
     /// nil if the code says something else.
@@ -29,6 +42,9 @@ public enum ServiceHealth: Equatable, Sendable {
         case 35: self = .breaksOff
         case 36: self = .stopping
         case 37: self = .disabled
+        case Self.firstReason..<Self.firstReason + UInt32(Self.reasons.count):
+            self = Self.reasons[Int(code - Self.firstReason)]
+        case Self.firstGRPCStatus..<2 * Self.firstGRPCStatus: self = .failsGRPC(UInt8(code - Self.firstGRPCStatus))
         case Self.firstStatus + 100...Self.firstStatus + 999: self = .fails(UInt16(code - Self.firstStatus))
         default: return nil
         }
@@ -43,6 +59,19 @@ public enum ServiceHealth: Equatable, Sendable {
         case .stopping: 36
         case .disabled: 37
         case .fails(let status): Self.firstStatus + UInt32(status)
+        case .failsGRPC(let status): Self.firstGRPCStatus + UInt32(status)
+        case .unchecked, .unresolved, .noRoute, .untrusted, .failsTLS, .speaksTLS, .notHTTP, .notServing:
+            Self.firstReason + UInt32(Self.reasons.firstIndex(of: self) ?? 0)
+        }
+    }
+
+    /// The nearest state for nodes with `x-piko-health` below 3, which retire a tunnel for an unknown code.
+    public var forOlderNodes: Self {
+        switch self {
+        case .well, .refuses, .isSilent, .breaksOff, .fails, .stopping: self
+        case .disabled, .unresolved, .noRoute, .untrusted, .failsTLS: .refuses
+        case .speaksTLS, .notHTTP: .breaksOff
+        case .unchecked, .notServing, .failsGRPC: .fails(503)
         }
     }
 
@@ -50,12 +79,17 @@ public enum ServiceHealth: Equatable, Sendable {
     ///   - status: of the answer to a health check.
     ///   - cause: why the agent answered itself.
     public init(status: UInt16, cause: ProxyError.Cause?) {
-        switch (status, cause) {
-        case (200..<400, _): self = .well
-        case (504, .some), (_, .dialTimeout): self = .isSilent
-        case (_, .closed), (_, .notHTTP): self = .breaksOff
-        case (_, .some): self = .refuses
-        default: self = .fails(status)
+        switch cause {
+        case nil: self = (200..<400).contains(status) ? .well : .fails(status)
+        case .dialTimeout: self = .isSilent
+        case .closed: self = .breaksOff
+        case .notHTTP: self = .notHTTP
+        case .unresolved: self = .unresolved
+        case .noRoute: self = .noRoute
+        case .untrusted: self = .untrusted
+        case .tls: self = .failsTLS
+        case .speaksTLS: self = .speaksTLS
+        default: self = .refuses
         }
     }
 
@@ -69,28 +103,58 @@ public enum ServiceHealth: Equatable, Sendable {
         case .stopping: "its agent stops"
         case .disabled: "it is disabled by its owner"
         case .fails(let status): "it answers with status \(status)"
+        case .unchecked: "it has not passed a check yet"
+        case .unresolved: "its name does not resolve"
+        case .noRoute: "there is no route to it"
+        case .untrusted: "its certificate is not trusted"
+        case .failsTLS: "its TLS handshake fails"
+        case .speaksTLS: "it speaks TLS, but its address does not begin with https://"
+        case .notHTTP: "its response is not valid HTTP"
+        case .notServing: "its gRPC health service does not report SERVING"
+        case .failsGRPC(5): "its gRPC health service does not know the service name"
+        case .failsGRPC(12): "it does not implement the gRPC health service"
+        case .failsGRPC(let status): "it answers with gRPC status \(status)"
         }
     }
 }
 
-/// Decides when an agent asks its service next, and from when on it counts as ill.
+/// Decides when an agent checks its service next, and when the service is healthy.
 public struct HealthPlan: Sendable {
-    /// Milliseconds between two probes, and after a failure.
+    /// Milliseconds between two checks, and after a failure until the service has recovered.
     private static let interval: UInt64 = 10_000
-    private static let intervalOfIll: UInt64 = 1_000
-    private static let mostFailures = 3
+    public static let shortInterval: UInt64 = 1_000
+    private static let maxFailures = 3
+    /// So many good checks in a row end a series of failures.
+    private static let passesToRecover = 3
 
-    public private(set) var health = ServiceHealth.well
-    private var failures = 0
+    public private(set) var health: ServiceHealth
+    private var failures: Int
+    private var passes = 0
 
-    public init() {}
+    /// - Parameter health: what is known of the service so far.
+    public init(_ health: ServiceHealth = .unchecked) {
+        self.health = health
+        failures = health == .well || health == .unchecked ? 0 : Self.maxFailures
+    }
 
-    /// Takes an answer. Returns the milliseconds until the next probe.
-    public mutating func take(_ answer: ServiceHealth) -> UInt64 {
-        failures = answer == .well ? 0 : failures + 1
-        if failures == 0 || failures >= Self.mostFailures { health = answer }
-        // A service that hangs has taken its time already.
-        return answer == .well ? Self.interval : answer == .isSilent ? 1 : Self.intervalOfIll
+    /// Takes the result of a check. Returns the milliseconds until the next one.
+    public mutating func take(_ result: ServiceHealth) -> UInt64 {
+        guard result == .well else {
+            (failures, passes) = (min(failures + 1, Self.maxFailures), 0)
+            if failures == Self.maxFailures { health = result }
+            // A service that hangs has taken its time already.
+            return result == .isSilent ? 1 : Self.shortInterval
+        }
+        if failures > 0 { passes += 1 }
+        guard failures == 0 || passes == Self.passesToRecover else { return Self.shortInterval }
+        (health, failures, passes) = (.well, 0, 0)
+        return Self.interval
+    }
+
+    /// The service has stopped. When it accepts connections again, it may still be starting.
+    public mutating func serviceDidStop() {
+        if health == .well { health = .unchecked }
+        (failures, passes) = (max(failures, 1), 0)
     }
 }
 

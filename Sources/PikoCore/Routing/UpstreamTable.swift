@@ -31,12 +31,16 @@ public struct UpstreamTable: Sendable {
         var isStopping = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
+
+        var fitness: Fitness { isIll ? .unhealthy : isStopping ? .stopping : .healthy }
+
+        func rank(for agents: [AgentMark]) -> UpstreamRank { UpstreamRank(fitness, agent: agent, preferred: agents) }
     }
 
     private var endpoints: [String: [Tunnel]] = [:]
     private var owners: [TunnelID: String] = [:]
-    /// The number of tunnels whose services are ill.
-    public private(set) var illCount = 0
+    /// The number of tunnels whose services are unhealthy, or whose agents wait to stop.
+    public private(set) var unfitCount = 0
 
     /// When a connection has served requests before, a tunnel on its own event loop is preferred as long as it is fewer
     /// than this many selections ahead of the least used tunnel. Moving a connection to another loop costs as much as
@@ -60,22 +64,25 @@ public struct UpstreamTable: Sendable {
     /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
     /// - Returns: the endpoint, if that changes anything.
     public mutating func set(_ id: TunnelID, isIll: Bool) -> String? {
-        guard let endpoint = owners[id], let index = endpoints[endpoint]?.firstIndex(where: { $0.id == id }),
-            endpoints[endpoint]?[index].isIll != isIll
-        else { return nil }
-        endpoints[endpoint]?[index].isIll = isIll
-        illCount += isIll ? 1 : -1
-        return endpoint
+        guard let endpoint = owners[id], endpoints[endpoint]?.first(where: { $0.id == id })?.isIll != isIll else {
+            return nil
+        }
+        return change(id) { $0.isIll = isIll }
     }
 
     /// Records that a tunnel's agent waits to stop. It gives up its claim, so that a replacement can connect.
     /// - Returns: the endpoint; nil if the tunnel is not in the table.
     public mutating func setStopping(_ id: TunnelID) -> String? {
-        guard let endpoint = owners[id], let index = endpoints[endpoint]?.firstIndex(where: { $0.id == id }) else {
-            return nil
-        }
-        endpoints[endpoint]?[index].isStopping = true
-        endpoints[endpoint]?[index].claim = nil
+        change(id) { ($0.isStopping, $0.claim) = (true, nil) }
+    }
+
+    private mutating func change(_ id: TunnelID, _ body: (inout Tunnel) -> Void) -> String? {
+        guard let endpoint = owners[id], let list = endpoints.index(forKey: endpoint),
+            let index = endpoints.values[list].firstIndex(where: { $0.id == id })
+        else { return nil }
+        if endpoints.values[list][index].fitness != .healthy { unfitCount -= 1 }
+        body(&endpoints.values[list][index])
+        if endpoints.values[list][index].fitness != .healthy { unfitCount += 1 }
         return endpoint
     }
 
@@ -87,7 +94,7 @@ public struct UpstreamTable: Sendable {
     /// Removes a tunnel. Returns false if it is not in the table.
     @discardableResult
     public mutating func remove(_ id: TunnelID) -> Bool {
-        _ = set(id, isIll: false)
+        _ = change(id) { ($0.isIll, $0.isStopping) = (false, false) }
         guard let endpoint = owners.removeValue(forKey: id) else { return false }
         endpoints[endpoint]?.removeAll { $0.id == id }
         if endpoints[endpoint]?.isEmpty == true { endpoints[endpoint] = nil }
@@ -98,7 +105,7 @@ public struct UpstreamTable: Sendable {
     /// - Parameters:
     ///   - preferredLoop: the event loop that the connection prefers to stay on; nil if it has no preference.
     ///   - isBound: the connection cannot leave `preferredLoop`, so only tunnels on that loop are considered.
-    ///   - agents: one of them is preferred.
+    ///   - agents: those that the client remembers.
     public mutating func select(
         endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .init(.http),
         preferring agents: [AgentMark] = [], excluding tried: [TunnelID]
@@ -106,9 +113,9 @@ public struct UpstreamTable: Sendable {
         guard let index = endpoints.index(forKey: endpoint) else { return nil }
         let filter = Self.narrow(filter, endpoints.values[index], excluding: tried)
         var tried = tried
-        if illCount > 0 { Self.leaveOut(&tried, of: endpoints.values[index], filter) { !$0.isIll } }
-        if !agents.isEmpty {
-            Self.leaveOut(&tried, of: endpoints.values[index], filter) { $0.agent.map(agents.contains) ?? false }
+        if unfitCount > 0 || !agents.isEmpty {
+            let best = rank(of: endpoint, filter: filter, preferring: agents, excluding: tried)
+            tried += endpoints.values[index].lazy.filter { $0.rank(for: agents) != best }.map(\.id)
         }
         return Self.select(
             among: &endpoints.values[index], preferredLoop: preferredLoop, isBound, filter, excluding: tried)
@@ -124,31 +131,19 @@ public struct UpstreamTable: Sendable {
     public func loops(of endpoint: String) -> [Int] {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let filter = Self.narrow(TunnelFilter(.http), tunnels, excluding: [])
-        let isAnyWell = illCount == 0 || hasWell(endpoint, filter: filter)
-        let fit = tunnels.lazy.filter { filter.admits($0.service) && (!$0.isIll || !isAnyWell) }
+        let best = unfitCount == 0 ? .healthy : tunnels.lazy.filter { filter.admits($0.service) }.map(\.fitness).min()
+        let fit = tunnels.lazy.filter { filter.admits($0.service) && $0.fitness == best }
         return fit.prefix(LoopList.longest).map(\.id.loop)
     }
 
-    /// Excludes the tunnels that are worse than others.
-    private static func leaveOut(
-        _ tried: inout [TunnelID], of tunnels: [Tunnel], _ filter: TunnelFilter, unless isGood: (Tunnel) -> Bool
-    ) {
-        let free = tunnels.filter { !tried.contains($0.id) && filter.admits($0.service) }
-        if free.contains(where: isGood) { tried += free.filter { !isGood($0) }.map(\.id) }
-    }
-
-    /// Whether an endpoint has a tunnel here whose service can answer.
-    public func hasWell(_ endpoint: String, filter: TunnelFilter, excluding tried: [TunnelID] = []) -> Bool {
-        endpoints[endpoint]?.contains {
-            !$0.isIll && !tried.contains($0.id) && filter.admits($0.service)
-        } ?? false
-    }
-
-    /// Whether one of these agents has a tunnel here, and its service is not ill.
-    public func has(_ agents: [AgentMark], of endpoint: String, excluding tried: [TunnelID]) -> Bool {
-        endpoints[endpoint]?.contains { tunnel in
-            !tunnel.isIll && !tried.contains(tunnel.id) && tunnel.agent.map(agents.contains) ?? false
-        } ?? false
+    /// The rank of the tunnels that `select` chooses from; nil if there is none.
+    public func rank(
+        of endpoint: String, filter: TunnelFilter, preferring agents: [AgentMark], excluding tried: [TunnelID]
+    ) -> UpstreamRank? {
+        guard let tunnels = endpoints[endpoint] else { return nil }
+        let filter = Self.narrow(filter, tunnels, excluding: tried)
+        return tunnels.lazy.filter { !tried.contains($0.id) && filter.admits($0.service) }
+            .map { $0.rank(for: agents) }.min()
     }
 
     /// HTTP requests leave out the TCP services of an endpoint that has others.
@@ -188,9 +183,10 @@ public struct UpstreamTable: Sendable {
     public func marks(of endpoint: String) -> Set<EndpointMark> {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let spoken = tunnels.compactMap(\.service).filter(ServiceProtocol.announced.contains)
-        let agents = tunnels.compactMap(\.agent)
+        let agents = tunnels.filter { !$0.isIll }.compactMap(\.agent)
+        let best = tunnels.map(\.fitness).min()
         return Set(spoken.map(EndpointMark.speaks) + agents.map(EndpointMark.agent) + tunnels.compactMap(\.claim))
-            .union(tunnels.allSatisfy(\.isIll) ? [.ill] : [])
+            .union(best == .healthy ? [] : best == .stopping ? [.ill, .draining] : [.ill])
             .union(tunnels.allSatisfy(\.isStopping) ? [.stopping] : [])
     }
     /// The number of tunnels of each endpoint.

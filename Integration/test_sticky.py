@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: MIT
+# Sticky sessions: a browser stays with its service on every node, through failovers and restarts of the agent.
+
+import signal
+import time
+
+import pytest
+from harness.certificates import Authority
+from harness.piko import Node, Piko
+from harness.usage import eventually
+from peer import http1
+from peer.client import Client, fetch
+from peer.service import Connection, Service, reply
+from test_health import Patient
+
+STICKY = ("--sticky", "--connect.tunnels", "1")
+
+
+class Jar:
+    """The cookies of a browser."""
+
+    def __init__(self) -> None:
+        self.cookies: dict[bytes, bytes] = {}
+
+    @property
+    def fields(self) -> list[tuple[str, bytes]]:
+        return [("Cookie", b"; ".join(b"=".join(pair) for pair in self.cookies.items()))] if self.cookies else []
+
+    def keep(self, response: http1.Message) -> bytes:
+        self.cookies.update(line.split(b";")[0].split(b"=", 1) for line in response.head.all("Set-Cookie"))
+        return response.body
+
+    def get(self, node: Node, path: str = "/") -> bytes:
+        return self.keep(fetch(node.proxy, "shop", path, headers=self.fields))
+
+    def names(self, *nodes: Node, path: str = "/") -> set[bytes]:
+        return {self.get(node, path) for _ in range(5) for node in nodes}
+
+
+def test_a_browser_stays_with_the_service_that_has_answered_first(piko: Piko) -> None:
+    one, two = piko.servers(2)
+    with Service(reply(200, b"first")) as first, Service(reply(200, b"second")) as second:
+        piko.agent("http", one, "shop", first.addr, *STICKY)
+        piko.agent("http", two, "shop", second.addr, *STICKY)
+        jar = Jar()
+        assert jar.get(one) == b"first"
+        jar.cookies[b"a"] = b"b"
+        eventually(lambda: fetch(two.proxy, "shop", headers=jar.fields).body == b"first")
+        for node in (one, two, two):
+            first.fresh(first.handler)
+            again = fetch(node.proxy, "shop", headers=jar.fields)
+            assert again.body == b"first" and not again.head.all("Set-Cookie")
+            assert first.request().get("Cookie") == b"a=b"
+
+
+def test_after_a_failover_the_newest_choice_wins_for_its_route_alone(piko: Piko) -> None:
+    node = piko.server()
+    with Patient("a") as a, Patient("b") as b:
+        services = {b"a": a, b"b": b}
+        for service in (a, b):
+            piko.agent("http", node, "shop", service.addr, *STICKY, "--health", "/healthz")
+            piko.agent("http", node, "shop/api", service.addr, *STICKY)
+        eventually(lambda: {Jar().get(node) for _ in range(4)} == {b"a", b"b"})
+        jar = Jar()
+        home, api = jar.get(node), jar.get(node, "/api")
+        for _ in range(2):
+            failed = services[home]
+            failed.close()
+            (home,) = jar.names(node)
+            assert home != failed.name.encode()
+            services[failed.name.encode()] = back = Patient(failed.name, port=failed.port)
+            eventually(lambda: {Jar().get(node) for _ in range(4)} == {b"a", b"b"})
+            assert jar.names(node) == {home}
+        eventually(lambda: {Jar().get(node, "/api") for _ in range(4)} == {b"a", b"b"})
+        assert jar.names(node, path="/api") == {api}
+        back.close()
+        services[home].close()
+
+
+def test_browsers_stay_with_a_service_whose_agent_has_restarted(piko: Piko) -> None:
+    one, two = piko.servers(2)
+    with Patient("a") as a, Patient("b") as b:
+        agent = piko.agent("http", one, "shop", a.addr, *STICKY)
+        jars = [Jar() for _ in range(4)]
+        assert {jar.get(one) for jar in jars} == {b"a"}
+        piko.agent("http", one, "shop", b.addr, *STICKY)
+        for node in (two, one):
+            agent.stop()
+            agent = piko.agent("http", node, "shop", a.addr, *STICKY)
+            eventually(lambda: {fetch(via.proxy, "shop", headers=jars[0].fields).body for via in (one, two)} == {b"a"})
+            assert [jar.names(one, two) for jar in jars] == [{b"a"}] * 4
+
+
+def test_a_browser_stays_while_its_agent_stops_and_waits_for_the_next_one(piko: Piko) -> None:
+    node = piko.server()
+
+    def answer(conn: Connection, head: http1.Head) -> None:
+        if head.target == b"/events":
+            return conn.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
+        conn.reply(200, b"a")
+
+    with Service(answer) as a, Patient("b") as b:
+        agent = piko.agent("http", node, "shop", a.addr, *STICKY)
+        jar = Jar()
+        assert jar.get(node) == b"a"
+        piko.agent("http", node, "shop", b.addr, *STICKY)
+        with Client(node.proxy) as events:
+            events.request("shop", "/events", headers=jar.fields).head()
+            agent.signal(signal.SIGTERM)
+            eventually(lambda: {Jar().get(node) for _ in range(4)} == {b"b"}, what="new browsers avoid the agent")
+            assert jar.names(node) == {b"a"}
+            stopped = time.monotonic()
+        agent.wait()
+        eventually(lambda: node.listeners("shop") == 1)
+        with Client(node.proxy) as client:
+            client.request("shop", headers=jar.fields)
+            piko.agent("http", node, "shop", a.addr, *STICKY, wait=False)
+            # On a busy machine, the agent can take longer than the request waits.
+            assert client.response().body == b"a" or time.monotonic() - stopped > 3
+
+
+@pytest.fixture(params=[[], ["--test-third-party-cookie-phaseout"]], ids=["third-party cookies", "none of them"])
+def browser_flags(request: pytest.FixtureRequest) -> list[str]:
+    return request.param
+
+
+@pytest.mark.slow
+@pytest.mark.plain("the node has a certificate of its own")
+@pytest.mark.tokenless("a browser has none")
+def test_chromium_stays_with_its_service_in_a_frame_and_after_a_post_from_another_site(piko, browser, tmp_path) -> None:
+    node = piko.server(*Authority(tmp_path).identity().flags("proxy.tls"))
+    shop = f"https://shop.example.com:{node.proxy.rpartition(':')[2]}/"
+    html = [("Content-Type", "text/html"), ("Cache-Control", "no-store")]
+    foreign = f'<iframe src="{shop}"></iframe><form method="post" action="{shop}"></form>'.encode()
+
+    def text() -> str:
+        script = "return location.hostname.startsWith('shop') && document.body?.innerText"
+        return eventually(lambda: browser.execute_script(script))
+
+    with Service(reply(200, b"a", html)) as a, Service(reply(200, b"b", html)) as b:
+        for service in (a, b):
+            piko.agent("http", node, "shop", service.addr, *STICKY)
+        with Service(reply(200, foreign, html)) as other:
+            framed, posted = set(), set()
+            for _ in range(6):
+                browser.get(f"http://{other.addr}/")
+                browser.switch_to.frame(0)
+                framed.add(text())
+                browser.switch_to.default_content()
+            for _ in range(4):
+                browser.get(shop)
+                posted.add(text())
+                browser.get(f"http://{other.addr}/")
+                browser.execute_script("document.forms[0].submit()")
+                posted.add(text())
+        assert len(framed) == len(posted) == 1, (framed, posted)

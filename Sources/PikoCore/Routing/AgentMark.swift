@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: MIT
+// Sticky sessions: what names an agent and its service to the clients that return to it. Plain values without a clock;
+// times are in milliseconds.
+
+/// Names an agent in the cookie of a client that returns to it. It selects an agent, and permits nothing.
+///
+/// It has 8 letters for the agent's process, 4 for the route and 4 for the service. Two services may share the last
+/// ones, so the process counts first. Older nodes write 12 letters for the process alone.
+public struct AgentMark: Hashable, Sendable, CustomStringConvertible {
+    public let description: String
+    /// A browser remembers one agent for each route of a host.
+    private static let maxCount = 8
+    private static let lengths = 8...16
+
+    /// nil if the text is not one.
+    public init?(_ text: some StringProtocol) {
+        guard text.utf8.allSatisfy(Self.isLetter), Self.lengths.contains(text.utf8.count) else { return nil }
+        description = String(text)
+    }
+
+    /// Takes the first letters and digits of three digests.
+    public init?(process: String, route: String, service: String) {
+        let letters = [(process, 8), (route, 4), (service, 4)].flatMap { text, count in
+            Array(text.utf8.filter(Self.isLetter).prefix(count))
+        }
+        self.init(String(decoding: letters, as: UTF8.self))
+    }
+
+    private static func isLetter(_ byte: UInt8) -> Bool { ByteClass.isDigit(byte) || (byte | 0x20) &- 0x61 < 26 }
+
+    func hasProcess(of other: Self) -> Bool { isEqual(to: other, in: 0..<8) }
+    func hasRoute(of other: Self) -> Bool { isLong && other.isLong && isEqual(to: other, in: 8..<12) }
+    func hasService(of other: Self) -> Bool {
+        hasProcess(of: other) || isLong && other.isLong && isEqual(to: other, in: 8..<16)
+    }
+
+    private var isLong: Bool { description.utf8.count == Self.lengths.upperBound }
+
+    private func isEqual(to other: Self, in range: Range<Int>) -> Bool {
+        description.utf8.dropFirst(range.lowerBound).prefix(range.count)
+            .elementsEqual(other.description.utf8.dropFirst(range.lowerBound).prefix(range.count))
+    }
+
+    /// Reads the agents that a browser remembers, the newest choice last.
+    public static func read(_ text: String) -> [Self] {
+        text.split(separator: ".").suffix(maxCount).compactMap { Self($0) }
+    }
+
+    public static func text(_ agents: [Self]) -> String {
+        agents.suffix(maxCount).map(\.description).joined(separator: ".")
+    }
+
+    /// The header lines that make a browser return to this agent; empty if it does already.
+    ///
+    /// Requests from other sites must carry the cookie. Browsers that block third-party cookies accept only the
+    /// partitioned copy in a frame.
+    /// - Parameter known: what the browser remembers.
+    public func cookieLines(after known: [Self]) -> String {
+        if known.contains(self), !known.contains(where: { $0 != self && hasRoute(of: $0) }) { return "" }
+        let value = Self.text(known.filter { !hasRoute(of: $0) && !hasProcess(of: $0) } + [self])
+        let rest = "=\(value); Path=/; Secure; HttpOnly; SameSite=None"
+        return "set-cookie: \(OwnCookies.agents)\(rest)\r\n"
+            + "set-cookie: \(OwnCookies.partitionedAgents)\(rest); Partitioned\r\n"
+    }
+}
+
+/// The sticky services that became unavailable a moment ago. Their clients wait, because the agent may be restarting.
+public struct DepartedAgents: Sendable {
+    public static let maxWait: UInt64 = 3_000
+
+    private var departures: [String: [(agent: AgentMark, time: UInt64)]] = [:]
+    private var nextCleanup: UInt64 = 0
+
+    public init() {}
+
+    public mutating func record(_ agent: AgentMark, of endpoint: String, now: UInt64) {
+        if now >= nextCleanup {
+            departures = departures.mapValues { $0.filter { $0.time + Self.maxWait > now } }.filter { !$1.isEmpty }
+            nextCleanup = now + Self.maxWait
+        }
+        departures[endpoint, default: []].append((agent, now))
+    }
+
+    /// When the service of one of these agents left last; nil if that is forgotten.
+    public func time(of agents: [AgentMark], at endpoint: String) -> UInt64? {
+        departures[endpoint]?.last { agents.contains(where: $0.agent.hasService) }?.time
+    }
+}

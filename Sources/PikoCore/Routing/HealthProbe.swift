@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: MIT
+// What a health check sends, and what its response means. Plain values without clock or sockets.
+
+/// The value of `health`.
+public enum HealthTarget: Equatable, Sendable {
+    /// The service has to accept a connection.
+    case tcp
+    /// A request to the service, or to another origin. `target` is its path and query.
+    case request(target: String, origin: ConfiguredURL?)
+
+    public init?(_ text: String) {
+        guard text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F && $0 != UInt8(ascii: "#") }) else { return nil }
+        if text == "tcp" {
+            self = .tcp
+        } else if text.hasPrefix("/") {
+            self = .request(target: text, origin: nil)
+        } else {
+            let host = text.drop { $0 != "/" }.dropFirst(2)
+            let rest = host.drop { $0 != "/" && $0 != "?" }
+            guard let origin = ConfiguredURL(text[..<rest.startIndex]) else { return nil }
+            self = .request(target: rest.hasPrefix("/") ? String(rest) : "/\(rest)", origin: origin)
+        }
+    }
+}
+
+extension ListenerConfiguration {
+    /// nil without a health check.
+    public var healthTarget: HealthTarget? { HealthTarget(health) }
+
+    /// The listener through which the requests of health checks go. For a URL, that is one for its origin.
+    public var forHealthChecks: Self {
+        guard case .request(let target, let origin?) = healthTarget else { return self }
+        var listener = self
+        listener.protocol = .http
+        listener.addr = origin.description
+        if origin.hostPort != service?.hostPort || `protocol` != .http {
+            listener.upstreamProtocol = HealthProbe.isGRPC(target) && origin.scheme == .http ? .h2c : .http1
+        }
+        return listener
+    }
+}
+
+/// One form of a health check's request.
+public struct HealthProbe: Equatable, Sendable {
+    private static let grpcPath = "/grpc.health.v1.Health/Check"
+
+    let target: String
+    let host: String
+
+    static func isGRPC(_ target: String) -> Bool { target.prefix { $0 != "?" } == grpcPath }
+    public var isGRPC: Bool { Self.isGRPC(target) }
+
+    /// The forms to try, in this order, until the service accepts one.
+    /// - Parameters:
+    ///   - listener: `forHealthChecks`.
+    ///   - publicHosts: the names that clients use for the endpoint.
+    public static func forms(of target: String, for listener: ListenerConfiguration, publicHosts: [String]) -> [Self] {
+        let own = listener.service?.authority ?? "localhost"
+        // `host_header` replaces the Host of any request.
+        let hosts = listener.hostHeader.isEmpty ? [own] + publicHosts : [own]
+        let mayBeGRPC = listener.upstreamProtocol == .h2c || listener.service?.scheme == .https
+        return hosts.map { Self(target: target, host: $0) }
+            + (mayBeGRPC && !isGRPC(target) ? [Self(target: grpcPath, host: own)] : [])
+    }
+
+    public var request: [UInt8] {
+        let common = " HTTP/1.1\r\nHost: \(host)\r\nUser-Agent: piko\r\nConnection: close"
+        guard isGRPC else { return Array("GET \(target)\(common)\r\n\r\n".utf8) }
+        // A HealthCheckRequest has the name of a service in field 1. None means the whole server.
+        let query = QueryFields(text: target.utf8.dropFirst(Self.grpcPath.utf8.count + 1))
+        let name = Array((query["service"] ?? "").utf8.prefix(1024))
+        let length = name.count < 128 ? [name.count] : [name.count & 127 | 128, name.count >> 7]
+        let message: [UInt8] = name.isEmpty ? [] : [0x0A] + length.map { UInt8($0) } + name
+        let prefix: [UInt8] = [0, 0, 0, UInt8(message.count >> 8), UInt8(message.count & 255)]
+        let head =
+            "POST \(Self.grpcPath)\(common), TE\r\nTE: trailers\r\nContent-Type: application/grpc\r\n"
+            + "Content-Length: \(prefix.count + message.count)\r\n\r\n"
+        return Array(head.utf8) + prefix + message
+    }
+
+    /// Reads the head of the response.
+    /// - Returns: nil if the result is in the body.
+    public func result(of head: ResponseHead) -> HealthResult? {
+        let status = head.traits.status
+        let cause = head.fields.value(of: .xPikoCause).flatMap { ProxyError.Cause(text: $0) }
+        let speaksGRPC = head.fields.value(of: .contentType)?.starts(with: "application/grpc".utf8) ?? false
+        let health = ServiceHealth(status: status, cause: cause)
+        if isGRPC, speaksGRPC {
+            return head.fields.value(named: "grpc-status").map { Self.result(grpcStatus: $0, body: []) }
+        }
+        // Neither a web page nor the 200 of a gRPC error is the answer to the check.
+        if health == .well, isGRPC || speaksGRPC { return HealthResult(.failsGRPC(12), isRejected: true) }
+        let isRejected = (400..<500).contains(status) || health == .breaksOff || health == .notHTTP
+        return HealthResult(health, isRejected: isRejected || isGRPC && cause == nil)
+    }
+
+    /// Reads the body of a gRPC response.
+    /// - Parameter trailer: its lines with their ends; nil for a body with a length, which cannot have one.
+    public static func result(body: [UInt8], trailer: [UInt8]?) -> HealthResult {
+        guard let trailer else { return result(grpcStatus: "0".utf8, body: body) }
+        let name = "grpc-status:".utf8
+        let line = trailer.split(separator: ByteClass.lineFeed).first { $0.map(TokenList.lower).starts(with: name) }
+        return result(grpcStatus: line?.dropFirst(name.count) ?? [], body: body)
+    }
+
+    private static func result(grpcStatus text: some Sequence<UInt8>, body: [UInt8]) -> HealthResult {
+        // A missing status is UNKNOWN.
+        let status = UInt8(String(decoding: text.filter(ByteClass.isDigit), as: UTF8.self)) ?? 2
+        guard status == 0 else { return HealthResult(.failsGRPC(status)) }
+        // Behind the prefix of the message, field 1 of a HealthCheckResponse is 1 for SERVING.
+        return HealthResult(body.dropFirst(5).starts(with: [0x08, 1]) ? .well : .notServing)
+    }
+}
+
+/// The result of one request of a health check.
+public struct HealthResult: Equatable, Sendable {
+    public let health: ServiceHealth
+    /// The service may only have refused this form of the request.
+    public let isRejected: Bool
+
+    public init(_ health: ServiceHealth, isRejected: Bool = false) {
+        self.health = health
+        self.isRejected = isRejected
+    }
+}

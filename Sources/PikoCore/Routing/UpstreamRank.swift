@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: MIT
+// Which of an endpoint's upstreams get a request. Tunnels and other nodes are ranked by the same rule. Plain values.
+
+/// How suitable a service is for a new client, the best first.
+public enum Fitness: Comparable, Sendable {
+    case healthy
+    /// It is healthy, but its agent waits to stop.
+    case stopping
+    /// It fails, or has not passed its first health check.
+    case unhealthy
+}
+
+/// Orders the upstreams of one request. Those with the lowest rank share it.
+public struct UpstreamRank: Comparable, Sendable {
+    /// Whether this is the client's own service, and it can answer.
+    public let isSticky: Bool
+    public let fitness: Fitness
+    /// How many newer choices the client remembers; `.max` for another service.
+    private let age: Int
+    private let isOtherProcess: Bool
+
+    /// - Parameters:
+    ///   - agent: the upstream's mark; nil if it is not sticky.
+    ///   - preferred: the agents that the client remembers, the newest choice last.
+    init(_ fitness: Fitness, agent: AgentMark? = nil, preferred: [AgentMark] = []) {
+        let index = agent.flatMap { preferred.lastIndex(where: $0.hasService) }
+        self.fitness = fitness
+        isSticky = index != nil && fitness != .unhealthy
+        age = index.map { preferred.count - 1 - $0 } ?? .max
+        isOtherProcess = !(agent.map { preferred.contains(where: $0.hasProcess) } ?? false)
+    }
+
+    public static func < (one: Self, other: Self) -> Bool {
+        if one.isSticky != other.isSticky { return one.isSticky }
+        if one.isSticky, one.age != other.age { return one.age < other.age }
+        if one.fitness != other.fitness { return one.fitness < other.fitness }
+        if one.age != other.age { return one.age < other.age }
+        return !one.isOtherProcess && other.isOtherProcess
+    }
+}
