@@ -47,7 +47,7 @@ def test_a_session_has_a_line_before_it_reaches_the_service_and_one_at_its_end(p
         eventually(lambda: is_served(forward.addr) or seen)
     (started,), (ended,) = seen, customer.wait("session ended")
     known = {"subsystem": "audit", "endpoint_id": "db", "user": "ann", "target": service.addr}
-    known["request_id"] = entrance.wait_line(lambda line: line["msg"] == "connected")["request_id"]
+    known["request_id"] = holder.wait_line(lambda line: line["msg"] == "connected")["request_id"]
     assert started.items() >= known.items()
     assert ended.items() >= {**known, "received": 4, "sent": 6}.items()
     customer.kill()

@@ -201,7 +201,7 @@ struct ConfigEveryKeyTests {
         let connect = ["token", "token_file", "tls.cert", "tls.key", "tls.root_cas"].map { "connect.\($0)" }
         refuseNothing(AgentConfiguration.keys, AgentConfiguration(), connect + ["connect.device_id"])
         refuseNothing(ForwardConfiguration.keys, ForwardConfiguration(), connect)
-        let headers = ["remove_request_headers", "remove_response_headers", "allow", "allow_requests"]
+        let headers = ["remove_request_headers", "remove_response_headers", "allow", "allow_requests", "enabled"]
         refuseNothing(
             ListenerConfiguration.keys, ListenerConfiguration(), headers + ["tls.cert", "tls.key", "tls.root_cas"])
         refuseNothing(FileOptions.keys, FileOptions(), ["path"])
