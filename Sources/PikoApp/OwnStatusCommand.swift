@@ -14,8 +14,8 @@ struct AgentStatus: KeyedCommand {
         try OwnStatus.run(
             arguments, .agent,
             about: """
-                Says whether each agent of this user on this machine is connected with all its
-                endpoints. The exit status is 0 if they are, and 1 if not, or if none runs. In a
+                Shows each agent of this user on this machine: its server, endpoints and open connections.
+                The exit status is 0 if all endpoints are connected, and 1 if not, or if none runs. In a
                 container, this is a health check: HEALTHCHECK CMD ["/piko", "agent", "status"]
                 """)
     }
@@ -29,8 +29,8 @@ struct ForwardStatus: KeyedCommand {
         try OwnStatus.run(
             arguments, .forward,
             about: """
-                Says whether each forward of this user on this machine has opened its ports and
-                reached its server. The exit status is 0 if so, and 1 if not, or if none runs. In
+                Shows each forward of this user on this machine: its server, ports and open connections.
+                The exit status is 0 if all have reached their server, and 1 if not, or if none runs. In
                 a container, this is a health check: HEALTHCHECK CMD ["/piko", "forward", "status"]
                 """)
     }
@@ -45,7 +45,10 @@ private enum OwnStatus {
         if let extra = arguments.first { throw CommandExit.unexpected(extra) }
         let all = StatusFile.all(kind)
         guard !all.isEmpty else { throw CommandExit.failure("no \(kind.rawValue) of this user runs here") }
-        let lines = all.map { "\(kind.rawValue) with process id \($0.process): \($0.text)" }
+        let details = StatusDetails.ask(all.map(\.process))
+        let lines = all.flatMap { process, text in
+            ["\(kind.rawValue) with process id \(process): \(text)"] + (details[process] ?? []).map { "  \($0)" }
+        }.map { UntrustedText.escaped($0, for: .terminal) }
         throw CommandExit.answer(lines.joined(separator: "\n"), all.allSatisfy { $0.text == "ready" } ? 0 : 1)
     }
 }

@@ -8,6 +8,7 @@ import PikoEngine
 /// The agent's state on the control loop.
 final class AgentControl: EndingControl {
     private let signals: ProcessSignals
+    private let details: StatusDetails
     private let port: AdminPort
     /// nil if the agent records nothing.
     private let inspector: Inspector?
@@ -25,6 +26,14 @@ final class AgentControl: EndingControl {
     ) throws(EngineError) {
         inspector = inspection.map { Inspector($0, secrets: secrets, loops: loops, loop: loop) }
         signals = try ProcessSignals(on: loop, mainThread: mainThread)
+        details = try StatusDetails(on: loop) { done in
+            LoopQuery.start(from: loops, to: loop) {
+                (url: $0.configuration.connect.url, listeners: $0.statusLines)
+            } completion: { parts in
+                let listeners = parts.flatMap(\.listeners).sorted { $0.lexicographicallyPrecedes($1) }.joined()
+                done(parts.prefix(1).map { "server \($0.url)" } + listeners)
+            }
+        }
         let pages = AgentPages(loops: loops, loop: loop, log: log)
         port = AdminPort(loop: loop) { pages.respond(to: $0, $1) }
         pages.port = port
@@ -58,6 +67,7 @@ final class AgentControl: EndingControl {
         switchWatcher = nil
         services?.end()
         device?.end()
+        details.end()
         signals.end()
         inspector?.end()
         port.end()

@@ -210,6 +210,14 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Whether requests can reach the service.
     var isConnected: Bool { (tunnels?.servingCount ?? 0) > 0 }
 
+    /// For `piko agent status`.
+    var statusLines: [String] {
+        let state = isLeaving ? "removed" : isConnected ? "connected" : "not connected"
+        let title = "\(configuration.endpointID) (\(configuration.protocol.rawValue)) → \(configuration.shownService)"
+        // All UDP clients share one stream.
+        return ["\(title): \(state)" + (configuration.protocol == .udp ? "" : ", \(StatusDetails.open(busyCount))")]
+    }
+
     /// Drains the listener and removes it after its last stream, or after the grace period.
     func leave() {
         isLeaving = true

@@ -165,6 +165,9 @@ final class AgentLoop: EndingLoop {
         listeners.filter { !$0.isConnected && !$0.isLeaving }.map(\.configuration.endpointID)
     }
 
+    /// The lines of each listener in `piko agent status`.
+    var statusLines: [[String]] { listeners.map(\.statusLines) }
+
     /// Whether an endpoint has a tunnel.
     var isConnected: Bool { listeners.contains { $0.isConnected && !$0.isLeaving } }
 

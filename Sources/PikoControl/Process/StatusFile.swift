@@ -49,10 +49,13 @@ public final class StatusFile: Sendable {
     /// The processes of this kind that this user can see, and what they say.
     public static func all(_ kind: Kind) -> [(process: Int, text: String)] {
         names(in: "/proc").compactMap { Int($0) }.sorted().compactMap { process in
-            let folder = "/proc/\(process)/fd"
-            let file = names(in: folder).first { target(of: "\(folder)/\($0)").hasPrefix("/memfd:\(name(kind)) ") }
-            return file.flatMap { text(of: "\(folder)/\($0)") }.map { (process, $0) }
+            path(ofMemoryFile: name(kind), in: process).flatMap { text(of: $0) }.map { (process, $0) }
         }
+    }
+
+    static func path(ofMemoryFile name: String, in process: Int) -> String? {
+        let folder = "/proc/\(process)/fd"
+        return names(in: folder).lazy.map { "\(folder)/\($0)" }.first { target(of: $0).hasPrefix("/memfd:\(name) ") }
     }
 
     private static func names(in folder: String) -> [String] {
@@ -76,13 +79,12 @@ public final class StatusFile: Sendable {
         }
     }
 
-    private static func text(of path: String) -> String? {
+    static func text(of path: String) -> String? {
         let descriptor = open(path, O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { return nil }
         defer { close(descriptor) }
-        return withUnsafeTemporaryAllocation(byteCount: longest, alignment: 1) { buffer in
-            let count = read(descriptor, buffer.baseAddress, buffer.count)
-            return count > 0 ? String(decoding: buffer.prefix(count), as: UTF8.self) : nil
-        }
+        var (bytes, part) = ([UInt8](), [UInt8](repeating: 0, count: longest))
+        while case let count = read(descriptor, &part, longest), count > 0 { bytes += part[..<count] }
+        return bytes.isEmpty ? nil : String(decoding: bytes, as: UTF8.self)
     }
 }
