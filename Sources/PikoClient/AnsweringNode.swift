@@ -57,6 +57,8 @@ public struct AnsweringNode: Equatable, Sendable {
     public var unknownGroups: [String] = []
     /// The agent's listener that serves a resumable connection; nil if the connection cannot be resumed.
     var listener: String?
+    /// The agent that serves a TCP connection, if it is sticky.
+    var mark: AgentMark?
 
     private static let longestID = 256
     private static let maxNodes = 100_000
@@ -104,5 +106,6 @@ public struct AnsweringNode: Equatable, Sendable {
         checksAllow = allow != nil
         unknownGroups = allow.map { AllowedClients.unknownGroups($0) } ?? []
         listener = text("x-piko-listener")
+        mark = text("x-piko-mark").flatMap { AgentMark($0) }
     }
 }

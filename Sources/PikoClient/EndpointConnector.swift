@@ -94,6 +94,7 @@ public final class EndpointConnector {
         let completion: WebSocketDial.Completion = { [self] result in
             let node = dial?.node
             dial = nil
+            if case .success = result { settings.affinity?.record(node?.mark, of: endpoint) }
             // The server or a NAT may have dropped the spare while it waited.
             guard case .failure(let failure) = result, isSpare ? failure.isTransport : !isLast && loop.now >= deadline
             else {

@@ -17,6 +17,8 @@ public struct EndpointDial: Sendable {
     public var service = ServiceProtocol.tcp
     /// What a network listener is to connect to; nil for other endpoints.
     public var target: NetworkTarget?
+    /// Keeps connections with one of several sticky agents; nil: each may get another one.
+    public var affinity: AgentAffinity?
 
     public init(_ server: ServerLink) { self.server = server }
 
@@ -44,6 +46,9 @@ public struct EndpointDial: Sendable {
         var request = try server.request(path ?? ReservedPath.path(to: endpoint, service), timeout: timeout)
         request.offersHalfClose = true
         if service == .udp { request.fields.append(("x-piko-datagrams", "1")) }
+        if let affinity {
+            request.fields.append(("\(AgentPreference.field)", affinity.preference(for: endpoint).fieldValue))
+        }
         return request
     }
 }

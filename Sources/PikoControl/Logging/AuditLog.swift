@@ -86,10 +86,13 @@ final class AuditLog: Sendable {
     /// - Parameters:
     ///   - what: what was tried.
     ///   - name: who it is, if piko has issued the name or verified it.
-    func refused(_ what: String, _ reason: String, name: String? = nil, from address: String) {
+    func refused(
+        _ what: String, _ reason: String, name: String? = nil, from address: String, level: LogLevel = .warn
+    ) {
+        guard log.isEnabled(level) else { return }
         let count = name.map { repetitions("refused\n\($0)\n\(what)\n\(reason)") } ?? strangers()
         guard let count else { return }
-        log.write(.warn, .refused) {
+        log.write(level, .refused) {
             $0.add("tried", what)
             if let name { $0.add("name", name) }
             $0.add("error", reason)

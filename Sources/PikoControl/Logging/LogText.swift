@@ -73,6 +73,8 @@ struct LogText: Sendable {
             red("\(event.rawValue): \(error)") + hint(fields)
         case .upstreamConnected: "agent\(Self.from(fields)) serves \(name)"
         case .upstreamDisconnected: "agent of \(name) disconnected" + (error.isEmpty ? "" : ": \(error)")
+        case .refused where fields["level"] == "info":
+            "\(fields["peer"] ?? "") is not logged in at \(fields["tried"] ?? "")"
         case .refused: yellow("\(fields["peer"] ?? "") refused at \(fields["tried"] ?? ""): \(error)")
         case .upstreamRefused: yellow("agent\(Self.from(fields)) refused: \(error)") + " \(dim(name))"
         case .stopping: stopping(fields)

@@ -120,6 +120,7 @@ final class ServerPhases: RequestPhases {
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {
         noteVisit(of: client)
         if node?.cluster.hasStickyAgents == true { readAgents(client, &rewrite) }
+        if client.request.tcp != nil, let node { client.chooseAgent(here: node.registry, elsewhere: node.cluster) }
         // The node that forwarded the request has already added these.
         if !client.request.isForwarded {
             rewrite.clientAddress = client.peer.text
@@ -169,9 +170,10 @@ final class ServerPhases: RequestPhases {
         guard let server, !client.request.isForwarded else { return }
         let (user, reason) = (client.request.user, String(describing: error))
         let owner = server.proxyGate.owner(of: client.proxy.head(of: client), refusedFor: TokenFault(text: reason))
+        // Every first visit begins without a login.
         server.node.audit.refused(
             client.request.endpoint, reason, name: user.isEmpty ? owner : user,
-            from: client.request.client.text)
+            from: client.request.client.text, level: reason == "login required" ? .info : .warn)
     }
 
     func tunnel(of client: ClientConnection) -> ServerTunnel? {

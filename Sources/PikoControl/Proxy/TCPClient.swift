@@ -61,10 +61,11 @@ final class TCPClient: Sendable {
     /// The agent's listener that can continue the connection; nil if it cannot be resumed.
     fileprivate func resumes(at tunnel: ServerTunnel?) -> ListenerName? { ticket == nil ? nil : tunnel?.resumes }
 
-    fileprivate func answer(of node: String, resumes listener: ListenerName?) -> String {
+    fileprivate func answer(of node: String, resumes listener: ListenerName?, mark: AgentMark?) -> String {
         WebSocketUpgrade.answer(
             to: key, halfClose: offersHalfClose, node: node,
-            notes: listener.map { "x-piko-listener: \($0.id)\r\n" } ?? "")
+            notes: (listener.map { "x-piko-listener: \($0.id)\r\n" } ?? "")
+                + (mark.map { "x-piko-mark: \($0)\r\n" } ?? ""))
     }
 
     fileprivate func upgrade(_ connection: Connection) throws(EngineError) -> Connection {
@@ -83,6 +84,15 @@ final class TCPClient: Sendable {
 extension ClientConnection {
     /// Whether the upstream is the stream of an agent that carries the bytes of a TCP client, not its request.
     var isTCPStream: Bool { request.tcp != nil && upstream.tunnel != nil }
+
+    /// Prefers one sticky agent for all new connections of a forward. The first node decides.
+    func chooseAgent(here registry: TunnelRegistry, elsewhere cluster: Cluster) {
+        guard cluster.hasStickyAgents, request.hasHead, !request.isForwarded, request.tcp?.holder == nil,
+            let value = proxy.requestHead.fields.value(named: AgentPreference.field)
+        else { return }
+        let marks = registry.marks(of: request.endpoint).union(cluster.remoteMarks(of: request.endpoint))
+        request.attempts.agents = AgentPreference(fieldValue: value)?.choice(among: marks).map { [$0] } ?? []
+    }
 }
 
 extension ServerPhases {
@@ -96,7 +106,9 @@ extension ServerPhases {
         let tunnel = client.upstream.tunnel.flatMap { server.tunnels[$0.session] }
         let listener = tcp.resumes(at: tunnel)
         let isPlain = !client.request.hasHead
-        if !isPlain { client.downstream.write(tcp.answer(of: server.node.id, resumes: listener)) }
+        if !isPlain {
+            client.downstream.write(tcp.answer(of: server.node.id, resumes: listener, mark: tunnel?.service.mark))
+        }
         guard let socket = isPlain ? client.downstream : try? tcp.upgrade(client.downstream) else {
             if client.origin != nil { server.clientDidEnd() }
             return client.handle(.clientGone)

@@ -117,7 +117,7 @@ extension ListenerConfiguration {
             "Which cookies get the client's Path and Domain: all, none, or auto, which keeps Path=/ as it is.")
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
-            "If several agents serve the endpoint, a browser stays with the service that has answered first.")
+            "If several agents serve the endpoint, a browser or a forward stays with one of them.")
         return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), healthKey, sticky]
             + [allowRequests, mapCookies.live()] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
@@ -187,6 +187,7 @@ extension ListenerConfiguration {
             + [
                 .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0: 10s."),
                 proxyProtocol, exclusive, allow, healthKey,
+                .init("sticky", \.sticky, .boolean, "If several agents serve the endpoint, a forward stays with one."),
             ]
     }
 
@@ -197,7 +198,7 @@ extension ListenerConfiguration {
 
     /// The flags of `piko agent udp`.
     public static var udpFlags: [ConfigurationKey<Self>] {
-        tcpFlags.filter { $0.path != "timeout" && $0.path != "health" }
+        tcpFlags.filter { !["timeout", "health", "sticky"].contains($0.path) }
     }
 
     private static var httpClient: [ConfigurationKey<HTTPClientConfiguration>] {
