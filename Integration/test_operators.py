@@ -39,7 +39,8 @@ def test_an_operator_locks_a_device_out_with_a_login(office):
         return person.run("server", *words, "--server.url", office.node.admin_url).communicate(timeout=20)[0]
 
     ann, ben, eve = Person(office, "ann"), Person(office, "ben"), Person(office, "eve", groups=["operators"])
-    assert "missing authorization" in run(ann, "revoke", "laptop")
+    refusal = run(ann, "revoke", "laptop")
+    assert "missing authorization" in refusal and "run 'piko login" in refusal and "token" not in refusal
     for person in (ann, ben, eve):
         person.log_in()
     assert run(ann, "revoke", "laptop").startswith("laptop is locked out.")

@@ -146,7 +146,7 @@ final class AdminConnection: ConnectionHandler {
             refusal.name = refusal.name ?? port.gate?.owner(of: head, refusedFor: refusal.fault)
             port.onRefusedOrder(request, refusal, client.text)
         }
-        finish(.error(refusal.fault.status, refusal.text), closes: closes)
+        finish(port.operators?.answer(to: refusal) ?? .error(refusal.fault.status, refusal.text), closes: closes)
     }
 
     /// Checks the request's token or login. Calls `then` inside this call or in a later loop turn: with the reason if

@@ -3,6 +3,7 @@
 // The dashboard gets it as `piko login` does: the person agrees at the name where people log in, and the browser brings
 // a code back. Control loop only.
 
+import PikoClient
 import PikoCore
 
 /// Why somebody may not ask the admin port.
@@ -25,6 +26,8 @@ final class Operators {
     private var access: AccessCheck
     /// nil if `admin.allow` names nobody.
     private var answers: LoginAnswers?
+    /// Whether `admin.auth` has a key.
+    private var takesTokens = true
 
     init(_ node: ServerNode) {
         self.node = node
@@ -35,6 +38,15 @@ final class Operators {
     func configure(_ configuration: ServerConfiguration) {
         access = AccessCheck(configuration, node.revocations)
         answers = configuration.admin.allow.isEmpty ? nil : LoginAnswers(node.logins, configuration.proxy.publicURL)
+        takesTokens = configuration.admin.auth.isEnabled
+    }
+
+    /// Where no token can work, the answer says so.
+    func answer(to refusal: AdminRefusal) -> AdminAnswer {
+        let status = refusal.fault.status
+        guard !takesTokens, refusal.fault == .missing else { return .error(status, refusal.text) }
+        let fields: [(String, JSONValue)] = [("error", .text(refusal.text)), ("cause", .text(ErrorText.loginOnly))]
+        return .json(status, JSONValue.object(fields).text)
     }
 
     /// Returns who has logged in, if this person may operate the server.
@@ -74,7 +86,7 @@ final class Operators {
             let verifier = LoginSeal.randomText() + LoginSeal.randomText()
             let query: QueryFields = ["challenge": LoginAnswers.challenge(of: verifier.utf8), "for": "dashboard"]
             let url = query.added(to: answers.names.url(of: .program))
-            fields = [("url", .text(url)), ("verifier", .text(verifier))]
+            fields = [("url", .text(url)), ("verifier", .text(verifier)), ("tokens", .flag(takesTokens))]
         }
         var answer = AdminAnswer.json(.object(fields))
         answer.fields = "cache-control: no-store\r\n"

@@ -26,7 +26,10 @@ public enum AdminQuery {
         let reply = try PageQuery.answer(to: request)
         guard reply.status == 200 else {
             let text = ErrorText.read(reply.body.prefix(1000))
-            let advice = reply.status == 401 && token.isEmpty ? "; --server.token-file names a file with a token" : ""
+            let remedy =
+                text.hasSuffix(ErrorText.loginOnly)
+                ? "run 'piko login URL'" : "--server.token-file names a file with a token"
+            let advice = reply.status == 401 && token.isEmpty ? "; \(remedy)" : ""
             throw PageFailure(
                 reason: "status \(reply.status)\(text.isEmpty ? "" : ": \(text)")\(advice)",
                 isWrongAddress: reply.status == 400 || text == "not found")

@@ -13,6 +13,8 @@ public struct PageFailure: Error, Sendable {
     public var reason: String
     /// Whether the address probably belongs to no server, or to another port of one.
     public var isWrongAddress = false
+    /// Why the server was not reached; nil if it was.
+    var dial: DialFailure?
 }
 
 /// The answer to a request.
@@ -97,7 +99,7 @@ package final class PageExchange: ConnectionHandler {
             case .success(let connection): didConnect(connection)
             case .failure(let error):
                 let isRefused = if case .transport(let error) = error { error.cause == .refused } else { false }
-                finish(.failure(PageFailure(reason: error.description, isWrongAddress: isRefused)))
+                finish(.failure(PageFailure(reason: error.description, isWrongAddress: isRefused, dial: error)))
             }
         }
     }

@@ -367,13 +367,14 @@ async function update() {
 
 /** People log in at the server's own name. It sends the browser back here with a code, or shows the code. */
 async function offerLogin() {
-  const {url, verifier} = await ask('login', {bearer: ''}).catch(() => ({}));
+  const {url, verifier, tokens} = await ask('login', {bearer: ''}).catch(() => ({}));
   if (!url) return find('token').focus();
   const comesBack = location.protocol === 'http:' && ['localhost', '127.0.0.1'].includes(location.hostname);
   find('person').hidden = false;
   find('hint').hidden = true;
   find('open').className = '';
   find('needs').textContent = comesBack ? 'Or enter a token' : 'Then paste the code here. You can also enter a token.';
+  if (tokens === false) find('needs').textContent = comesBack ? 'Or paste a code' : 'Then paste the code here.';
   find('person').onclick = () => {
     sessionStorage.setItem('verifier', verifier);
     if (comesBack) location.assign(`${url}&port=${location.port || 80}&host=${location.hostname}`);
