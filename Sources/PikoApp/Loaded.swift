@@ -11,12 +11,16 @@ struct Loaded<Configuration> {
     var file = FileOptions()
     /// The arguments that are not flags.
     var rest: [String] = []
+    /// How many of them precede "--"; nil without it.
+    var countBeforeDashes: Int?
     /// The flags that were given, except for those of the configuration file.
     var settings: [FlagSetting] = []
     /// What works, but probably not as the user wants.
     var warnings: [ConfigurationWarning] = []
     /// The usage line of the command, without "piko".
-    private var usage = ""
+    private(set) var usage = ""
+    /// Reads the configuration file into another value, to find out what it sets.
+    private(set) var readFile: (inout Configuration) -> Void = { _ in }
 
     init(_ defaults: Configuration) { configuration = defaults }
 
@@ -41,7 +45,9 @@ struct Loaded<Configuration> {
         let paths = Array(given.values.keys)
         loaded.warnings = try YAMLFile.read(loaded.file, into: &loaded.configuration, fileKeys, flags: paths)
         try reader.apply(given, to: &loaded)
+        loaded.readFile = { [file = loaded.file] in _ = try? YAMLFile.read(file, into: &$0, fileKeys, flags: paths) }
         loaded.rest = given.rest
+        loaded.countBeforeDashes = given.countBeforeDashes
         loaded.usage = String(help.usage.prefix { $0 != "\n" })
         loaded.settings = reader.settings(given).filter { !$0.path.hasPrefix("config.") }
         return loaded

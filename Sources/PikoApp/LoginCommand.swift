@@ -15,11 +15,11 @@ struct Login: KeyedCommand {
         about: """
             Opens your browser to log in. Then 'piko forward' connects to this server as you, without
             --connect.url and without a token. URL is the name that the endpoints have in common.
-            Without URL: logs in again where you were.
+            Without URL: logs in again where you were. --connect.tls.root-cas is remembered.
             """,
         examples: [
             .init("your account", "login https://piko.example.com"),
-            .init("a database that it may use", "forward 5432 my-db"),
+            .init("a database that it may use", "forward my-db -- psql"),
         ])
 
     /// The flags that say how to reach the server.
@@ -35,6 +35,8 @@ struct Login: KeyedCommand {
             throw CommandExit.failure("missing argument: URL; usage: piko \(Self.help.usage)")
         }
         configuration.connect.url = url
+        let givenCA = configuration.connect.tls.rootCAs
+        configuration.connect.tls.trustCA(ofLoginAt: url)
         try configuration.check()
         try configuration.takeProxy(from: .process)
         guard let path = KeptLogin.path, let folder = UserFolder.configuration.path, UserFolder.create(folder) else {
@@ -43,11 +45,17 @@ struct Login: KeyedCommand {
         do {
             let login = try ProgramLogin(at: configuration.connect)
             let result = try Self.result(of: login)
+            if !givenCA.isEmpty, let copy = KeptLogin.caPath(of: result.kept.url) {
+                try ProgramLogin.keep(try InputFile.read(givenCA), in: copy)
+            }
             try ProgramLogin.keep(result.kept.added(to: KeptLogin.all), in: path)
             let hours = (Double(result.end) - Date().timeIntervalSince1970) / 3600
             throw CommandExit.text("You are \(result.account) for the next \(Int(hours.rounded())) hours.")
         } catch let error as PageFailure {
-            throw CommandExit.failure("\(url): \(error.reason)")
+            let kept = configuration.connect.tls.rootCAs
+            let other = kept == givenCA ? "" : ", or delete the remembered one, \(kept)"
+            let hint = error.isUntrusted ? "; set --connect.tls.root-cas to the CA of the server\(other)" : ""
+            throw CommandExit.failure("\(url): \(error.reason)\(hint)")
         }
     }
 
@@ -103,7 +111,9 @@ struct Logout: KeyedCommand {
         try FileManager.default.removeItem(atPath: path)
         var failures: [String] = []
         for login in all {
+            var configuration = configuration
             configuration.connect.url = login.url
+            configuration.connect.tls.trustCA(ofLoginAt: login.url)
             try configuration.check()
             try configuration.takeProxy(from: .process)
             do {

@@ -39,6 +39,11 @@ extension KeptLogin {
     /// The file of `piko login`; nil if the user has no home.
     static var path: String? { UserFolder.configuration.path.map { "\($0)/login" } }
 
+    /// Where `piko login` keeps a copy of the CA bundle for a server.
+    static func caPath(of url: ConfiguredURL) -> String? {
+        UserFolder.configuration.path.map { "\($0)/ca-\(url.host)-\(url.port).pem" }
+    }
+
     /// The user's logins, the last one first.
     static var all: [KeptLogin] {
         path.flatMap { try? Data(contentsOf: URL(filePath: $0)) }.map { all(in: String(decoding: $0, as: UTF8.self)) }
@@ -67,14 +72,24 @@ extension Loaded {
         guard let path = KeptLogin.path, let last = KeptLogin.own, configuration[keyPath: part].token.isEmpty,
             configuration[keyPath: part].tokenFile.isEmpty
         else { return }
-        let isGiven = !file.path.isEmpty || settings.contains { $0.path == "connect.url" }
+        let isGiven = settings.contains { $0.path == "connect.url" } || fileSetsURL(part)
         let url = configuration[keyPath: part].url
         let own = isGiven ? KeptLogin.all.first { $0.isFor(url) || url.isBelow($0.url) } ?? last : last
         // Clients may name the URL of an endpoint. The port for agents may have a name of its own there.
         if !isGiven || address == \KeptLogin.url && configuration[keyPath: part].url.isBelow(own.url) {
             configuration[keyPath: part].url = own[keyPath: address]
         }
-        if own.isFor(configuration[keyPath: part].url) { configuration[keyPath: part].loginFile = path }
+        guard own.isFor(configuration[keyPath: part].url) else { return }
+        configuration[keyPath: part].loginFile = path
+        configuration[keyPath: part].tls.trustCA(ofLoginAt: own.url)
+    }
+
+    /// A file may name the default URL, too, so its value alone does not tell.
+    private func fileSetsURL(_ part: WritableKeyPath<Configuration, some ServerConnection>) -> Bool {
+        var other = configuration
+        other[keyPath: part].url.port = 0
+        readFile(&other)
+        return other[keyPath: part].url.port != 0
     }
 }
 
@@ -84,6 +99,16 @@ extension StatusConfiguration {
     mutating func useLogin() {
         guard token.isEmpty, tokenFile.isEmpty else { return }
         let all = KeptLogin.all
-        token = (KeptLogin.one(of: all, for: url) ?? (url.isOnThisMachine ? all.first : nil))?.login ?? ""
+        let own = KeptLogin.one(of: all, for: url)
+        token = (own ?? (url.isOnThisMachine ? all.first : nil))?.login ?? ""
+        if let own { tls.trustCA(ofLoginAt: own.url) }
+    }
+}
+
+extension ClientTLSConfiguration {
+    /// Uses the CA bundle that `piko login` was given for a server, unless there is another one.
+    mutating func trustCA(ofLoginAt url: ConfiguredURL) {
+        guard rootCAs.isEmpty, let path = KeptLogin.caPath(of: url), access(path, F_OK) == 0 else { return }
+        rootCAs = path
     }
 }

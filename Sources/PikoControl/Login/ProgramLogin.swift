@@ -86,8 +86,12 @@ public struct ProgramLogin: Sendable {
 
     /// Writes the file of the logins, which only the user can read.
     public static func keep(_ all: [KeptLogin], in path: String) throws(PageFailure) {
+        try keep(Array(all.map(\.text).joined().utf8), in: path)
+    }
+
+    public static func keep(_ content: [UInt8], in path: String) throws(PageFailure) {
         do throws(DurableFile.Failure) {
-            try DurableFile.write(Array(all.map(\.text).joined().utf8), to: path)
+            try DurableFile.write(content, to: path)
         } catch {
             throw PageFailure(reason: error.description)
         }
@@ -108,4 +112,9 @@ public struct ProgramLogin: Sendable {
         let reason = ErrorText.read(reply.body)
         return PageFailure(reason: "status \(reply.status)\(reason.isEmpty ? "" : ": \(reason)")")
     }
+}
+
+extension PageFailure {
+    /// Whether no trusted CA has issued the server's certificate.
+    public var isUntrusted: Bool { if case .transport(let error)? = dial { error.cause == .authority } else { false } }
 }

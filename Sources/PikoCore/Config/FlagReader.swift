@@ -38,6 +38,8 @@ public struct FlagReader<Root> {
     public struct Given: Equatable, Sendable {
         public var values: [String: [String]] = [:]
         public var rest: [String] = []
+        /// How many of `rest` precede "--"; nil without it.
+        public var countBeforeDashes: Int?
         public var wantsHelp = false
         /// The help should have all flags, not only the usual ones.
         public var wantsAllFlags = false
@@ -56,6 +58,7 @@ public struct FlagReader<Root> {
         var left = arguments[...]
         while let argument = left.popFirst() {
             if argument == "--" {
+                given.countBeforeDashes = given.rest.count
                 given.rest += left
                 break
             } else if argument.hasPrefix("-"), argument != "-" {

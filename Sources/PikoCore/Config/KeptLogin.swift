@@ -67,4 +67,5 @@ public protocol ServerConnection {
     /// The file with the user's login, read again for every dial. Empty: none.
     var loginFile: String { get set }
     var proxyURL: OutboundProxy? { get }
+    var tls: ClientTLSConfiguration { get set }
 }
