@@ -9,6 +9,7 @@ extension ServerNode {
     /// Passes a node's status change to all loops, for their connections to that node. Call after the cluster view was
     /// updated. Any thread.
     func clusterDidChange(_ change: ClusterChange) {
+        KnownOffers(cluster: cluster, table: table).record(change)
         switch change {
         // Clients of a cluster node are better refused than kept waiting, also after a crash.
         case .added(let id) where id != self.id: SocketStore.disable()

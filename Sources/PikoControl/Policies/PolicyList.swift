@@ -21,6 +21,9 @@ extension ServerLoop {
                 answers, access.permissions, agents: configuration.agentsURL, on: loop, refusals: node.refusals,
                 log: log),
             HomePolicy(configuration.domain),
+            EndpointListPolicy(
+                offers: KnownOffers(cluster: node.cluster, table: node.table), check: access, gate: proxyGate,
+                logins: node.logins),
             AccessPolicy(access, hasRules: hasRules, gate: proxyGate, answers: answers, log: log),
             hasRules ? TokenRemovalPolicy(proxyGate, node.logins) : nil,
             proxy.domains.isEmpty ? nil : DomainPolicy(),

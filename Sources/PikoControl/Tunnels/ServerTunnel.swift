@@ -215,7 +215,7 @@ final class ServerTunnel: TunnelSessionHandler {
     private func open() {
         registry.open(
             id, endpoint: endpoint, service: service.speaks, agent: service.mark, claim: agent.claim(to: endpoint),
-            isIll: condition.isIll)
+            offers: ServiceOffer.all(of: service.speaks, allowed: permit.allowed), isIll: condition.isIll)
         if condition.isStopping { registry.setStopping(id) }
     }
 

@@ -72,10 +72,10 @@ public final class TunnelRegistry: Sendable {
     /// Lists the tunnel, so that it can be selected.
     public func open(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil,
-        claim: EndpointMark? = nil, isIll: Bool = false
+        claim: EndpointMark? = nil, offers: [ServiceOffer] = [], isIll: Bool = false
     ) {
         change { state in
-            state.table.add(id, endpoint: endpoint, service: service, agent: agent, claim: claim)
+            state.table.add(id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers)
             if isIll { _ = state.table.set(id, isIll: true) }
             return endpoint
         }

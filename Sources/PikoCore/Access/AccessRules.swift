@@ -75,6 +75,9 @@ public struct AccessRules: Sendable {
         /// - Parameter grant: a token or a login that counts.
         func admits(_ grant: TokenGrant) -> Bool { admitted.allSatisfy { $0.admit(grant) } }
 
+        /// Whether an element other than `everyone` admits the token or the login.
+        func names(_ grant: TokenGrant) -> Bool { admitted.allSatisfy { $0.filter { $0 != .everyone }.admit(grant) } }
+
         /// Whether clients may be anywhere.
         public var admitsEveryNetwork: Bool { networks.isEmpty }
         public func admits(_ address: NumericAddress) -> Bool { networks.allSatisfy { $0.contains(address) } }

@@ -3,7 +3,7 @@
 // sends it when it opens a tunnel, and the node checks each client of this tunnel. Plain values.
 
 public struct AllowedClients: Sendable {
-    private let admitted: [Admitted]
+    let admitted: [Admitted]
 
     /// The value of the header with which an agent sends its list.
     public static func fieldValue(_ allow: [String]) -> String {

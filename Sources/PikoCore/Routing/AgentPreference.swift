@@ -22,11 +22,11 @@ public struct AgentPreference: Equatable, Sendable {
 
     public var fieldValue: String { String(seed, radix: 16) + (last.map { ".\($0)" } ?? "") }
 
-    /// The last agent while it is connected. Otherwise rendezvous hashing decides: a pool opens many connections
-    /// before the first response has named an agent, and every node must choose the same one for them.
+    /// The last agent while it, or a successor for its service, is available. Otherwise rendezvous hashing decides: a
+    /// pool opens many connections before the first response has named an agent, and all nodes must choose the same one.
     public func choice(among marks: some Sequence<EndpointMark>) -> AgentMark? {
         let agents = marks.compactMap { mark -> AgentMark? in if case .agent(let agent) = mark { agent } else { nil } }
-        if let last, agents.contains(last) { return last }
+        if let last, agents.contains(where: last.hasService) { return last }
         return agents.max { StableHash.of("\(seed) \($0)") < StableHash.of("\(seed) \($1)") }
     }
 }

@@ -17,6 +17,8 @@ public enum EndpointMark: Hashable, Sendable {
     case exclusive(AgentOwner)
     /// It is a route, and an agent of this owner serves it.
     case route(AgentOwner)
+    /// Forwards can use it (`piko forward list`).
+    case offer(ServiceOffer)
 
     /// - Parameter text: as in gossip.
     init?(text: some StringProtocol) {
@@ -32,6 +34,8 @@ public enum EndpointMark: Hashable, Sendable {
             self = .exclusive(owner)
         } else if text.hasPrefix("route-"), let owner = AgentOwner(text.dropFirst(6)) {
             self = .route(owner)
+        } else if text.hasPrefix("offer-"), let offer = ServiceOffer(text: text.dropFirst(6)) {
+            self = .offer(offer)
         } else if let service = ServiceProtocol(rawValue: String(text)), ServiceProtocol.announced.contains(service) {
             self = .speaks(service)
         } else {
@@ -48,6 +52,7 @@ public enum EndpointMark: Hashable, Sendable {
         case .agent(let agent): "agent-\(agent)"
         case .exclusive(let owner): "exclusive-\(owner)"
         case .route(let owner): "route-\(owner)"
+        case .offer(let offer): "offer-\(offer.text)"
         }
     }
 }

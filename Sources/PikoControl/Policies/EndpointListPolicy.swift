@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: MIT
+// Answers `piko forward list`: who the caller is, and which endpoints its token or login may use. EndpointList decides.
+
+import PikoCore
+
+/// Made anew after each reload. Loop-confined.
+struct EndpointListPolicy: Policy {
+    let offers: KnownOffers
+    let check: AccessCheck
+    let gate: TokenGate
+    /// nil without single sign-on.
+    let logins: Logins?
+
+    func decide(about request: any RequestFacts) -> PolicyDecision {
+        let head = request.head
+        guard head.pathAndQuery.count == EndpointList.path.utf8.count,
+            head.pathAndQuery.elementsEqual(EndpointList.path.utf8), head.traits.method == .get,
+            !request.site.isForeign
+        else { return .pass }
+        let presented = try? head.presentedToken()
+        if let presented, Logins.isLogin(presented.token) {
+            return logins?.identity(ofProgram: presented.token).map { list(for: TokenGrant($0), request) }
+                ?? .answer(loginRequired)
+        }
+        guard gate.tokens.areAsked else {
+            return .answer(logins == nil ? ErrorResponse(403, Self.noAuthentication) : loginRequired)
+        }
+        if presented == nil, logins != nil { return .answer(loginRequired) }
+        if let verdict = request.finding(TokenGate.Verdict.self, of: self) { return follow(verdict, request) }
+        switch gate.admit(head) {
+        case .granted(let checked): return follow(.success(checked), request)
+        case .refused(let fault): return follow(.failure(fault), request)
+        case .unverified(let token): return .wait(gate.question(token))
+        }
+    }
+
+    private static var noAuthentication: StaticString {
+        "this server lists no endpoints, because it does not authenticate clients"
+    }
+
+    private var loginRequired: ErrorResponse {
+        var response = ErrorResponse(401, "login required")
+        if !gate.tokens.areAsked { response.cause = AccessRefusal.peopleOnly }
+        return response
+    }
+
+    private func follow(_ verdict: TokenGate.Verdict, _ request: any RequestFacts) -> PolicyDecision {
+        switch verdict {
+        case .success(let checked): return checked.grant.map { list(for: $0, request) } ?? .refuse(ProxyError(.invalid))
+        case .failure(let fault):
+            gate.tokens.count(fault)
+            return .refuse(ProxyError(fault))
+        }
+    }
+
+    private func list(for grant: TokenGrant, _ request: any RequestFacts) -> PolicyDecision {
+        request.user = grant.name
+        if check.revocations.isLockedOut(grant.names) {
+            return grant.identity == nil ? .refuse(ProxyError(.revoked)) : .answer(ErrorResponse(403, "locked out"))
+        }
+        let list = EndpointList(
+            for: grant, from: request.client.verified, online: offers.online, offline: offers.offline,
+            rules: check.permissions.access, check.revocations, now: TokenClock.now)
+        var response = ErrorResponse(200, "endpoints")
+        response.json =
+            JSONValue.object([
+                ("user", .text(grant.bearer.name)), ("credential", .text(grant.identity == nil ? "token" : "login")),
+                ("expires", grant.end.isFinite ? .text(AgentRow.text(grant.end)) : .null), ("endpoints", list.json),
+            ]).text
+        response.lines = "cache-control: no-store\r\n"
+        response.isPrivate = true
+        return .answer(response)
+    }
+}

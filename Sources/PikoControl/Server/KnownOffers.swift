@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: MIT
+// The TCP and UDP endpoints of the cluster, for `piko forward list`. Gossip has those that are online. The shared table
+// keeps the last offers of each, so that it is listed as offline for a week. Any thread.
+
+import PikoCore
+
+struct KnownOffers: Sendable {
+    private static let kind = "offers"
+    /// Seconds for which an entry lasts, and after which an unchanged one is written again.
+    private static let lifetime: UInt64 = 7 * 86_400
+    private static let renewal: UInt64 = 86_400
+
+    let cluster: Cluster
+    let table: NodeTable
+
+    var online: [String: [ServiceOffer]] {
+        cluster.nodes.filter { $0.status == .active }.reduce(into: [:]) { $0.merge($1.offers, uniquingKeysWith: +) }
+    }
+
+    var offline: [String: [ServiceOffer]] {
+        let entries = table.entries(of: Self.kind).filter { !cluster.isServed($0.name) }
+        let pairs = entries.map { ($0.name, $0.value.split(separator: " ").compactMap { ServiceOffer(text: $0) }) }
+        return Dictionary(pairs) { first, _ in first }
+    }
+
+    /// Call it after the cluster's view has the change.
+    func record(_ change: ClusterChange) {
+        guard case .mark(let id, let endpoint, .offer(let changed), _) = change, !EndpointName.isRandom(endpoint),
+            // Nodes without gossip keys share no table, so each writes what it sees.
+            id == cluster.localID || cluster.proofs.secrets.isEmpty
+        else { return }
+        let current = cluster.nodes.filter { $0.status == .active }.flatMap { $0.offers(of: endpoint) }
+        let (entry, now) = (table[Self.kind, endpoint], TimeOfDay.seconds)
+        let value =
+            current.isEmpty ? entry?.value ?? changed.text : Set(current.map(\.text)).sorted().joined(separator: " ")
+        if let entry, entry.value == value, entry.end > now + Self.lifetime - Self.renewal { return }
+        // If the table is full, the endpoint is listed while it is online.
+        _ = try? table.write(Self.kind, endpoint, value: value, end: now + Self.lifetime)
+    }
+}

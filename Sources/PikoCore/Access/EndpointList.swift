@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: MIT
+// Which endpoints `piko forward list` shows to a principal. Pure: the caller passes the offers and the time.
+
+public struct EndpointList: Sendable {
+    public struct Row: Hashable, Sendable {
+        public let endpoint: String
+        public let service: ServiceProtocol
+        public let isOnline: Bool
+    }
+
+    /// Where the proxy port serves the list.
+    public static let path = "/_piko/v1/endpoints"
+
+    /// Sorted by endpoint and protocol.
+    public let rows: [Row]
+
+    /// - Parameters:
+    ///   - online: the offers of connected agents, by endpoint.
+    ///   - offline: the last offers of endpoints without an agent.
+    ///   - now: seconds since 1970.
+    public init(
+        for grant: TokenGrant, from address: NumericAddress?, online: [String: [ServiceOffer]],
+        offline: [String: [ServiceOffer]], rules: AccessRules, _ exclusions: some Exclusions, now: Double
+    ) {
+        let (named, anonymous) = (ServiceOffer.hashes(admitting: grant), ServiceOffer.hashes(admitting: nil))
+        let asker = Asker(grant, from: address)
+        var rows: Set<Row> = []
+        for (endpoint, offers) in online.merging(offline, uniquingKeysWith: { first, _ in first }) {
+            let own = EndpointRules(for: endpoint, by: rules)
+            for offer in offers {
+                // Where only `everyone` opens an endpoint, its name may be the only protection.
+                guard let rule = own.rulingWithoutPath(isUDP: offer.service == .udp).rule,
+                    Permissions.objection(to: asker, using: endpoint, by: rule, exclusions, now: now) == nil,
+                    !rule.admitsEveryone || rule.names(grant) && (grant.identity != nil || grant.permits(endpoint)),
+                    offer.admits(rule.admitsEveryone ? anonymous : named)
+                else { continue }
+                rows.insert(Row(endpoint: endpoint, service: offer.service, isOnline: online[endpoint] != nil))
+            }
+        }
+        self.rows = rows.sorted { ($0.endpoint, $0.service.rawValue) < ($1.endpoint, $1.service.rawValue) }
+    }
+
+    public var json: JSONValue {
+        .list(
+            rows.map {
+                .object([
+                    ("endpoint_id", .text($0.endpoint)), ("protocol", .text($0.service.rawValue)),
+                    ("online", .flag($0.isOnline)),
+                ])
+            })
+    }
+}
