@@ -27,7 +27,7 @@ COMMANDS = [
     "server status gossip nodes", "server status gossip node", "server install", "agent install http",
     "agent install tcp", "agent install tls", "forward install", "server uninstall", "agent uninstall",
     "forward uninstall", "completion", "agent udp", "agent kubernetes", "agent status", "agent install udp",
-    "forward udp", "forward status", "server status problems",
+    "forward udp", "forward status", "forward list", "server status problems",
 ]  # fmt: skip
 
 # What commands end with, without a server.

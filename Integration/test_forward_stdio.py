@@ -5,6 +5,7 @@ import contextlib
 import os
 import pathlib
 import select
+import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -100,3 +101,27 @@ def test_the_next_program_finds_a_shared_pipe_blocking(command: list[str]) -> No
     with open(source, "rb") as shared:
         subprocess.run(command, stdin=shared, stdout=subprocess.DEVNULL, timeout=PATIENCE, check=True)
         assert os.get_blocking(source)
+
+
+def test_a_good_session_prints_nothing(command: list[str]) -> None:
+    done = subprocess.run(command, input=REQUEST, capture_output=True, timeout=PATIENCE, check=True)
+    assert done.stdout.endswith(BODY) and done.stderr == b""
+
+
+def test_sighup_ends_it_without_a_word(command: list[str], service: Service) -> None:
+    """ssh ends its ProxyCommand like this, whatever the service does."""
+    service.fresh(lambda conn, _: (conn.send(b"x"), conn.read_to_end()))
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as forward:
+        try:
+            os.write(forward.stdin.fileno(), REQUEST)
+            assert forward.stdout.read(1) == b"x"
+            forward.send_signal(signal.SIGHUP)
+            forward.wait(PATIENCE)
+            assert forward.stderr.read() == b""
+        finally:
+            forward.kill()
+
+
+def test_two_dashes_before_the_endpoint_only_end_the_flags(command: list[str]) -> None:
+    words = [*command[:3], *command[4:], "--", "db"]
+    assert subprocess.run(words, input=REQUEST, capture_output=True, timeout=PATIENCE, check=True).stdout.endswith(BODY)

@@ -123,6 +123,13 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
         ("forward tcp 1", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [flags]"),
         ("forward my-db 5432", "ADDR comes before ENDPOINT: piko forward 5432 my-db"),
         ("forward x e", 'ADDR: expected a port, host:port or unix:/path, got "x"'),
+        ("forward db", "missing argument: ADDR, or -- COMMAND; usage: piko forward ADDR ENDPOINT [flags]"),
+        ("forward 1 a 2", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [flags]"),
+        ("forward 1 a b", "unexpected argument: b"),
+        ("forward 1 a 1 b", "ports: expected each address once, got localhost:1 for a and b"),
+        ("forward - a -- true", 'ADDR: expected a port or host:port for a command, got "-"'),
+        ("forward list -- true", "list is a command; for an endpoint of this name: piko forward tcp list -- COMMAND"),
+        ("forward install - a", "expected one port for a service; usage: piko forward install ADDR ENDPOINT [flags]"),
         ("forward start", "ports: expected at least one, in the file of --config.path"),
         (
             "agent --connect.url http://h --server.enabled http e nonsense",

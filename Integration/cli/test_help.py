@@ -14,6 +14,7 @@ GROUPS = [
     "server status cluster",
     "server status gossip",
 ]
+WITHOUT_LOG = ("token", "login", "logout", "server revoke", "forward list")
 LEAVES = [
     "server",
     "agent http",
@@ -25,6 +26,7 @@ LEAVES = [
     "forward tcp",
     "forward start",
     "forward status",
+    "forward list",
     "bench http",
     "test cluster",
     "token",
@@ -93,7 +95,7 @@ def test_help_fits_on_a_screen_and_shows_ten_usual_flags(run, command):
 
 
 @pytest.mark.parametrize(
-    "command", [leaf for leaf in LEAVES if "status" not in leaf and leaf not in ("token", "login", "logout", "server revoke")]
+    "command", [leaf for leaf in LEAVES if "status" not in leaf and leaf not in WITHOUT_LOG]
 )
 def test_the_complete_help_names_each_flag_with_its_default(run, command):
     text = run(*command.split(), "--help-all").text

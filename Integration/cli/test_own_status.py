@@ -12,6 +12,7 @@ from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.service import Service
+from peer.wire import Wire, connect
 
 USER = types.SimpleNamespace(pw_uid=200_000 + os.getpid(), pw_gid=65534)
 
@@ -20,6 +21,11 @@ def status(piko: Piko, kind: str) -> tuple[int, str]:
     ended = piko.start(PikoProcess, "status", [kind, "status"], user=USER)
     ended.checked = True
     return ended.wait(), (ended.out + ended.log).strip()
+
+
+def state(piko: Piko, kind: str) -> tuple[int, str]:
+    code, text = status(piko, kind)
+    return code, text.partition("\n")[0]
 
 
 @pytest.mark.plain("the other user cannot read the certificates")
@@ -35,10 +41,27 @@ def test_health_checks_need_no_port_and_no_configuration(piko: Piko, service: Se
     agent = piko.agent("tcp", node, "db", service.addr, user=USER)
     for process, kind in ((agent, "agent"), (forward, "forward")):
         ready = (0, f"{kind} with process id {process.pid}: ready")
-        eventually(lambda kind=kind, ready=ready: status(piko, kind) == ready, 20, f"{ready}")
+        eventually(lambda kind=kind, ready=ready: state(piko, kind) == ready, 20, f"{ready}")
     node.stop()
     lost = (1, f"agent with process id {agent.pid}: not connected: db")
-    eventually(lambda: status(piko, "agent") == lost, what=f"{lost}")
+    eventually(lambda: state(piko, "agent") == lost, what=f"{lost}")
+
+
+@pytest.mark.plain("the other user cannot read the certificates")
+def test_the_status_shows_server_endpoints_ports_and_open_connections(piko: Piko, service: Service) -> None:
+    def shows(kind: str, *lines: str) -> None:
+        expected = [f"  {line}" for line in lines]
+        eventually(lambda: status(piko, kind)[1].splitlines()[1:] == expected, what=f"{lines} in {status(piko, kind)}")
+
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr, user=USER)
+    forward = piko.forward(node, "db", user=USER)
+    port, listener = f"{forward.addr} (tcp) → db", f"db (tcp) → {service.addr}: connected"
+    with Wire(connect(forward.addr)), Wire(connect(forward.addr)):
+        shows("forward", f"server {node.proxy_url}", f"{port}: 2 open connections")
+        shows("agent", f"server {node.upstream_url}", f"{listener}, 2 open connections")
+    shows("forward", f"server {node.proxy_url}", f"{port}: 0 open connections")
+    shows("agent", f"server {node.upstream_url}", f"{listener}, 0 open connections")
 
 
 def test_what_starts_after_a_forward_finds_its_port_open(piko: Piko, service: Service) -> None:

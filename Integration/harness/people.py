@@ -8,7 +8,9 @@ import pathlib
 import re
 import struct
 import subprocess
+import unittest.mock
 
+from peer import tls
 from peer.provider import CLIENT, SECRET, Browser, Provider
 
 from .piko import binary
@@ -36,23 +38,31 @@ class Clock:
 
 
 class Office:
-    """A node with `rules` where people log in, at `url`. `more`: further nodes with the same rules."""
+    """A node with `rules` where people log in, at `url`. `more`: further nodes with the same rules.
 
-    def __init__(self, piko, rules, *flags, env=None):
+    With a certificate in `identity`, the port for clients speaks TLS."""
+
+    def __init__(self, piko, rules, *flags, env=None, identity=None):
         self.piko = piko
         self.provider = Provider(KEY, key_set(one=KEY))
         self.port = free_port()
         self.domain = f"localhost:{self.port}"
-        self.url = f"http://{self.domain}"
+        scheme = "https" if identity else "http"
+        self.url = f"{scheme}://{self.domain}"
         file = piko.directory / "office.yaml"
         file.write_text(rules)
         self.flags = [
-            *("--config.path", file, "--proxy.public-url", f"http://*.{self.domain}"),
+            *("--config.path", file, "--proxy.public-url", f"{scheme}://*.{self.domain}"),
             *("--login.issuer", self.provider.url, "--login.client-id", CLIENT, "--login.client-secret", SECRET),
             *("--proxy.auth.hmac-secret-key", TOKENS, *flags),
+            *(identity.flags("proxy.tls") if identity else ()),
         ]
         self.node = piko.server(*self.flags, "--proxy.bind-addr", f"127.0.0.1:{self.port}", env=env)
         self.node.proxy = f"127.0.0.1:{self.port}"
+
+    def trusted(self, authority):
+        """A block in which the test's own clients speak TLS to the node."""
+        return unittest.mock.patch.dict(tls.trusted, {self.node.proxy: authority.context()})
 
     def close(self):
         self.provider.close()
@@ -99,10 +109,10 @@ class Person:
         action = html.unescape(re.search(r'action="([^"]+)"', question.body.decode())[1])
         return self.browser.send(action, "POST", [*Browser.PAGE, ("Origin", self.office.url)], b"")
 
-    def log_in(self, url=None):
+    def log_in(self, url=None, *flags):
         """`piko login` opens the browser, which brings the code back. Returns what the command has printed."""
         self.asked.unlink(missing_ok=True)
-        command = self.run("login", url or self.office.url, browser=True)
+        command = self.run("login", url or self.office.url, *flags, browser=True)
         try:
             eventually(self.asked.exists, what="an open browser")
             back = self.agree(self.asked.read_text().strip()).get("location").decode()

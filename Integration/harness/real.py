@@ -109,9 +109,9 @@ def postgres_tools():
 
 
 class Postgres(Process):
-    """User `postgres`, no password, database `postgres`."""
+    """User `postgres`, no password, database `postgres`. With a certificate in `identity`, it also speaks TLS."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, identity=None):
         user, tools = plain_user("postgres"), postgres_tools()
         base = self.base = owned(user)
         data = base / "data"
@@ -141,6 +141,11 @@ class Postgres(Process):
             "-c",
             "max_connections=100",
         ]
+        if identity:
+            for source, name in ((identity.cert, "server.crt"), (identity.key, "server.key")):
+                shutil.copy(source, data / name)
+                shutil.chown(data / name, data.owner())
+            command += ["-c", "ssl=on"]
         super().__init__(command, directory, "postgres", user=user, cwd="/")
         eventually(self.answers, 30, f"postgres: {self.log}")
 

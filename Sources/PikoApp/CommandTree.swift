@@ -71,10 +71,20 @@ enum CommandTree {
                 break
             }
         }
+        try checkNotMeantAsEndpoint(path, rest)
         if word.command == nil, !word.next.isEmpty {
             try checkUnfinished(path, moved + rest, among: word)
         }
         return Line(words: path, rest: moved + rest, command: word.command)
+    }
+
+    /// These commands of `piko forward` take no arguments, so words after "--" are a COMMAND.
+    private static func checkNotMeantAsEndpoint(_ path: [String], _ rest: ArraySlice<String>) throws {
+        guard path.count == 2, path[0] == "forward", ["list", "start", "status"].contains(path[1]),
+            rest.dropLast().contains("--")
+        else { return }
+        throw CommandExit.failure(
+            "\(path[1]) is a command; for an endpoint of this name: piko forward tcp \(path[1]) -- COMMAND")
     }
 
     /// Checks a command line that ends before a complete command. It may only ask for help or the version.
@@ -149,7 +159,7 @@ enum CommandTree {
                 ForwardTCP.self,
                 next: [
                     "tcp": Word(ForwardTCP.self), "udp": Word(ForwardUDP.self), "start": Word(ForwardStart.self),
-                    "status": Word(ForwardStatus.self),
+                    "status": Word(ForwardStatus.self), "list": Word(ForwardList.self),
                     "install": Word(ForwardInstall.self), "uninstall": Word(),
                 ], valued: { flags(ForwardConfiguration.keys) }),
             "bench": Word(next: ["http": Word(BenchHTTP.self)], valued: { flags(BenchConfiguration.keys) }),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The commands `piko forward tcp` and `start`. `piko forward ADDR ENDPOINT` runs `tcp`. Main thread.
+// The commands `piko forward tcp`, `udp` and `start`. `piko forward ADDR ENDPOINT` runs `tcp`. Main thread.
 
 import ArgumentParser
 import PikoControl
@@ -11,8 +11,8 @@ struct Forward: ParsableCommand {
         abstract: "Open local ports to endpoints.",
         version: CommandExit.version,
         subcommands: [
-            ForwardTCP.self, ForwardUDP.self, ForwardStart.self, ForwardStatus.self, ForwardInstall.self,
-            ForwardUninstall.self,
+            ForwardTCP.self, ForwardUDP.self, ForwardStart.self, ForwardList.self, ForwardStatus.self,
+            ForwardInstall.self, ForwardUninstall.self,
         ]
     )
 
@@ -32,6 +32,7 @@ struct Forward: ParsableCommand {
         let configuration = try StayingCommand.configuration(
             ForwardConfiguration.keys, defaults: ForwardConfiguration(), logging: \.log,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
+            checkInstead: ForwardProcess.checkPorts,
             checkAgain: { (new, current) throws(ConfigurationError) in
                 try NamedFiles.checkTokens(new, insteadOf: current)
             },
@@ -41,12 +42,15 @@ struct Forward: ParsableCommand {
 }
 
 struct ForwardTCP: KeyedCommand {
-    static let configuration = CommandConfiguration(commandName: "tcp", abstract: "Open one port to an endpoint.")
+    static let configuration = CommandConfiguration(commandName: "tcp", abstract: "Open ports to endpoints.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: """
                 forward ADDR ENDPOINT [flags]
+                       piko forward ADDR ENDPOINT ADDR ENDPOINT... [flags]
+                       piko forward [tcp] [ADDR] ENDPOINT [flags] -- COMMAND
+                       piko forward list --help
                        piko forward start --help
                        piko forward install --help
                 """,
@@ -54,39 +58,30 @@ struct ForwardTCP: KeyedCommand {
                 Listens on a local port and forwards its connections to an endpoint. ADDR is a port,
                 host:port or unix:/path. With -, standard input and output lead to the endpoint, for
                 ssh -o ProxyCommand='piko forward - %h' my-host.
+
+                A COMMAND runs with the port, by default a free one, and its exit status is ours. It gets
+                PGHOST, PGPORT, MYSQL_HOST, MYSQL_TCP_PORT, PIKO_HOST and PIKO_PORT, and {host} and {port}
+                in its arguments are replaced.
                 """,
             examples: [
-                .init("port 5432 of this machine leads to the database", "forward 5432 my-db"),
+                .init("a free port, psql, and the end of both", "forward my-db -- psql orders"),
                 .init(
-                    "the same through a server elsewhere",
+                    "port 5432 leads to the database, through a server elsewhere",
                     "forward 5432 my-db --connect.url http://YOUR-SERVER:8000"),
             ],
             usual: Forward.usualFlags)
         try Forward.run { try Self.load(arguments, help) }
     }
 
-    /// Loads a configuration with the single port of the command line; it replaces those of the configuration file.
-    static func load(_ arguments: [String], _ help: CommandHelp) throws -> Loaded<ForwardConfiguration> {
+    /// Loads a configuration with the ports of the command line; they replace those of the configuration file.
+    static func load(_ arguments: [String], _ help: CommandHelp, _ service: ServiceProtocol = .tcp) throws
+        -> Loaded<ForwardConfiguration>
+    {
         var loaded = try Forward.load(arguments, help)
-        let positional = try loaded.arguments("ADDR", "ENDPOINT")
-        if positional[0] == "-" {
-            (loaded.configuration.ports, loaded.configuration.standardEndpoint) = ([], positional[1])
-        } else {
-            loaded.configuration.ports = [try port(positional[0], positional[1])]
-        }
+        try loaded.takeArguments(service)
         try loaded.configuration.check()
         try loaded.configuration.takeProxy(from: .process)
         return loaded
-    }
-
-    private static func port(_ addr: String, _ endpoint: String) throws -> PortConfiguration {
-        do {
-            return try PortConfiguration(addr: addr, endpoint: endpoint)
-        } catch {
-            // 'piko agent' takes them in this order.
-            guard (try? PortConfiguration(addr: endpoint, endpoint: addr)) != nil else { throw error }
-            throw CommandExit.failure("ADDR comes before ENDPOINT: piko forward \(endpoint) \(addr)")
-        }
     }
 }
 
@@ -101,12 +96,7 @@ struct ForwardUDP: KeyedCommand {
                 """,
             examples: [.init("port 19132 of this machine leads to the game server", "forward udp 19132 my-game")],
             usual: Forward.usualFlags)
-        try Forward.run {
-            var loaded = try ForwardTCP.load(arguments, help)
-            for index in loaded.configuration.ports.indices { loaded.configuration.ports[index].protocol = .udp }
-            try loaded.configuration.check()
-            return loaded
-        }
+        try Forward.run { try ForwardTCP.load(arguments, help, .udp) }
     }
 }
 

@@ -10,12 +10,14 @@ enum StayingCommand {
     /// - Parameters:
     ///   - logging: the path of the log settings within the configuration.
     ///   - check: checks the files that the configuration names, before anything starts.
+    ///   - checkInstead: finds what a start would find; runs only for `--config.check`.
     ///   - checkAgain: additional checks of a reloaded configuration against the current one.
     ///   - load: reads and checks the flags and the configuration file.
     static func configuration<Configuration>(
         _ keys: [ConfigurationKey<Configuration>], defaults: Configuration,
         logging: KeyPath<Configuration, LogConfiguration>,
         check: (Configuration, Log) throws(ConfigurationError) -> Void = { _, _ in },
+        checkInstead: (Configuration) throws -> Void = { _ in },
         checkAgain: @escaping (_ new: Configuration, _ current: Configuration) throws(ConfigurationError) -> Void = {
             _, _ in
         },
@@ -24,6 +26,7 @@ enum StayingCommand {
         let loaded = try load()
         let log = Log(sink: LogSink(configuration: loaded.configuration[keyPath: logging]))
         try check(loaded.configuration, log)
+        if loaded.file.isOnlyChecked { try checkInstead(loaded.configuration) }
         try loaded.endIfOnlyChecked(log)
         loaded.warn(log)
         return LiveConfiguration(

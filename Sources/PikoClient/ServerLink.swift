@@ -31,14 +31,19 @@ public struct ServerLink: Sendable {
         proxy = connect.proxyURL
     }
 
+    /// Reads the token or the login; empty if there is neither.
+    /// - Throws: `DialFailure.token`.
+    public func credential() throws(DialFailure) -> String {
+        loginFile.isEmpty
+            ? try TokenFile.read(tokenFile, otherwise: token, key: tokenFileKey)
+            : try TokenFile.login(in: loginFile, for: url)
+    }
+
     /// Builds the request for a WebSocket.
     /// - Parameter timeout: milliseconds.
     /// - Throws: `DialFailure.token`.
     func request(_ path: String, timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
-        let token =
-            loginFile.isEmpty
-            ? try TokenFile.read(tokenFile, otherwise: token, key: tokenFileKey)
-            : try TokenFile.login(in: loginFile, for: url)
+        let token = try credential()
         var request = WebSocketRequest(url: url, path: path, proxy: proxy, timeout: timeout)
         request.fields.append(("User-Agent", PikoVersion.agent))
         if !token.isEmpty { request.fields.append(("Authorization", "Bearer \(token)")) }

@@ -142,7 +142,7 @@ class Deployment:
         with site.entered():
             self.proxy = Tinyproxy(site.directory, prefix=site.prefix)
             self.cleanup.callback(self.proxy.kill)
-            database = Postgres(site.directory)
+            database = self.database = Postgres(site.directory)
             self.cleanup.callback(database.kill)
         tcp = {"db-orders": database.addr, "api": site.service.web, "echo": site.service.echo}
         listeners = [{"endpoint_id": name, "addr": addr, "protocol": "tcp"} for name, addr in tcp.items()]
@@ -152,6 +152,20 @@ class Deployment:
         config = {"connect": {"token_file": str(file)}, "listeners": listeners}
         self.agent = self.start_daemon(site, "agent", "agent", config, {"HTTPS_PROXY": self.proxy.url, "NO_PROXY": ""})
         self.endpoints = [*tcp, "web"]
+
+    def add_database(self, endpoint):
+        """Starts another PostgreSQL in the office, with an agent of its own. Returns the database."""
+        site = self.office
+        (site.directory / endpoint).mkdir()
+        with site.entered():
+            database = Postgres(site.directory / endpoint)
+        self.cleanup.callback(database.kill)
+        listener = {"endpoint_id": endpoint, "addr": database.addr, "protocol": "tcp"}
+        config = {"connect": {"token": self.issue("upstream", "--endpoint", endpoint)}, "listeners": [listener]}
+        self.start_daemon(site, endpoint, "agent", config, {"HTTPS_PROXY": self.proxy.url, "NO_PROXY": ""})
+        self.endpoints.append(endpoint)
+        self.settle()
+        return database
 
     def start_plant(self):
         site = self.plant

@@ -78,6 +78,9 @@ struct ForwardInstall: KeyedCommand {
                 """,
             usual: Forward.usualFlags)
         let loaded = try ForwardTCP.load(arguments, help)
+        guard loaded.configuration.ports.count == 1, loaded.configuration.command == nil else {
+            throw CommandExit.failure("expected one port for a service; usage: piko \(help.usage)")
+        }
         try NamedFiles.check(loaded.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
         var settings = try loaded.installable()

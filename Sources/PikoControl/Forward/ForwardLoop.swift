@@ -16,36 +16,29 @@ final class ForwardLoop: EndingLoop {
     /// Used if the server's URL is https, which may change with a configuration reload.
     private let tls: TLSIdentity
     private let log: Log
-    private let mainThread: MainThread
-    /// How the user names the settings.
-    private let names: SettingNames
-    private let status: StatusFile
-    private var listeners: [Listener] = []
-    private var packetPorts: [PacketPort] = []
+    private let shared: ForwardShared
+    /// By the ids of ForwardPorts.
+    private var ports: [Int: LocalPort] = [:]
     private let packetClients = OpenConnections()
-    /// Asks the server about the endpoints at the start.
+    /// Asks the server about the endpoints of new ports, one after the other.
     private var probe: WebSocketDial?
+    private var unprobed: [PortConfiguration] = []
+    /// Runs when all endpoints have agents.
+    private var onReachable: (() -> Void)?
     /// Milliseconds until a server that was not reached is asked again, for `piko forward status`.
     private static let pause: UInt64 = 10_000
     private var nextProbe: Timer?
-    /// The paths of Unix sockets, which are deleted when draining.
-    private var sockets: [SocketFile] = []
     private var isStopping = false
     private let spares: SpareDialer
 
-    init(
-        loop: EventLoop, configuration: ForwardConfiguration, tls: TLSIdentity, log: Log, names: SettingNames,
-        status: StatusFile, mainThread: MainThread, spare: SpareConnection
-    ) {
-        spares = SpareDialer(spare, on: loop)
-        self.status = status
-        self.names = names
-        self.mainThread = mainThread
+    init(loop: EventLoop, configuration: ForwardConfiguration, tls: TLSIdentity, shared: ForwardShared) {
+        spares = SpareDialer(shared.spare, on: loop)
+        self.shared = shared
         self.tls = tls
         self.loop = loop
         self.configuration = configuration
-        self.log = log.named("forward")
-        openConnections.onEmpty = { mainThread.wake() }
+        log = shared.log.named("forward")
+        openConnections.onEmpty = { shared.mainThread.wake() }
     }
 
     /// Applies a new configuration to later connections.
@@ -54,30 +47,35 @@ final class ForwardLoop: EndingLoop {
         spares.discard()
     }
 
-    func listen(for port: PortConfiguration, at address: SocketAddress) throws(EngineError) {
-        if port.protocol == .udp {
-            return packetPorts.append(
-                try PacketPort.listen(at: address, on: loop) { [unowned self] in
-                    accept($0, endpoint: port.endpointID, .udp)
-                })
-        }
-        let listener = try Listener.listen(at: address, on: loop) { [unowned self] in
-            accept($0, endpoint: port.endpointID)
-        }
-        listeners.append(listener)
+    var status: ForwardSnapshot { ForwardSnapshot(url: configuration.connect.url, ports: ports) }
+
+    func add(_ port: LocalPort, as id: Int) { ports[id] = port }
+
+    func listen(port id: Int, at address: SocketAddress, isShared: Bool) throws(EngineError) {
+        guard let port = ports[id] else { return }
+        try port.listen(at: address, isShared: isShared, on: loop) { [unowned self] in accept($0, at: port) }
     }
 
-    func listen(atSocket path: String, endpoint: String) throws(EngineError) {
-        let listener = try Listener.listen(atSocket: path, on: loop) { [unowned self] in
-            accept($0, endpoint: endpoint)
-        }
-        listeners.append(listener)
-        sockets.append(SocketFile(path))
+    func listen(port id: Int, atSocket path: String) throws(EngineError) {
+        guard let port = ports[id] else { return }
+        try port.listen(atSocket: path, on: loop) { [unowned self] in accept($0, at: port) }
     }
+
+    /// Later connections of the port go to this endpoint.
+    func lead(port id: Int, to endpoint: String) { ports[id]?.endpoint = endpoint }
+
+    func close(port id: Int) {
+        ports[id]?.close()
+        forgetUnusedPorts()
+    }
+
+    private func forgetUnusedPorts() { ports = ports.filter { !$0.value.isClosed || $0.value.openCount > 0 } }
 
     /// Joins standard input and output with an endpoint. The process ends when the output has taken the last byte.
     func joinStandard(to endpoint: String) {
-        let end = StandardEnd(mainThread)
+        let (end, port) = (StandardEnd(shared.mainThread), LocalPort(endpoint: endpoint, address: nil))
+        ports[0] = port
+        shared.status?.note([])
         do throws(EngineError) {
             let client = try Connection.standard(on: loop) { [log, openConnections] error in
                 // A reader that has closed its pipe knows that the rest is missing.
@@ -89,36 +87,55 @@ final class ForwardLoop: EndingLoop {
             }
             // The grace period also covers output that waits for its reader.
             openConnections.add(end) { [unowned openConnections] in openConnections.remove(end) }
-            accept(client, endpoint: endpoint, standard: end)
+            accept(client, at: port, standard: end)
         } catch {
             log.error("standard input and output not opened") { $0.add("error", error.description) }
-            mainThread.fail()
+            shared.mainThread.fail()
         }
     }
 
-    /// Says what the clients of these endpoints would meet, so that people need not wait for the first one.
+    /// Logs what the clients of these ports would meet, so that users need not wait for the first one.
+    /// - Parameter onReachable: if there is one, a failure ends the process instead.
+    func probe(_ ports: [PortConfiguration], onReachable: (() -> Void)? = nil) {
+        self.onReachable = onReachable
+        for port in ports
+        where !unprobed.contains(where: { $0.endpointID == port.endpointID && $0.protocol == port.protocol }) {
+            unprobed.append(port)
+        }
+        if probe == nil { probeNext() }
+    }
+
     /// - Parameter isRepeated: the log says already that the server was not reached.
-    func ask(about ports: ArraySlice<PortConfiguration>, isRepeated: Bool = false) {
-        guard let port = ports.first else { return }
+    private func probeNext(isRepeated: Bool = false) {
+        nextProbe?.disarm()
+        guard let port = unprobed.first else {
+            onReachable?()
+            return onReachable = nil
+        }
         do throws(DialFailure) {
             probe = try settings(port.protocol).ask(about: port.endpointID, on: loop) { [unowned self] in
                 probe = nil
-                answered($0, about: ports, isRepeated)
+                answered($0, about: port.endpointID, isRepeated)
             }
         } catch {
-            answered(error, about: ports, isRepeated)
+            answered(error, about: port.endpointID, isRepeated)
         }
     }
 
-    private func answered(_ failure: DialFailure?, about ports: ArraySlice<PortConfiguration>, _ isRepeated: Bool) {
-        let isReached = failure?.isOfEndpoint ?? true
-        if let failure, isReached || !isRepeated {
-            log(.notReached(failure), of: ports[ports.startIndex].endpointID)
+    private func answered(_ failure: DialFailure?, about endpoint: String, _ isRepeated: Bool) {
+        if let failure, onReachable != nil {
+            report(failure, of: endpoint, .error)
+            return shared.mainThread.fail()
         }
-        if failure == nil { status.note([]) }
-        if isReached { return ask(about: ports.dropFirst()) }
+        let isReached = failure?.isOfEndpoint ?? true
+        if let failure, isReached || !isRepeated { report(failure, of: endpoint, .warn) }
+        if failure == nil { shared.didReach(endpoint) }
+        if isReached {
+            unprobed.removeFirst()
+            return probeNext()
+        }
         // The others would only say the same about the server.
-        nextProbe = Timer(on: loop) { [unowned self] in ask(about: ports, isRepeated: true) }
+        nextProbe = nextProbe ?? Timer(on: loop) { [unowned self] in probeNext(isRepeated: true) }
         nextProbe?.arm(Self.pause)
     }
 
@@ -135,13 +152,8 @@ final class ForwardLoop: EndingLoop {
         probe = nil
         nextProbe = nil
         spares.stop()
-        for listener in listeners { listener.close() }
-        listeners = []
-        for port in packetPorts { port.close() }
+        for port in Array(ports.values) { port.close() }
         packetClients.abortAll()
-        packetPorts = []
-        for socket in sockets { socket.remove() }
-        sockets = []
     }
 
     /// The number of open connections.
@@ -159,9 +171,9 @@ final class ForwardLoop: EndingLoop {
 
     var isEnded: Bool { busyCount == 0 }
 
-    private func accept(
-        _ client: Connection, endpoint: String, _ service: ServiceProtocol = .tcp, standard: StandardEnd? = nil
-    ) {
+    private func accept(_ client: Connection, at port: LocalPort, standard: StandardEnd? = nil) {
+        let (endpoint, service) = (port.endpoint, port.service)
+        port.openCount += 1
         let forwarded = ForwardedConnection(client)
         openConnections.add(forwarded) { forwarded.abort() }
         self.forwarded[ObjectIdentifier(forwarded)] = forwarded
@@ -170,35 +182,51 @@ final class ForwardLoop: EndingLoop {
             forwarded.restAfterFailure = 1_000
             packetClients.add(forwarded) { forwarded.abort() }
         }
-        forwarded.onInterruption = { [log, names, url = configuration.connect.url] failure in
-            log.peer(.warn, .connectionInterrupted) {
-                $0.add("endpoint_id", endpoint)
-                $0.add("url", url.description)
-                if let failure { $0.add("error", failure.description) }
-                if let hint = failure?.hint(url, .proxy, names) { $0.add("hint", hint) }
-            }
-        }
-        forwarded.onResume = { [log] pause in
-            log.write(.info, .connectionResumed) {
-                $0.add("endpoint_id", endpoint)
-                $0.add("pause_ms", pause)
-            }
-        }
+        logInterruptions(of: forwarded, to: endpoint)
         forwarded.start(endpoint, settings(service)) { [unowned self, unowned forwarded] in
             openConnections.remove(forwarded)
             packetClients.remove(forwarded)
             self.forwarded[ObjectIdentifier(forwarded)] = nil
+            port.openCount -= 1
+            if port.isClosed, port.openCount == 0 { forgetUnusedPorts() }
             let isClean = if case .closed(let end) = $0 { end.error == nil } else { false }
             if standard == nil || !isClean { log($0, of: endpoint, service) }
             standard?.partDidEnd(isClean: isClean)
         }
     }
 
+    private func logInterruptions(of forwarded: ForwardedConnection, to endpoint: String) {
+        var wasReported = false
+        forwarded.onInterruption = { [log, shared, hints] failure in
+            wasReported = true
+            if let failure, !failure.isOfEndpoint { shared.status?.note([failure.description]) }
+            log.peer(.warn, .connectionInterrupted) {
+                $0.add("endpoint_id", endpoint)
+                $0.add("url", hints.connect.url.description)
+                guard let cause = failure.map(hints.interruption) else { return }
+                $0.add("error", cause.error)
+                if let hint = cause.hint { $0.add("hint", hint) }
+            }
+        }
+        forwarded.onResume = { [log, shared, isAttached = configuration.isAttached] pause in
+            shared.didReach(endpoint)
+            // A user who has seen the warning above must also see its end.
+            log.write(wasReported && isAttached ? .warn : .info, .connectionResumed) {
+                $0.add("endpoint_id", endpoint)
+                $0.add("pause_ms", pause)
+            }
+            wasReported = false
+        }
+    }
+
+    private var hints: ForwardHints { ForwardHints(connect: configuration.connect, names: shared.names) }
+
     private func settings(_ service: ServiceProtocol) -> EndpointDial {
         let connect = configuration.connect
         var settings = EndpointDial(ServerLink(connect, tls: tls.source))
         settings.timeout = connect.timeout.wholeMilliseconds
         settings.service = service
+        if service == .tcp { settings.affinity = shared.affinity }
         // Packets that are old are worth nothing.
         settings.resumeTimeout = service == .udp || isStopping ? 0 : connect.resume.wholeMilliseconds
         return settings
@@ -207,8 +235,8 @@ final class ForwardLoop: EndingLoop {
     private func log(_ end: ForwardedConnection.End, of endpoint: String, _ service: ServiceProtocol = .tcp) {
         switch end {
         case .closed(let end):
-            status.note([])
             let isLost = end.error?.isOfInterruption ?? false
+            shared.didReach(endpoint)
             log.write(isLost ? .warn : log.isForPeople ? .info : .debug, .connectionEnded) {
                 $0.add("endpoint_id", endpoint)
                 if service == .udp { $0.add("protocol", "udp") }
@@ -217,17 +245,19 @@ final class ForwardLoop: EndingLoop {
                 $0.add("duration", nanoseconds: end.nanoseconds)
                 if let error = end.error { $0.add("error", error.description) }
             }
-        case .notReached(let failure):
-            let url = configuration.connect.url
-            // A missing endpoint is not the fault of this process.
-            status.note(failure.isOfEndpoint ? [] : [failure.description])
-            log.peer(.warn, failure.isOfEndpoint ? .endpointNotReached : .serverNotReached) {
-                $0.add("endpoint_id", endpoint)
-                $0.add("url", url.description)
-                $0.add("error", failure.description)
-                if let hint = failure.hint(url, .proxy, names) { $0.add("hint", hint) }
-            }
+        case .notReached(let failure): report(failure, of: endpoint, .warn)
         case .cancelled: break
+        }
+    }
+
+    private func report(_ failure: DialFailure, of endpoint: String, _ level: LogLevel) {
+        // A missing endpoint is not the fault of this process.
+        shared.status?.note(failure.isOfEndpoint ? [] : [failure.description])
+        log.peer(level, failure.isOfEndpoint ? .endpointNotReached : .serverNotReached) {
+            $0.add("endpoint_id", endpoint)
+            $0.add("url", configuration.connect.url.description)
+            $0.add("error", failure.description)
+            if let hint = hints.hint(for: failure, wasReached: shared.wasReached(endpoint)) { $0.add("hint", hint) }
         }
     }
 }
@@ -252,26 +282,5 @@ private final class StandardEnd {
         openParts -= 1
         guard openParts == 0 else { return }
         if hasFailed { mainThread.fail() } else { mainThread.signalled() }
-    }
-}
-
-/// The file of a Unix socket that this process has made.
-private struct SocketFile {
-    let path: String
-    private let inode: UInt64?
-
-    init(_ path: String) {
-        self.path = path
-        inode = Self.inode(of: path)
-    }
-
-    private static func inode(of path: String) -> UInt64? {
-        var status = stat()
-        return lstat(path, &status) == 0 ? UInt64(status.st_ino) : nil
-    }
-
-    /// Removes the file, unless another process has replaced it.
-    func remove() {
-        if inode != nil, inode == Self.inode(of: path) { unlink(path) }
     }
 }

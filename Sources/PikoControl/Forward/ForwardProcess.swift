@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: MIT
-// Runs `piko forward`: listens on local ports, waits for a signal, drains the open connections and exits. Runs on the
-// main thread; everything it starts lives on loops.
+// Runs `piko forward`: listens on local ports, waits for a signal or the end of its command, drains the open
+// connections and exits. Runs on the main thread; everything it starts lives on loops.
 
-import PikoClient
 import PikoCore
 import PikoEngine
 
@@ -12,97 +11,128 @@ public final class ForwardProcess {
     /// The configuration at startup.
     private let configuration: ForwardConfiguration
     private let log: Log
-    private let mainThread = MainThread()
-    private let status = StatusFile(of: .forward)
+    private let shared: ForwardShared
 
     public init(configuration: LiveConfiguration<ForwardConfiguration>) {
         live = configuration
         self.configuration = configuration.current
         log = configuration.log
+        shared = ForwardShared(log: log, names: configuration.names, status: StatusFile(of: .forward))
     }
 
-    /// Blocks until SIGTERM or SIGINT arrives, then returns 0. Returns 1 if it cannot listen on a port.
+    /// Blocks until SIGTERM or SIGINT arrives, then returns 0; with a command, until that ends, and returns its status.
+    /// Returns 1 if it cannot listen on a port.
     public func run() -> Int32 {
-        let frame = ProcessFrame<ForwardLoop, ProcessSignals>(
+        let frame = ProcessFrame<ForwardLoop, ForwardControl>(
             failed: .forwardFailed, log: log, gracePeriod: { [live] in live.current.gracePeriod },
-            mainThread: mainThread, file: live.file)
-        return frame.status {
+            mainThread: shared.mainThread, file: live.file)
+        let status = frame.status {
             live.show()
             let loops = try LoopGroup<ForwardLoop>(count: configuration.engine.loops, name: "forward")
-            let mainThread = self.mainThread
+            let (configuration, shared) = (configuration, shared)
             let store = TLSStore(log: log)
-            let connect = configuration.connect
-            // A configuration reload may change the URL to https, so the TLS context is always created.
-            let tls =
-                try store.client(connect.tls, "connect.tls", towards: [connect.url])
-                ?? store.client(connect.tls, "connect.tls")
+            let tls = try Self.identity(configuration.connect, store)
+            Self.occupy(loops, configuration, tls, shared)
+            let ports = ForwardPorts(loops)
             return try frame.serve(on: loops, tls: store) { loop throws(EngineError) in
-                try ProcessSignals(on: loop, mainThread: mainThread)
-            } start: { _ in
-                try start(loops, tls)
+                try ForwardControl(loop: loop, loops: loops, configuration: configuration, shared: shared)
+            } start: { control in
+                start(try ports.apply(configuration.ports), loops, control)
             } reload: { _ in
-                live.reload { plan in
-                    let configuration = plan.configuration
-                    loops.post { $0.configure(configuration) }
-                }
+                live.reload { plan throws(ConfigurationError) in try reload(plan.configuration, ports, loops) }
             } drain: { _ in
                 // Clients are refused from then until the next process listens, which should be less than a second.
                 frame.finish(loops, interrupted: .milliseconds(500), closing: 500)
             }
         }
+        return shared.commandStatus ?? status
     }
 
-    /// Listens on a Unix socket. A single loop accepts all its connections.
-    private func listen(
-        atSocket address: HostPort, endpoint: String, on member: LoopBound<ForwardLoop>
-    ) throws(BindFailure) {
-        let failure = member.sync { state in
-            EngineError.thrown { () throws(EngineError) in
-                try state.listen(atSocket: address.host, endpoint: endpoint)
-            }
+    /// Opens and closes the ports, as `--config.check` promises. Those of a running forward count as free: the file is
+    /// usually its next one.
+    public static func checkPorts(_ configuration: ForwardConfiguration) throws {
+        let running = StatusFile.all(.forward).map(\.process)
+        let details = StatusDetails.ask(running)
+        let lines = details.values.flatMap(\.self)
+        let wanted = configuration.ports.filter { port in
+            !(port.listen.map { ForwardSnapshot.has($0, port.protocol, in: lines) } ?? false)
         }
-        if let failure = failure ?? nil { throw BindFailure(key: "", address: address, reason: failure) }
+        let shared = ForwardShared(log: .quiet, names: SettingNames(hasFile: false), status: nil)
+        let tls = try identity(configuration.connect, TLSStore(log: shared.log))
+        let loops = try LoopGroup<ForwardLoop>(count: 1, name: "check")
+        occupy(loops, configuration, tls, shared)
+        defer {
+            loops.post { $0.drain() }
+            loops.post { $0.end() }
+            _ = loops.end()
+        }
+        do throws(BindFailure) {
+            _ = try ForwardPorts(loops).apply(wanted)
+        } catch {
+            // A forward of an older version does not report its ports.
+            if error.isInUse, details.count < running.count { return }
+            throw ConfigurationError(error.line)
+        }
     }
 
-    private func start(_ loops: LoopGroup<ForwardLoop>, _ tls: TLSIdentity) throws {
-        let configuration = self.configuration
-        let log = self.log
-        let mainThread = self.mainThread
-        let (names, status, spare) = (live.names, status, SpareConnection())
+    /// A configuration reload may change the URL to https, so the TLS context is always created.
+    private static func identity(_ connect: ForwardConnectConfiguration, _ store: TLSStore) throws -> TLSIdentity {
+        try store.client(connect.tls, "connect.tls", towards: [connect.url]) ?? store.client(connect.tls, "connect.tls")
+    }
+
+    private static func occupy(
+        _ loops: LoopGroup<ForwardLoop>, _ configuration: ForwardConfiguration, _ tls: TLSIdentity,
+        _ shared: ForwardShared
+    ) {
         for member in loops.members {
             member.loop.sync {
-                member.value = ForwardLoop(
-                    loop: member.loop, configuration: configuration, tls: tls, log: log, names: names,
-                    status: status, mainThread: mainThread, spare: spare)
+                member.value = ForwardLoop(loop: member.loop, configuration: configuration, tls: tls, shared: shared)
             }
         }
-        for port in configuration.ports {
-            guard let address = port.listen else { continue }
-            if port.protocol == .udp {
-                try Binding.listenOnce(at: address, key: "", on: loops.members[0]) {
-                    state, address throws(EngineError) in try state.listen(for: port, at: address)
-                }
-            } else if address.isSocket {
-                try listen(atSocket: address, endpoint: port.endpointID, on: loops.members[0])
-            } else {
-                try Binding.listen(at: address, key: "", on: loops) { state, address throws(EngineError) in
-                    try state.listen(for: port, at: address)
-                }
-            }
+    }
+
+    private func start(
+        _ opened: [ForwardPorts.Open], _ loops: LoopGroup<ForwardLoop>, _ control: LoopBound<ForwardControl>
+    ) {
+        announce(opened, configuration)
+        let (endpoint, ports, first) = (configuration.standardEndpoint, configuration.ports, loops.members[0])
+        guard endpoint.isEmpty else {
+            first.post { (state: ForwardLoop) in state.joinStandard(to: endpoint) }
+            return
+        }
+        guard let command = configuration.command, let port = opened.first else {
+            first.post { (state: ForwardLoop) in state.probe(ports) }
+            return
+        }
+        let address = HostPort(host: ClientCommand.host(among: port.hosts), port: port.address.port)
+        first.post { (state: ForwardLoop) in
+            state.probe(ports) { control.post { $0.run(command, at: address) } }
+        }
+    }
+
+    private func reload(_ new: ForwardConfiguration, _ ports: ForwardPorts, _ loops: LoopGroup<ForwardLoop>)
+        throws(ConfigurationError)
+    {
+        let changed: [ForwardPorts.Open]
+        do throws(BindFailure) {
+            changed = try ports.apply(new.ports)
+        } catch {
+            throw ConfigurationError("ports: \(error.line)")
+        }
+        loops.post { $0.configure(new) }
+        announce(changed, new)
+        let probed = changed.map(\.port)
+        if !probed.isEmpty { loops.members[0].post { (state: ForwardLoop) in state.probe(probed) } }
+    }
+
+    private func announce(_ ports: [ForwardPorts.Open], _ configuration: ForwardConfiguration) {
+        for open in ports {
             log.write(.info, .forwarding) {
-                $0.add("addr", address.description)
-                $0.add("endpoint_id", port.endpointID)
-                if port.protocol == .udp { $0.add("protocol", "udp") }
+                $0.add("addr", open.address.description)
+                $0.add("endpoint_id", open.port.endpointID)
+                if open.port.protocol == .udp { $0.add("protocol", "udp") }
                 $0.add("url", configuration.connect.url.description)
             }
         }
-        let endpoint = configuration.standardEndpoint
-        if !endpoint.isEmpty { loops.members[0].post { (state: ForwardLoop) in state.joinStandard(to: endpoint) } }
-        var asked: [PortConfiguration] = []
-        for port in configuration.ports
-        where !asked.contains(where: { $0.endpointID == port.endpointID && $0.protocol == port.protocol }) {
-            asked.append(port)
-        }
-        loops.members[0].post { [asked] (state: ForwardLoop) in state.ask(about: asked[...]) }
     }
 }

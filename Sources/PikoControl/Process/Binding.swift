@@ -15,6 +15,11 @@ public struct BindFailure: Error, CustomStringConvertible, Sendable {
 
     public var description: String { "\(key)\(key.isEmpty ? "" : ": ")cannot listen at \(address): \(reason)" }
 
+    var isInUse: Bool { reason.code == -EADDRINUSE }
+
+    /// The description with the hint.
+    var line: String { description + (hint.map { "; \($0)" } ?? "") }
+
     /// What the user can do. nil if the error already says it.
     var hint: String? {
         switch reason.code {
@@ -85,7 +90,10 @@ package enum Binding {
         var free: [SocketAddress] = []
         for candidate in try candidates(address, key: key, on: loop) {
             do throws(EngineError) {
-                free.append(try Listener.probe(candidate))
+                // Port 0 becomes the same port for IPv4 and IPv6.
+                let port = address.port == 0 ? free.first?.port : nil
+                let same = port.flatMap { SocketAddress(host: candidate.host, port: $0) }
+                free.append(try Listener.probe(same ?? candidate))
                 if address.host.isEmpty { return free }
             } catch {
                 if error.code == -EADDRINUSE { throw BindFailure(key: key, address: address, reason: error) }

@@ -3,8 +3,7 @@
 // so that Ctrl-C only reaches the parent. A child that runs this program ends when it notices that its parent has ended
 // (ParentWatch).
 
-import FoundationEssentials
-import Glibc
+@preconcurrency import Glibc
 import PikoEngine
 
 /// One running child process. The process that starts a child also reaps it with `collect`.
@@ -35,7 +34,41 @@ package struct ChildProcess: Sendable {
         _ words: [String], from path: String? = nil, adding variables: [String: String] = [:], output: Output = .ours,
         hasOwnGroup: Bool = true
     ) throws(EngineError) -> ChildProcess {
-        let environment = ProcessInfo.processInfo.environment.merging(variables) { $1 }
+        var all = sigset_t()
+        sigfillset(&all)
+        return try spawn(
+            words.map { Array($0.utf8) }, from: path, adding: variables, output: output, hasOwnGroup: hasOwnGroup,
+            resetting: all)
+    }
+
+    /// Runs a program as a shell would: in our process group, and with the signals ignored that our parent ignores.
+    static func runInForeground(_ words: [[UInt8]], adding variables: [String: String]) throws(EngineError)
+        -> ChildProcess
+    {
+        var ours = sigset_t()
+        sigemptyset(&ours)
+        sigaddset(&ours, SIGPIPE)
+        return try spawn(words, from: nil, adding: variables, output: .ours, hasOwnGroup: false, resetting: ours)
+    }
+
+    /// Our variables byte for byte, with these added or replaced.
+    private static func environment(adding variables: [String: String]) -> [[UInt8]] {
+        var lines = variables.map { Array("\($0)=\($1)".utf8) }
+        var index = 0
+        while let line = __environ?[index] {
+            let bytes = Array(UnsafeRawBufferPointer(start: line, count: strlen(line)))
+            let name = String(decoding: bytes.prefix { $0 != UInt8(ascii: "=") }, as: UTF8.self)
+            if variables[name] == nil { lines.append(bytes) }
+            index += 1
+        }
+        return lines
+    }
+
+    /// - Parameter signals: those that get their default action.
+    private static func spawn(
+        _ words: [[UInt8]], from path: String?, adding variables: [String: String], output: Output, hasOwnGroup: Bool,
+        resetting signals: sigset_t
+    ) throws(EngineError) -> ChildProcess {
         var actions = posix_spawn_file_actions_t()
         posix_spawn_file_actions_init(&actions)
         defer { posix_spawn_file_actions_destroy(&actions) }
@@ -49,8 +82,8 @@ package struct ChildProcess: Sendable {
         }
         var id: pid_t = 0
         let status = withStrings(words) { words in
-            withStrings(environment.map { "\($0)=\($1)" }) { variables in
-                withAttributes(hasOwnGroup) { attributes in
+            withStrings(environment(adding: variables)) { variables in
+                withAttributes(hasOwnGroup, signals) { attributes in
                     path.map { posix_spawn(&id, $0, &actions, attributes, words, variables) }
                         ?? posix_spawnp(&id, words[0]!, &actions, attributes, words, variables)
                 }
@@ -79,25 +112,24 @@ package struct ChildProcess: Sendable {
 
     private typealias Strings = UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>
 
-    private static func withStrings(_ texts: [String], _ body: (Strings) -> Int32) -> Int32 {
-        var pointers = texts.map { strdup($0) } + [nil]
+    private static func withStrings(_ texts: [[UInt8]], _ body: (Strings) -> Int32) -> Int32 {
+        var pointers = texts.map { strdup($0.map { CChar(truncatingIfNeeded: $0) } + [0]) } + [nil]
         defer { for pointer in pointers { free(pointer) } }
         return pointers.withUnsafeMutableBufferPointer { body($0.baseAddress!) }
     }
 
     /// Resets the signal mask and handlers, because loop threads change them.
-    private static func withAttributes(_ hasOwnGroup: Bool, _ body: (UnsafePointer<posix_spawnattr_t>) -> Int32)
-        -> Int32
-    {
+    private static func withAttributes(
+        _ hasOwnGroup: Bool, _ signals: sigset_t, _ body: (UnsafePointer<posix_spawnattr_t>) -> Int32
+    ) -> Int32 {
         var attributes = posix_spawnattr_t()
         posix_spawnattr_init(&attributes)
         defer { posix_spawnattr_destroy(&attributes) }
         var none = sigset_t()
         sigemptyset(&none)
-        var all = sigset_t()
-        sigfillset(&all)
+        var signals = signals
         posix_spawnattr_setsigmask(&attributes, &none)
-        posix_spawnattr_setsigdefault(&attributes, &all)
+        posix_spawnattr_setsigdefault(&attributes, &signals)
         posix_spawnattr_setpgroup(&attributes, 0)
         let group = hasOwnGroup ? POSIX_SPAWN_SETPGROUP : 0
         posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | group))

@@ -7,7 +7,8 @@ import PikoEngine
 
 public enum OwnProcess {
     /// The arguments of the command line, without the program's name.
-    public static var arguments: [String] { SecretText.arguments(Array(EventLoop.processArguments.dropFirst())) }
+    public static var arguments: [String] { SecretText.arguments(rawArguments) }
+    public static var rawArguments: [[UInt8]] { Array(EventLoop.processArguments.dropFirst()) }
 
     /// The commands that reload their configuration on SIGHUP.
     private static let staying: Set<String> = ["server", "agent", "forward", "test"]

@@ -16,12 +16,7 @@ package struct ParentProcess: Sendable {
     package static let atStart = ParentProcess()
 
     /// Create it before installing a handler for SIGHUP.
-    private init() {
-        var action = sigaction()
-        sigaction(SIGHUP, nil, &action)
-        isLeftAlone =
-            unsafeBitCast(action.__sigaction_handler.sa_handler, to: Int.self) == unsafeBitCast(SIG_IGN, to: Int.self)
-    }
+    private init() { isLeftAlone = ProcessSignals.isIgnored(SIGHUP) }
 
     /// Whether the parent process has ended or the terminal has closed.
     package var hasGone: Bool { !isLeftAlone && getppid() != parent || hasHungUp }

@@ -9,16 +9,29 @@ import PikoEngine
 package final class ProcessSignals: EndingControl {
     private var watches: [SignalWatch] = []
 
-    package init(on loop: EventLoop, mainThread: MainThread) throws(EngineError) {
-        watches.append(try SignalWatch(SIGTERM, on: loop) { _ in mainThread.signalled() })
-        watches.append(try SignalWatch(SIGINT, on: loop) { _ in mainThread.interrupted() })
+    package convenience init(on loop: EventLoop, mainThread: MainThread) throws(EngineError) {
         let parent = ParentProcess.atStart
-        watches.append(
-            try SignalWatch(SIGHUP, on: loop) { _ in
-                // If the terminal has closed, SIGHUP ends the process, which is the signal's original meaning.
-                if parent.hasHungUp { mainThread.signalled() } else { mainThread.hungUp() }
-            })
+        try self.init([SIGTERM, SIGINT, SIGHUP], on: loop) { number in
+            switch number {
+            case SIGINT: mainThread.interrupted()
+            // If the terminal has closed, SIGHUP ends the process, which is the signal's original meaning.
+            case SIGHUP where !parent.hasHungUp: mainThread.hungUp()
+            default: mainThread.signalled()
+            }
+        }
+    }
+
+    init(_ numbers: [Int32], on loop: EventLoop, onSignal: @escaping (Int32) -> Void) throws(EngineError) {
+        for number in numbers { watches.append(try SignalWatch(number, on: loop, onSignal: onSignal)) }
         Self.hearHangups()
+    }
+
+    /// Whether the parent process has set a signal to be ignored. Ask before anything watches it.
+    static func isIgnored(_ number: Int32) -> Bool {
+        var action = sigaction()
+        sigaction(number, nil, &action)
+        return unsafeBitCast(action.__sigaction_handler.sa_handler, to: Int.self)
+            == unsafeBitCast(SIG_IGN, to: Int.self)
     }
 
     /// Holds SIGHUP back until a loop watches for it: it would end a process that is still starting. A reload that is

@@ -3,7 +3,7 @@
 // `piko forward list`. It never admits a connection: the agent's node checks the list itself. A plain value.
 
 public struct ServiceOffer: Hashable, Sendable {
-    /// tcp, tls or udp.
+    /// Any but http.
     public let service: ServiceProtocol
     /// Hashes of elements of `allow`, because gossip may be unencrypted. Empty: the agent has no such list.
     private let allowed: [UInt64]

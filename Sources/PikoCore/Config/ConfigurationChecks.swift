@@ -240,7 +240,9 @@ extension ListenerConfiguration {
         if `protocol` == .udp, proxyProtocol == .v1 {
             throw .expected("v2: v1 has no form for UDP", at: name("proxy_protocol"), got: "v1")
         }
-        if sticky { throw .expected("false: only browsers keep a cookie", at: name("sticky"), got: "true") }
+        if sticky, `protocol` == .udp {
+            throw .expected("false: only HTTP and TCP clients return to an agent", at: name("sticky"), got: "true")
+        }
     }
 
     private func checkPart(_ name: String, _ strip: String) throws(ConfigurationError) {
@@ -274,6 +276,14 @@ extension ForwardConfiguration {
             throw .expected("a port or host:port for UDP", at: "ADDR", got: port.addr)
         }
         for (index, port) in ports.enumerated() { try port.check("ports[\(index)]") }
+        var endpoints: [String: String] = [:]
+        for port in ports {
+            guard !port.isAnyPort, let address = port.listen,
+                let other = endpoints.updateValue(port.endpointID, forKey: "\(address) \(port.protocol)")
+            else { continue }
+            throw ConfigurationError(
+                "ports: expected each address once, got \(address) for \(other) and \(port.endpointID)")
+        }
     }
 }
 

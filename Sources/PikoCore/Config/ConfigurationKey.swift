@@ -36,7 +36,7 @@ public struct ConfigurationKey<Root> {
     /// Returns the functions that read and change the value. They are created on demand, because key paths take time to
     /// create and a start needs only a few.
     let access: () -> KeyContent<Root>
-    /// A short name of the flag, such as "-o". Only for keys that are not a part of a larger configuration.
+    /// A short name of the flag, such as "-o". Only for keys at the top level.
     public private(set) var shortFlag: String?
 
     /// The name of the flag.

@@ -7,6 +7,8 @@ public struct ForwardConfiguration: Equatable, Sendable {
     public var ports: [PortConfiguration] = []
     /// The endpoint to which standard input and output lead. Empty: none.
     public var standardEndpoint = ""
+    /// Runs while the ports are open. nil: none.
+    public var command: ClientCommand?
     public var connect = ForwardConnectConfiguration()
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()
@@ -14,6 +16,9 @@ public struct ForwardConfiguration: Equatable, Sendable {
     public var gracePeriod: Duration = .seconds(60)
 
     public init() {}
+
+    /// Whether the forward serves one program and ends with it. It then shares that program's terminal.
+    public var isAttached: Bool { command != nil || !standardEndpoint.isEmpty }
 }
 
 /// `connect.*` of a forward: the connection to the server's proxy port.

@@ -9,7 +9,7 @@ extension ForwardConfiguration {
         return connect.under("connect", \.connect)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
-            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), ports]
+            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), ports.live()]
     }
 
     private static var connect: [ConfigurationKey<ForwardConnectConfiguration>] {

@@ -14,10 +14,17 @@ public struct PortConfiguration: Equatable, Sendable {
     /// check rejects.
     public var listen: HostPort? { HostPort(socket: addr) ?? HostPort(addr, portAloneOn: "localhost") }
 
+    /// Whether both are the same local port, so that a reload keeps it open. Port 0 is one port for each endpoint.
+    public func hasSocket(of other: Self) -> Bool {
+        listen == other.listen && `protocol` == other.protocol && (!isAnyPort || endpointID == other.endpointID)
+    }
+
+    var isAnyPort: Bool { listen.map { $0.port == 0 && !$0.isSocket } ?? false }
+
     /// The keys of an element of `ports`.
     static var keys: [ConfigurationKey<Self>] {
         [
-            .init("addr", \.addr, .text, "Local address: a port, host:port or unix:/path."),
+            .init("addr", \.addr, .text, "Local address: a port, host:port or unix:/path. Port 0 takes a free one."),
             .init("endpoint_id", \.endpointID, .endpoint, "The endpoint to forward to."),
             .init("protocol", \.protocol, .word("TRANSPORT", among: ServiceProtocol.ofPorts), "tcp or udp."),
         ]

@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: MIT
+# `piko forward ENDPOINT -- COMMAND`: the address that the command gets, its exit status, and the signals of both.
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+from harness.piko import Piko, binary, listening
+from harness.ports import free_port
+from harness.terminal import CTRL_C, ForegroundJob
+from harness.tunnel import Tunnel
+from harness.usage import PATIENCE
+from peer.client import fetch
+from peer.service import Service, reply
+
+# Asks the service at the address in its variables, and prints the body with its own arguments and variables.
+CLIENT = """
+import json, os, socket, sys
+def ask():
+    with socket.create_connection((os.environ["PIKO_HOST"], int(os.environ["PIKO_PORT"]))) as client:
+        client.sendall(b"GET / HTTP/1.1\\r\\nHost: any\\r\\nConnection: close\\r\\n\\r\\n")
+        client.shutdown(socket.SHUT_WR)
+        return client.makefile("rb").read().rpartition(b"\\n")[2].decode()
+"""
+REPORT = CLIENT + "print(json.dumps({'body': ask(), 'words': sys.argv[1:], **os.environ}))"
+
+
+@pytest.fixture
+def forward(tunnel: Tunnel) -> list:
+    """The start of a command line. The endpoint "raw" answers "hello"."""
+    tunnel.service.fresh(reply())
+    return [binary("forward"), "forward", "--connect.url", tunnel.node.proxy_url, *tunnel.piko.dialling]
+
+
+def run(*words: object, **options: object) -> subprocess.CompletedProcess:
+    return subprocess.run(words, capture_output=True, timeout=PATIENCE, check=False, **options)
+
+
+@contextlib.contextmanager
+def started(*words: object) -> Iterator[subprocess.Popen]:
+    """A forward whose command has printed its first line."""
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout.readline() == "started\n"
+            yield process
+        finally:
+            process.kill()
+
+
+def test_the_command_gets_a_free_port_in_variables_and_arguments(forward: list) -> None:
+    words = ["{host}:{port}", "--help", "--", "status"]
+    env = {**os.environ, "PGHOST": "elsewhere", "PGHOSTADDR": "192.0.2.1"}
+    done = run(*forward, "raw", "--", sys.executable, "-c", REPORT, *words, env=env)
+    assert (done.returncode, done.stderr) == (0, b"")
+    seen = json.loads(done.stdout)
+    port = seen["PIKO_PORT"]
+    assert seen["body"] == "hello" and seen["words"] == [f"127.0.0.1:{port}", *words[1:]]
+    assert {seen[name] for name in ("PGHOST", "PGHOSTADDR", "MYSQL_HOST", "PIKO_HOST")} == {"127.0.0.1"}
+    assert seen["PGPORT"] == seen["MYSQL_TCP_PORT"] == port
+    assert not listening(f"127.0.0.1:{port}")
+
+
+def test_a_given_port_is_used_with_a_numeric_host(forward: list) -> None:
+    port = str(free_port())
+    seen = json.loads(run(*forward, "tcp", port, "raw", "--", sys.executable, "-c", REPORT).stdout)
+    assert (seen["body"], seen["MYSQL_HOST"], seen["MYSQL_TCP_PORT"]) == ("hello", "127.0.0.1", port)
+
+
+def test_arguments_and_variables_need_not_be_utf8(forward: list) -> None:
+    env = {**os.environb, b"PGPASSWORD": b"gr\xfcn"}
+    done = run(*forward, "raw", "--", "sh", "-c", 'printf "%s %s" "$0" "$PGPASSWORD"', b"caf\xe9.sql", env=env)
+    assert done.stdout == b"caf\xe9.sql gr\xfcn"
+
+
+@pytest.mark.parametrize(
+    ("command", "status", "message"),
+    [
+        (["sh", "-c", "exit 7"], 7, b""),
+        (["sh", "-c", "kill -KILL $$"], 137, b""),
+        (["no-such-client"], 127, b"no-such-client: command not found"),
+        (["/etc/passwd"], 126, b"/etc/passwd: permission denied"),
+    ],
+)
+def test_the_exit_status_is_that_of_the_command(forward: list, command: list[str], status: int, message: bytes) -> None:
+    done = run(*forward, "raw", "--", *command)
+    assert done.returncode == status and (message in done.stderr if message else done.stderr == b""), done.stderr
+
+
+@pytest.mark.parametrize(("endpoint", "hint"), [("nothing", b"start an agent"), ("web", b"'piko agent tcp'")])
+def test_the_command_does_not_start_without_its_endpoint(forward: list, endpoint: str, hint: bytes) -> None:
+    done = run(*forward, endpoint, "--", "echo", "started")
+    assert (done.returncode, done.stdout, done.stderr.count(b"\n")) == (1, b"", 1) and hint in done.stderr, done.stderr
+
+
+def test_an_endpoint_with_the_name_of_a_subcommand_needs_tcp(piko: Piko, service: Service) -> None:
+    node = piko.server()
+    piko.agent("tcp", node, "list", service.addr)
+    flags = ["--connect.url", node.proxy_url, *piko.dialling]
+    done = run(binary("forward"), "forward", "tcp", "list", *flags, "--", sys.executable, "-c", REPORT)
+    assert json.loads(done.stdout)["body"] == "hello"
+
+
+def test_ctrl_c_belongs_to_the_command(forward: list) -> None:
+    script = CLIENT + (
+        "import signal\n"
+        "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])\n"
+        "print('started')\n"
+        "signal.sigwait([signal.SIGINT])\n"
+        "word = input('interrupted: ')\n"
+        "print(word, ask())\n"
+    )
+    with contextlib.closing(ForegroundJob([*forward, "raw", "--", sys.executable, "-c", script])) as job:
+        job.shows("started")
+        job.type(CTRL_C)
+        job.shows("interrupted: ")
+        job.type("again\n")
+        job.shows("again hello")
+        assert job.wait() == 0 and job.output.endswith(b"again hello\r\n")
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_to_stop_reaches_the_command_which_can_still_connect(forward: list, number: signal.Signals) -> None:
+    script = CLIENT + (
+        "import signal\n"
+        f"signal.pthread_sigmask(signal.SIG_BLOCK, [{int(number)}])\n"
+        "print('started', flush=True)\n"
+        f"signal.sigwait([{int(number)}])\n"
+        "print(ask())\n"
+        "sys.exit(3)\n"
+    )
+    with started(*forward, "raw", "--", sys.executable, "-c", script) as process:
+        process.send_signal(number)
+        assert process.stdout.read() == "hello\n" and process.wait(PATIENCE) == 3
+
+
+def ignored(status: str) -> set[int]:
+    """The signals that a process ignores, from its file in /proc."""
+    mask = int(status.partition("SigIgn:")[2].split()[0], 16)
+    return {number for number in range(1, 32) if mask >> (number - 1) & 1}
+
+
+def test_the_command_ignores_the_signals_that_it_would_ignore_without_piko(forward: list) -> None:
+    shell, command = ["sh", "-c", 'trap "" HUP INT; exec "$@"', "sh"], ["cat", "/proc/self/status"]
+    alone, behind = run(*shell, *command, text=True), run(*shell, *forward, "raw", "--", *command, text=True)
+    assert ignored(behind.stdout) == ignored(alone.stdout) >= {signal.SIGHUP, signal.SIGINT}
+
+
+def test_a_forward_in_the_background_of_a_script_ignores_ctrl_c(piko: Piko, service: Service) -> None:
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    forward = piko.forward(node, "db", prefix=["sh", "-c", 'trap "" INT; exec "$@"', "sh"])
+    assert signal.SIGINT in ignored(pathlib.Path(f"/proc/{forward.pid}/status").read_text())
+    forward.signal(signal.SIGINT)
+    assert fetch(forward.addr, "any").body == b"hello"

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: MIT
+// The arguments of `piko forward` that are not flags: pairs of ADDR and ENDPOINT, or `-` and ENDPOINT, and a COMMAND
+// after "--". Main thread.
+
+import PikoControl
+import PikoCore
+
+extension Loaded<ForwardConfiguration> {
+    /// How long connections may outlive the command, unless the user sets a grace period. They only have to deliver
+    /// their last bytes.
+    private static var gracePeriodAfterCommand: Duration { .seconds(5) }
+
+    /// Sets the ports, or the endpoint of standard input and output, and the command.
+    mutating func takeArguments(_ service: ServiceProtocol) throws {
+        var words = Array(rest.prefix(commandStart ?? rest.count))
+        configuration.command = ClientCommand(Array(OwnProcess.rawArguments.suffix(rest.count - words.count)))
+        if configuration.command != nil, words.count == 1, !Self.isAddress(words[0]) {
+            words.insert("127.0.0.1:0", at: 0)
+        }
+        try checkCount(of: words)
+        if words[0] == "-" {
+            (configuration.ports, configuration.standardEndpoint) = ([], words[1])
+        } else {
+            configuration.ports = try stride(from: 0, to: words.count, by: 2).map {
+                try Self.port(words[$0], words[$0 + 1], service)
+            }
+        }
+        if configuration.command != nil, configuration.ports.first?.listen?.isSocket != false {
+            throw CommandExit.failure(
+                "ADDR: expected a port or host:port for a command, got \"\(ShownText.value(words[0]))\"")
+        }
+        useDefaultsOfAttached()
+    }
+
+    /// The index of the command in `rest`; nil if there is none. "--" also just ends the flags, as in
+    /// `piko forward - -- %h`.
+    private var commandStart: Int? {
+        guard let count = countBeforeDashes, count > 0 else { return nil }
+        return count == 1 && rest.count == 2 && Self.isAddress(rest[0]) ? nil : count
+    }
+
+    private func checkCount(of words: [String]) throws {
+        func missing(_ name: String) -> CommandExit { .failure("missing argument: \(name); usage: piko \(usage)") }
+        guard let last = words.last else { throw missing("ADDR") }
+        if words[0] == "-", words.count > 2 { throw CommandExit.unexpected(words[2]) }
+        if words.count.isMultiple(of: 2) { return }
+        if Self.isAddress(last) { throw missing("ENDPOINT") }
+        throw words.count == 1 ? missing("ADDR, or -- COMMAND") : CommandExit.unexpected(last)
+    }
+
+    /// The terminal belongs to ssh or to the command, so the log has only what is wrong.
+    private mutating func useDefaultsOfAttached() {
+        guard configuration.isAttached else { return }
+        var defaults = configuration
+        defaults.log.level = .warn
+        if configuration.command != nil { defaults.gracePeriod = Self.gracePeriodAfterCommand }
+        readFile(&defaults)
+        if !settings.contains(where: { $0.path == "log.level" }) { configuration.log.level = defaults.log.level }
+        if !settings.contains(where: { $0.path == "grace_period" }) { configuration.gracePeriod = defaults.gracePeriod }
+    }
+
+    private static func isAddress(_ word: String) -> Bool {
+        word == "-" || (try? PortConfiguration(addr: word, endpoint: "any")) != nil
+    }
+
+    private static func port(_ addr: String, _ endpoint: String, _ service: ServiceProtocol) throws
+        -> PortConfiguration
+    {
+        do {
+            var port = try PortConfiguration(addr: addr, endpoint: endpoint)
+            port.protocol = service
+            return port
+        } catch {
+            // 'piko agent' takes them in this order.
+            guard (try? PortConfiguration(addr: endpoint, endpoint: addr)) != nil else { throw error }
+            throw CommandExit.failure("ADDR comes before ENDPOINT: piko forward \(endpoint) \(addr)")
+        }
+    }
+}

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: MIT
+// The command `piko forward list`. Main thread; it blocks until the server has answered.
+
+import ArgumentParser
+import FoundationEssentials
+import PikoControl
+import PikoCore
+
+struct ForwardList: KeyedCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "List the endpoints that you may use.")
+
+    private struct Answer: Decodable {
+        let user: String
+        let credential: String
+        let expires: String?
+    }
+
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "forward list [flags]",
+            about: """
+                Lists the TCP and UDP endpoints that your login or token may use, and whether they are online.
+                Endpoints that are open to everyone are left out.
+                """,
+            examples: [.init("after 'piko login'", "forward list"), .init("for scripts", "forward list -o json")],
+            usual: ["output", "connect.url", "connect.token_file", "connect.tls.root_cas", "config.path"])
+        var loaded = try Loaded.read(
+            arguments, into: ListConfiguration(), flags: ListConfiguration.flags, fileKeys: ListConfiguration.fileKeys,
+            help: help)
+        _ = try loaded.arguments()
+        loaded.useLogin(\.forward.connect, \.url)
+        try loaded.configuration.forward.check()
+        try loaded.configuration.forward.takeProxy(from: .process)
+        try loaded.endIfOnlyChecked()
+        let connect = loaded.configuration.forward.connect
+        let json: String
+        do throws(PageFailure) {
+            json = try EndpointListQuery.get(connect, names: loaded.names)
+        } catch {
+            throw CommandExit.failure("\(connect.url): \(error.reason)")
+        }
+        guard let answer = try? JSONDecoder().decode(Answer.self, from: Data(json.utf8)),
+            let node = try? YAMLNode.read(json), let endpoints = node["endpoints"]
+        else { throw CommandExit.failure("\(connect.url): expected a list of endpoints from a piko server") }
+        let format = loaded.configuration.output
+        guard format == .table else { throw CommandExit.text(node.printed(as: format)) }
+        let table = endpoints.printed(as: .table)
+        let title = UntrustedText.escaped(Self.title(answer, at: connect.url), for: .terminal)
+        throw CommandExit.text("\(title)\n\n\(table == "none" ? "There is no endpoint that you may use." : table)")
+    }
+
+    private static func title(_ answer: Answer, at url: ConfiguredURL) -> String {
+        let start = "You are \(answer.user) at \(url). Your \(answer.credential)"
+        guard let text = answer.expires, let end = try? Date(text, strategy: .iso8601) else {
+            return "\(start) does not expire."
+        }
+        let minutes = max(0, Int(end.timeIntervalSince(Date()) / 60))
+        let left = minutes >= 48 * 60 ? "\(minutes / 1440) days" : "\(minutes / 60) h \(minutes % 60) min"
+        return "\(start) expires in \(left), at \(text)."
+    }
+}

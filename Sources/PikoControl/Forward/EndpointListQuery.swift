@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: MIT
+// The request of `piko forward list`. EndpointListPolicy answers it. Blocks the calling thread.
+
+import PikoClient
+import PikoCore
+
+public enum EndpointListQuery {
+    /// Returns the server's JSON. The reason of a failure ends with what the user can do.
+    public static func get(_ connect: ForwardConnectConfiguration, names: SettingNames) throws(PageFailure) -> String {
+        func failure(_ failure: DialFailure) -> PageFailure {
+            let hint = ForwardHints(connect: connect, names: names).hint(for: failure)
+            return PageFailure(reason: failure.description + (hint.map { "; \($0)" } ?? ""))
+        }
+        var request = PageRequest(
+            url: connect.url, target: EndpointList.path, timeout: connect.timeout.wholeMilliseconds)
+        request.tls = try PageQuery.identity(connect.tls, "connect.tls", towards: connect.url)
+        request.proxy = connect.proxyURL
+        do throws(DialFailure) {
+            let credential = try ServerLink(connect, tls: nil).credential()
+            if !credential.isEmpty { request.fields = [("authorization", "Bearer \(credential)")] }
+        } catch {
+            throw failure(error)
+        }
+        let reply: PageReply
+        do throws(PageFailure) {
+            reply = try PageQuery.answer(to: request)
+        } catch {
+            throw error.dial.map(failure) ?? error
+        }
+        if reply.status == 200 { return reply.text }
+        if reply.status == 404 {
+            throw PageFailure(
+                reason: "no list of endpoints here; upgrade the server, or correct \(names["connect.url"])")
+        }
+        throw failure(.refused(status: Int(reply.status), text: ErrorText.read(reply.body.prefix(1000))))
+    }
+}

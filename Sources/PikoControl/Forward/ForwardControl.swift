@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: MIT
+// The part of a forward that lives on the control loop: its signals, the command that it runs, and the answer to
+// `piko forward status`. Loop-confined.
+
+import Glibc
+import PikoCore
+import PikoEngine
+
+/// The forward's state on the control loop.
+final class ForwardControl: EndingControl {
+    private let configuration: ForwardConfiguration
+    private let shared: ForwardShared
+    private var signals: ProcessSignals?
+    private let details: StatusDetails
+    /// The command, while it runs.
+    private var child: ChildProcess?
+
+    init(loop: EventLoop, loops: LoopGroup<ForwardLoop>, configuration: ForwardConfiguration, shared: ForwardShared)
+        throws(EngineError)
+    {
+        self.configuration = configuration
+        self.shared = shared
+        details = try StatusDetails(on: loop) { done in
+            LoopQuery.start(from: loops, to: loop) {
+                $0.status
+            } completion: {
+                done(ForwardSnapshot.lines($0))
+            }
+        }
+        signals = try ProcessSignals(watchedSignals, on: loop) { [unowned self] in receive($0) }
+    }
+
+    /// What the parent has set to ignore stays ignored, also in the command: a shell does that for `piko forward &`.
+    /// Only the reload after SIGHUP works with nohup, too.
+    private var watchedSignals: [Int32] {
+        let hasCommand = configuration.command != nil
+        let ending = [SIGTERM, SIGINT] + (hasCommand ? [SIGQUIT] : []) + (configuration.isAttached ? [SIGHUP] : [])
+        return ending.filter { !ProcessSignals.isIgnored($0) }
+            + (hasCommand ? [SIGCHLD] : []) + (configuration.isAttached ? [] : [SIGHUP])
+    }
+
+    private func receive(_ number: Int32) {
+        let mainThread = shared.mainThread
+        if number == SIGCHLD { return collect() }
+        if let child {
+            // The terminal sends the other two to the command as well, which decides what they mean.
+            if number == SIGTERM || number == SIGHUP { child.signal(number) }
+            return
+        }
+        if configuration.command != nil { shared.exit(with: 128 + number) }
+        switch number {
+        case SIGTERM: mainThread.signalled()
+        case SIGHUP where !configuration.isAttached:
+            if ParentProcess.atStart.hasHungUp { mainThread.signalled() } else { mainThread.hungUp() }
+        case SIGHUP:
+            // ssh ends its ProxyCommand like this, so a connection that is cut now is no news.
+            var quiet = configuration.log
+            if quiet.level == .warn { quiet.level = .error }
+            shared.log.configure(quiet)
+            mainThread.interrupted()
+        default: mainThread.interrupted()
+        }
+    }
+
+    /// Starts the command with the terminal and the process group of the forward. The forward ends after it.
+    func run(_ command: ClientCommand, at address: HostPort) {
+        guard shared.mainThread.signalCount == 0 else { return }
+        do throws(EngineError) {
+            let variables = ClientCommand.variables(for: address) { getenv($0) != nil }
+            child = try ChildProcess.runInForeground(command.words(for: address), adding: variables)
+        } catch {
+            let isMissing = error.code == -ENOENT
+            shared.log.write(.error, .forwardFailed) {
+                $0.add("error", "\(command.name): \(isMissing ? "command not found" : error.description)")
+            }
+            shared.exit(with: isMissing ? 127 : 126)
+            shared.mainThread.fail()
+        }
+    }
+
+    private func collect() {
+        guard let status = child?.collect() else { return }
+        child = nil
+        shared.exit(with: status)
+        shared.mainThread.signalled()
+    }
+
+    func end() {
+        details.end()
+        signals?.end()
+    }
+}

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: MIT
+// What the user of a forward can do about a failure. A forward knows more than the server's response: whether it uses a
+// login, and whether the endpoint has worked before. Pure.
+
+import PikoClient
+import PikoCore
+
+struct ForwardHints {
+    let connect: ForwardConnectConfiguration
+    let names: SettingNames
+
+    /// For a new connection.
+    /// - Parameter wasReached: the endpoint has worked before, so its name and the URL are right.
+    func hint(for failure: DialFailure, wasReached: Bool = false) -> String? {
+        let (url, hasToken) = (connect.url, !connect.token.isEmpty || !connect.tokenFile.isEmpty)
+        switch failure {
+        case .transport(let error) where error.cause == .refused:
+            if wasReached { return "the server is down or restarting: try again" }
+            guard !hasToken, connect.loginFile.isEmpty, url == ForwardConnectConfiguration().url else { break }
+            return "run 'piko login URL', set \(names["connect.url"]), or start the server on this machine"
+        case .refused(502, let text) where wasReached && ProxyError.kind(text: text) == .noUpstreams:
+            return "the agent is offline: after a server restart it reconnects by itself; otherwise start it"
+        case .refused(401, let text) where !hasToken:
+            let isForPeople = text.hasSuffix("\(AccessRefusal.peopleOnly)")
+            if isForPeople || !connect.loginFile.isEmpty && text.hasPrefix("login required") {
+                return "run 'piko login \(url)'"
+            }
+        default: break
+        }
+        return failure.hint(url, .proxy, names)
+    }
+
+    /// For a connection that waits to resume. Such a dial goes to the agent, and says nothing about its service.
+    func interruption(_ failure: DialFailure) -> (error: String, hint: String?) {
+        if case .refused(502, let text) = failure, ProxyError.kind(text: text) != nil {
+            return ("the agent has not reconnected yet", nil)
+        }
+        return (failure.description, failure.isTransient ? nil : hint(for: failure, wasReached: true))
+    }
+}

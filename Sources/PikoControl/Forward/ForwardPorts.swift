@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: MIT
+// Opens and closes the local ports of a forward: at its start, after a reload, and for `--config.check`. Main thread;
+// the sockets live on the loops (LocalPort).
+
+import Glibc
+import PikoCore
+import PikoEngine
+
+final class ForwardPorts {
+    struct Open {
+        let id: Int
+        var port: PortConfiguration
+        /// As configured, but with the actual port.
+        let address: HostPort
+        /// The numeric hosts that it listens on; empty for a Unix socket.
+        let hosts: [String]
+    }
+
+    /// How often port 0 takes another port because the first choice is in use in another address family.
+    private static let attempts = 20
+
+    private let loops: LoopGroup<ForwardLoop>
+    private var open: [Open] = []
+    private var lastID = 0
+
+    init(_ loops: LoopGroup<ForwardLoop>) { self.loops = loops }
+
+    /// Makes these the open ports. Ports that stay keep their sockets, and no TCP connection ends.
+    /// - Returns: the ports that are new or have another endpoint, in the order of `wanted`.
+    /// - Throws: if a port cannot be opened. Then the previous ports are open.
+    func apply(_ wanted: [PortConfiguration]) throws(BindFailure) -> [Open] {
+        var removed = open
+        let kept = wanted.map { port in
+            removed.firstIndex { $0.port.hasSocket(of: port) }.map { removed.remove(at: $0) }
+        }
+        // A port that moves to another host, such as 0.0.0.0, is in its own way.
+        let blocking = removed.filter { old in
+            !old.address.isSocket
+                && wanted.contains { $0.protocol == old.port.protocol && $0.listen?.port == old.address.port }
+        }
+        for old in blocking { close(old.id) }
+        var next: [Open] = []
+        do throws(BindFailure) {
+            for (port, old) in zip(wanted, kept) {
+                if let old {
+                    next.append(old)
+                } else if let address = port.listen {
+                    next.append(try listen(for: port, at: address))
+                }
+            }
+        } catch {
+            for new in next where !open.contains(where: { $0.id == new.id }) { close(new.id) }
+            open.removeAll { old in blocking.contains { $0.id == old.id } }
+            open += blocking.compactMap { try? listen(for: $0.port, at: $0.address) }
+            throw error
+        }
+        for old in removed { close(old.id) }
+        var changed: [Open] = []
+        for index in next.indices where kept[index]?.port.endpointID != wanted[index].endpointID {
+            next[index].port = wanted[index]
+            changed.append(next[index])
+            let (id, endpoint) = (next[index].id, wanted[index].endpointID)
+            loops.post { $0.lead(port: id, to: endpoint) }
+        }
+        open = next
+        return changed
+    }
+
+    /// Returns when the sockets are closed.
+    private func close(_ id: Int) {
+        _ = loops.sync { $0.close(port: id) }
+        // libuv closes a socket at the end of the loop's turn.
+        _ = loops.sync { _ in }
+    }
+
+    private func listen(for port: PortConfiguration, at address: HostPort) throws(BindFailure) -> Open {
+        guard address.port == 0, !address.isSocket else { return try bind(port, at: address, isShared: true) }
+        var attempt = 1
+        while true {
+            do throws(BindFailure) {
+                let free = try Binding.resolve(address, key: "", on: loops.members[0].loop)[0].port
+                // With SO_REUSEPORT, two forwards that start at once could get the same port, and each other's clients.
+                return try bind(port, at: HostPort(host: address.host, port: free), isShared: false)
+            } catch {
+                guard error.reason.code == -EADDRINUSE, attempt < Self.attempts else { throw error }
+                attempt += 1
+            }
+        }
+    }
+
+    /// - Parameter isShared: all loops accept TCP connections; otherwise the first does.
+    private func bind(_ port: PortConfiguration, at address: HostPort, isShared: Bool) throws(BindFailure) -> Open {
+        lastID += 1
+        let (id, first) = (lastID, loops.members[0])
+        _ = loops.sync {
+            $0.add(LocalPort(endpoint: port.endpointID, service: port.protocol, address: address), as: id)
+        }
+        let listen: @Sendable (ForwardLoop, SocketAddress) throws(EngineError) -> Void = {
+            state, address throws(EngineError) in try state.listen(port: id, at: address, isShared: isShared)
+        }
+        var bound: [SocketAddress] = []
+        do throws(BindFailure) {
+            if address.isSocket {
+                let failure = first.sync { state in
+                    EngineError.thrown { () throws(EngineError) in try state.listen(port: id, atSocket: address.host) }
+                }
+                if let reason = failure ?? nil { throw BindFailure(key: "", address: address, reason: reason) }
+            } else if port.protocol == .udp {
+                try Binding.listenOnce(at: address, key: "", on: first, by: listen)
+                bound = try Binding.candidates(address, key: "", on: first.loop)
+            } else if isShared {
+                bound = try Binding.listen(at: address, key: "", on: loops, by: listen)
+            } else {
+                bound = try Binding.listen(at: address, key: "", on: first, by: listen)
+            }
+        } catch {
+            close(id)
+            throw error
+        }
+        return Open(id: id, port: port, address: address, hosts: bound.map(\.host))
+    }
+}

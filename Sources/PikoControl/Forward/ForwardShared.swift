@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: MIT
+// What the main thread and all loops of a forward share. Any thread.
+
+import PikoClient
+import PikoCore
+import Synchronization
+
+final class ForwardShared: Sendable {
+    let log: Log
+    /// How the user names the settings.
+    let names: SettingNames
+    let mainThread = MainThread()
+    /// nil while the configuration is only checked.
+    let status: StatusFile?
+    let affinity = AgentAffinity()
+    let spare = SpareConnection()
+    private let reached = Mutex<Set<String>>([])
+    private let exitStatus = Mutex<Int32?>(nil)
+
+    init(log: Log, names: SettingNames, status: StatusFile?) {
+        self.log = log
+        self.names = names
+        self.status = status
+    }
+
+    /// The endpoint has an agent, so the server is reached.
+    func didReach(_ endpoint: String) {
+        reached.withLock { _ = $0.insert(endpoint) }
+        status?.note([])
+    }
+
+    func wasReached(_ endpoint: String) -> Bool { reached.withLock { $0.contains(endpoint) } }
+
+    /// Sets the exit status of a forward with a command. The first call decides.
+    func exit(with status: Int32) { exitStatus.withLock { $0 = $0 ?? status } }
+
+    var commandStatus: Int32? { exitStatus.withLock { $0 } }
+}

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: MIT
+// One local port of a forward on one loop: its sockets, the endpoint behind it, and its line in `piko forward status`.
+
+import Glibc
+import PikoCore
+import PikoEngine
+
+/// Loop-confined. It outlives its sockets while connections are open.
+final class LocalPort {
+    /// Where new connections lead. A reload can change it.
+    var endpoint: String
+    let service: ServiceProtocol
+    /// With the actual port; nil for standard input and output.
+    let address: HostPort?
+    var openCount = 0
+    private(set) var isClosed = false
+    private var listeners: [Listener] = []
+    private var packetPorts: [PacketPort] = []
+    private var socketFile: SocketFile?
+
+    init(endpoint: String, service: ServiceProtocol = .tcp, address: HostPort?) {
+        self.endpoint = endpoint
+        self.service = service
+        self.address = address
+    }
+
+    /// - Parameter isShared: other loops listen on the same address.
+    func listen(at address: SocketAddress, isShared: Bool, on loop: EventLoop, onAccept: @escaping (Connection) -> Void)
+        throws(EngineError)
+    {
+        if service == .udp {
+            packetPorts.append(try PacketPort.listen(at: address, on: loop, onAccept: onAccept))
+        } else {
+            listeners.append(try Listener.listen(at: address, shared: isShared, on: loop, onAccept: onAccept))
+        }
+    }
+
+    func listen(atSocket path: String, on loop: EventLoop, onAccept: @escaping (Connection) -> Void)
+        throws(EngineError)
+    {
+        listeners.append(try Listener.listen(atSocket: path, on: loop, onAccept: onAccept))
+        socketFile = SocketFile(path)
+    }
+
+    /// Stops accepting. TCP connections continue; UDP clients end with their socket.
+    func close() {
+        isClosed = true
+        for listener in listeners { listener.close() }
+        for port in packetPorts { port.close() }
+        socketFile?.remove()
+        (listeners, packetPorts, socketFile) = ([], [], nil)
+    }
+}
+
+/// What one loop contributes to `piko forward status`.
+struct ForwardSnapshot: Sendable {
+    struct Port: Sendable {
+        let id: Int
+        let title: String
+        var openCount: Int
+    }
+
+    let url: ConfiguredURL
+    let ports: [Port]
+
+    init(url: ConfiguredURL, ports: [Int: LocalPort]) {
+        self.url = url
+        self.ports = ports.map { id, port in
+            let place = port.address.map { Self.title($0, port.service) } ?? "standard input and output"
+            let title = "\(port.isClosed ? "closed: " : "")\(place) → \(port.endpoint)"
+            return Port(id: id, title: title, openCount: port.openCount)
+        }
+    }
+
+    private static func title(_ address: HostPort, _ service: ServiceProtocol) -> String {
+        "\(address) (\(service.rawValue))"
+    }
+
+    static func lines(_ parts: [Self]) -> [String] {
+        var ports: [Int: Port] = [:]
+        for var port in parts.flatMap(\.ports) {
+            port.openCount += ports[port.id]?.openCount ?? 0
+            ports[port.id] = port
+        }
+        return parts.prefix(1).map { "server \($0.url)" }
+            + ports.values.sorted { $0.id < $1.id }.map { "\($0.title): \(StatusDetails.open($0.openCount))" }
+    }
+
+    /// Whether one of these lines is about the same port number or Unix socket.
+    static func has(_ address: HostPort, _ service: ServiceProtocol, in lines: [String]) -> Bool {
+        let part = address.isSocket ? title(address, service) : title(HostPort(port: address.port), service)
+        return lines.contains { $0.contains("\(part) → ") }
+    }
+}
+
+/// The file of a Unix socket that this process has made.
+private struct SocketFile {
+    let path: String
+    private let inode: UInt64?
+
+    init(_ path: String) {
+        self.path = path
+        inode = Self.inode(of: path)
+    }
+
+    private static func inode(of path: String) -> UInt64? {
+        var status = stat()
+        return lstat(path, &status) == 0 ? UInt64(status.st_ino) : nil
+    }
+
+    /// Removes the file, unless another process has replaced it.
+    func remove() {
+        if inode != nil, inode == Self.inode(of: path) { unlink(path) }
+    }
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: MIT
+// The COMMAND of `piko forward ENDPOINT -- COMMAND`, and how it learns the local address. A plain value.
+
+/// A client program that runs as long as its forward.
+public struct ClientCommand: Equatable, Sendable {
+    /// The program and its arguments; not empty. Bytes, because file names need not be UTF-8.
+    private let words: [[UInt8]]
+
+    public init?(_ words: [[UInt8]]) {
+        guard !words.isEmpty else { return nil }
+        self.words = words
+    }
+
+    public var name: String { String(decoding: words[0], as: UTF8.self) }
+
+    /// The words with `{host}` and `{port}` replaced.
+    public func words(for address: HostPort) -> [[UInt8]] {
+        words.map {
+            Array(
+                $0.replacing(Array("{host}".utf8), with: Array(address.host.utf8))
+                    .replacing(Array("{port}".utf8), with: Array(String(address.port).utf8)))
+        }
+    }
+
+    /// The variables that lead clients to the address.
+    /// - Parameter isSet: whether the environment has a variable.
+    public static func variables(for address: HostPort, isSet: (String) -> Bool) -> [String: String] {
+        let (host, port) = (address.host, String(address.port))
+        var variables = [
+            "PGHOST": host, "PGPORT": port, "MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "PIKO_HOST": host,
+            "PIKO_PORT": port,
+        ]
+        // libpq prefers it to PGHOST, so an inherited value would lead past the forward.
+        if isSet("PGHOSTADDR") { variables["PGHOSTADDR"] = host }
+        return variables
+    }
+
+    /// The host at which the command reaches a port. It is numeric, because MySQL takes `localhost` for a Unix socket.
+    /// - Parameter bound: the numeric hosts that the port listens on.
+    public static func host(among bound: [String]) -> String {
+        let hasLoopback = bound.contains { ["127.0.0.1", "0.0.0.0", "::"].contains($0) }
+        return hasLoopback ? "127.0.0.1" : bound.first ?? "127.0.0.1"
+    }
+}
