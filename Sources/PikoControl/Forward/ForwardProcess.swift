@@ -51,11 +51,9 @@ public final class ForwardProcess {
     /// Opens and closes the ports, as `--config.check` promises. Those of a running forward count as free: the file is
     /// usually its next one.
     public static func checkPorts(_ configuration: ForwardConfiguration) throws {
-        let running = StatusFile.all(.forward).map(\.process)
-        let details = StatusDetails.ask(running)
-        let lines = details.values.flatMap(\.self)
+        let running = ListeningSockets(of: StatusFile.all(.forward).map(\.process))
         let wanted = configuration.ports.filter { port in
-            !(port.listen.map { ForwardSnapshot.has($0, port.protocol, in: lines) } ?? false)
+            !(port.listen.map { running.contains($0, isUDP: port.protocol == .udp) } ?? false)
         }
         let shared = ForwardShared(log: .quiet, names: SettingNames(hasFile: false), status: nil)
         let tls = try identity(configuration.connect, TLSStore(log: shared.log))
@@ -69,8 +67,6 @@ public final class ForwardProcess {
         do throws(BindFailure) {
             _ = try ForwardPorts(loops).apply(wanted)
         } catch {
-            // A forward of an older version does not report its ports.
-            if error.isInUse, details.count < running.count { return }
             throw ConfigurationError(error.line)
         }
     }

@@ -66,14 +66,10 @@ struct ForwardSnapshot: Sendable {
     init(url: ConfiguredURL, ports: [Int: LocalPort]) {
         self.url = url
         self.ports = ports.map { id, port in
-            let place = port.address.map { Self.title($0, port.service) } ?? "standard input and output"
+            let place = port.address.map { "\($0) (\(port.service.rawValue))" } ?? "standard input and output"
             let title = "\(port.isClosed ? "closed: " : "")\(place) → \(port.endpoint)"
             return Port(id: id, title: title, openCount: port.openCount)
         }
-    }
-
-    private static func title(_ address: HostPort, _ service: ServiceProtocol) -> String {
-        "\(address) (\(service.rawValue))"
     }
 
     static func lines(_ parts: [Self]) -> [String] {
@@ -84,12 +80,6 @@ struct ForwardSnapshot: Sendable {
         }
         return parts.prefix(1).map { "server \($0.url)" }
             + ports.values.sorted { $0.id < $1.id }.map { "\($0.title): \(StatusDetails.open($0.openCount))" }
-    }
-
-    /// Whether one of these lines is about the same port number or Unix socket.
-    static func has(_ address: HostPort, _ service: ServiceProtocol, in lines: [String]) -> Bool {
-        let part = address.isSocket ? title(address, service) : title(HostPort(port: address.port), service)
-        return lines.contains { $0.contains("\(part) → ") }
     }
 }
 

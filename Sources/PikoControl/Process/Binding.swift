@@ -15,8 +15,6 @@ public struct BindFailure: Error, CustomStringConvertible, Sendable {
 
     public var description: String { "\(key)\(key.isEmpty ? "" : ": ")cannot listen at \(address): \(reason)" }
 
-    var isInUse: Bool { reason.code == -EADDRINUSE }
-
     /// The description with the hint.
     var line: String { description + (hint.map { "; \($0)" } ?? "") }
 

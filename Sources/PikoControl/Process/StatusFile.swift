@@ -54,8 +54,11 @@ public final class StatusFile: Sendable {
     }
 
     static func path(ofMemoryFile name: String, in process: Int) -> String? {
-        let folder = "/proc/\(process)/fd"
-        return names(in: folder).lazy.map { "\(folder)/\($0)" }.first { target(of: $0).hasPrefix("/memfd:\(name) ") }
+        descriptors(of: process).first { target(of: $0).hasPrefix("/memfd:\(name) ") }
+    }
+
+    static func descriptors(of process: Int) -> [String] {
+        names(in: "/proc/\(process)/fd").map { "/proc/\(process)/fd/\($0)" }
     }
 
     private static func names(in folder: String) -> [String] {
@@ -71,7 +74,7 @@ public final class StatusFile: Sendable {
         return names.filter { !$0.hasPrefix(".") }
     }
 
-    private static func target(of link: String) -> String {
+    static func target(of link: String) -> String {
         withUnsafeTemporaryAllocation(of: CChar.self, capacity: 256) { buffer in
             guard let start = buffer.baseAddress else { return "" }
             let count = readlink(link, start, buffer.count)

@@ -23,7 +23,7 @@ public struct AgentPreference: Equatable, Sendable {
     public var fieldValue: String { String(seed, radix: 16) + (last.map { ".\($0)" } ?? "") }
 
     /// The last agent while it, or a successor for its service, is available. Otherwise rendezvous hashing decides: a
-    /// pool opens many connections before the first response has named an agent, and all nodes must choose the same one.
+    /// pool opens many connections before the first response has named an agent, and all nodes must agree.
     public func choice(among marks: some Sequence<EndpointMark>) -> AgentMark? {
         let agents = marks.compactMap { mark -> AgentMark? in if case .agent(let agent) = mark { agent } else { nil } }
         if let last, agents.contains(where: last.hasService) { return last }
