@@ -3,6 +3,7 @@
 # belongs to somebody else, so a login for one must be worth nothing at another.
 
 import base64
+import itertools
 import json
 import re
 import time
@@ -387,6 +388,14 @@ def test_a_provider_whose_client_has_no_scope_for_groups_is_asked_without_it(sit
     site.provider.scopes = {"openid", "email"}
     assert site.browser().open(f"https://web.{DOMAIN}/").body == b"hello"
     eventually(lambda: "the provider refuses the scope groups" in site.node.log)
+
+
+def test_a_client_without_the_scope_profile_keeps_its_groups_while_the_browser_changes_nodes(pair):
+    pair.provider.scopes, pair.provider.reason = {"openid", "email", "groups"}, "invalid_scope"
+    pair.provider.person |= {"groups": ["dba"]}
+    nodes = itertools.cycle([pair.first.proxy, pair.last.proxy])
+    assert Browser(DOMAIN, lambda: next(nodes)).open(f"https://vault.{DOMAIN}/").body == b"hello"
+    assert pair.provider.asked["scope"] == "openid email groups"
 
 
 def test_groups_have_another_name_at_some_providers_and_none_if_there_are_too_many(site):

@@ -22,7 +22,8 @@ CLIENT, SECRET = "piko", "a secret/of the client: with 32 bytes or more"
 class Provider:
     """`person`: the claims of the next person who logs in. `userinfo`: claims that only the userinfo endpoint has.
     `logins`: how many people were sent here. `error`: answers with this error instead, and
-    `reason` says why. `scopes`: those that the client has; others are errors. `has_form`: people press a button first.
+    `reason` says why. `scopes`: those that the client has; others are errors, in Cognito's form if `reason` is
+    invalid_scope. `has_form`: people press a button first.
     `asked`: the query with which the last one came. `signs_with_secret`: as a provider without a key.
     With a TLS `context`, it serves HTTPS."""
 
@@ -61,7 +62,8 @@ class Provider:
             endpoints = {"authorization_endpoint": "auth", "token_endpoint": "token", "jwks_uri": "keys"}
             endpoints["userinfo_endpoint"] = "userinfo"
             urls = {name: f"{self.url}/{end}" for name, end in endpoints.items()}
-            return self.answer(request, {"issuer": self.url, "scopes_supported": ["openid", "groups"], **urls})
+            scopes = ["openid", "profile", "groups"]
+            return self.answer(request, {"issuer": self.url, "scopes_supported": scopes, **urls})
         if path == "/keys":
             return self.answer(request, json.loads(self.keys))
         if path == "/userinfo":
@@ -78,7 +80,7 @@ class Provider:
     def send_back(self, request, query):
         error, back = self.error, {"state": query["state"]}
         if self.scopes is not None and not set(query["scope"].split()) <= set(self.scopes):
-            error = "invalid_scope"
+            error = "invalid_request" if self.reason == "invalid_scope" else "invalid_scope"
         if error:
             back |= {"error": error, "error_description": self.reason}
         else:

@@ -52,14 +52,10 @@ final class LoginProvider: Sendable {
         /// In milliseconds since 1970.
         var readAt: UInt64 = 0
         var keys: SignatureKeys?
-        /// Our client has no scope for groups there.
-        var refusesGroups = false
     }
 
     /// Milliseconds for which metadata is used.
     private static let usualAge: UInt64 = 3_600_000
-    /// The scope with which some providers name groups.
-    private static let groups = "groups"
 
     let configuration: LoginConfiguration
     let log: Log
@@ -87,12 +83,8 @@ final class LoginProvider: Sendable {
         known.withLock {
             $0.metadata = metadata
             $0.readAt = Logins.now
-            $0.refusesGroups = false
         }
     }
-
-    /// Whether people are asked to let piko read their groups.
-    var hasGroups: Bool { known.withLock { !$0.refusesGroups && $0.metadata?.scopes?.contains(Self.groups) ?? false } }
 
     /// Whether the provider is known to ask who it is if it has to.
     var canAsk: Bool {
@@ -100,11 +92,23 @@ final class LoginProvider: Sendable {
             || known.withLock { $0.metadata?.prompts?.contains(configuration.prompt) ?? false }
     }
 
-    /// Stops asking for groups, until the metadata is read again.
-    func refusesGroups() {
-        known.withLock { $0.refusesGroups = true }
-        log.warn("the provider refuses the scope groups") {
-            $0.add("hint", "add this scope to the client at the provider, or rules that name groups let nobody in")
+    /// Logs the scopes without which a login has succeeded.
+    func logRefused(_ scopes: [LoginScopes.Scope]) {
+        for scope in scopes {
+            switch scope {
+            case .email:
+                log.peer(.warn, "the provider refuses the scope email") {
+                    $0.add("hint", "add this scope to the client at the provider, or rules with emails match no user")
+                }
+            case .groups:
+                log.peer(.warn, "the provider refuses the scope groups") {
+                    $0.add("hint", "add this scope to the client at the provider, or rules with groups match no user")
+                }
+            case .profile:
+                log.peer(.info, "the provider refuses the scope profile") {
+                    $0.add("hint", "add this scope to the client at the provider to save a redirect")
+                }
+            }
         }
     }
 
@@ -120,11 +124,9 @@ final class LoginProvider: Sendable {
     /// Where a browser goes so that the person can log in (OpenID Connect Core 3.1.2.1, RFC 7636 4.3).
     func authorizationURL(
         _ metadata: ProviderMetadata, _ attempt: LoginAttempt, state: String, nonce: String, verifier: String,
-        callback: String, groups: Bool
+        callback: String
     ) -> String {
-        var scope = "openid email"
-        if metadata.scopes?.contains("profile") ?? false { scope += " profile" }
-        if groups, hasGroups { scope += " \(Self.groups)" }
+        let scope = attempt.scopes?.parameter ?? "openid"
         var query: QueryFields = [
             "response_type": "code", "client_id": configuration.clientID, "redirect_uri": callback, "scope": scope,
             "state": state, "nonce": nonce, "code_challenge_method": "S256",

@@ -54,7 +54,6 @@ final class LoginPolicy: Policy {
         visit.login = cookie.flatMap { logins.identity($0, at: visit.place) }
         visit.hasLoggedOut =
             head.cookie(OwnCookies.logout) != nil || cookie.map { logins.hasEnded($0, at: visit.place) } ?? false
-        visit.asksForGroups = rules.nameGroups && logins.provider.hasGroups
         if visit.path == .callback, let state = visit.query["state"] {
             visit.attempt = logins.seal.open(state.utf8, for: .attempt, at: "").flatMap { LoginAttempt(text: $0) }
         }
@@ -86,9 +85,7 @@ final class LoginPolicy: Policy {
             let attempt = LoginAttempt(
                 id: LoginSeal.randomText(), browser: visit.browser, start: visit.now, goal: goal, asksWho: asksWho)
             return ask(attempt, line, request)
-        case .askWithoutGroups(let attempt):
-            answers.logins.provider.refusesGroups()
-            return ask(attempt, line, request)
+        case .askAgain(let attempt): return ask(attempt, line, request)
         case .identify(let attempt, let code): return identify(attempt, code, visit, request)
         case .refused(let goal, let error, let reason):
             log.peer(.info, "login refused by the provider") {
@@ -115,12 +112,14 @@ final class LoginPolicy: Policy {
         case nil: return wait { $0.readMetadata($1) }
         case .failure(let failure): return .answer(failed(failure, attempt.goal))
         case .success(let metadata):
+            var attempt = attempt
+            attempt.scopes =
+                attempt.scopes ?? LoginScopes(supported: metadata.scopes ?? [], needsGroups: rules.nameGroups)
             let seal = answers.logins.seal
             let url = provider.authorizationURL(
                 metadata, attempt, state: seal.close(attempt.text, for: .attempt, at: ""),
                 nonce: seal.derived(from: attempt.id, for: "nonce"),
-                verifier: seal.derived(from: attempt.id, for: "verifier"), callback: answers.names.url(of: .callback),
-                groups: rules.nameGroups)
+                verifier: seal.derived(from: attempt.id, for: "verifier"), callback: answers.names.url(of: .callback))
             return .answer(LoginAnswers.redirect(to: url, line))
         }
     }
@@ -149,6 +148,7 @@ final class LoginPolicy: Policy {
         -> ErrorResponse
     {
         let logins = answers.logins
+        logins.provider.logRefused(attempt.scopes?.refused ?? [])
         switch attempt.isAnswered(by: claims) ?? (logins.provider.canAsk ? true : nil) {
         case true?: break
         case false?:

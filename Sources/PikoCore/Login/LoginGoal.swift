@@ -69,6 +69,8 @@ public struct LoginAttempt: Equatable, Sendable {
     public let goal: LoginGoal
     /// The provider had to ask who it is, because the person has logged out before.
     public let asksWho: Bool
+    /// nil until the browser is sent to the provider, and if an older node has sent it.
+    public var scopes: LoginScopes?
 
     public init(id: String, browser: String, start: UInt64, goal: LoginGoal, asksWho: Bool = false) {
         self.id = id
@@ -81,6 +83,7 @@ public struct LoginAttempt: Equatable, Sendable {
     public var text: String {
         var query = goal.query
         if asksWho { query.append("who", "1") }
+        if let scopes { query.append("scopes", scopes.text) }
         return "\(id)\n\(browser)\n\(start)\n\(query.text)"
     }
 
@@ -91,6 +94,7 @@ public struct LoginAttempt: Equatable, Sendable {
         self.init(
             id: String(lines[0]), browser: String(lines[1]), start: start, goal: LoginGoal(query),
             asksWho: query["who"] != nil)
+        scopes = query["scopes"].flatMap { LoginScopes(text: $0) }
     }
 }
 

@@ -33,8 +33,6 @@ public struct LoginVisit {
     /// What the browser has brought from the provider, and from the name where people log in.
     public var attempt: LoginAttempt?
     public var code: LoginCode?
-    /// The provider is asked for groups.
-    public var asksForGroups = false
     /// In milliseconds since 1970.
     public var now: UInt64 = 0
 
@@ -100,9 +98,10 @@ public struct LoginVisit {
             return begin(attempt.goal.again(), names) ?? Self.withoutCookies(attempt.goal)
         }
         if let error = query["error"] {
-            // Keycloak and others refuse scopes that they know, but that this client does not have.
-            if error == "invalid_scope", asksForGroups { return .askWithoutGroups(attempt) }
-            return .refused(attempt.goal, error: error, reason: query["error_description"] ?? "")
+            let reason = query["error_description"] ?? ""
+            var next = attempt
+            next.scopes = attempt.scopes?.retry(after: error, reason)
+            return next.scopes == nil ? .refused(attempt.goal, error: error, reason: reason) : .askAgain(next)
         }
         return .identify(attempt, code: query["code"] ?? "")
     }
@@ -165,8 +164,8 @@ public enum LoginAnswer: Equatable, Sendable {
     case ask(LoginGoal, asksWho: Bool)
     /// Asks the provider who has logged in.
     case identify(LoginAttempt, code: String)
-    /// Asks the provider again, because the client has no scope for groups there.
-    case askWithoutGroups(LoginAttempt)
+    /// Asks the provider again with other scopes, because the client lacks one there.
+    case askAgain(LoginAttempt)
     /// The provider has refused the login.
     case refused(LoginGoal, error: String, reason: String)
     /// Ends all logins of the person.

@@ -89,8 +89,10 @@ struct LoginVisitTests {
         let refused = visit("/_piko/login/callback?state=s&error=invalid_scope&error_description=groups")
         let error = LoginAnswer.refused(goal, error: "invalid_scope", reason: "groups")
         #expect(try answer(refused) { $0.attempt = attempt() } == error)
-        #expect(
-            try answer(refused) { ($0.attempt, $0.asksForGroups) = (attempt(), true) } == .askWithoutGroups(attempt()))
+        var (first, second) = (attempt(), attempt())
+        first.scopes = LoginScopes(supported: ["groups"], needsGroups: true)
+        second.scopes = first.scopes?.retry(after: "invalid_scope", "")
+        #expect(try answer(refused) { $0.attempt = LoginAttempt(text: first.text) } == .askAgain(second))
     }
 
     @Test("an endpoint takes a login from the browser that it knows")
