@@ -49,6 +49,21 @@ def configure(path, *hosts):
     path.write_text("\n".join(lines) + "\n")
 
 
+def test_names_that_no_certificate_covers_are_logged_at_startup_and_after_a_reload(piko, authority, tmp_path):
+    shop, path = authority.identity(names="DNS:*.shop.example"), tmp_path / "server.yaml"
+    covered = [("*.shop.example", "a", shop), ("eu.shop.example", "b", None), (f"www.{DOMAIN}", "c", None)]
+    configure(path, *covered, ("blog.example", "d", None))
+    node = secure(piko, authority, ["proxy"], "--config.path", path, identity=authority.identity(names=WILDCARD))
+
+    def logged():
+        return [line["hosts"] for line in node.lines() if line["msg"] == "no certificate covers the name"]
+
+    assert eventually(logged) == ["blog.example"]
+    configure(path, *covered, ("wiki.example", "e", shop))
+    node.signal(signal.SIGHUP)
+    eventually(lambda: logged() == ["blog.example", "wiki.example"])
+
+
 def test_a_name_has_its_own_certificate_and_never_means_another_endpoint(piko, authority, tmp_path, service):
     own, path = authority.identity(names="DNS:shop.example.com"), tmp_path / "server.yaml"
     configure(path, ("shop.example.com", "my-shop", own))

@@ -22,6 +22,7 @@ public enum NamedFiles {
         let files = ServerFiles(
             store: store, tls: try ServerTLS(configuration, store, log: log), errorPage: try errorPage(configuration))
         try checkTokens(configuration)
+        files.tls.warnOfUncoveredHosts(configuration, log: log)
         return files
     }
 

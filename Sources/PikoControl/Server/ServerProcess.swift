@@ -109,7 +109,10 @@ public final class ServerProcess {
                 "cluster.gossip.keys: expected other keys; to begin or end encrypting takes a restart of all nodes")
         }
         let errorPage = try NamedFiles.errorPage(configuration)
-        if plan.changes("hosts") { try store.lend(configuration.hosts, on: node.tls.certificates) }
+        if plan.changes("hosts") {
+            try store.lend(configuration.hosts, on: node.tls.certificates)
+            node.tls.warnOfUncoveredHosts(configuration, log: log)
+        }
         let keys = ["proxy.auth", "upstream.auth", "upstream.tenants", "admin.auth", "admin.allow"]
         // The plan does not cover `agents.secret`.
         if keys.contains(where: plan.changes) || configuration.upstream.auth != node.configuration.upstream.auth {

@@ -109,6 +109,21 @@ struct ServerTLS: Sendable {
         certificates.context(for: host) != nil || proxy?.covers(host) == true
     }
 
+    /// Logs the names in `hosts` whose clients get a certificate for other names.
+    func warnOfUncoveredHosts(_ configuration: ServerConfiguration, log: Log) {
+        guard let proxy else { return }
+        let uncovered = configuration.hosts.filter { host in
+            if configuration.ordersCertificates, host.tls.cert.isEmpty { return false }
+            return !(certificates.context(for: host.host)?.covers(host.host) ?? proxy.covers(host.host))
+        }
+        guard !uncovered.isEmpty else { return }
+        log.named("tls").warn("no certificate covers the name") {
+            $0.add("key", "hosts")
+            $0.add("hosts", ServerConfiguration.first(of: uncovered.map(\.host)))
+            $0.add("hint", "set tls.cert and tls.key to a certificate for the name, unless it uses TLS passthrough")
+        }
+    }
+
     fileprivate var counters: [Counter] { [failures, unfitNodes, refusals].compactMap { $0 } }
     fileprivate var ports: [TLSPort] { [proxy, upstream, admin].compactMap { $0 } }
 }

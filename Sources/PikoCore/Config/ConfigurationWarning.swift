@@ -69,7 +69,7 @@ extension ServerConfiguration {
             let objection = objectionToStrangers(at: port.endpointID, by: rules)
             return objection.map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
         }
-        return warnings + warningsOfAgents + warningsOfAccess + closed + warningsOfHosts
+        return warnings + warningsOfAgents + warningsOfAccess + closed + warningsOfDomains + warningsOfHosts
     }
 
     /// Whether agents need no token, although the server is meant for the public or protects its endpoints. Behind an
@@ -94,8 +94,22 @@ extension ServerConfiguration {
     }
 
     /// The first eight names and the number of the others, so that the log line stays short.
-    private static func first(of names: [String]) -> String {
+    public static func first(of names: [String]) -> String {
         names.prefix(8).joined(separator: ", ") + (names.count > 8 ? " and \(names.count - 8) more" : "")
+    }
+
+    /// Domains for which no certificate is ordered.
+    private var warningsOfDomains: [ConfigurationWarning] {
+        guard ordersCertificates else { return [] }
+        // Names such as localhost are in proxy.domains for tests on the machine itself.
+        let others = proxy.domains.filter { $0 != domain && $0.utf8.contains(UInt8(ascii: ".")) }
+        return ([("domain", domain)] + others.map { ("proxy.domains", $0) }).compactMap { key, name in
+            guard CertificateNames(domains: [name], hasWildcards: false).standing.isEmpty else { return nil }
+            return ConfigurationWarning(
+                .hostWithoutTLS,
+                "\(key): \(name) gets no certificate: a CA needs a DNS name of letters, digits and -; use such a "
+                    + "name, or set proxy.tls")
+        }
     }
 
     /// Names in `hosts` that never get a certificate, or never a request.
