@@ -180,14 +180,31 @@ def test_an_agent_learns_also_later_that_its_name_gets_no_certificate(site, serv
     eventually(lambda: site.serial(f"web.{DOMAIN}"), 20, "a certificate at once after a reload")
 
 
-def test_an_authority_that_wants_an_external_account_gets_it(piko, tmp_path, authority):
+def test_an_authority_that_wants_an_external_account_and_a_contact_gets_them(piko, tmp_path, authority):
     key = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W"
     site = Site(piko, tmp_path, authority, external={"kid-1": key})
     try:
-        site.start("--acme.eab.id", "kid-1", "--acme.eab.key", key)
+        site.start("--acme.eab.id", "kid-1", "--acme.eab.key", key, "--acme.email", "ops+piko@example.com")
         assert eventually(lambda: site.serial(DOMAIN), 40, "a certificate")
+        assert site.front.accounts[-1]["contact"] == ["mailto:ops+piko@example.com"]
     finally:
         site.authority.close()
+
+
+@pytest.mark.parametrize("email", ["ops", "mailto:ops@example.com", "a@example.com,b@example.com"])
+def test_a_contact_is_one_address(piko, email):
+    ended = piko.run("server", "--config.check", "--acme.email", email)
+    assert ended.child.returncode != 0 and "acme.email: expected one address" in ended.log
+
+
+def test_a_domain_that_no_authority_certifies_has_a_warning(piko, tmp_path):
+    def log(*flags):
+        ended = piko.run("server", "--config.check", "--state-dir", tmp_path, "--domain", *flags)
+        assert ended.child.returncode == 0
+        return ended.log
+
+    assert "domain: my_piko.example.com gets no certificate" in log("my_piko.example.com")
+    assert "gets no certificate" not in log(DOMAIN) + log("my_piko.example.com", "--acme.disable")
 
 
 @pytest.mark.slow

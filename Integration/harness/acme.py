@@ -2,6 +2,7 @@
 # A certificate authority for tests: Pebble with a DNS server of its own, and a front between it and piko. The front
 # adds what this Pebble lacks, which is advice when to renew, and can be as busy or as strict as a real authority.
 
+import base64
 import contextlib
 import http.client
 import http.server
@@ -98,6 +99,7 @@ class Front:
         self.pebble = pebble
         self.context = context
         self.seen, self.askers = [], []
+        self.accounts = []  # the payloads of requests for a new account
         self.faults = []  # (path, status, fields): each is the answer to one request
         self.gates = {}  # path: an event for which requests wait
         self.window = None  # the seconds from now between which certificates should be renewed
@@ -133,6 +135,8 @@ class Front:
         if gate := self.gates.get(path):
             gate.wait(60)
         body = request.rfile.read(int(request.headers.get("Content-Length", 0)))
+        if path == "sign-me-up":
+            self.accounts.append(json.loads(base64.urlsafe_b64decode(json.loads(body)["payload"] + "==")))
         fault = next((fault for fault in self.faults if fault[0] == path), None)
         if fault:
             self.faults.remove(fault)

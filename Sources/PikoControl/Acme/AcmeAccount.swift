@@ -46,20 +46,21 @@ struct AcmeAccount: Sendable {
     // MARK: Requests and proofs
 
     /// Returns the body of a request.
-    /// - Parameter external: the account to which a new one is bound.
-    func sign(_ request: AcmeRequest, boundTo external: ExternalAccount = ExternalAccount()) -> String {
+    /// - Parameter registration: for a new account.
+    func sign(_ request: AcmeRequest, _ registration: AcmeRegistration = AcmeRegistration()) -> String {
         var payload = request.payload ?? ""
         let signer: (String, JSONValue)
         switch request.signer {
         case .key:
             signer = ("jwk", publicKey)
-            if !external.id.isEmpty {
-                payload =
-                    JSONValue.object([
-                        ("termsOfServiceAgreed", .flag(true)),
-                        ("externalAccountBinding", binding(to: external, at: request.url)),
-                    ]).text
+            var fields: [(String, JSONValue)] = [("termsOfServiceAgreed", .flag(true))]
+            if !registration.email.isEmpty {
+                fields.append(("contact", .list([.text("mailto:\(registration.email)")])))
             }
+            if !registration.eab.id.isEmpty {
+                fields.append(("externalAccountBinding", binding(to: registration.eab, at: request.url)))
+            }
+            payload = JSONValue.object(fields).text
         case .account(let url): signer = ("kid", .text(url))
         }
         let head = [("alg", .text("ES256")), signer, ("nonce", .text(request.nonce)), ("url", .text(request.url))]

@@ -15,7 +15,7 @@ final class AcmeDialogue {
 
     private var order: AcmeOrder
     private let account: AcmeAccount
-    private let external: ExternalAccount
+    private let registration: AcmeRegistration
     /// nil if no DNS records are needed.
     private let program: DNSProgram?
     private let loop: EventLoop
@@ -27,16 +27,16 @@ final class AcmeDialogue {
     var onTime: (UInt64) -> Void = { _ in }
 
     /// - Parameters:
-    ///   - external: the account to which a new account is bound.
+    ///   - registration: for a new account.
     ///   - completion: gets the certificate with those of its authorities, unless the order is cancelled.
     init(
-        _ order: AcmeOrder, _ account: AcmeAccount, boundTo external: ExternalAccount, _ program: DNSProgram?,
+        _ order: AcmeOrder, _ account: AcmeAccount, _ registration: AcmeRegistration, _ program: DNSProgram?,
         on loop: EventLoop,
         completion: @escaping Completion
     ) {
         self.order = order
         self.account = account
-        self.external = external
+        self.registration = registration
         self.program = program
         self.loop = loop
         pending = PendingAnswer(on: loop, completion)
@@ -76,7 +76,7 @@ final class AcmeDialogue {
     }
 
     private func send(_ request: AcmeRequest) {
-        let body = request.payload == nil ? nil : account.sign(request, boundTo: external)
+        let body = request.payload == nil ? nil : account.sign(request, registration)
         exchange = Self.fetch(request.url, body, on: loop) { [weak self] answer in
             guard let self else { return }
             exchange = nil

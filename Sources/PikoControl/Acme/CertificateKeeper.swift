@@ -13,8 +13,7 @@ struct CertificateSettings: Sendable {
     var formerMember = ""
     /// nil: names are proven by HTTP.
     var program: DNSProgram?
-    /// The account to which a new one at the authority is bound.
-    var external = ExternalAccount()
+    var registration = AcmeRegistration()
     /// Whether an agent serves the host name. Any thread.
     var isServed: @Sendable (_ host: String) -> Bool
     /// Whether the cluster has no other node. Any thread.
@@ -94,9 +93,9 @@ final class CertificateKeeper {
     }
 
     /// Applies new settings. Tries at once what has failed.
-    func configure(_ settings: CertificateCare.Settings, _ external: ExternalAccount) {
+    func configure(_ settings: CertificateCare.Settings, _ registration: AcmeRegistration) {
         care.settings = settings
-        self.settings.external = external
+        self.settings.registration = registration
         care.repaired()
         look()
     }
@@ -236,7 +235,7 @@ final class CertificateKeeper {
             replaced: record.certificate.flatMap { $0.value.id.isEmpty ? nil : $0.value.id }, account: account.url,
             // Providers need different times. After a failure there is more.
             spreading: program == nil ? 0 : 15 << (2 * min(record.notes.failures, 2)), due: due)
-        let dialogue = AcmeDialogue(order, account, boundTo: settings.external, program, on: loop) {
+        let dialogue = AcmeDialogue(order, account, settings.registration, program, on: loop) {
             [unowned self] result in
             keep(orders[name]?.accountURL ?? "", of: account)
             let certificate = result.flatMap { text in

@@ -51,7 +51,7 @@ final class Certificates: Sendable {
             !table.isKept
             ? "state_dir" : cluster.gossip.keys.isEmpty && !cluster.join.isEmpty ? "cluster.gossip.keys" : nil
         settings = CertificateSettings(
-            program: acme.dnsHook.isEmpty ? nil : DNSProgram(path: acme.dnsHook), external: acme.eab,
+            program: acme.dnsHook.isEmpty ? nil : DNSProgram(path: acme.dnsHook), registration: acme.registration,
             isServed: isServed, isAlone: isAlone)
         care = Mutex(.init(configuration, mayOrder: missing == nil))
         self.table = table
@@ -111,7 +111,7 @@ final class Certificates: Sendable {
     func configure(_ configuration: ServerConfiguration) {
         let care = CertificateCare.Settings(configuration, mayOrder: missing == nil)
         self.care.withLock { $0 = care }
-        post { $0.configure(care, configuration.acme.eab) }
+        post { $0.configure(care, configuration.acme.registration) }
     }
 
     /// Returns false if nothing runs.

@@ -222,6 +222,7 @@ public struct AcmeOrder: Sendable {
         if answer.object.type == nil {
             failure.reason = answer.status == 0 ? answer.text : "the authority answers with status \(answer.status)"
         }
+        if problem == "invalidContact" { failure.reason += "; check acme.email" }
         failure.wait = wish ?? 0
         failure.isOutage = answer.status == 0 || answer.status >= 500
         return .failed(failure)

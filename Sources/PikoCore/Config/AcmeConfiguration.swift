@@ -10,6 +10,15 @@ public struct ExternalAccount: Equatable, Sendable {
     public init() {}
 }
 
+/// What a request for a new account contains (RFC 8555 7.3).
+public struct AcmeRegistration: Equatable, Sendable {
+    /// Empty: no contact.
+    public var email = ""
+    public var eab = ExternalAccount()
+
+    public init() {}
+}
+
 public struct AcmeConfiguration: Equatable, Sendable {
     public static let letsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
@@ -21,7 +30,7 @@ public struct AcmeConfiguration: Equatable, Sendable {
     /// How many names can get their first certificate in a week; 0: any number. Let's Encrypt permits 50 for a domain,
     /// and others may need some of them.
     public var namesPerWeek = 40
-    public var eab = ExternalAccount()
+    public var registration = AcmeRegistration()
 
     public init() {}
 
@@ -40,14 +49,27 @@ public struct AcmeConfiguration: Equatable, Sendable {
                 "Maximum number of endpoints that get their first certificate in a week. 0 disables the limit."
             ).live(),
             ConfigurationKey(
-                "eab.id", \.eab.id, .text.neverEmpty("the key id that the authority has given you"),
+                "email", \.registration.email, .text.neverEmpty(expectedEmail),
+                "Contact address of a new account, which some authorities require."
+            ).live(),
+            ConfigurationKey(
+                "eab.id", \.registration.eab.id, .text.neverEmpty("the key id that the authority has given you"),
                 "Key id for an external account, which some authorities want."
             ).live(),
             ConfigurationKey(
-                "eab.key", \.eab.key, .secret("the HMAC key that the authority has given you"),
+                "eab.key", \.registration.eab.key, .secret("the HMAC key that the authority has given you"),
                 "HMAC key for an external account."
             ).live(),
         ]
+    }
+
+    private static let expectedEmail = "one address such as ops@example.com"
+
+    /// Whether the text is one address that needs no escapes in a mailto URL.
+    private static func isEmail(_ text: String) -> Bool {
+        let parts = text.split(separator: "@", omittingEmptySubsequences: false)
+        return parts.count == 2 && !parts[0].isEmpty && CertificateNames.isHostName(parts[1].lowercased())
+            && parts[0].utf8.allSatisfy { isBase64URL($0) || ".+'".utf8.contains($0) }
     }
 
     private static func isBase64URL(_ byte: UInt8) -> Bool {
@@ -61,6 +83,8 @@ public struct AcmeConfiguration: Equatable, Sendable {
         if !dnsHook.isEmpty, !dnsHook.hasPrefix("/") {
             throw .expected("an absolute path", at: "acme.dns_hook", got: dnsHook)
         }
+        let (email, eab) = (registration.email, registration.eab)
+        if !email.isEmpty, !Self.isEmail(email) { throw .expected(Self.expectedEmail, at: "acme.email", got: email) }
         if eab.id.isEmpty != eab.key.isEmpty {
             let (missing, set) = eab.id.isEmpty ? ("id", "key") : ("key", "id")
             throw ConfigurationError("acme.eab.\(missing): expected a value, since acme.eab.\(set) is set")

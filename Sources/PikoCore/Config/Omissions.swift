@@ -10,7 +10,7 @@ struct Omissions {
     /// What a process presents to its server, and extras that protect nothing.
     private static let optional: Set = [
         "connect.token", "connect.token_file", "connect.tls.cert", "connect.tls.key", "proxy.error_page",
-        "acme.dns_hook", "acme.eab.id", "acme.eab.key",
+        "acme.dns_hook", "acme.email", "acme.eab.id", "acme.eab.key",
     ]
 
     /// Whether the node is empty, and counts as if its key were missing.

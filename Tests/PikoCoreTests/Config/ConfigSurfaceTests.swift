@@ -51,7 +51,7 @@ struct ConfigSurfaceTests {
                 "log.level", "log.format", "log.subsystems", "engine.loops", "grace_period", "metrics.endpoints",
                 "notify.url", "stream.max_window_size",
                 "state_dir", "acme.directory", "acme.dns_hook", "acme.disable",
-                "acme.names_per_week", "acme.eab.id", "acme.eab.key",
+                "acme.names_per_week", "acme.email", "acme.eab.id", "acme.eab.key",
                 "login.issuer", "login.client_id", "login.client_secret", "login.trust_email", "access", "serve", "ports",
                 "domain", "hosts",
             ]

@@ -46,7 +46,7 @@ struct ReloadPlanTests {
         "proxy.tcp_must_be_declared", "proxy.error_page", "proxy.trusted_proxies", "proxy.proxy_protocol",
         "upstream.allowed_origins", "upstream.allow_devices_without_id",
         "admin.hosts", "admin.allow", "cluster.gossip.accept_unsealed", "access", "serve", "hosts", "ports", "acme.names_per_week",
-        "acme.eab.", "notify.url",
+        "acme.email", "acme.eab.", "notify.url",
     ]
 
     @Test("reload: exactly the documented server keys are live")
