@@ -35,7 +35,8 @@ def test_clients_behind_a_tcp_balancer_keep_their_address(piko: Piko, service: S
     assert status(NAMED) == 200
     assert service.request().head.get("X-Forwarded-For") == b"192.0.2.7"
     assert status(b"PROXY TCP4 198.51.100.7 192.0.2.1 40000 443\r\n") == 403
-    for unknown in (b"PROXY UNKNOWN\r\n", SIGNATURE + b"\x20\x00\x00\x00"):
+    unix, udp = b"\x21\x31\x00\xd8" + bytes(216), b"\x21\x12\x00\x0c" + bytes([192, 0, 2, 7]) * 3
+    for unknown in (b"PROXY UNKNOWN\r\n", SIGNATURE + b"\x20\x00\x00\x00", SIGNATURE + unix, SIGNATURE + udp):
         assert status(unknown) == 403, "the client is unknown"
     assert status(b"", source="127.0.0.3") == 403, "others get in without a header, and have their own address"
     assert status(NAMED, source="127.0.0.3") == 400

@@ -39,13 +39,22 @@ import Testing
         }
     }
 
+    @Test("PROXY protocol: a family other than TCP over IP has an unknown client")
+    func otherFamilies() {
+        let start = ProxyProtocol.v2.header(from: nil, to: nil).prefix(12)
+        for (family, length): (UInt8, UInt8) in [(0x12, 12), (0x22, 36), (0x31, 216), (0x32, 216), (0x01, 0)] {
+            let header = Array(start) + [0x21, family, 0, length] + [UInt8](repeating: 1, count: Int(length))
+            #expect(read(header) == .header(count: header.count, client: nil))
+        }
+    }
+
     @Test("PROXY protocol: a load balancer may connect for itself, or not know its client")
     func nameless() {
         let start = ProxyProtocol.v2.header(from: nil, to: nil).prefix(12)
         #expect(read(start + [0x20, 0, 0, 0]) == .header(count: 16, client: nil))
         #expect(read(start + [0x21, 0, 0, 0]) == .header(count: 16, client: nil))
         #expect(read(Array("PROXY UNKNOWN\r\n".utf8)) == .header(count: 15, client: nil))
-        for end: [UInt8] in [[0x21, 0x11, 0, 11], [0x21, 0x12, 0, 12], [0x11, 0x11, 0, 12]] {
+        for end: [UInt8] in [[0x21, 0x11, 0, 11], [0x21, 0x13, 0, 12], [0x21, 0x41, 0, 12], [0x11, 0x11, 0, 12]] {
             #expect(read(start + end + [UInt8](repeating: 1, count: 12)) == .malformed)
         }
         for line in [

@@ -44,7 +44,9 @@ extension ProxyProtocol {
         guard bytes.count >= fixed else { return .incomplete }
         let length = Int(bytes[14]) << 8 | Int(bytes[15])
         let (isLocal, isOfClient) = (bytes[12] == 0x20, bytes[12] == 0x21)
-        let size = [0x11: 4, 0x21: 16, 0: 0][bytes[13]]
+        // Valid families and transports other than TCP over IP, such as unix or UDP, count as unknown.
+        let isDefined = bytes[13] >> 4 <= 3 && bytes[13] & 0xF <= 2
+        let size: Int? = isDefined ? [0x11: 4, 0x21: 16][bytes[13], default: 0] : nil
         let isNamed = size.map { $0 == 0 || 2 * $0 + 4 <= length } ?? false
         guard isLocal || isOfClient && isNamed, fixed + length <= longest else { return .malformed }
         guard bytes.count >= fixed + length else { return .incomplete }
