@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from harness.piko import Forward, listening
+from harness.piko import ROOT, Forward, listening
 from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.tokens import SECRET, endpoints
@@ -355,3 +355,11 @@ def test_metrics_count_what_happened(piko, service):
     assert value("piko_upstreams_connected_upstreams") == 1 and value("piko_upstreams_registered_endpoints") == 1
     assert value("piko_upstreams_upstream_requests_total") == 7
     assert value("piko_proxy_requests_in_flight") == 0
+
+
+def test_each_subsystem_that_logs_can_be_named(piko):
+    sources = "".join(path.read_text() for path in (ROOT / "Sources").rglob("*.swift"))
+    names = sorted(set(re.findall(r'(?:\.named\(|subsystem: )"([a-z.]+)"', sources)))
+    assert "kubernetes" in names
+    node = piko.server("--log.subsystems", ",".join([*names, "misspelled"]))
+    assert node.wait_line(lambda line: line["msg"] == "no such subsystem")["got"] == "misspelled"

@@ -7,7 +7,7 @@ enum LogSubsystem {
     /// The subsystems that write log lines.
     static let ours = [
         "main", "agent", "agent.tcp", "agent.tcp.access", "audit", "auth", "bench", "cluster", "forward", "gossip",
-        "log", "problems", "proxy", "proxy.access", "tls", "upstream",
+        "kubernetes", "log", "problems", "proxy", "proxy.access", "tls", "upstream",
     ]
     /// Subsystems of Piko 0.9 that existing configuration files may name. They have other names here, or their messages
     /// belong to other subsystems.
