@@ -274,6 +274,41 @@ def test_every_port_of_the_configuration_can_be_reached(helm):
         {"port": 22, "protocol": "TCP"}, {"port": 5432, "protocol": "TCP"}, {"port": 5432, "protocol": "UDP"}]} in ingress
 
 
+def test_udp_ports_can_have_a_load_balancer_of_their_own_that_is_as_private(helm):
+    values = """
+        service:
+          type: LoadBalancer
+          annotations: {a: b}
+          spec: {loadBalancerSourceRanges: [10.0.0.0/8], loadBalancerIP: 10.0.0.1}
+        udpService: {enabled: true}
+        config:
+          ports: [{addr: ":22", endpoint_id: ssh}, {addr: ":53", protocol: udp, endpoint_id: dns}]
+          access: [{endpoints: ["*"], allow: [everyone], networks: [10.0.0.0/8]}]
+    """
+    assert ("Service", "web-piko-udp") not in helm.template(values=values), "publicPorts is off"
+    items = helm.template(values=[values, "publicPorts: true"])
+    tcp, udp = items["Service", "web-piko-lb"], items["Service", "web-piko-udp"]
+    assert [port["port"] for port in tcp["spec"]["ports"]] == [8000, 8001, 22]
+    assert udp["metadata"]["annotations"] == {"a": "b"}
+    assert udp["spec"] == {
+        "type": "LoadBalancer", "selector": tcp["spec"]["selector"], "externalTrafficPolicy": "Local",
+        "loadBalancerSourceRanges": ["10.0.0.0/8"],
+        "ports": [{"name": "udp-53", "port": 53, "protocol": "UDP", "targetPort": 53}]}
+
+
+@pytest.mark.parametrize("count, sizes", [(14, [16]), (15, [16, 1]), (40, [16, 16, 10])])
+def test_custom_domains_are_spread_over_routes_of_16_host_names(helm, count, sizes):
+    names = [f"shop{number}.example.com" for number in range(count)]
+    items = helm.template(values=json.dumps({
+        "domain": "piko.example.com", "gateway": {"enabled": True, "parentRefs": [{"name": "public"}]},
+        "hosts": [{"host": name, "endpoint": "shop"} for name in names]}))
+    routes = {name: item["spec"] for (kind, name), item in items.items() if kind == "HTTPRoute"}
+    assert list(routes) == ["web-piko-proxy", "web-piko-proxy-2", "web-piko-proxy-3"][:len(sizes)]
+    assert [len(route["hostnames"]) for route in routes.values()] == sizes
+    assert [name for route in routes.values() for name in route["hostnames"]][2:] == names
+    assert all(route["rules"] == routes["web-piko-proxy"]["rules"] for route in routes.values())
+
+
 def keys_of_servers():
     """The keys of server.yaml, and whether nodes read them again."""
     page = (ROOT / "docs/reference/configuration.md").read_text().partition("\n## Server\n")[2].partition("\n## ")[0]

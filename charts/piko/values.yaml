@@ -97,6 +97,15 @@ service:
   # chart, also `ports`.
   spec: {}
 
+# Moves the UDP ports of config.ports to a service of their own, RELEASE-udp. Use it if your controller refuses a load
+# balancer with both TCP and UDP, as the default one of EKS does.
+udpService:
+  enabled: false
+  # Default: service.annotations.
+  annotations: {}
+  # More keys of its spec. It inherits type, class, source ranges, traffic policy and IP families from `service`.
+  spec: {}
+
 # The public domain, such as piko.example.com. Clients reach the endpoint my-app at https://my-app.piko.example.com.
 # With the type LoadBalancer, and without ingress and gateway, the nodes serve HTTPS on port 443 themselves. Then agents
 # connect there, too, and the nodes get their certificates from Let's Encrypt unless you set tls.proxy. The load balancer

@@ -59,28 +59,31 @@ spec:
     {{- end }}
 {{- end }}
 {{- if .Values.gateway.enabled }}
-{{- range $routes }}
+{{- range $route := $routes }}
+{{- /* An HTTPRoute can have 16 host names. */ -}}
+{{- range $index, $hosts := chunk 16 .hosts }}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
-  name: {{ include "piko.nameOf" (list $ .port) }}
+  name: {{ include "piko.nameOf" (list $ $route.port) }}{{ if $index }}-{{ add1 $index }}{{ end }}
   labels:
     {{- include "piko.labels" $ | nindent 4 }}
 spec:
   parentRefs:
     {{- toYaml $.Values.gateway.parentRefs | nindent 4 }}
   hostnames:
-    {{- toYaml .hosts | nindent 4 }}
+    {{- toYaml $hosts | nindent 4 }}
   rules:
     - matches:
-        - path: {type: PathPrefix, value: {{ .path }}}
+        - path: {type: PathPrefix, value: {{ $route.path }}}
       backendRefs:
         - name: {{ include "piko.nameOf" (list $ "lb") }}
-          port: {{ index $.Values.server (printf "%sPort" .port) }}
+          port: {{ index $.Values.server (printf "%sPort" $route.port) }}
       {{- if include "piko.routeTimeouts" $ }}
       # Some controllers end answers after 15 seconds without this.
       timeouts: {request: 0s}
       {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Three services. The first has the name and ports of Piko 0.9; Kubernetes refuses to change its clusterIP.
+# Three services, and one for UDP if udpService is enabled. The first has the name and ports of Piko 0.9; Kubernetes refuses to change its clusterIP.
 apiVersion: v1
 kind: Service
 metadata:
@@ -40,12 +40,17 @@ spec:
 {{- if hasKey (include "piko.ports" . | fromYaml) "redirect" }}
 {{- $wanted = append $wanted (dict "name" "redirect" "port" 80 "targetPort" "redirect") }}
 {{- end }}
-{{- if or .Values.publicPorts (eq ((.Values.service.spec).type | default .Values.service.type) "ClusterIP") }}
+{{- $type := (.Values.service.spec).type | default .Values.service.type }}
+{{- $udpService := .Values.udpService | default dict }}
+{{- $udpPorts := list }}
 {{- range $name, $number := include "piko.publicPorts" . | fromYaml }}
 {{- $port := dict "name" $name "port" $number "targetPort" $number }}
 {{- if hasPrefix "udp-" $name }}
 {{- $_ := set $port "protocol" "UDP" }}
 {{- end }}
+{{- if and $port.protocol $udpService.enabled }}
+{{- $udpPorts = append $udpPorts $port }}
+{{- else if or $.Values.publicPorts (eq $type "ClusterIP") }}
 {{- $wanted = append $wanted $port }}
 {{- end }}
 {{- end }}
@@ -61,10 +66,12 @@ spec:
 {{- end }}
 {{- $spec := dict "type" .Values.service.type "ports" $ports "selector" (include "piko.selectorLabels" . | fromYaml) }}
 {{- /* Rules with networks need the address of the client, which Kubernetes otherwise replaces. */ -}}
+{{- $needsClientIP := false }}
 {{- range ternary .Values.config.access list (kindIs "slice" .Values.config.access) }}
-{{- if and .networks (ne $spec.type "ClusterIP") }}
-{{- $_ := set $spec "externalTrafficPolicy" "Local" }}
+{{- if .networks }}{{ $needsClientIP = true }}{{ end }}
 {{- end }}
+{{- if and $needsClientIP (ne $spec.type "ClusterIP") }}
+{{- $_ := set $spec "externalTrafficPolicy" "Local" }}
 {{- end }}
 # For clients and agents: spreads connections over the nodes that are ready.
 apiVersion: v1
@@ -79,3 +86,25 @@ metadata:
   {{- end }}
 spec:
   {{- mustMergeOverwrite $spec (deepCopy (.Values.service.spec | default dict)) | toYaml | nindent 2 }}
+{{- /* It inherits what keeps a load balancer private, but not what only one can have, such as an IP address. */ -}}
+{{- $udp := pick $spec "type" "selector" "loadBalancerClass" "loadBalancerSourceRanges" "externalTrafficPolicy" "ipFamilies" "ipFamilyPolicy" }}
+{{- $udp = mustMergeOverwrite (set $udp "ports" $udpPorts) (deepCopy ($udpService.spec | default dict)) }}
+{{- if and $needsClientIP (ne $udp.type "ClusterIP") (not $udp.externalTrafficPolicy) }}
+{{- $_ := set $udp "externalTrafficPolicy" "Local" }}
+{{- end }}
+{{- if and $udpPorts (or .Values.publicPorts (eq $udp.type "ClusterIP")) }}
+---
+# For public UDP ports: some controllers refuse a load balancer with both TCP and UDP.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "piko.nameOf" (list . "udp") }}
+  labels:
+    {{- include "piko.labels" . | nindent 4 }}
+  {{- with $udpService.annotations | default .Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- toYaml $udp | nindent 2 }}
+{{- end }}
