@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Publishes a release when a tag such as v0.2.0 is pushed: packages and a container image for x86-64 and ARM, and the
-# Helm chart. It needs a secret of the repository, SIGNING_KEY (docs/development/contributing.md).
+# Helm charts. It needs a secret of the repository, SIGNING_KEY (docs/development/contributing.md).
 name: release
 on:
   push:
@@ -8,6 +8,9 @@ on:
 
 permissions:
   contents: read
+
+env:
+  RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
 
 jobs:
   build:
@@ -34,7 +37,7 @@ jobs:
             { echo "::error::CHANGELOG.md has no date for $version"; exit 1; }
       - name: Test and build
         run: |
-          docker run --rm --privileged --volume "$PWD:/piko" --workdir /piko swift:6.3-bookworm sh -euc '
+          docker run --rm --privileged --env RELEASE_URL --volume "$PWD:/piko" --workdir /piko swift:6.3-bookworm sh -euc '
             apt-get -qq update
             apt-get -qq install -y --no-install-recommends ca-certificates git make python3
             git config --global --add safe.directory /piko
@@ -79,19 +82,22 @@ jobs:
         with:
           name: dist
           path: dist
+      - name: Package the charts
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
+          echo "IMAGE=$image" >>"$GITHUB_ENV"
+          scripts/package/charts dist "${GITHUB_REF_NAME#v}" "$image"
       - name: Sign the files
         env:
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
-        run: |
-          helm package charts/piko charts/piko-agent --app-version "${GITHUB_REF_NAME#v}" --destination dist
-          scripts/sign dist "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+        run: scripts/sign dist "$RELEASE_URL"
       - name: Publish the container image
         env:
           TOKEN: ${{ github.token }}
         run: |
           version=${GITHUB_REF_NAME#v}
-          echo "$TOKEN" | skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
-          skopeo copy --all "oci-archive:dist/piko_${version}_image.tar" "docker://ghcr.io/${GITHUB_REPOSITORY,,}:$version"
+          echo "$TOKEN" | skopeo login "${IMAGE%%/*}" --username "$GITHUB_ACTOR" --password-stdin
+          skopeo copy --all "oci-archive:dist/piko_${version}_image.tar" "docker://$IMAGE:$version"
       - name: Publish the files
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# `.github/workflows/release.yml` packages this chart with the version of its tag.
+# A published chart has the version and the image of its release (scripts/package/charts).
 apiVersion: v2
 name: piko-agent
 description: Agents, which make services of a Kubernetes cluster reachable through piko servers elsewhere

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 # The server of piko for Kubernetes. Agents run next to their services: see docs/use-cases/kubernetes.md.
+# A published chart has the version and the image of its release (scripts/package/charts).
 apiVersion: v2
 name: piko
 description: A cluster of piko servers, which make services reachable that have no public address
