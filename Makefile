@@ -4,6 +4,9 @@
 SWIFT ?= swift
 PIKO := .build/release/piko
 STATIC := .build/static
+# The program of a release for this machine's processor, and what it is made from.
+NATIVE := $(if $(filter aarch64,$(shell uname -m)),arm64,amd64)
+DIST := $(CURDIR)/.build/$(NATIVE)
 PYTHON := PYTHONDONTWRITEBYTECODE= .venv/bin/python
 PYTEST := $(PYTHON) -m pytest -q Integration
 # The program that tests start.
@@ -32,7 +35,7 @@ LINK = --gc-sections --icf=all $(RELR) --no-export-dynamic --wrap=getaddrinfo \
 	--wrap=_swift_stdlib_getScalarName --symbol-ordering-file=$(CURDIR)/scripts/static/order.txt \
 	--no-warn-symbol-ordering \
 	-T$(CURDIR)/scripts/static/sections.ld \
-	$(CURDIR)/$(STATIC)/program.o
+	$(foreach name,program resolver openssl,$(CURDIR)/$(STATIC)/$(name).o)
 RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdlib --disable-local-rpath \
 	--pkg-config-path $(CURDIR)/$(STATIC) -Xswiftc -enforce-exclusivity=unchecked -Xswiftc -use-ld=lld \
 	-Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections \
@@ -41,7 +44,7 @@ RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdli
 section = @printf '\n==== %s\n' "$(1)"
 
 .PHONY: help run build programs processes test test-processes test-unit test-check compiled changed test-all \
-	check unit engine integration fuzz sanitizers player docs bench dist arm64 emulated clean
+	check unit engine integration fuzz sanitizers player docs bench dist dist-program arm64 emulated clean
 
 help:
 	@echo "make run        install what is missing, build, show a request through a tunnel"
@@ -59,9 +62,11 @@ run: build
 	@scripts/install-deps run
 	@scripts/demo
 
+# SwiftPM does not know the libraries, so the old program is removed to make it link again.
 build:
 	@scripts/install-deps build
 	@scripts/static/libraries $(STATIC)
+	@rm -f $(PIKO)
 	@$(RELEASE) --product piko
 
 # Integration tests mostly wait, so the unit tests are compiled beside them, with a lower priority. The tests in C start
@@ -168,11 +173,25 @@ bench: build
 	@Benchmarks/run $(ROWS)
 
 # ARCH=arm64 also works on an x86-64 machine.
-dist: $(if $(filter arm64/x86_64,$(ARCH)/$(shell uname -m)),arm64,build)
+dist: $(if $(filter arm64/x86_64,$(ARCH)/$(shell uname -m)),arm64,dist-program)
 	@scripts/install-deps dist
 	@ARCH=$(ARCH) scripts/dist
 
+# As `make build`, with the current libraries of Debian 13. link.tar has all inputs of the linker, which the LGPL of glibc
+# requires to be available.
+dist-program: STATIC := .build/$(NATIVE)/static
+dist-program: RELR := --pack-dyn-relocs=relr
+dist-program:
+	@scripts/install-deps sysroot
+	@scripts/static/sysroot $(NATIVE) $(DIST)/sysroot
+	@CC=clang scripts/static/libraries $(STATIC) $(DIST)/sysroot
+	@rm -f $(DIST)/build/release/piko
+	@$(RELEASE) --product piko --scratch-path $(DIST)/build --sdk $(DIST)/sysroot \
+		-Xswiftc -sysroot -Xswiftc $(DIST)/sysroot -Xlinker --reproduce=$(DIST)/link.tar
+	@ln -f $(DIST)/build/release/piko $(DIST)/piko
+
 arm64:
+	@scripts/install-deps sysroot
 	@scripts/arm64/build
 
 # An agent for ARM at a server of this machine, and the reverse. Few tests at a time, because emulation is slow.

@@ -2,7 +2,6 @@
 # The program on a machine that has nothing else: it contains all libraries, and finds the system's root certificates
 # wherever a distribution keeps them.
 
-import os
 import pathlib
 import platform
 import re
@@ -11,9 +10,9 @@ import subprocess
 
 import pytest
 
-from harness.dns import dns
 from harness.piko import ROOT, Piko, binary
 from peer.client import fetch
+from peer.wire import connect
 
 OLD_KERNEL = pathlib.Path(__file__).parent / "harness" / "old_kernel.c"
 BLOCKED_HEAP = OLD_KERNEL.with_name("blocked_heap.c")
@@ -24,6 +23,26 @@ ROOTS = {
     "suse": "etc/ssl/ca-bundle.pem",
     "alpine": "etc/ssl/cert.pem",
 }
+FIPS = """
+config_diagnostics = 1
+openssl_conf = modules
+[modules]
+providers = providers
+alg_section = algorithms
+ssl_conf = tls
+[providers]
+fips = active
+base = active
+[active]
+activate = 1
+[algorithms]
+default_properties = fips=yes
+[tls]
+system_default = policy
+[policy]
+Ciphersuites = TLS_AES_128_GCM_SHA256
+SettingOfTheDistribution = on
+"""
 
 
 @pytest.fixture
@@ -64,24 +83,23 @@ def test_the_program_needs_no_system_call_that_linux_4_18_lacks(piko, service, t
 def test_memory_behind_the_heap_does_not_end_the_program(tmp_path):
     """The C library's malloc would abort, as it did in one of a hundred emulated servers."""
     program = tmp_path / "blocked_heap"
-    own = [BLOCKED_HEAP, ROOT / "scripts/static/program.c", "-Wl,--wrap=getaddrinfo"]
+    own = [BLOCKED_HEAP, ROOT / "scripts/static/program.c"]
     subprocess.run(["gcc", "-static-pie", "-fPIE", *own, "-o", program], check=True)
     subprocess.run([program], check=True)
 
 
 @pytest.mark.slow
-@pytest.mark.namespaces
-def test_names_that_dns_does_not_know_are_looked_up_by_the_machine(piko, service, tmp_path):
-    """Such as those in .local. A module of the machine's C library finds them, and getent can use it."""
-    getent = tmp_path / "getent"
-    getent.write_text('#!/bin/sh\n[ "$1 $2" = "ahosts camera.local" ] && echo "127.0.0.1       STREAM camera.local"\n')
-    getent.chmod(0o755)
-    node = piko.server()
-    with dns(tmp_path) as command:
-        env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-        port = service.addr.rpartition(":")[2]
-        piko.agent("http", node, "camera", f"camera.local:{port}", env=env, prefix=command)
-        assert fetch(node.proxy, "camera").status == 200
+@pytest.mark.plain("it brings its own certificates")
+def test_only_the_tls_settings_of_an_openssl_configuration_for_fips_apply(piko, authority, service, tmp_path):
+    (tmp_path / "openssl.cnf").write_text(FIPS)
+    env = {"OPENSSL_CONF": str(tmp_path / "openssl.cnf")}
+    node = piko.server(*authority.identity().flags("upstream.tls"), env=env)
+    agent = piko.agent(
+        "http", f"https://{node.upstream}", "web", service.addr, "--connect.tls.root-cas", authority.roots, env=env)
+    piko.until(agent, lambda: node.listeners("web") == 1)
+    assert fetch(node.proxy, "web").status == 200
+    with authority.context().wrap_socket(connect(node.upstream), server_hostname="localhost") as secure:
+        assert secure.cipher()[0] == "TLS_AES_128_GCM_SHA256"
 
 
 @pytest.mark.slow

@@ -35,13 +35,14 @@ def binary(command=""):
 
 def changeable():
     """The program under test, for LD_PRELOAD. A release contains its C library, so it is linked once more without."""
-    program, shared = binary(), ROOT / ".build/piko-for-preload"
+    program = binary()
+    shared = ROOT / f".build/piko-for-preload-{program.parent.name}"
     if b"/ld-linux" in program.read_bytes()[:4096]:
         return program
     with open(ROOT / ".build/piko-for-preload.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not shared.exists() or shared.stat().st_mtime < program.stat().st_mtime:
-            subprocess.run([ROOT / "scripts/static/shared", shared], check=True)
+            subprocess.run([ROOT / "scripts/static/shared", program, shared], check=True)
     return shared
 
 

@@ -13,15 +13,18 @@ import pathlib
 import re
 import shutil
 import signal
+import ssl
 import subprocess
 import tarfile
 import threading
 
 import pytest
 
-from harness.piko import ROOT, binary
+from harness.piko import ROOT, Piko, binary
 from harness.process import Process
 from harness.usage import eventually
+from peer.client import fetch
+from peer.wire import connect
 
 pytestmark = [pytest.mark.plain("the pages use TLS"), pytest.mark.tokenless("the pages use tokens")]
 
@@ -43,13 +46,13 @@ def run(*command, env=None, fails=False, timeout=600):
 
 
 def dist(directory, **env):
-    run(ROOT / "scripts/dist", directory, env={"PIKO_BIN": str(binary()), **env})
+    run(ROOT / "scripts/dist", directory, env=env)
     return directory
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
-    """The folder that `make dist` writes."""
+    """The folder that `make dist` writes, from the program that it has built."""
     return dist(tmp_path_factory.mktemp("release"))
 
 
@@ -226,7 +229,7 @@ def commands(page, heading, source=ROOT):
 def test_two_builds_give_the_same_bytes(release, tmp_path):
     again = dist(tmp_path / "again", TZ="Asia/Tokyo")
     names = sorted(path.name for path in release.iterdir())
-    assert [name.rpartition(".")[2] for name in names] == ["SHA256SUMS", "sh", "tar", "deb", "rpm", "json", "gz"]
+    assert [name.rpartition(".")[2] for name in names] == ["SHA256SUMS", "sh", "tar", "deb", "rpm", "json", "gz", "gz"]
     assert [name for name in names if (again / name).read_bytes() != (release / name).read_bytes()] == []
 
 
@@ -236,6 +239,85 @@ def test_install_unpacks_the_program_from_a_web_server(release, web, tmp_path):
     assert run(tmp_path / "own/bin/piko", "--version") == run(binary(), "--version")
     page = gzip.decompress((tmp_path / "own/share/man/man1/piko.1.gz").read_bytes())
     assert b"piko agent http [ENDPOINT] ADDR" in page
+
+
+def unpacked(archive, directory):
+    """The files of an archive, a package or a layer."""
+    directory.mkdir()
+    if archive.suffix == ".deb":
+        run("dpkg", "-x", archive, directory)
+    elif archive.suffix == ".rpm":
+        run("bash", "-euo", "pipefail", "-c", 'rpm2archive - <"$0" | tar -xz -C "$1"', archive, directory)
+    else:
+        run("tar", "-xf", archive, "-C", directory)
+    return directory
+
+
+@long
+def test_each_artefact_has_the_notices_of_all_its_parts(release, tmp_path):
+    parts = json.loads(next(release.glob("*.spdx.json")).read_text())["packages"]
+    versions = {part["name"]: part["versionInfo"] for part in parts}
+    assert versions["openssl"].startswith("3.5.") and versions["glibc"].startswith("2.41-"), "those of Debian 13"
+    blobs = [*unpacked(next(release.glob("*_image.tar")), tmp_path / "image").glob("blobs/*/*")]
+    [layer] = [blob for blob in blobs if blob.read_bytes().startswith(b"\x1f\x8b")]
+    [config] = [json.loads(blob.read_text()) for blob in blobs if blob != layer and "Labels" in blob.read_text()]
+    archives = [layer, *(next(release.glob(f"*_linux_*.{end}")) for end in ("tar.gz", "deb", "rpm"))]
+    for number, archive in enumerate(archives):
+        [notices] = [path.read_text() for path in unpacked(archive, tmp_path / str(number)).rglob("doc/piko/copyright")]
+        headings = set(re.split(r", |\n", "\n".join(re.findall(r"^={80}\n(.+)\n={80}$", notices, re.MULTILINE))))
+        assert headings >= {*versions, *re.findall(r"/usr/share/common-licenses/[\w.-]*\w", notices)}
+        assert "Version 2.1, February 1999" in notices and next(release.glob("*_relink_*")).name in notices
+    assert "Mozilla Public License" in (tmp_path / "0/usr/share/doc/ca-certificates/copyright").read_text()
+    licences = {licence for part in parts for licence in part["licenseDeclared"].split(" AND ")}
+    assert set(run("rpm", "-qp", "--qf", "%{LICENSE}", archives[3]).split(" AND ")) == licences
+    assert set(config["config"]["Labels"]["org.opencontainers.image.licenses"].split(" AND ")) == licences | {"MPL-2.0"}
+
+
+@long
+def test_the_program_can_be_relinked_with_a_modified_c_library(release, tmp_path):
+    [folder] = unpacked(next(release.glob("*_relink_*")), tmp_path / "files").iterdir()
+    [description] = folder.glob("glibc/*.dsc")
+    assert f"glibc {description.stem.partition('_')[2]} of" in (folder / "copyright").read_text()
+    for name in re.findall(r"^ \w{64} \d+ (\S+)$", description.read_text(), re.MULTILINE):
+        assert (folder / "glibc" / name).exists()
+    library = next(folder.rglob("libc.a")).read_bytes()
+    (tmp_path / "libc.a").write_bytes(library.replace(b"No such file or directory", b"A message of our own libc"))
+    run(folder / "relink", tmp_path)
+    missing = ["--proxy.tls.cert", tmp_path / "missing", "--proxy.tls.key", tmp_path / "missing"]
+    assert "message of our own libc" in run(folder / "piko", "server", "--config.check", *missing, fails=True)
+
+
+@long
+@pytest.mark.parametrize("suite", ["bullseye", "trixie"], ids=["debian11", "debian13"])
+def test_a_bare_debian_carries_a_request_with_a_post_quantum_handshake(release, authority, service, tmp_path, suite):
+    root, identity, piko = tmp_path / "root", authority.identity(), Piko(tmp_path, 2, tokens=False)
+    run("debootstrap", "--variant=minbase", suite, root, timeout=1800)
+    try:
+        shutil.copytree(release, root / "dist")
+        run("chroot", root, "sh", "-c", "echo 'APT::Install-Recommends false;' >/etc/apt/apt.conf; sh /dist/install.sh")
+        for file in (identity.cert, identity.key):
+            shutil.copy(file, root)
+        shutil.copy(authority.roots, root / "roots.pem")
+        # The installed program takes the place of the one under test. Both ends refuse all other key exchanges.
+        (root / "openssl.cnf").write_text(
+            "openssl_conf = a\n[a]\nssl_conf = b\n[b]\nsystem_default = c\n[c]\nGroups = X25519MLKEM768\n")
+        inside = ["chroot", root, "sh", "-c", 'exec piko "$@"']
+        flags = ["--upstream.tls.cert", os.path.basename(identity.cert), "--upstream.tls.key", os.path.basename(identity.key)]
+        for strict in ("server", "agent"):
+            env = {name: {"OPENSSL_CONF": "/openssl.cnf" if name == strict else "/dev/null"} for name in ("server", "agent")}
+            node = piko.server(*flags, prefix=inside, env=env["server"])
+            agent = piko.agent("http", f"https://{node.upstream}", "web", service.addr, "--connect.tls.root-cas",
+                               "roots.pem", prefix=inside, env=env["agent"])
+            piko.until(agent, lambda node=node: node.listeners("web") == 1)
+            assert fetch(node.proxy, "web").body == b"hello"
+            if strict == "server":
+                with connect(node.upstream) as plain, pytest.raises(ssl.SSLError, match="HANDSHAKE_FAILURE"):
+                    classic = authority.context()
+                    classic.set_ecdh_curve("prime256v1")
+                    classic.wrap_socket(plain, server_hostname="localhost")
+    finally:
+        piko.stop()
+        shutil.rmtree(root)
 
 
 @contextlib.contextmanager

@@ -111,7 +111,7 @@ static bool is_ours;
 
 // Runs before main, because both calls must come before all other use of OpenSSL. Threads may still use it while the
 // process exits, so it must not free its locks then.
-__attribute__((constructor)) static void claim(void) {
+__attribute__((constructor(101))) static void claim(void) {
     is_ours = CRYPTO_set_mem_functions(take, resize, give) == 1;
     OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
 }
