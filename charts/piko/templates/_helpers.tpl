@@ -227,7 +227,7 @@ file that has lost a section which protects something. */ -}}
 {{- $config := include "piko.config" . | fromYaml }}
 {{- $fixed := omit $config "access" "hosts" "ports" "serve" "notify" "grace_period" }}
 {{- $_ := set $fixed "log" (pick (default dict $config.log) "format") }}
-{{- $_ = set $fixed "acme" (omit (default dict $config.acme) "eab" "names_per_week") }}
+{{- $_ = set $fixed "acme" (omit (default dict $config.acme) "eab" "email" "names_per_week") }}
 {{- $_ = set $fixed "cluster" (merge (dict "gossip" (omit $config.cluster.gossip "keys" "accept_unsealed")) (omit $config.cluster "gossip")) }}
 {{- range $port := list "proxy" "upstream" "admin" }}
 {{- $section := index $config $port }}
