@@ -110,6 +110,7 @@ def test_a_browser_stays_while_its_agent_stops_and_waits_for_the_next_one(piko: 
             eventually(lambda: {Jar().get(node) for _ in range(4)} == {b"b"}, what="new browsers avoid the agent")
             assert jar.names(node) == {b"a"}
             stopped = time.monotonic()
+            a.drop()
         agent.wait()
         eventually(lambda: node.listeners("shop") == 1)
         with Client(node.proxy) as client:
@@ -128,16 +129,18 @@ def browser_flags(request: pytest.FixtureRequest) -> list[str]:
 @pytest.mark.plain("the node has a certificate of its own")
 @pytest.mark.tokenless("a browser has none")
 def test_chromium_stays_with_its_service_in_a_frame_and_after_a_post_from_another_site(piko, browser, tmp_path) -> None:
+    piko.loops = 1  # with more, a connection prefers the tunnel on its own loop even without a cookie
     node = piko.server(*Authority(tmp_path).identity().flags("proxy.tls"))
     shop = f"https://shop.example.com:{node.proxy.rpartition(':')[2]}/"
     html = [("Content-Type", "text/html"), ("Cache-Control", "no-store")]
+    icon = b'<link rel="icon" href="data:,">'  # a request for one would take a turn of the round robin
     foreign = f'<iframe src="{shop}"></iframe><form method="post" action="{shop}"></form>'.encode()
 
     def text() -> str:
         script = "return location.hostname.startsWith('shop') && document.body?.innerText"
         return eventually(lambda: browser.execute_script(script))
 
-    with Service(reply(200, b"a", html)) as a, Service(reply(200, b"b", html)) as b:
+    with Service(reply(200, icon + b"a", html)) as a, Service(reply(200, icon + b"b", html)) as b:
         for service in (a, b):
             piko.agent("http", node, "shop", service.addr, *STICKY)
         with Service(reply(200, foreign, html)) as other:

@@ -73,6 +73,14 @@ class User(Background):
                 return
 
 
+class Newcomer(User):
+    """Each request is the first one of a browser, so it can reach any service."""
+
+    def request(self, method):
+        self.jar = Jar()
+        super().request(method)
+
+
 class Replica:
     """A service and its agent at a site."""
 
@@ -139,6 +147,7 @@ def test_a_rolling_update_fails_no_request_and_moves_only_the_browsers_of_a_serv
         serves(replica)
     users, stopped = [], []
     with contextlib.ExitStack() as running:
+        newcomer = running.enter_context(Newcomer(client))
         for _, index in itertools.product(range(2), range(2)):
             users.extend(running.enter_context(User(client)) for _ in range(4))
             eventually(lambda: all(user.path or user.failed for user in users))
@@ -146,6 +155,6 @@ def test_a_rolling_update_fails_no_request_and_moves_only_the_browsers_of_a_serv
             replicas[index] = update(replicas[index], serves)
             for user in users:
                 assert set(user.path[:-1]) <= set(stopped), f"it has left a service that runs: {user.path}"
-    result.update(requests=sum(user.count for user in users), moves=sum(len(user.path) - 1 for user in users))
-    assert [failure for user in users for failure in user.failed] == []
+    result.update(requests=sum(user.count for user in [*users, newcomer]), moves=sum(len(user.path) - 1 for user in users))
+    assert [failure for user in [*users, newcomer] for failure in user.failed] == []
     assert all(len(set(user.path)) == len(user.path) for user in users), [user.path for user in users]

@@ -78,7 +78,8 @@ def connect(number: int, token: pathlib.Path, trust: pathlib.Path, dice: random.
 
 def agent(number: int, dice: random.Random, token: pathlib.Path, trust: pathlib.Path) -> Settings:
     web = dice.choice([{}, {"timeout": "1s"}, {"host_header": "rewrite", "set_request_headers": ["X-Env: test"]},
-                       {"http_client": {"max_idle_conns": 1, "idle_conn_timeout": "1s"}}])
+                       {"http_client": {"max_idle_conns": 1, "idle_conn_timeout": "1s"}},
+                       {"health": "/", "sticky": True}, {"health": "tcp", "sticky": True}])
     others: list[Settings] = [
         {"endpoint_id": "db", "addr": str(ECHO), "protocol": "tcp"},
         {"endpoint_id": "own", "addr": str(ECHO_TLS), "protocol": "tls"},
