@@ -117,6 +117,18 @@ import Testing
         #expect(selected() == ["one"], "an agent that stops comes before an unhealthy service")
     }
 
+    @Test("a service that recovers gets its share of the requests, not all of them")
+    func recovery() {
+        var table = UpstreamTable()
+        let ids = (1...2).map { TunnelID(loop: 0, session: $0) }
+        for id in ids { table.add(id, endpoint: "shop") }
+        _ = table.set(ids[1], isIll: true)
+        for _ in 0..<100 { _ = table.select(endpoint: "shop", preferredLoop: nil, excluding: []) }
+        _ = table.set(ids[1], isIll: false)
+        let next = (0..<10).map { _ in table.select(endpoint: "shop", preferredLoop: nil, excluding: []) }
+        #expect(next.filter { $0 == ids[1] }.count == 5)
+    }
+
     private func mark(process: Character, route: Character = "r", service: Character) throws -> AgentMark {
         let long = { (letter: Character) in "+/" + String(repeating: letter, count: 20) }
         return try #require(AgentMark(process: long(process), route: long(route), service: long(service)))

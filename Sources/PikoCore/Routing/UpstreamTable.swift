@@ -68,7 +68,9 @@ public struct UpstreamTable: Sendable {
         guard let endpoint = owners[id], endpoints[endpoint]?.first(where: { $0.id == id })?.isIll != isIll else {
             return nil
         }
-        return change(id) { $0.isIll = isIll }
+        // A service that recovers would otherwise get all requests until it had caught up with the others.
+        let level = endpoints[endpoint]?.filter { $0.id != id && !$0.isIll }.map(\.served).min() ?? 0
+        return change(id) { ($0.isIll, $0.served) = (isIll, max($0.served, level)) }
     }
 
     /// Records that a tunnel's agent waits to stop. It gives up its claim, so that a replacement can connect.
