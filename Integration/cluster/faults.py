@@ -37,19 +37,24 @@ Fault = tuple[str, str]
 
 
 class Chat:
-    """The program behind `notify.url`: keeps what it is told, and when. It answers with `status`."""
+    """The program behind `notify.url`: keeps what it is told, and when. It answers with `status` and
+    `headers`."""
 
     def __init__(self, status: int = 200) -> None:
         self.told: list[tuple[float, dict[str, str]]] = []
         self.status, self.path = status, ""
+        self.headers: dict[str, str] = {}
         chat = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 text = self.rfile.read(int(self.headers["content-length"]))
                 chat.path = self.path
+                status, headers = chat.status, chat.headers
                 chat.told.append((time.monotonic(), json.loads(text)))
-                self.send_response(chat.status)
+                self.send_response(status)
+                for name, value in headers.items():
+                    self.send_header(name, value)
                 self.send_header("content-length", "0")
                 self.end_headers()
 
@@ -202,9 +207,6 @@ def behind_agents(site: Site) -> Iterator[Fault]:
     camera.kill()
     camera.checked = True
     yield "camera has no agent any more.", "lost its power or its network"
-
-    site.node(3)
-    yield "n3 lets everybody in.", "no access rules"
 
 
 def of_operators(site: Site) -> Iterator[Fault]:

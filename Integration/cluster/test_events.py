@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
-# The table of events of the reference deployment. Each event happens twice under the full mixed load.
+# The table of events of the reference deployment. Each event happens twice under the full mixed load. A
+# second table has faults that last, with what the list of problems and `notify.url` must say about each.
 # Integration/cluster/report.py prints the figures.
 
 import math
@@ -8,8 +9,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import pytest
+from harness.usage import eventually
 
-from .reference import events
+from .faults import Chat
+from .reference import events, outages
+from .reference.outages import Observer
 from .reference.workload import RESUMABLE, Workload
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.namespaces, pytest.mark.timeout(600)]
@@ -46,7 +50,6 @@ FORWARD_RESTART = Row(
     breaks=("idle pool", "udp"), grace=20,
 )
 NODE_FAULT = {"breaks": WEB_STREAMS, "problem": "node-"}
-ONE_NODE_DIFFERS = "nodes do not compare their configurations"
 
 ROWS = {
     "nodes restart by Docker": Row(events.rolling_restart, pause=3),
@@ -72,11 +75,10 @@ ROWS = {
     "the office's link stalls for 3.5 s": Row(events.stall("office", 3.5), pause=8),
     "the laptop's link stalls for 3.5 s": Row(events.stall("laptop", 3.5), pause=8),
     "reload": Row(events.reload, pause=3),
-    "a node has another key for agents": Row(
-        events.other_key("upstream"), pause=5, problem="node-", fails_today=ONE_NODE_DIFFERS
-    ),
+    "a node has another key for agents": Row(events.other_key("upstream"), pause=5, problem="in upstream.auth."),
+    # The node refuses the tokens of clients for as long as it has this key.
     "a node has another key for clients": Row(
-        events.other_key("proxy"), pause=5, problem="node-", fails_today=ONE_NODE_DIFFERS
+        events.other_key("proxy"), pause=5, detection=events.OUTAGE + 15, problem="in proxy.auth."
     ),
 }
 
@@ -126,3 +128,68 @@ def test_event(deployment, result, name):
     missed += [f"{each.name}: {each.failed_starts} failed starts" for each in deployment.daemons if each.failed_starts]
     if missed:
         raise Missed("; ".join(missed))
+
+
+@dataclass
+class Diagnosis:
+    """`problem`: a pattern for the entry that names the cause. `is_sent`: whether `notify.url` gets it in a minute."""
+
+    outage: Callable
+    problem: str
+    level: str
+    is_sent: bool = True
+
+
+DIAGNOSES = {
+    "a service hangs": Diagnosis(outages.hanging_service, "Requests to web get no response", "soon"),
+    "the agent is dead": Diagnosis(outages.dead_agent, "The agent token-.* is offline: api, db-orders, echo", "now"),
+    "the agent is refused": Diagnosis(outages.refused_agent, "The agent at .* is refused: invalid token", "now"),
+    "the agent is in a crash loop": Diagnosis(outages.crashing("agent"), "The agent token-.* is in a crash loop", ""),
+    "a node is in a crash loop": Diagnosis(outages.crashing("node"), "The node node-1 is in a crash loop", "now"),
+    "the ingress cuts tunnels": Diagnosis(outages.cut_tunnels, "The agents .* lose their tunnels", ""),
+    "a node has another domain": Diagnosis(
+        outages.other_setting("domains: $DOMAIN", "domains: other.example"), "node-3 differs .* in proxy.domains",
+        "soon", is_sent=False,
+    ),
+    "a node has another rule": Diagnosis(
+        outages.other_setting("access:\n", "access:\n  - {endpoints: [web], allow: [everyone]}\n"),
+        "node-3 differs .* in access", "soon", is_sent=False,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", DIAGNOSES)
+def test_a_lasting_fault_is_named_once_and_resolved_when_it_is_over(deployment, result, name):
+    row = DIAGNOSES[name]
+    deployment = deployment()
+    with Chat() as chat, Observer(deployment, chat) as observer:
+        for waits_for_message in (True, False):
+            with row.outage(deployment):
+                begin = time.monotonic()
+                eventually(lambda: observer.names(row.problem, row.level), 60, f"the cause: {observer.lists}")
+                result.setdefault("named_after", []).append(round(time.monotonic() - begin))
+                time.sleep(70 if waits_for_message else 25)
+                assert observer.names(row.problem, row.level), observer.lists
+                assert "solved" not in observer.states or not waits_for_message
+            deployment.settle()
+            eventually(observer.is_quiet, 75, f"an empty list: {observer.lists}")
+            if waits_for_message:
+                expected = ["found", "solved"] if row.is_sent else []
+                eventually(lambda expected=expected: observer.states == expected, 45, f"the messages: {chat.told}")
+        assert len(observer.longest) <= 3, observer.longest
+
+
+def test_a_slow_rollout_and_a_revocation_are_not_critical_and_send_no_message(deployment):
+    deployment = deployment()
+    with Chat() as chat, Observer(deployment, chat) as observer:
+        for node in deployment.nodes:
+            rule = "access:\n  - {endpoints: [new], allow: [token]}\n"
+            node.config.write_text(node.config.read_text().replace("access:\n", rule))
+            node.restart()
+            time.sleep(35)
+        for _ in range(3):
+            events.rolling_restart(deployment)
+        outages.revoke_agent(deployment)
+        time.sleep(70)
+        assert (observer.critical, chat.told) == ([], [])
+        assert observer.is_quiet(), observer.lists

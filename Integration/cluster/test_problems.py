@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # What is wrong in a cluster of three nodes: each fault is made in whole processes, and the list names it within 10 s.
-# Tests/PikoCoreTests/Troubles has the other faults, and everything that is no fault.
+# Tests/PikoCoreTests/Problems has the other faults, and everything that is no fault.
 
 import json
 import os
@@ -13,6 +13,7 @@ from harness.piko import Node
 from harness.usage import PATIENCE, eventually
 from peer.client import fetch
 from peer.service import Service, reply
+from peer.wire import connect
 
 from .faults import FAULTS, Chat, Site
 from .place import Namespaces, run
@@ -69,19 +70,43 @@ def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, auth
 @pytest.mark.timeout(180)
 def test_a_webhook_is_told_what_is_wrong_and_when_it_is_over(piko, service, tmp_path):
     path = tmp_path / "server.yaml"
-    with Chat(500) as chat:
+    with Chat(503) as chat:
+        chat.headers = {"Retry-After": "12"}
         path.write_text(f"notify: {{url: 'http://127.0.0.1:{chat.port}/hooks/secret?a=b'}}\n")
         first, last = piko.servers(2, ["--config.path", path])
         eventually(lambda: chat.told, 90, "the message")
         chat.status = 200
+        assert "status 503" in names(last, "cannot deliver messages to notify.url.", PATIENCE)["why"]
         eventually(lambda: len(chat.told) >= 2, 30, "the message once more, because it has failed")
+        assert chat.told[1][0] - chat.told[0][0] > 11, "Retry-After"
         texts = [text for _, text in chat.told]
         assert texts[0] == texts[1] and chat.path == "/hooks/secret?a=b"
         assert texts[0]["problem"] == "No agent is connected." and texts[0]["state"] == "found"
         piko.agent("http", last, "web", service.addr)
         eventually(lambda: chat.told[-1][1]["state"] == "solved", 60)
         assert len(chat.told) == 3, "only one node sends"
+        assert problems(last) == []
         assert "secret" not in first.log + last.log
+
+
+@pytest.mark.long
+@pytest.mark.timeout(180)
+def test_a_rejected_message_is_dropped_and_a_node_without_a_url_is_not_the_sender(piko, tmp_path):
+    path = tmp_path / "server.yaml"
+    with Chat(400) as chat:
+        path.write_text(f"notify: {{url: 'http://127.0.0.1:{chat.port}/'}}\n")
+        first = piko.server("--cluster.node-id", "a")
+        flags = ["--config.path", path, "--cluster.node-id", "b", "--cluster.join", first.gossip]
+        second = piko.server(*flags, "--proxy.limits.connections", "1")
+        with connect(second.proxy):
+
+            def has_both():
+                connect(second.proxy).close()
+                return {text["kind"] for _, text in chat.told} == {"no_agents", "limit_reached"}
+
+            eventually(has_both, 90, "the second message")
+        assert "status 400" in names(first, "b cannot deliver messages to notify.url.")["why"]
+        assert len(chat.told) == 2
 
 
 @pytest.mark.long

@@ -17,13 +17,24 @@ struct StatusProblems: KeyedCommand {
                 Prints what is wrong in the cluster, worst first: since when, why, and what to do.
                 The exit status is 1 if something has to be done now, and 0 if it can wait.
                 """)
-        let (configuration, rest) = try StatusQuery.read(arguments, help)
+        let (configuration, rest) = try StatusQuery.read(arguments, keys: [StatusConfiguration.dismissKey], help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
         try configuration.check()
+        if !configuration.dismiss.isEmpty { try Self.dismiss(configuration) }
         let list = ProblemList(try StatusAnswer.read(try StatusQuery.ask(ProblemList.path, configuration)))
         let format = configuration.output ?? .table
         let text = format == .table ? list.text(at: Date().timeIntervalSince1970) : list.rows.printed(as: format)
         throw CommandExit.answer(text, list.isUrgent ? 1 : 0)
+    }
+
+    private static func dismiss(_ configuration: StatusConfiguration) throws {
+        do throws(PageFailure) {
+            let path = "/dismissed/\(PercentEncoding.pathSegment(configuration.dismiss))"
+            _ = try AdminQuery.send("PUT", path, to: configuration)
+        } catch {
+            throw StatusQuery.failure(error, configuration)
+        }
+        throw CommandExit.text("\(UntrustedText.escaped(configuration.dismiss, for: .terminal)) is dismissed.")
     }
 }
 

@@ -110,10 +110,12 @@ def other_key(port, meanwhile=lambda: None):
         wrong.write_text(secrets.token_hex(32))
         right, node.env[variable] = node.env[variable], str(wrong)
         node.restart()
+        fault = time.monotonic()
         eventually(lambda: deployment.ingress.up(node), what="the node gets requests")
         meanwhile()
         time.sleep(OUTAGE)
         node.env[variable] = right
         node.restart()
+        return fault
 
     return event

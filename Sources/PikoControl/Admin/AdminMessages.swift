@@ -32,7 +32,7 @@ struct AdminRequest: Sendable {
     }
 
     /// Whether the request gives an order or asks for orders. These always need a token.
-    var isOrder: Bool { path.first == "revoked" || path.first == "names" || path.first == "routes" }
+    var isOrder: Bool { ["revoked", "names", "routes", "dismissed"].contains(path.first ?? "") }
 
     /// Whether the page has this method.
     var isAllowed: Bool {

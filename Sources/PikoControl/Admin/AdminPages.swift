@@ -61,9 +61,10 @@ final class AdminPages {
         case .health, .metrics, .agents, .allAgents, .overview, .gossipNodes, .gossipNode, .revocation, .names,
             .visitors, .release:
             .text(200)
+        case .dismissal(let id): dismiss(id, request)
         case .revoked: .json(orders.list)
         case .routes: .json(routes.list)
-        case .problems: .json(JSONValue(node.troubles.list))
+        case .problems: .json(JSONValue(node.problems.list))
         case .login: operators.logIn(request)
         case .ready: ready(request)
         case .endpoints: .json(JSONValue(node.registry.listeners))
@@ -162,6 +163,18 @@ final class AdminPages {
         orders.carryOut(order, answer)
     }
 
+    private func dismiss(_ id: String, _ request: AdminRequest) -> AdminAnswer {
+        guard let by = request.by, request.method == .put else { return .error(405, "method not allowed") }
+        guard node.problems.list.silentNodes.contains(id) else { return .error(404, "no unreachable node \(id)") }
+        node.problems.record(.dismissed(id))
+        node.audit.log.info("node dismissed") {
+            $0.add("node_id", id)
+            $0.add("by", by.bearer.name)
+            $0.add("peer", by.address)
+        }
+        return .json(.object([("dismissed", .flag(true))]))
+    }
+
     private func swapNames(_ name: String, _ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
         guard let by = request.by, request.method == .put else { return answer(.error(405, "method not allowed")) }
         askGossip({ $0?.sharesTable ?? false }, { [node] isShared in
@@ -201,7 +214,7 @@ final class AdminPages {
             page.add(proxy.endpoints)
             page.add(upstreams)
             page.add(clusterNodes: node.cluster.nodes.map(\.status))
-            page.add(node.troubles.list)
+            page.add(node.problems.list)
             if let gossip { page.add(gossip.counters, lostPackets: gossip.lostPackets, gossip.nodes) }
             if let port { page.add([port.refused]) }
             page.add(

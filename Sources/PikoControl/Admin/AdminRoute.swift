@@ -14,6 +14,8 @@ enum AdminPage: Equatable {
     case names(String)
     /// The path routes without an agent, and the release of one.
     case routes, release(String)
+    /// An order that an unreachable node is no problem any more.
+    case dismissal(String)
     /// The id `local` stands for this node.
     case clusterNode(String)
     case gossipNode(String)
@@ -29,6 +31,7 @@ enum AdminPage: Equatable {
         case 2 where path[0] == "names": self = .names(path[1])
         case 2 where path == ["status", "routes"]: self = .routes
         case 2 where path[0] == "routes": self = .release(path[1])
+        case 2 where path[0] == "dismissed": self = .dismissal(path[1])
         case 3: self.init(list: path)
         case 4 where path.starts(with: ["status", "cluster", "nodes"]): self = .clusterNode(path[3])
         case 4 where path.starts(with: ["status", "gossip", "nodes"]): self = .gossipNode(path[3])

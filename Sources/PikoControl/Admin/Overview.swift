@@ -61,22 +61,6 @@ final class Overview {
         }
     }
 
-    /// Returns the requests of the last minute to endpoints that somebody serves, and the endpoints with the most
-    /// errors. Strangers ask for names that nobody has ever served.
-    func requests(_ completion: @escaping (_ all: Traffic, _ failing: [NodeFacts.Requests]) -> Void) {
-        counters { [self] counters in
-            let traffic = lastMinute.traffic(until: counters)
-            // This runs every second, so it does not go through all endpoints of the cluster.
-            gone = node.agents.lost.filter { !node.cluster.isServed($0.key) }
-            let known = traffic.filter { $0.key.isEmpty || gone[$0.key] != nil || node.cluster.isServed($0.key) }
-            let failing = Self.worst(known).map {
-                NodeFacts.Requests(
-                    endpoint: $0.key, count: $0.value.requests, failed: $0.value.errors, cause: $0.value.cause)
-            }
-            completion(traffic.reduce(into: Traffic()) { if $1.key != "other" { $0 += $1.value } }, failing)
-        }
-    }
-
     // MARK: The answer
 
     /// Calls `answer` in a later loop turn. The parameters `search`, `after` and `limit` select the endpoints.
@@ -91,7 +75,7 @@ final class Overview {
             let found = search.isEmpty ? Array(names) : names.filter { $0.lowercased().contains(search) }
             // Those without an agent or with errors come first. All nodes agree on them, because they know the same
             // facts.
-            let troubled = Set(gone.keys).union(node.troubles.failingEndpoints)
+            let troubled = Set(gone.keys).union(node.problems.failingEndpoints)
             let place = { (name: String) in (troubled.contains(name) ? 0 : 1, name) }
             let last = request.query["after"] ?? ""
             let after = last.isEmpty ? (0, "") : place(last)

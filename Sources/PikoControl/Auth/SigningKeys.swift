@@ -63,7 +63,7 @@ extension ServerNode {
     /// Includes unreachable peers, which return with the keys that they had.
     var agreement: NodeAgreement {
         let peers = cluster.nodes.filter { $0.id != id && $0.status != .left }
-        return NodeAgreement(own: tokens.signing.fingerprints, peers: peers.map { troubles.facts(of: [$0.id]).first })
+        return NodeAgreement(own: tokens.signing.fingerprints, peers: peers.map { problems.facts(of: [$0.id]).first })
     }
 
     /// The tenant's first secret if all nodes sign with it; otherwise nil.

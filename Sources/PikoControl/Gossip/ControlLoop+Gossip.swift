@@ -55,10 +55,10 @@ extension ControlLoop {
         }
         shell.watch { node.clusterDidChange($0) }
         shell.notes = node.agents.updateSearch
-        shell.onTwin = { [id = node.id, notices = node.troubles.notices] in notices.note("node", id, $0, for: 60) }
-        shell.onStranger = { [notices = node.troubles.notices] in
+        shell.onTwin = { [id = node.id, reports = node.problems.reports] in reports.add("node", id, $0, for: 60) }
+        shell.onStranger = { [reports = node.problems.reports] in
             guard let host = HostPort($0)?.host else { return }
-            notices.note("gossip", host, "", for: 25)
+            reports.add("gossip", host, "", for: 25)
         }
         shell.run {
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)

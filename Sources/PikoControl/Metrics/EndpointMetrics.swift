@@ -18,21 +18,46 @@ final class EndpointCounters {
     /// Responses of the others that broke off, although their status said that all is well.
     private var broken: UInt64 = 0
     fileprivate let duration = HistogramCells(.latency)
-    /// Why the newest request with a status of 500 or above failed; nil: the service has sent it.
-    private var cause: StaticString?
+    /// What the list of problems has not read yet.
+    fileprivate var outcomes = RequestOutcomes()
 
     func ended(
         status: UInt16, nanoseconds: UInt64, received: UInt64, sent: UInt64, isPassedOn: Bool = false,
         isBroken: Bool = false, cause: StaticString? = nil
     ) {
         let kind = min(Int(status) / 100, 5)
-        if kind == 5 || isBroken { self.cause = cause }
+        if !isPassedOn { outcomes.requests &+= 1 }
+        if kind == 5 || isBroken {
+            // An agent's own 504 names no cause, and looks like that of a service.
+            (outcomes.hasFailure, outcomes.cause) = (true, cause ?? (status == 504 ? Self.timeout : nil))
+            if !isPassedOn { outcomes.failed &+= 1 }
+        }
         if isBroken, kind != 5, !isPassedOn { broken &+= 1 }
         requests[kind] &+= 1
         if isPassedOn { passedOn[kind] &+= 1 }
         duration.observe(nanoseconds)
         receivedBytes &+= received
         sentBytes &+= sent
+    }
+
+    private static let timeout: StaticString = "a timeout (504) of the service or of its listener"
+
+    /// An upstream has sent a response head.
+    func answered(status: UInt16) {
+        outcomes.hasAnswer = true
+        if status < 500 { outcomes.hasSuccess = true }
+    }
+
+    /// An agent has accepted a TCP connection.
+    func connected(isPassedOn: Bool) {
+        answered(status: 101)
+        if !isPassedOn { outcomes.requests &+= 1 }
+    }
+
+    /// A client of this node has left while it waited for the response head.
+    func abandoned(after nanoseconds: UInt64) {
+        outcomes.abandoned &+= 1
+        outcomes.longestWait = max(outcomes.longestWait, nanoseconds)
     }
 
     /// Counts the end of a TCP connection.
@@ -45,8 +70,7 @@ final class EndpointCounters {
     fileprivate var snapshot: EndpointSnapshot {
         EndpointSnapshot(
             open: open, receivedBytes: receivedBytes, sentBytes: sentBytes, requests: requests,
-            passedOn: passedOn, broken: broken, duration: duration.histogram,
-            cause: cause.map { String(describing: $0) })
+            passedOn: passedOn, broken: broken, duration: duration.histogram)
     }
 }
 
@@ -71,6 +95,19 @@ final class EndpointMetrics {
         let new = EndpointCounters()
         counters[endpoint] = new
         return new
+    }
+
+    /// Returns the outcomes since the last call. Endpoints that came after the limit have an empty name.
+    func takeOutcomes() -> [(endpoint: String, outcomes: RequestOutcomes)] {
+        var all: [(endpoint: String, outcomes: RequestOutcomes)] = []
+        func take(_ endpoint: String, _ counters: EndpointCounters) {
+            guard !counters.outcomes.isEmpty else { return }
+            all.append((endpoint, counters.outcomes))
+            counters.outcomes = RequestOutcomes()
+        }
+        for (endpoint, counters) in counters { take(endpoint, counters) }
+        take("", late)
+        return all
     }
 
     /// Forgets endpoints that are gone.
@@ -122,7 +159,6 @@ struct EndpointSnapshot: Equatable, Sendable {
     var passedOn = [UInt64](repeating: 0, count: 6)
     var broken: UInt64 = 0
     var duration = Histogram(.latency)
-    var cause: String?
 
     mutating func add(_ more: EndpointSnapshot) {
         open += more.open
@@ -134,7 +170,6 @@ struct EndpointSnapshot: Equatable, Sendable {
         }
         broken &+= more.broken
         duration.add(more.duration)
-        cause = cause ?? more.cause
     }
 }
 

@@ -8,8 +8,6 @@ struct Traffic: Equatable, Sendable {
     /// Responses with a status of 500 or above, or that broke off. A request without a response is one whose client
     /// left.
     var errors: UInt64 = 0
-    /// Why the newest of them failed; nil: a service has sent the error.
-    var cause: String?
     /// The number of all requests in each range of `Histogram.Scale.latency`.
     fileprivate var durations = [UInt64](repeating: 0, count: Histogram.Scale.latency.bounds.count + 1)
 
@@ -18,7 +16,6 @@ struct Traffic: Equatable, Sendable {
     init(_ endpoint: EndpointSnapshot) {
         requests = endpoint.requests.reduce(0, &+) &- endpoint.passedOn.reduce(0, &+)
         errors = endpoint.requests[5] &- endpoint.passedOn[5] &+ endpoint.broken
-        cause = endpoint.cause
         durations = endpoint.duration.counts
     }
 
@@ -33,7 +30,6 @@ struct Traffic: Equatable, Sendable {
     static func += (sum: inout Traffic, more: Traffic) {
         sum.requests &+= more.requests
         sum.errors &+= more.errors
-        sum.cause = more.cause ?? sum.cause
         for index in sum.durations.indices { sum.durations[index] &+= more.durations[index] }
     }
 

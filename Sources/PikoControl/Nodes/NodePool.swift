@@ -14,18 +14,19 @@ extension ServerNode {
         // Clients of a cluster node are better refused than kept waiting, also after a crash.
         case .added(let id) where id != self.id: SocketStore.disable()
         case .status(let id, let status):
+            if status == .left { problems.record(.nodeLeft(id)) }
             loops.post { $0.nodeDidChange(id, status) }
             let endpoints = cluster.nodes.first { $0.id == id }?.endpoints.keys.map(\.self) ?? []
             for endpoint in endpoints { agents.noteTunnels(of: endpoint, on: self) }
         case .removed(let id):
             agents.search { $0.forget(id) }
-            troubles.forget(id)
+            problems.forget(id)
             loops.post { $0.nodeDidChange(id, nil) }
         case .note(let id, let note, let isSet):
             agents.search { $0.hear(note, isSet: isSet, from: id, now: EventLoop.nanoseconds / 1_000_000) }
             guard case .misses(let name) = note, name.id.isEmpty, isSet, id != self.id else { return }
             loops.post { $0.askAgents(of: name.endpoint) }
-        case .facts(let id, let part, let text): troubles.hear(part, text, from: id)
+        case .facts(let id, let part, let text): problems.hear(part, text, from: id)
         case .endpoint(_, let endpoint, _):
             notePart(endpoint)
             agents.noteTunnels(of: endpoint, on: self)

@@ -103,6 +103,7 @@ extension ClientConnection {
     }
 
     func recordResponse(_ response: ResponseTraits) {
+        request.counters?.answered(status: response.status)
         if case .length = response.framing { request.record.hasLength = true }
         if let entry = request.record.line { proxy.accessLog?.respond(entry) { visit(proxy.responseHead.fields, $0) } }
     }
@@ -136,6 +137,9 @@ extension ClientConnection {
                 status: request.record.status, nanoseconds: nanoseconds, received: request.record.requestBytes,
                 sent: request.record.responseBytes, isPassedOn: request.isForwarded,
                 isBroken: isBroken, cause: request.record.cause ?? request.record.failure ?? outcome.text)
+            if outcome == .clientGone, request.record.status == 0, request.record.openedAt > 0, !request.isForwarded {
+                counters.abandoned(after: nanoseconds)
+            }
         }
         countClosed()
         guard let entry = request.record.line else { return }

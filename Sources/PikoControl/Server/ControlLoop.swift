@@ -11,7 +11,7 @@ final class ControlLoop: EndingControl {
     private let port: AdminPort
     private let rebalancer: Rebalancer
     private let partition: PartitionCheck
-    private let troubles: TroubleWatch
+    private let problems: ProblemMonitor
     private let pages: AdminPages
     private let loginCheck: ProviderDialogue?
     let loop: EventLoop
@@ -37,8 +37,7 @@ final class ControlLoop: EndingControl {
         }
         rebalancer = Rebalancer(node, on: loop)
         partition = PartitionCheck(node, on: loop)
-        troubles = TroubleWatch(
-            node, gossip: gossip, overview: pages.overview, refusedOperators: port.refused, on: loop)
+        problems = ProblemMonitor(node, gossip: gossip, refusedOperators: port.refused, on: loop)
         loginCheck = node.logins.map { LoginCheck.ask($0.provider, on: loop) }
         node.tokens.start(on: loop)
         port.hosts = Self.hosts(node.configuration.admin)
@@ -79,7 +78,7 @@ final class ControlLoop: EndingControl {
         node.tokens.end()
         pages.end()
         partition.stop()
-        troubles.end()
+        problems.end()
         port.end()
         node.certificates?.end()
         node.table.finish()

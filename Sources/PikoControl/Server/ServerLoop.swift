@@ -244,6 +244,7 @@ final class ServerLoop: EndingLoop {
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
         counters?.open += 1
+        counters?.connected(isPassedOn: isForwarded)
         var relay: Relay?
         var expiryWatch: TokenExpiry?
         relay = Relay.join(downstream, upstream) { [self] in
@@ -302,15 +303,15 @@ final class ServerLoop: EndingLoop {
 
     /// Puts an ill service on the list of what is wrong, or takes it off.
     private func noteHealth(of tunnel: ServerTunnel) {
-        let (notices, key) = (node.troubles.notices, "\(tunnel.id.session)")
+        let (reports, key) = (node.problems.reports, "\(tunnel.id.session)")
         if let illness = tunnel.condition.illness {
             // `piko server status agents` shows the same name and address.
             let agent = [tunnel.agent.bearer?.name, tunnel.agent.shownAddress].compactMap(\.self)
             let process = tunnel.agent.process.map { String($0, radix: 16) } ?? agent.last ?? ""
             let subject = [tunnel.endpoint, process, agent.joined(separator: " at ")].joined(separator: "\n")
-            notices.note("ill", subject, illness, key: key, for: .infinity)
+            reports.add("ill", subject, illness, key: key, for: .infinity)
         } else {
-            notices.end("ill", key)
+            reports.remove("ill", key)
         }
     }
 
@@ -332,10 +333,14 @@ final class ServerLoop: EndingLoop {
             tunnel.condition.expectRestart(within: $0.wait(timeout: upstreams.queueTimeout), on: loop)
         }
         node.agents.noteBack(ListenerName(endpoint: tunnel.endpoint))
-        tunnel.onSilence = { [unowned self, id = tunnel.id] isSilent in
-            if isSilent { proxy.isSilent(id) }
+        tunnel.onSilence = { [unowned self, unowned tunnel, id = tunnel.id] isSilent in
+            if isSilent {
+                node.problems.recordLoss(of: tunnel, isClosed: false)
+                proxy.isSilent(id)
+            }
             upstreams.probeDidEnd(of: id)
         }
+        node.problems.record(.connected, of: tunnel.agent, at: tunnel.endpoint)
         if let bearer = tunnel.agent.bearer {
             remember(tunnel, isOpen: true)
             node.audit.note("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.client.text)
@@ -372,6 +377,7 @@ final class ServerLoop: EndingLoop {
     func didClose(_ tunnel: ServerTunnel, _ error: EngineError?) {
         node.refusals.agentFaults.count(endedBy: error)
         tunnels[tunnel.id.session] = nil
+        node.problems.recordLoss(of: tunnel, isClosed: true)
         upstreams.probeDidEnd(of: tunnel.id)
         // An agent of a node that leaves moves to another one.
         if tunnel.agent.bearer != nil, !isDraining || node.otherNodes.isEmpty { remember(tunnel, isOpen: false) }

@@ -35,8 +35,7 @@ final class ServerNode: Sendable {
     /// nil if the node orders no certificates.
     let certificates: Certificates?
     let audit: AuditLog
-    /// The list of what is wrong.
-    let troubles = KnownTroubles()
+    let problems = KnownProblems()
     /// `proxy.proxy_protocol`
     let isBalanced = Atomic(false)
     /// Number of streams opened for requests and TCP connections so far.

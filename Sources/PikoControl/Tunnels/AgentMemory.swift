@@ -94,6 +94,12 @@ final class AgentMemory: Sendable {
         state.withLock { $0.tunnels[ListenerName(endpoint: endpoint)]?.map(\.id) ?? [] }
     }
 
+    /// The agent of an endpoint on this node; nil if there is none, or several.
+    func onlyAgent(of endpoint: String) -> AgentIdentity? {
+        let tunnels = state.withLock { $0.tunnels[ListenerName(endpoint: endpoint)] ?? [] }
+        return tunnels.allSatisfy { $0.agent.process == tunnels[0].agent.process } ? tunnels.first?.agent : nil
+    }
+
     /// The newest tunnel of a listener on this node, even if it is no longer selected.
     func tunnel(of listener: ListenerName) -> TunnelID? {
         state.withLock { $0.tunnels[listener.place]?.last { $0.listener == listener }?.id }

@@ -80,7 +80,9 @@ final class ServerTunnel: TunnelSessionHandler {
     private(set) var requests: UInt64 = 0
     private var stage = Stage.serving
     /// Whether this node has asked the agent to leave, so that its end is no news.
-    private var wasSentAway = false
+    private(set) var wasSentAway = false
+    /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
+    private(set) var isEndAnnounced = false
     let condition = ServiceCondition()
     /// Whether the agent did not answer the last ping.
     private(set) var isSilent = false
@@ -241,6 +243,7 @@ final class ServerTunnel: TunnelSessionHandler {
     func sessionDidMeetFault(_ session: TunnelSession) { faults.count(.frame) }
 
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
+        if code == ServiceHealth.stopping.code { isEndAnnounced = true }
         if let health = ServiceHealth(code: code) { return condition.take(health) }
         if let outage = ServiceOutage(code: code) { return condition.onOutage(outage) }
         retire()

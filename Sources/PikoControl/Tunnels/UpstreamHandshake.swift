@@ -515,7 +515,7 @@ final class UpstreamHandshake: ConnectionHandler {
     /// Puts a device key that ends soon on the list of what is wrong: new devices need it.
     private func noteKey() {
         guard let grant, !grant.bearer.isDevice, grant.end - TokenClock.now < 7 * 86_400 else { return }
-        server.node.troubles.notices.note("key", grant.bearer.name, String(grant.end), for: 86_400)
+        server.node.problems.reports.add("key", grant.bearer.name, String(grant.end), for: 86_400)
     }
 
     private func sendElsewhere(_ connection: Connection, _ count: Int) -> Int {
@@ -540,11 +540,12 @@ final class UpstreamHandshake: ConnectionHandler {
             $0.add("status", status)
             $0.add("error", String(describing: text))
         }
+        let error = String(describing: text)
+        let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: error)) : nil
+        server.node.problems.recordRefusal(of: agent, head, status: status, reason: error, owner: owner)
         if isAudited {
-            let reason = String(describing: text)
-            let owner = server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: reason))
             server.node.audit.refused(
-                AgentRequest.endpoint(head.pathAndQuery) ?? "", reason, name: grant?.bearer.name ?? owner,
+                AgentRequest.endpoint(head.pathAndQuery) ?? "", error, name: grant?.bearer.name ?? owner,
                 from: agent.client.textWithPort)
         }
         var response = ErrorResponse(status, text)

@@ -19,6 +19,8 @@ public struct StatusConfiguration: Equatable, Sendable {
     public var status = ""
     /// Also show agents that are away.
     public var showsAll = false
+    /// The id of an unreachable node that was removed for good. Empty: none.
+    public var dismiss = ""
     /// nil: the command's own format.
     public var output: StatusFormat?
 
@@ -41,6 +43,11 @@ public struct StatusConfiguration: Equatable, Sendable {
     /// The key of `agents`.
     public static var allKey: ConfigurationKey<Self> {
         .init("all", \.showsAll, .boolean, "Also show agents that are away, with the time when they were last seen.")
+    }
+
+    /// The key of `problems`.
+    public static var dismissKey: ConfigurationKey<Self> {
+        .init("dismiss", \.dismiss, .nodeID, "Unreachable node that was removed for good. Its problem ends.")
     }
 
     /// The key of `cluster nodes`.

@@ -228,7 +228,7 @@ public struct Gossip: Sendable {
     /// Returns the keys of a node in the order of their versions, without its secret, or nil if the node is unknown.
     public func entries(_ id: String) -> [GossipEntry]? {
         let entries = id == settings.peer.id ? own.entries.entries() : members[id]?.entries.entries()
-        return entries?.filter { $0.key != GossipKey.member }
+        return entries?.filter { $0.key != GossipKey.member && !$0.key.hasPrefix(GossipKey.factsPrefix) }
     }
 
     /// Whether an address belongs to this node: its own address, or a seed that turned out to be this node.

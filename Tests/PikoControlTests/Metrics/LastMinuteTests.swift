@@ -47,7 +47,8 @@ import Testing
         counters.counters(of: "a", exists: true).ended(
             status: 200, nanoseconds: 1, received: 0, sent: 3, isBroken: true, cause: "upstream closed early")
         let traffic = counters.parts["a"].map(Traffic.init)
-        #expect(traffic?.requests == 1 && traffic?.errors == 1 && traffic?.cause == "upstream closed early")
+        #expect(traffic?.requests == 1 && traffic?.errors == 1)
+        #expect(counters.takeOutcomes().map { "\($0.outcomes.cause ?? "")" } == ["upstream closed early"])
     }
 
     @Test("a request whose client left is no error")

@@ -14,7 +14,7 @@ extension ServerNode {
 
     /// The certificates that end soon, and those that piko could not order.
     func endingCertificates(_ now: Double) -> [NodeFacts.Certificate] {
-        certificateStates.lazy.filter { $0.needsAttention(now: UInt64(now)) }.prefix(50).map { state in
+        certificateStates.filter { $0.needsAttention(now: UInt64(now)) }.map { state in
             var certificate = NodeFacts.Certificate(
                 port: state.isOfPort ? state.name : nil, host: state.isOfPort ? nil : state.name,
                 ends: state.end.map { Double($0) }, isAutomatic: state.key.isEmpty)
@@ -32,7 +32,7 @@ struct ReachedLimits {
     private var counts: [String: UInt64] = [:]
 
     /// - Parameter operators: how many connections the admin port has refused.
-    mutating func look(at node: ServerNode, operators: UInt64) {
+    mutating func poll(_ node: ServerNode, operators: UInt64) {
         let (refusals, tokens) = (node.refusals, node.tokens.counters.refused)
         let limits: [(name: String, refused: String, count: UInt64)] = [
             ("proxy.limits.connections", "clients", refusals.connections["connections"]),
@@ -57,15 +57,15 @@ struct ReachedLimits {
         note(quotas, as: "quota", at: node)
         let files = node.tls.refusals?[] ?? 0
         if files > counts.updateValue(files, forKey: "tls") ?? 0 {
-            node.troubles.notices.note("files", "certificate", "", for: 15 * Self.duration)
+            node.problems.reports.add("files", "certificate", "", for: 15 * Self.duration)
         }
         // A node without a disk may get its certificates from others.
         if let missing = node.certificates?.missing, node.readiness.hasCluster.load(ordering: .relaxed),
             missing != "state_dir" || node.otherNodes.isEmpty
         {
-            node.troubles.notices.note("orders", missing, "", for: 10)
+            node.problems.reports.add("orders", missing, "", for: 10)
         }
-        if let fault = node.table.diskFault { node.troubles.notices.note("disk", "state_dir", fault, for: 10) }
+        if let fault = node.table.diskFault { node.problems.reports.add("disk", "state_dir", fault, for: 10) }
     }
 }
 
@@ -74,7 +74,7 @@ extension ReachedLimits {
         _ limits: [(name: String, refused: String, count: UInt64)], as about: String, at node: ServerNode
     ) {
         for (name, refused, count) in limits where count > counts.updateValue(count, forKey: name) ?? 0 {
-            node.troubles.notices.note(about, name, refused, for: Self.duration)
+            node.problems.reports.add(about, name, refused, for: Self.duration)
         }
     }
 }
@@ -86,11 +86,11 @@ struct MissingKeys {
 
     private var failures: [String: UInt64] = [:]
 
-    mutating func look(at node: ServerNode) {
+    mutating func poll(_ node: ServerNode) {
         for port in node.tokens.all {
             let count = node.tokens.counters.failures[port.port]
             guard count > failures.updateValue(count, forKey: port.port) ?? 0 else { continue }
-            node.troubles.notices.note(port.haveKeys ? "old keys" : "keys", port.port, "", for: Self.duration)
+            node.problems.reports.add(port.haveKeys ? "old keys" : "keys", port.port, "", for: Self.duration)
         }
     }
 }
@@ -114,7 +114,7 @@ final class EndingTokens {
         self.loop = loop
     }
 
-    func look() {
+    func poll() {
         guard loop.now >= next else { return }
         next = loop.now + Self.interval
         let now = TokenClock.now

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: MIT
-// The list of what is wrong as a node knows it, and the facts that other nodes send by gossip. Any thread; a lock is
-// held for one change. TroubleWatch makes the list, and everybody else reads it.
+// The list of problems as a node knows it, and the facts that other nodes send by gossip. Any thread; a lock is
+// held for one change. ProblemMonitor makes the list, and everybody else reads it.
 
 import FoundationEssentials
 import PikoCore
 import PikoEngine
 import Synchronization
 
-/// What a node knows about troubles.
-final class KnownTroubles: Sendable {
+/// What a node knows about problems.
+final class KnownProblems: Sendable {
     private struct Known {
         let facts: NodeFacts
         /// By how much the node's clock was ahead of `seconds`. Then it does not matter when somebody sets a clock.
@@ -22,22 +22,42 @@ final class KnownTroubles: Sendable {
         /// The parts of each node's facts.
         var parts: [String: [Int: String]] = [:]
         var facts: [String: Known] = [:]
-        var list = Troubles(of: [], now: 0)
+        var list = Problems(of: [], now: 0)
         /// The nodes that answer to gossip over TCP only.
         var silent: [String] = []
+        var ownCrashes: [Double] = []
     }
 
     private let state = Mutex(State())
     private let apart = Atomic(false)
-    let notices = Notices()
+    private let events = Mutex<[ProblemEvent]>([])
+    let reports = ProblemReports()
+
+    /// Maximum number of events between two polls: one for each tunnel of a full node.
+    private static let maxEvents = 100_000
+
+    func record(_ event: ProblemEvent) { events.withLock { if $0.count < Self.maxEvents { $0.append(event) } } }
+
+    func takeEvents() -> [ProblemEvent] {
+        events.withLock { events in
+            defer { events = [] }
+            return events
+        }
+    }
+
+    /// When this node was started after a crash.
+    var ownCrashes: [Double] {
+        get { state.withLock { $0.ownCrashes } }
+        set { state.withLock { $0.ownCrashes = newValue } }
+    }
 
     /// The newest list.
-    var list: Troubles { state.withLock { $0.list } }
+    var list: Problems { state.withLock { $0.list } }
 
     /// Whether the servers do not reach each other. Each failed request may ask.
     var areNodesApart: Bool { apart.load(ordering: .relaxed) }
 
-    func use(_ list: Troubles) {
+    func use(_ list: Problems) {
         apart.store(list.areNodesApart, ordering: .relaxed)
         state.withLock { $0.list = list }
     }
@@ -83,7 +103,9 @@ final class KnownTroubles: Sendable {
     }
 
     /// The endpoints with errors, as all nodes report them.
-    var failingEndpoints: [String] { state.withLock { $0.facts.values.flatMap(\.facts.failing).map(\.endpoint) } }
+    var failingEndpoints: [String] {
+        state.withLock { $0.facts.values.flatMap(\.facts.failing).filter(\.isAffected).map(\.endpoint) }
+    }
 
     var silentNodes: [String] {
         get { state.withLock { $0.silent } }

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: MIT
 // Entries about the clocks and versions of nodes, and tokens that end. Pure.
 
-extension Troubles {
+extension Problems {
     /// Seconds between two clocks that are worth an entry. Tokens and logins end early or late then.
     private static let clockTolerance = 30.0
     /// Seconds for which nodes may have different versions, as during an upgrade.
     private static let upgradeTime = 86_400.0
 
     /// The clocks that differ from that of the others.
-    static func clocks(_ nodes: [NodeFacts]) -> [Trouble] {
+    static func clocks(_ nodes: [NodeFacts]) -> [Problem] {
         let sorted = nodes.filter { $0.lead != nil }.sorted { ($0.lead ?? 0, $0.id) < ($1.lead ?? 0, $1.id) }
         guard sorted.count > 1 else { return [] }
         let middle = sorted[(sorted.count - 1) / 2]
@@ -17,28 +17,28 @@ extension Troubles {
             guard abs(lead) > clockTolerance else { return nil }
             let span = text(UInt64(min(abs(lead), 1e11)), "second")
             let others = sorted.count > 2 ? "the others" : middle.id
-            var trouble = Trouble(
-                .clockDiffers, node.id, .soon,
+            var problem = Problem(
+                .clockDiffers, node.id, .warning,
                 "The clock of \(node.id) is \(span) \(lead > 0 ? "ahead of" : "behind") \(others).")
-            trouble.why = "Tokens, logins and certificates begin and end at the wrong time."
-            trouble.advice = "Let NTP set the clocks of all nodes."
-            return trouble
+            problem.why = "Tokens, logins and certificates begin and end at the wrong time."
+            problem.advice = "Let NTP set the clocks of all nodes."
+            return problem
         }
     }
 
     /// Nodes with different versions. That is normal during an upgrade only.
-    static func versions(_ nodes: [NodeFacts], _ now: Double) -> [Trouble] {
+    static func versions(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
         let older = Set(nodes.flatMap(\.older)).map { name in
-            var trouble = Trouble(
-                .versionsDiffer, name, .now, "\(name) sends requests for parts of endpoints to the wrong agents.")
-            trouble.why = "Its version does not know names such as shop/api."
-            trouble.advice = "Upgrade it."
-            return trouble
+            var problem = Problem(
+                .versionsDiffer, name, .critical, "\(name) sends requests for parts of endpoints to the wrong agents.")
+            problem.why = "Its version does not know names such as shop/api."
+            problem.advice = "Upgrade it."
+            return problem
         }
         return older + lastingVersions(nodes, now)
     }
 
-    private static func lastingVersions(_ nodes: [NodeFacts], _ now: Double) -> [Trouble] {
+    private static func lastingVersions(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
         let versions = Dictionary(grouping: nodes) { $0.version }.sorted { $0.key < $1.key }
         guard versions.count > 1 else { return [] }
         // Two nodes differ since the later of both has started.
@@ -46,25 +46,25 @@ extension Troubles {
         let since = starts[1]
         guard now - since > upgradeTime else { return [] }
         let parts = versions.map { version, nodes in "\(text(nodes.map(\.id).sorted())) \(version)" }
-        var trouble = Trouble(.versionsDiffer, "", .soon, "The nodes have different versions for more than a day.")
-        trouble.why = "\(parts.joined(separator: ", "))."
-        trouble.advice = "Upgrade the older ones."
-        trouble.since = since
-        return [trouble]
+        var problem = Problem(.versionsDiffer, "", .warning, "The nodes have different versions for more than a day.")
+        problem.why = "\(parts.joined(separator: ", "))."
+        problem.advice = "Upgrade the older ones."
+        problem.since = since
+        return [problem]
     }
 
     /// Tokens of agents that nobody has renewed.
-    static func tokens(_ nodes: [NodeFacts], _ now: Double) -> [Trouble] {
+    static func tokens(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
         let all = Dictionary(nodes.flatMap(\.tokens).map { ($0.name, $0.ends) }, uniquingKeysWith: min)
         let sorted = all.sorted { ($0.value, $0.key) < ($1.value, $1.key) }
         guard let first = sorted.first else { return [] }
         let isOne = sorted.count == 1
-        var trouble = Trouble(
-            .tokenEnds, "", first.value - now < 86_400 ? .now : .soon,
+        var problem = Problem(
+            .tokenEnds, "", first.value - now < 86_400 ? .critical : .warning,
             "The \(isOne ? "token" : "tokens") of \(text(sorted.map(\.key))) \(isOne ? "ends" : "end") "
                 + "\(text(first.value, from: now)).")
-        trouble.why = "Agents lose their connection when their token ends."
-        trouble.advice = "Make new tokens with the command 'piko token' and give them to these agents."
-        return [trouble]
+        problem.why = "Agents lose their connection when their token ends."
+        problem.advice = "Make new tokens with the command 'piko token' and give them to these agents."
+        return [problem]
     }
 }

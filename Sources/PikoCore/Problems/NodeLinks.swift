@@ -31,32 +31,61 @@ public struct NodeLinks: Sendable {
     private struct Lost {
         let since: Double
         let address: String
+        /// The first sign of its failure, which may come before gossip marks it unreachable.
+        let failedAt: Double
+        /// Another node has had its address since.
+        var isSuperseded = false
+        var isDismissed = false
+        var isReplaced = false
     }
 
     private var failures: [Port: Failure] = [:]
     private var lost: [String: Lost] = [:]
     private var silent: [String: Double] = [:]
+    private var firstSeen: [String: Double] = [:]
 
     public init() {}
 
     /// Takes what gossip says about all other nodes.
-    /// - Parameter silent: the active nodes that answer over TCP only.
-    public mutating func look(at nodes: [ClusterNode], silent: [String], now: Double) {
+    /// - Parameters:
+    ///   - silent: the active nodes that answer over TCP only.
+    ///   - ownAddress: that of this node's proxy port.
+    public mutating func update(_ nodes: [ClusterNode], silent: [String], ownAddress: String = "", now: Double) {
         let known = Dictionary(nodes.map { ($0.id, $0) }) { first, _ in first }
         let active = nodes.filter { $0.status == .active }
         for node in nodes where node.status == .unreachable && lost[node.id] == nil {
-            lost[node.id] = Lost(since: now, address: node.proxyAddress)
+            let failedAt = failures[Port(node: node.id, name: "proxy")]?.since ?? now
+            lost[node.id] = Lost(since: now, address: node.proxyAddress, failedAt: failedAt)
         }
-        // A node that was started again may have another name.
-        let addresses = Set(active.map(\.proxyAddress))
+        // A node that was started again may have another name. It may be this one.
+        let addresses = Set(active.map(\.proxyAddress) + [ownAddress])
+        for (id, node) in lost where addresses.contains(node.address) { lost[id]?.isSuperseded = true }
         lost = lost.filter { id, node in
-            (known[id]?.status ?? .unreachable) == .unreachable && now - node.since < Self.memory
-                && !addresses.contains(node.address)
+            guard let status = known[id]?.status else { return !node.isSuperseded && now - node.since < Self.memory }
+            return status == .unreachable
         }
         let names = Set(active.map(\.id))
+        for id in known.keys where firstSeen[id] == nil { firstSeen[id] = now }
+        firstSeen = firstSeen.filter { known[$0.key] != nil || lost[$0.key] != nil }
+        findReplacements(among: names)
         failures = failures.filter { names.contains($0.key.node) }
         self.silent = Dictionary(silent.map { ($0, self.silent[$0] ?? now) }) { first, _ in first }
     }
+
+    /// A container may come back with another id and another address. Each new node replaces one lost node.
+    private mutating func findReplacements(among active: Set<String>) {
+        var arrivals = active.compactMap { firstSeen[$0] }.sorted()
+        for (id, node) in lost.sorted(by: { ($0.value.since, $0.key) < ($1.value.since, $1.key) }) {
+            let index = node.isSuperseded ? nil : arrivals.firstIndex { $0 > node.failedAt }
+            if let index { arrivals.remove(at: index) }
+            lost[id]?.isReplaced = index != nil
+        }
+    }
+
+    /// An unreachable node was removed for good. If it returns and fails again, that is a new problem.
+    public mutating func dismiss(_ id: String) { lost[id]?.isDismissed = true }
+
+    public var dismissed: [String] { lost.filter(\.value.isDismissed).keys.sorted() }
 
     /// Takes the result of a connection to a port.
     /// - Parameter failure: nil if the port answered.
@@ -74,14 +103,16 @@ public struct NodeLinks: Sendable {
         failures[key] = sum
     }
 
-    /// The links that are troubles.
+    /// The links that are problems.
     public var broken: [NodeFacts.Link] {
         let ports = failures.filter { $0.value.count > 1 }.map { port, failure in
             NodeFacts.Link(
                 to: port.node, port: port.name, reason: failure.reason, advice: failure.advice, since: failure.since)
         }
-        let nodes = lost.map {
-            NodeFacts.Link(to: $0.key, port: "gossip", since: $0.value.since)
+        let nodes = lost.filter { !$0.value.isDismissed && !$0.value.isSuperseded }.map { id, node in
+            var link = NodeFacts.Link(to: id, port: "gossip", since: node.since)
+            link.isReplaced = node.isReplaced ? true : nil
+            return link
         }
         let all = ports + nodes + silent.map { NodeFacts.Link(to: $0.key, port: "udp", since: $0.value) }
         return all.sorted { ($0.node, $0.port) < ($1.node, $1.port) }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Which nodes and ports count as unreachable, how the facts of a node travel, and since when a trouble lasts.
+// Which nodes and ports count as unreachable, how the facts of a node travel, and since when a problem lasts.
 
 import Testing
 
@@ -21,34 +21,65 @@ import Testing
 
     @Test func aPortCountsAfterItsSecondFailure() {
         var links = NodeLinks()
-        links.look(at: view(), silent: ["c"], now: 1)
+        links.update(view(), silent: ["c"], now: 1)
         links.tried("proxy", of: "b", ("refused", ""), now: 1)
         #expect(names(links) == ["c udp"])
         links.tried("proxy", of: "b", ("refused", ""), now: 4)
         #expect(names(links) == ["b proxy", "c udp"] && links.broken.first?.since == 1)
         links.tried("proxy", of: "b", nil, now: 7)
-        links.look(at: view(), silent: [], now: 7)
+        links.update(view(), silent: [], now: 7)
         #expect(names(links).isEmpty)
     }
 
     @Test func aLostNodeIsRememberedUntilItIsBackOrAnotherHasItsPlace() {
         var links = NodeLinks()
-        links.look(at: view(.status(id: "b", .unreachable)), silent: [], now: 1)
-        links.look(at: view(.removed(id: "b")), silent: [], now: 100)
+        links.update(view(.status(id: "b", .unreachable)), silent: [], now: 1)
+        links.update(view(.removed(id: "b")), silent: [], now: 100)
         #expect(names(links) == ["b gossip"])
         var same = links
-        same.look(at: view(), silent: [], now: 101)
+        same.update(view(), silent: [], now: 101)
         #expect(names(same).isEmpty, "it is back")
         var replaced = links
-        replaced.look(at: view(.removed(id: "b"), .proxyAddress(id: "c", "b:8000")), silent: [], now: 101)
+        replaced.update(view(.removed(id: "b"), .proxyAddress(id: "c", "b:8000")), silent: [], now: 101)
         #expect(names(replaced).isEmpty, "it was started again under another name")
-        links.look(at: view(.removed(id: "b")), silent: [], now: 1 + NodeLinks.memory)
+        links.update(view(.removed(id: "b")), silent: [], now: 1 + NodeLinks.memory)
         #expect(names(links).isEmpty, "it was removed for good")
     }
 
-    @Test func aNodeThatLeavesIsNoTrouble() {
+    @Test func aNodeIsNotMissingToItsOwnSuccessor() {
         var links = NodeLinks()
-        links.look(at: view(.status(id: "b", .left)), silent: [], now: 1)
+        links.update(view(.status(id: "b", .unreachable)), silent: [], ownAddress: "b:8000", now: 1)
+        #expect(names(links).isEmpty)
+        links.update(view(.status(id: "b", .unreachable)), silent: [], now: 2)
+        #expect(names(links).isEmpty, "even if the successor fails, too")
+    }
+
+    @Test func aNewNodeAtAnotherAddressMayBeTheReplacement() {
+        var links = NodeLinks()
+        links.update(view(), silent: [], now: 1)
+        let lost = ClusterChange.status(id: "b", .unreachable)
+        links.update(view(lost), silent: [], now: 100)
+        #expect(links.broken.map(\.isReplaced) == [nil])
+        let nodes = view(lost, .added(id: "d"), .proxyAddress(id: "d", "d:8000"), .adminAddress(id: "d", "d:8002"))
+        links.update(nodes, silent: [], now: 110)
+        #expect(links.broken.map(\.isReplaced) == [true])
+    }
+
+    @Test func aDismissalLastsUntilTheNodeReturns() {
+        var links = NodeLinks()
+        let lost = view(.status(id: "b", .unreachable))
+        links.update(lost, silent: [], now: 1)
+        links.dismiss("b")
+        links.update(lost, silent: [], now: 2)
+        #expect(names(links).isEmpty && links.dismissed == ["b"])
+        links.update(view(), silent: [], now: 3)
+        links.update(lost, silent: [], now: 4)
+        #expect(names(links) == ["b gossip"])
+    }
+
+    @Test func aNodeThatLeavesIsNoProblem() {
+        var links = NodeLinks()
+        links.update(view(.status(id: "b", .left)), silent: [], now: 1)
         #expect(names(links).isEmpty)
     }
 
@@ -72,16 +103,18 @@ import Testing
     }
 
     @Test func anEntryKeepsItsBeginningThroughAShortPause() {
-        var history = TroubleHistory()
+        var history = ProblemHistory()
         func look(_ names: [String], _ now: Double) -> (begun: Int, ended: Int, since: Double?) {
-            var entries = names.map { Trouble(.accessOpen, $0, .now, "") }
-            let changes = history.complete(&entries, now: now)
-            return (changes.begun.count, changes.ended.count, entries.first?.since)
+            var node = NodeFacts(id: "node", version: "1", time: now)
+            node.open = names
+            var list = Problems(of: [node], now: now)
+            let changes = history.update(&list, now: now) { _ in true }
+            return (changes.begun.count, changes.resolved.count, list.all.first?.since)
         }
         #expect(look(["a"], 10) == (0, 0, 10))
         #expect(look([], 12) == (0, 0, nil))
         #expect(look(["a"], 14) == (1, 0, 10))
-        #expect(look([], 14 + TroubleHistory.pause) == (0, 1, nil))
+        #expect(look([], 14 + ProblemHistory.pause) == (0, 1, nil))
         #expect(look(["a"], 90) == (0, 0, 90))
     }
 }

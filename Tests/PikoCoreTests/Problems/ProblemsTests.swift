@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: MIT
-// The list of what is wrong: what each fault says, and what is no fault.
+// The list of problems: what each fault says, and what is no fault.
 
 import Testing
 
 @testable import PikoCore
 
-@Suite struct TroublesTests {
+@Suite struct ProblemsTests {
     static let now = 1_800_000_000.0
 
     /// The list of a cluster of three nodes that know this.
-    static func list(_ facts: (inout [NodeFacts]) -> Void) -> [Trouble] {
+    static func list(_ facts: (inout [NodeFacts]) -> Void) -> [Problem] {
         var nodes = ["berlin", "oslo", "paris"].map { NodeFacts(id: $0, version: "1", time: now) }
         facts(&nodes)
-        return Troubles(of: nodes, now: now).entries
+        return Problems(of: nodes, now: now).entries
     }
 
     /// What each fault says first.
@@ -54,12 +54,12 @@ import Testing
         #expect(list.map(\.what) == ["The node rome does not answer."])
         #expect(list.first?.since == Self.now - 9)
         let old = Self.list { $0[0].links = [.init(to: "rome", port: "gossip", since: Self.now - 3_600)] }
-        #expect(old.map(\.level) == [.soon], "it may have been removed for good")
+        #expect(old.map(\.level) == [.warning], "it may have been removed for good")
     }
 
     @Test func aSharedNodeIDAndAKeyThatEndsAreEntries() {
         let texts = Self.texts {
-            $0[0].notices = [
+            $0[0].reports = [
                 .init("node", "berlin", "10.0.0.7:8003", since: Self.now),
                 .init("key", "device-*", String(Self.now + 3 * 86_400), since: Self.now),
             ]
@@ -69,7 +69,7 @@ import Testing
 
     @Test func missingAndOtherKeysAreEntries() {
         let list = Self.list {
-            $0[0].notices = [
+            $0[0].reports = [
                 .init("keys", "upstream", "", since: 1), .init("old keys", "proxy", "", since: 1),
                 .init("orders", "cluster.gossip.keys", "", since: 1), .init("gossip", "10.0.0.9", "", since: 1),
             ]
@@ -79,7 +79,7 @@ import Testing
                 "berlin orders no certificates.", "berlin cannot read the keys of tokens.",
                 "The node at 10.0.0.9 has other gossip keys than berlin.", "berlin cannot read the keys of tokens.",
             ])
-        #expect(list.map(\.level) == [.now, .now, .soon, .soon])
+        #expect(list.map(\.level) == [.critical, .critical, .warning, .warning])
     }
 
     @Test func aNodeThatFinishesItsConnectionsMayCloseItsPorts() {
@@ -104,7 +104,7 @@ import Testing
                 "berlin can send no UDP packets to oslo.",
             ])
         #expect(list.first?.why == "Connection refused." && list.first?.since == 4)
-        #expect(list.map(\.level) == [.now, .soon, .soon])
+        #expect(list.map(\.level) == [.critical, .warning, .warning])
     }
 
     @Test func aNodeWithoutRulesLetsEverybodyIn() {
@@ -134,14 +134,14 @@ import Testing
 
     @Test func whatANodeNoticesIsNamed() {
         let texts = Self.texts {
-            $0[0].notices = [
+            $0[0].reports = [
                 .init("disk", "state_dir", "the disk is full", since: 1),
                 .init("limit", "a.limit", "clients", since: 2),
                 .init("quota", "a.limit_per_client", "clients with too many requests", since: 2),
                 .init("files", "certificate", "", since: 3), .init("of a newer node", "", "", since: 4),
             ]
             for index in 0..<2 {
-                $0[index].notices += [
+                $0[index].reports += [
                     .init("twins", "camera-1", "10.0.0.1 and 10.0.0.2", since: 5),
                     // One agent with a tunnel to each node, and another one beside it.
                     .init("ill", "my shop\n1f\n10.0.0.1:400\(index)", "no answer", since: 5),
@@ -154,8 +154,8 @@ import Testing
                 "berlin cannot write to its disk.", "berlin refuses clients.",
                 "berlin refuses clients with too many requests.",
                 "berlin cannot use its new certificate files.", "Two machines use the token of camera-1.",
-                "The service of my shop behind the agent 10.0.0.1:4000 is ill.",
-                "The service of my shop behind the agent ann at 10.0.0.1:4009 is ill.",
+                "The service of my shop behind the agent 10.0.0.1:4000 is unhealthy.",
+                "The service of my shop behind the agent ann at 10.0.0.1:4009 is unhealthy.",
             ])
     }
 
@@ -172,8 +172,8 @@ import Testing
         }
     }
 
-    @Test func differentVersionsAreATroubleAfterADay() {
-        func texts(hours: Double) -> [Trouble] {
+    @Test func differentVersionsAreAProblemAfterADay() {
+        func texts(hours: Double) -> [Problem] {
             Self.list {
                 for index in 0..<3 { $0[index].started = Self.now - 1e6 }
                 $0[1].version = "2"
@@ -190,14 +190,15 @@ import Testing
             $0[1].tokens = [.init(name: "shop-1", ends: Self.now + 3 * 86_400 + 60)]
         }
         #expect(list.map(\.what) == ["The tokens of shop-1, shop-2, shop-3 and 2 others end in 3 days."])
-        #expect(list.map(\.level) == [.soon])
+        #expect(list.map(\.level) == [.warning])
     }
 
     @Test func anEndpointWithoutItsLastAgentCanWait() {
         let list = Self.list { nodes in
             for index in 0..<3 { nodes[index].lost = [.init("camera-2", since: 7 + Double(index))] }
         }
-        #expect(list.map(\.what) == ["camera-2 has no agent any more."] && list[0].level == .soon && list[0].since == 7)
+        #expect(
+            list.map(\.what) == ["camera-2 has no agent any more."] && list[0].level == .warning && list[0].since == 7)
     }
 
     @Test func aClusterWithoutAgentsSaysHowToStartOne() {
@@ -206,10 +207,52 @@ import Testing
         #expect(Self.list { for index in 0..<3 { $0[index].tunnels = UInt64(index) } }.isEmpty)
     }
 
-    @Test func aLongListSaysHowManyItLeavesOut() {
+    @Test func theSameReportOfSeveralNodesIsOneEntry() {
+        let texts = Self.texts {
+            for index in 0..<3 { $0[index].reports = [.init("limit", "a.limit", "clients", since: 1)] }
+        }
+        #expect(texts == ["berlin refuses clients. The same on oslo and paris."])
+    }
+
+    @Test func noKindCrowdsOutAnother() {
         var node = NodeFacts(id: "a", version: "1", time: Self.now)
-        node.open = (0..<Troubles.most + 7).map { "node-\($0)" }
-        let list = Troubles(of: [node], now: Self.now)
-        #expect(list.entries.count == Troubles.most && list.omitted == 7 && list.isUrgent)
+        node.reports = (0..<150).map { .init("limit", "limit.\($0)", "clients", since: 1) }
+        node.reports += (0..<150).map { .init("ill", "box-\($0)\n1f\nacme", "no answer", since: 1) }
+        node.reports += [.init("ill", "shop\n2f\nann", "no answer", since: 1), .init("files", "", "", since: 1)]
+        let list = Problems(of: [node], now: Self.now)
+        #expect(list.entries.count == Problems.maxEntries && list.omitted == 53)
+        #expect(list.entries.suffix(3).map(\.kind) == [.filesRefused, .serviceUnhealthy, .serviceUnhealthy])
+        let published = Problems(of: [node.limited(to: 5)], now: Self.now).entries
+        #expect(published.suffix(3).map(\.subject) == ["a", "box-0 1f", "shop 2f"])
+    }
+
+    @Test func aNodeInACrashLoopIsOneEntryUnderAllItsIDs() {
+        var tracker = CrashTracker()
+        for (number, id) in ["w", "x", "y", "z"].enumerated() {
+            let time = Self.now - 30 + 10 * Double(number)
+            tracker.record(NodeFacts(id: id, version: "1", time: time), address: "rome:8000", now: time)
+        }
+        let crashes = tracker.crashes(now: Self.now)
+        let texts = Self.texts {
+            $0[0].crashes = crashes
+            $0[0].links = [.init(to: "z", port: "gossip", since: Self.now)]
+        }
+        #expect(texts == ["The node at rome:8000 is in a crash loop."])
+        #expect(tracker.crashes(now: Self.now + 31).isEmpty)
+    }
+
+    @Test func restartsWithAShutdownAreNoCrashes() {
+        var tracker = CrashTracker()
+        for number in 0..<9 {
+            let time = Self.now + 5 * Double(number)
+            tracker.record(NodeFacts(id: "rome", version: "1", time: time), address: "rome:8000", now: time)
+            tracker.recordLeave(of: "rome")
+        }
+        #expect(tracker.crashes(now: Self.now + 40).isEmpty)
+    }
+
+    @Test func aLoopWithExponentialBackoffLastsThroughItsPauses() {
+        #expect(Recurrence([0, 80, 240], now: 240 + 320) != nil)
+        #expect(Recurrence([0, 400, 800], now: 800) == nil)
     }
 }

@@ -4,29 +4,30 @@
 import PikoCore
 
 extension JSONValue {
-    init(_ list: Troubles) {
+    init(_ list: Problems) {
         self = .object([
             ("problems", .list(list.entries.map(JSONValue.init))), ("omitted", .number(UInt64(max(list.omitted, 0)))),
         ])
     }
 
     /// `since` is in seconds since 1970.
-    init(_ trouble: Trouble) {
+    init(_ problem: Problem) {
         self = .object([
-            ("kind", .text(trouble.kind.rawValue)), ("subject", .text(trouble.subject)),
-            ("level", .text(trouble.level.rawValue)), ("problem", .text(trouble.what)), ("why", .text(trouble.why)),
-            ("advice", .text(trouble.advice)), ("command", .text(trouble.command)),
-            ("since", trouble.since.map { .number(UInt64(min(max($0, 0), 1e15))) } ?? .null),
+            ("kind", .text(problem.kind.rawValue)), ("subject", .text(problem.subject)),
+            ("level", .text(problem.level.rawValue)), ("problem", .text(problem.what)), ("why", .text(problem.why)),
+            ("advice", .text(problem.advice)), ("command", .text(problem.command)),
+            ("since", problem.since.map { .number(UInt64(min(max($0, 0), 1e15))) } ?? .null),
+            ("endpoints", .list(problem.endpoints.prefix(100).map { .text($0) })),
         ])
     }
 }
 
 extension PrometheusText {
     /// Piko 0.9 has no such metric.
-    mutating func add(_ list: Troubles) {
+    mutating func add(_ list: Problems) {
         begin("piko_problems", .gauge, "Entries of 'piko server status problems', by kind and level.")
-        for kind in Trouble.Kind.allCases {
-            for level in Trouble.Level.allCases {
+        for kind in Problem.Kind.allCases {
+            for level in Problem.Level.allCases {
                 sample([("kind", kind.rawValue), ("level", level.rawValue)], list.count(of: kind, level))
             }
         }

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: MIT
+// Lets a node count its own crashes, also without peers: a file in `state_dir` exists from its start until its
+// shutdown begins. Main thread; every call can block.
+
+import FoundationEssentials
+import Glibc
+import PikoCore
+
+/// The file `running`. It has the times of the recent starts that followed a crash.
+struct CrashFile {
+    private let path: String
+
+    init?(in folder: String?) {
+        guard let folder else { return nil }
+        path = "\(folder)/running"
+    }
+
+    /// Returns the times of the recent crashes, in seconds since 1970.
+    func recordStart() -> [Double] {
+        let times = FileStamp.read(path, atMost: 1_024).map { data in
+            let earlier = String(decoding: data, as: UTF8.self).split(separator: " ").compactMap { Double($0) }
+            return NodeFacts.Crashes.times(earlier, andAt: TokenClock.now.rounded())
+        }
+        // The table reports a disk that cannot be written.
+        try? DurableFile.write(Array((times ?? []).map { "\($0)" }.joined(separator: " ").utf8), to: path)
+        return times ?? []
+    }
+
+    func recordShutdown() { unlink(path) }
+}

@@ -1,0 +1,154 @@
+// SPDX-License-Identifier: MIT
+// Sends problems to `notify.url`. One node does it, and all nodes remember in the shared table what was sent. Control
+// loop only. NotificationPlan decides what is due, Webhook writes the messages.
+
+import PikoCore
+import PikoEngine
+
+/// Delivers messages to a chat or a program.
+final class Notifier {
+    /// The records of NotificationPlan in the shared table.
+    private static let kind = "told"
+    /// Milliseconds for one response.
+    private static let timeout: UInt64 = 10_000
+    /// Seconds until a failed message is sent again, and the limit of the exponential backoff.
+    private static let backoff = (first: 5.0, max: 600.0)
+    private static let maxQueued = 100
+    /// Seconds for which the table remembers a problem that is no longer listed.
+    private static let memory: UInt64 = 7 * 86_400
+
+    private let node: ServerNode
+    private let loop: EventLoop
+    private let log: Log
+    private var hook: Webhook?
+    private var plan = NotificationPlan()
+    private var queue: [PlannedMessage] = []
+    private var exchange: PageExchange?
+    private var nextTry = 0.0
+    private var pause = backoff.first
+
+    init(_ node: ServerNode, on loop: EventLoop) {
+        self.node = node
+        self.loop = loop
+        log = node.log.named("problems")
+    }
+
+    var watchedEndpoints: [String] { plan.watchedEndpoints }
+
+    private var now: Double { Double(loop.now) / 1_000 }
+
+    func end() {
+        exchange?.cancel()
+        exchange = nil
+    }
+
+    func poll(_ list: Problems, peers: [NodeFacts], isServed: (String) -> Bool) {
+        let hook = Webhook(node.configuration.notify.url)
+        if hook != self.hook {
+            self.hook = hook
+            end()
+            resetFailure()
+        }
+        guard hook != nil else { return }
+        let entries = node.table.entries(of: Self.kind)
+        let sent = Dictionary(entries.map { ($0.name, $0.value) }) { first, _ in first }
+        let now = now
+        plan.record(list, sent: sent, now: now)
+        let isSender = isSender(peers, crashing: list.crashingNodes)
+        if !isSender {
+            queue = []
+            plan.giveUp()
+            resetFailure()
+            guard node.configuration.cluster.gossip.keys.isEmpty else { return }
+        }
+        let listed = Set(list.all.map(\.name))
+        let expiring = entries.filter { $0.end < TimeOfDay.seconds + Self.memory / 2 && listed.contains($0.name) }
+        store(expiring.map { (key: $0.name, value: $0.value) })
+        let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []
+        // Without keys, the nodes have no shared table, and each stores what the sender must have sent.
+        store(due.filter { !isSender || $0.message == nil }.flatMap(\.records))
+        guard isSender else { return }
+        queue += due.filter { $0.message != nil }
+        dropOutdated(listed)
+        if now >= nextTry { send() }
+    }
+
+    /// The active node with the lowest id, of those that have a URL. One in a crash loop comes last.
+    private func isSender(_ peers: [NodeFacts], crashing: Set<String>) -> Bool {
+        func rank(_ id: String) -> (Int, String) { (crashing.contains(id) ? 1 : 0, id) }
+        let without = Set(peers.filter { $0.notifies == false }.map(\.id))
+        return node.otherNodes.allSatisfy { without.contains($0.id) || rank(node.id) < rank($0.id) }
+    }
+
+    /// A problem may return while its resolution waits in the queue.
+    private func dropOutdated(_ listed: Set<String>) {
+        queue.removeAll { planned in
+            guard case .solved = planned.message, let name = planned.records.keys.first, listed.contains(name),
+                exchange == nil
+            else { return false }
+            plan.finish(name)
+            return true
+        }
+    }
+
+    private func store(_ records: some Sequence<(key: String, value: String)>) {
+        let end = TimeOfDay.seconds + Self.memory
+        // If the table is full, the problem stays among the waiting ones, and is not sent again.
+        for (name, text) in records where (try? node.table.write(Self.kind, name, value: text, end: end)) != nil {
+            plan.finish(name)
+        }
+    }
+
+    private func send() {
+        guard exchange == nil, let hook, let planned = queue.first, let message = planned.message else { return }
+        var fields = hook.fields(message, from: node.id).map { ($0.name, JSONValue.text($0.value)) }
+        if hook.forbidsMentions { fields.append(("allowed_mentions", .object([("parse", .list([]))]))) }
+        var request = PageRequest(url: hook.server, target: hook.target, timeout: Self.timeout)
+        request.content = ("application/json", JSONValue.object(fields).text)
+        request.proxy = (try? ProxyEnvironment.process.proxy(for: hook.server)) ?? nil
+        request.longest = 1 << 16
+        let exchange = PageExchange(request, on: loop) { [weak self] in self?.didSend(planned, $0) }
+        self.exchange = exchange
+        exchange.start()
+    }
+
+    private func didSend(_ planned: PlannedMessage, _ result: Result<PageReply, PageFailure>) {
+        exchange = nil
+        let reply: PageReply
+        switch result {
+        case .success(let answer): reply = answer
+        case .failure(let error): return retry(after: nil, error.reason)
+        }
+        switch Webhook.outcome(status: reply.status, retryAfter: reply.fields["retry-after"], now: TimeOfDay.seconds) {
+        case .retry(let seconds): return retry(after: seconds, "status \(reply.status)")
+        case .delivered: resetFailure()
+        case .rejected:
+            log.warn("notify.url has rejected a message") { $0.add("status", reply.status) }
+            reportFailure("a message was dropped after status \(reply.status)")
+        }
+        store(planned.records)
+        // Another node may send by now.
+        if queue.first == planned { queue.removeFirst() }
+        send()
+    }
+
+    /// - Parameter seconds: what the receiver has asked for.
+    private func retry(after seconds: Double?, _ failure: String) {
+        let wait = seconds ?? pause
+        nextTry = now + wait
+        pause = min(2 * pause, Self.backoff.max)
+        log.warn("notify.url was not reached") {
+            $0.add("error", failure)
+            $0.add("next_try_seconds", UInt64(wait))
+        }
+        reportFailure("the last attempt has failed: \(failure)")
+    }
+
+    /// The problem lasts until a message arrives.
+    private func reportFailure(_ text: String) { node.problems.reports.add("notify", "", text, for: .infinity) }
+
+    private func resetFailure() {
+        (nextTry, pause) = (0, Self.backoff.first)
+        node.problems.reports.remove("notify", "")
+    }
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: MIT
+// Events of tunnels, dials and peers on their way to ProblemMonitor, which evaluates them once a second. Any thread.
+
+import PikoCore
+
+enum ProblemEvent: Sendable {
+    case agent(AgentEvent)
+    case nodeLeft(String)
+    /// An operator has dismissed an unreachable node.
+    case dismissed(String)
+}
+
+extension KnownProblems {
+    /// - Parameter owner: the name in a refused token, if its signature is valid.
+    func record(_ kind: AgentEvent.Kind, of agent: AgentIdentity, at endpoint: String, owner: String? = nil) {
+        var event = AgentEvent(kind, endpoint: endpoint, time: TokenClock.now.rounded())
+        event.agent = AgentLabel(agent, owner: owner)
+        event.process = agent.process.map { String($0, radix: 16) } ?? ""
+        event.names = agent.grant?.names ?? []
+        record(.agent(event))
+    }
+
+    /// A tunnel has closed or is silent. If this node has sent the agent away, the agent is not to blame.
+    func recordLoss(of tunnel: ServerTunnel, isClosed: Bool) {
+        guard !tunnel.wasSentAway else { return }
+        let isBreak = isClosed && tunnel.isSettled && !tunnel.isEndAnnounced
+        record(isBreak ? .broke(opened: tunnel.connectedAt) : .disconnected, of: tunnel.agent, at: tunnel.endpoint)
+    }
+
+    /// Other refusals are part of the protocol, or have an entry of their own. A revocation is intended.
+    func recordRefusal(of agent: AgentIdentity, _ head: RequestHead, status: UInt16, reason: String, owner: String?) {
+        let endpoint = AgentRequest.endpoint(head.pathAndQuery)
+        let isOriginal = head.fields.value(named: "user-agent")?.starts(with: "Go-http-client/".utf8) == true
+        // Scanners reach this port, too.
+        guard !agent.version.isEmpty || isOriginal && endpoint != nil, TokenFault(text: reason) != .revoked,
+            status == 401 || [400, 403, 423].contains(status) && head.traits.method == .get
+        else { return }
+        record(.refused(reason: reason), of: agent, at: endpoint ?? "", owner: owner)
+    }
+}
+
+extension AgentLabel {
+    init(_ agent: AgentIdentity, owner: String? = nil) {
+        self.init(name: agent.bearer?.name ?? owner ?? "", tenant: agent.tenant, address: agent.client.text)
+    }
+}

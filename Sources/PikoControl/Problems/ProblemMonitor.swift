@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: MIT
+// Collects this node's facts, gossips them, and makes the list of problems from the facts of all nodes. Control loop
+// only. PikoCore/Problems decides what belongs into the list.
+
+import FoundationEssentials
+import PikoCore
+import PikoEngine
+
+/// Keeps the node's list of problems up to date.
+final class ProblemMonitor {
+    /// Milliseconds between two polls.
+    private static let interval: UInt64 = 1_000
+    /// Milliseconds between two connections to the same port.
+    private static let checking: UInt64 = 3_000
+    /// Milliseconds between two messages to the other nodes without news.
+    private static let pause: UInt64 = 10_000
+    /// Seconds within which a new node usually publishes its facts, and after which it certainly has.
+    private static let firstFacts = (usual: 3.0, latest: 15.0)
+    /// Seconds within which all nodes discard the failed requests of a cause that is over.
+    private static let recoveryTime = 5.0
+    /// Maximum size of the facts in bytes, and number of elements of each kind in them.
+    private static let maxFacts = (bytes: 20_000, elements: 100)
+
+    private let node: ServerNode
+    private let gossip: LoopBound<GossipShell>
+    private let refusedOperators: Counter
+    private let loop: EventLoop
+    private let check: LinkCheck
+    private let notifier: Notifier
+    private let log: Log
+    private var timer: Timer?
+    private let started = TokenClock.now
+    private var nextCheck: UInt64 = 0
+    private var sent: (facts: NodeFacts, at: UInt64)?
+    /// The wall clock and the loop's at the last poll.
+    private var last: (time: Double, at: UInt64)
+    private var history = ProblemHistory()
+    private var limits = ReachedLimits()
+    private var keys = MissingKeys()
+    private var tokens: EndingTokens
+    private var requests = RequestWindow()
+    private var agents = AgentLedger()
+    private var crashes = CrashTracker()
+    /// Since when peers are active without facts. Older versions have none.
+    private var withoutFacts: [String: Double] = [:]
+    /// When the failed requests of an endpoint last had a known cause.
+    private var explained: [String: Double] = [:]
+    private var settings: (configuration: ServerConfiguration, fingerprints: SettingsFingerprints)?
+    private var differing: [String: Double] = [:]
+
+    /// - Parameter refusedOperators: what the admin port has refused, by status.
+    init(_ node: ServerNode, gossip: LoopBound<GossipShell>, refusedOperators: Counter, on loop: EventLoop) {
+        self.node = node
+        self.refusedOperators = refusedOperators
+        self.gossip = gossip
+        self.loop = loop
+        log = node.log.named("problems")
+        check = LinkCheck(node.tls, on: loop)
+        notifier = Notifier(node, on: loop)
+        tokens = EndingTokens(node, on: loop)
+        last = (started, loop.now)
+        timer = Timer(on: loop) { [unowned self] in poll() }
+        timer?.arm(Self.interval)
+    }
+
+    func end() {
+        timer = nil
+        check.end()
+        notifier.end()
+    }
+
+    private var ownAddress: String { node.cluster.node(node.id)?.proxyAddress ?? "" }
+
+    private func poll() {
+        timer?.arm(Self.interval)
+        let now = TokenClock.now
+        checkClock(now)
+        gossip.post { [problems = node.problems] in problems.silentNodes = $0.nodesWithoutPackets }
+        let others = node.cluster.nodes.filter { $0.id != node.id }
+        check.links.update(others, silent: node.problems.silentNodes, ownAddress: ownAddress, now: now)
+        if loop.now >= nextCheck {
+            nextCheck = loop.now + Self.checking
+            check.check(others.filter { $0.status == .active })
+        }
+        limits.poll(node, operators: refusedOperators["503"])
+        keys.poll(node)
+        tokens.poll()
+        LoopQuery.start(from: node.loops, to: loop) {
+            $0.metrics.endpoints?.takeOutcomes() ?? []
+        } completion: { [weak self] in
+            self?.update(Array($0.joined()))
+        }
+    }
+
+    /// If this node's clock was set, the others get its facts at once.
+    private func checkClock(_ now: Double) {
+        let change = now - last.time - Double(loop.now - last.at) / 1_000
+        last = (now, loop.now)
+        if abs(change) > 1 { sent = nil }
+    }
+
+    /// Makes the list from the newest facts.
+    private func update(_ outcomes: [(endpoint: String, outcomes: RequestOutcomes)]) {
+        guard timer != nil else { return }
+        let now = TokenClock.now
+        let isServed = { [cluster = node.cluster] (endpoint: String) in cluster.isServed(endpoint) }
+        let peers = node.problems.facts(of: node.otherNodes.map(\.id))
+        for (endpoint, outcomes) in outcomes { requests.add(outcomes, of: endpoint, now: now) }
+        takeEvents()
+        var own = NodeFacts(id: node.id, version: PikoVersion.text, time: now, started: started)
+        addMachine(to: &own)
+        addPeers(peers, to: &own)
+        addAgents(to: &own, peers: peers, isServed: isServed)
+        addRequests(to: &own, peers: peers)
+        own = publish(own)
+        own.lead = 0
+        node.problems.keep(own)
+
+        explained = explained.filter { abs(now - $0.value) < Self.recoveryTime }
+        var list = Problems(of: [own] + peers, now: now, recovering: Set(explained.keys), isServed: isServed)
+        for endpoint in explained.keys where !list.explained.contains(endpoint) { requests.clearFailures(of: endpoint) }
+        for endpoint in list.explained { explained[endpoint] = now }
+        let changes = history.update(&list, now: now, isServed: isServed)
+        node.problems.use(list)
+        notifier.poll(list, peers: peers, isServed: isServed)
+        for problem in changes.begun { report(problem) }
+        for problem in changes.resolved { log.info("problem solved") { $0.add("problem", problem.what) } }
+    }
+
+    private func takeEvents() {
+        for event in node.problems.takeEvents() {
+            switch event {
+            case .agent(let event): agents.record(event)
+            case .nodeLeft(let id): crashes.recordLeave(of: id)
+            case .dismissed(let id): check.links.dismiss(id)
+            }
+        }
+    }
+
+    private func addMachine(to own: inout NodeFacts) {
+        let configuration = node.configuration
+        own.isAway = node.readiness.isServing.load(ordering: .relaxed) ? nil : true
+        own.certificates = node.endingCertificates(own.time)
+        own.reports = node.problems.reports.current
+        if configuration.hasOpenUpstreamPort { own.reports.append(.init("open upstream", "", "", since: started)) }
+        own.agentKeys = node.tokens.signing.fingerprints
+        own.notifies = !configuration.notify.url.isEmpty
+        if settings?.configuration != configuration {
+            let fingerprints = SettingsFingerprints(configuration) { TokenID.shortName(of: Array($0.utf8), for: $1) }
+            settings = (configuration, fingerprints)
+        }
+        own.settings = settings?.fingerprints
+    }
+
+    private func addPeers(_ peers: [NodeFacts], to own: inout NodeFacts) {
+        let now = own.time
+        for peer in peers {
+            crashes.record(peer, address: node.cluster.node(peer.id)?.proxyAddress ?? peer.id, now: now)
+            for id in peer.dismissed { check.links.dismiss(id) }
+        }
+        let times = node.problems.ownCrashes
+        own.crashes = crashes.crashes(now: now)
+        if !times.isEmpty { own.crashes.append(.init(ids: [node.id], address: ownAddress, times: times)) }
+        (own.links, own.dismissed) = (check.links.broken, check.links.dismissed)
+        let missing = Set(node.otherNodes.map(\.id)).subtracting(peers.map(\.id))
+        withoutFacts = Dictionary(uniqueKeysWithValues: missing.map { ($0, withoutFacts[$0] ?? now) })
+        own.open = node.openNodes.filter { now - (withoutFacts[$0] ?? 0) > Self.firstFacts.usual }
+        // Such versions do not know path routes.
+        if node.sites.hasParts {
+            own.older = withoutFacts.filter { now - $0.value > Self.firstFacts.latest }.keys.sorted()
+        }
+        differing = Problems.differingSections([own] + peers, known: differing, now: now)
+        own.differing = differing.isEmpty ? nil : differing
+    }
+
+    private func addAgents(to own: inout NodeFacts, peers: [NodeFacts], isServed: (String) -> Bool) {
+        for peer in peers { agents.adopt(from: peer, isServed: isServed) }
+        agents.publish(to: &own, isServed: isServed) { [node] in node.revocations.isLockedOut($0) }
+        own.tokens = tokens.ending
+        own.lost = node.agents.lost.filter { !isServed($0.key) }.sorted { ($1.value, $0.key) < ($0.value, $1.key) }
+            .map { .init($0.key, since: $0.value.rounded()) }
+        own.tunnels = UInt64(node.registry.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })
+    }
+
+    /// A peer's failures mean little without the successes of this node.
+    private func addRequests(to own: inout NodeFacts, peers: [NodeFacts]) {
+        let affected = peers.flatMap(\.failing).filter(\.isAffected).map(\.endpoint)
+        let watched = Set(affected + history.watchedEndpoints + notifier.watchedEndpoints)
+        let summary = requests.summary(watched: watched, now: own.time)
+        (own.requests, own.failed) = (summary.requests, summary.failed)
+        own.failing = summary.rows.map { row in
+            var row = row
+            row.agent = node.agents.onlyAgent(of: row.endpoint).map { AgentLabel($0) }
+            return row
+        }
+    }
+
+    /// Returns the facts as the peers get them, so that all nodes have the same list.
+    private func publish(_ all: NodeFacts) -> NodeFacts {
+        var limit = Self.maxFacts.elements
+        while true {
+            let facts = all.limited(to: limit)
+            guard let text = try? JSONEncoder().encode(facts) else { return facts }
+            if text.count > Self.maxFacts.bytes, limit > 1 {
+                limit = limit * 2 / 3
+                continue
+            }
+            if let sent, !facts.isNews(after: sent.facts), loop.now < sent.at + Self.pause { return facts }
+            sent = (facts, loop.now)
+            let stamp = UInt64(max(facts.time, 0) * 1_000)
+            let parts = FactsText.parts(of: String(decoding: text, as: UTF8.self), stamp: stamp)
+            gossip.post { $0.tell(parts) }
+            return facts
+        }
+    }
+
+    private func report(_ problem: Problem) {
+        log.warn("new problem") {
+            $0.add("problem", problem.what)
+            if !problem.why.isEmpty { $0.add("why", problem.why) }
+            let hint = [problem.advice, problem.command].filter { !$0.isEmpty }.joined(separator: " ")
+            if !hint.isEmpty { $0.add("hint", hint) }
+        }
+    }
+}

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: MIT
+// What a node remembers about agents for the list of problems: which one served an endpoint last, whose tunnels broke,
+// and which were refused. A plain value; times are in seconds since 1970.
+
+/// How the list of problems names an agent. It stays the same when the agent restarts.
+public struct AgentLabel: Codable, Hashable, Sendable {
+    private static let maxLength = 100
+
+    /// The subject or id of its token; empty if it has no valid one.
+    public let name: String
+    /// Empty for none.
+    public let tenant: String
+    /// Without a port.
+    public let address: String
+
+    public init(name: String = "", tenant: String = "", address: String = "") {
+        self.name = Self.clipped(name)
+        self.tenant = Self.clipped(tenant)
+        self.address = address
+    }
+
+    static func clipped(_ text: String) -> String {
+        text.utf8.count <= maxLength ? text : String(String.UnicodeScalarView(text.unicodeScalars.prefix(maxLength)))
+    }
+
+    /// Follows "the agent".
+    var text: String {
+        let parts = [name, tenant.isEmpty ? "" : "of the tenant \(tenant)", address.isEmpty ? "" : "at \(address)"]
+        return parts.filter { !$0.isEmpty }.joined(separator: " ")
+    }
+}
+
+/// Something that happened to a tunnel or a dial.
+public struct AgentEvent: Sendable {
+    public enum Kind: Sendable {
+        case connected
+        /// The agent has closed the tunnel, or is silent.
+        case disconnected
+        /// The tunnel ended, although neither end had announced that.
+        case broke(opened: Double)
+        case refused(reason: String)
+    }
+
+    public let kind: Kind
+    /// Empty for a shared connection or a token request.
+    public let endpoint: String
+    public let time: Double
+    public var agent = AgentLabel()
+    /// Empty for Piko 0.9.
+    public var process = ""
+    /// The names under which the agent can be revoked.
+    public var names: [BearerName] = []
+
+    public init(_ kind: Kind, endpoint: String, time: Double) {
+        (self.kind, self.endpoint, self.time) = (kind, endpoint, time)
+    }
+}
+
+/// The recent events of agents on one node.
+public struct AgentLedger: Sendable {
+    /// Seconds for which an endpoint without an agent is listed.
+    static let lossMemory = 3_600.0
+    /// Seconds within which the other tunnels of an agent end, too.
+    private static let settling = 10.0
+    /// Seconds for which a single break is published, because peers may have seen further ones.
+    private static let singleBreakMemory = 120.0
+    /// Seconds for which a refusal counts. Agents dial again within 15.
+    private static let refusalMemory = 40.0
+    private static let maxRecords = 10_000
+    /// Strangers can cause refusals.
+    private static let maxRefusals = 1_000
+    private static let maxEndpoints = 100
+
+    private struct Loss {
+        var agent: AgentLabel
+        var process: String
+        var names: [BearerName]
+        var since: Double
+        var isRevoked: Bool
+    }
+
+    private var losses: [String: Loss] = [:]
+    private var unstable: [AgentLabel: NodeFacts.UnstableAgent] = [:]
+    /// By process, or by address for Piko 0.9.
+    private var refusals: [String: (row: NodeFacts.RefusedAgent, last: Double)] = [:]
+
+    public init() {}
+
+    public mutating func record(_ event: AgentEvent) {
+        let dialer = event.process.isEmpty ? event.agent.address : event.process
+        switch event.kind {
+        case .connected:
+            refusals[dialer]?.row.endpoints.removeAll { $0 == event.endpoint }
+            if refusals[dialer]?.row.endpoints.isEmpty == true { refusals[dialer] = nil }
+        case .disconnected: recordLoss(event)
+        case .broke(let opened):
+            recordLoss(event)
+            recordBreak(event, opened: opened)
+        case .refused(let reason): recordRefusal(event, of: dialer, reason: reason)
+        }
+    }
+
+    private mutating func recordLoss(_ event: AgentEvent) {
+        guard losses[event.endpoint] != nil || losses.count < Self.maxRecords else { return }
+        losses[event.endpoint] = Loss(
+            agent: event.agent, process: event.process, names: event.names, since: event.time, isRevoked: false)
+    }
+
+    private mutating func recordBreak(_ event: AgentEvent, opened: Double) {
+        guard unstable[event.agent] != nil || unstable.count < Self.maxRecords else { return }
+        var row = unstable[event.agent] ?? NodeFacts.UnstableAgent(agent: event.agent, endpoints: [], breaks: [])
+        let new = NodeFacts.Break(process: event.process, opened: opened.rounded(), time: event.time.rounded())
+        if row.breaks.last.map(new.follows) ?? true {
+            row.breaks = (row.breaks + [new]).suffix(Recurrence.maxEvents)
+        }
+        Self.insert(event.endpoint, into: &row.endpoints)
+        unstable[event.agent] = row
+    }
+
+    private mutating func recordRefusal(_ event: AgentEvent, of dialer: String, reason: String) {
+        guard refusals[dialer] != nil || refusals.count < Self.maxRefusals else { return }
+        let new = NodeFacts.RefusedAgent(
+            agent: event.agent, process: event.process, reason: reason, endpoints: [], attempts: 1, since: event.time)
+        var (row, last) = refusals[dialer] ?? (row: new, last: event.time)
+        // The listeners of an agent dial at the same moment.
+        if event.time - last >= 1 { (row.attempts, last) = (NodeFacts.RefusedAgent.minAttempts, event.time) }
+        (row.agent, row.reason) = (event.agent, reason)
+        if !event.endpoint.isEmpty { Self.insert(AgentLabel.clipped(event.endpoint), into: &row.endpoints) }
+        refusals[dialer] = (row, last)
+    }
+
+    private static func insert(_ endpoint: String, into endpoints: inout [String]) {
+        guard endpoints.count < maxEndpoints, !endpoints.contains(endpoint) else { return }
+        endpoints.insert(endpoint, at: endpoints.firstIndex { $0 > endpoint } ?? endpoints.count)
+    }
+
+    /// Takes over the offline agents of a peer, so that they outlive a rolling restart.
+    public mutating func adopt(from peer: NodeFacts, isServed: (String) -> Bool) {
+        for row in peer.offline {
+            let since = row.since - (peer.lead ?? 0)
+            for endpoint in row.endpoints {
+                if row.isRevoked, since > (losses[endpoint]?.since ?? .infinity) - Self.settling {
+                    losses[endpoint]?.isRevoked = true
+                }
+                guard losses[endpoint] == nil, losses.count < Self.maxRecords, !isServed(endpoint) else { continue }
+                losses[endpoint] = Loss(
+                    agent: row.agent, process: row.process, names: [BearerName(row.agent.name)], since: since,
+                    isRevoked: row.isRevoked)
+            }
+        }
+    }
+
+    /// Removes what is over, and adds the rest to the facts.
+    public mutating func publish(
+        to facts: inout NodeFacts, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
+    ) {
+        let now = facts.time
+        facts.offline = offline(now: now, isServed: isServed, isRevoked: isRevoked)
+        unstable = unstable.filter { now - $1.lastBreak < Recurrence.memory && !isRevoked([BearerName($0.name)]) }
+        let recent = unstable.values.filter { $0.breaks.count > 1 || now - $0.lastBreak < Self.singleBreakMemory }
+        facts.unstable = recent.sorted {
+            ($1.breaks.count, $1.lastBreak, $0.agent.text) < ($0.breaks.count, $0.lastBreak, $1.agent.text)
+        }
+        refusals = refusals.filter { abs(now - $0.value.last) < Self.refusalMemory }
+        facts.refused = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
+    }
+
+    /// Newest first.
+    private mutating func offline(
+        now: Double, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
+    ) -> [NodeFacts.OfflineAgent] {
+        struct Key: Hashable {
+            let agent: AgentLabel
+            let isRevoked: Bool
+        }
+        var rows: [Key: NodeFacts.OfflineAgent] = [:]
+        for (endpoint, loss) in losses.sorted(by: { $0.key < $1.key }) {
+            let isBack = isServed(endpoint)
+            if now - loss.since >= (isBack ? Self.settling : Self.lossMemory) { losses[endpoint] = nil }
+            guard !isBack, losses[endpoint] != nil else { continue }
+            let key = Key(agent: loss.agent, isRevoked: loss.isRevoked || isRevoked(loss.names))
+            var row =
+                rows.removeValue(forKey: key)
+                ?? NodeFacts.OfflineAgent(
+                    agent: loss.agent, process: loss.process, endpoints: [], since: loss.since, isRevoked: key.isRevoked
+                )
+            row.endpoints.append(endpoint)
+            row.since = max(row.since, loss.since)
+            rows[key] = row
+        }
+        return rows.values.sorted { ($1.since, $0.endpoints[0]) < ($0.since, $1.endpoints[0]) }
+    }
+}

@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: MIT
+// What a node knows that could be a problem. Nodes gossip these facts as JSON, and Problems makes the list from them.
+// Plain values, any thread. Times are in seconds since 1970, by the clock of that node.
+
+/// The facts of one node.
+public struct NodeFacts: Codable, Equatable, Sendable {
+    /// Requests of the last minute to one endpoint.
+    public struct Requests: Codable, Equatable, Sendable {
+        public var endpoint: String
+        public var count: UInt64
+        /// Responses with a status of 500 or above.
+        public var failed: UInt64
+        /// Why the newest of them has failed; nil: the service has sent the error.
+        public var cause: String?
+        /// The endpoint's only agent on this node.
+        public var agent: AgentLabel?
+        public var lastAnswer: Double?
+        public var lastSuccess: Double?
+        public var lastFailure: Double?
+        /// When clients gave up since the last answer, and when the first of them began to wait.
+        public var abandoned: [Double]?
+        public var waitingSince: Double?
+
+        public var isAffected: Bool { failed > 0 || abandoned != nil }
+
+        public init(endpoint: String, count: UInt64, failed: UInt64, cause: String? = nil) {
+            (self.endpoint, self.count, self.failed, self.cause) = (endpoint, count, failed, cause)
+        }
+    }
+
+    /// Another node that this one does not reach.
+    public struct Link: Codable, Equatable, Sendable {
+        public var node: String
+        /// "proxy", "admin" or "gossip"; "udp": gossip arrives over TCP only. See Problems.
+        public var port: String
+        public var reason: String
+        public var advice: String
+        public var since: Double
+        /// A new node has joined since this one became unreachable.
+        public var isReplaced: Bool?
+
+        public init(to node: String, port: String, reason: String = "", advice: String = "", since: Double) {
+            (self.node, self.port, self.reason, self.advice, self.since) = (node, port, reason, advice, since)
+        }
+    }
+
+    /// A certificate that ends soon, or that piko could not order.
+    public struct Certificate: Codable, Equatable, Sendable {
+        /// The port whose own certificate it is; nil: that of a host name.
+        public var port: String?
+        public var host: String?
+        /// nil: there is none yet.
+        public var ends: Double?
+        /// Whether piko renews it.
+        public var isAutomatic: Bool
+        /// Why the last order for it has failed.
+        public var failure: String?
+
+        public init(port: String? = nil, host: String? = nil, ends: Double?, isAutomatic: Bool = false) {
+            (self.port, self.host, self.ends, self.isAutomatic) = (port, host, ends, isAutomatic)
+        }
+    }
+
+    /// Something that a part of the node has reported.
+    public struct Report: Codable, Equatable, Sendable {
+        /// Such as "disk". ReportedProblems.swift has all of them.
+        public var about: String
+        public var subject: String
+        public var detail: String
+        public var since: Double
+
+        public init(_ about: String, _ subject: String, _ detail: String, since: Double) {
+            (self.about, self.subject, self.detail, self.since) = (about, subject, detail, since)
+        }
+    }
+
+    /// An endpoint that has lost its last agent.
+    public struct Loss: Codable, Equatable, Sendable {
+        public var endpoint: String
+        public var since: Double
+
+        public init(_ endpoint: String, since: Double) { (self.endpoint, self.since) = (endpoint, since) }
+    }
+
+    /// An agent whose endpoints are not served any more.
+    public struct OfflineAgent: Codable, Equatable, Sendable {
+        var agent: AgentLabel
+        var process: String
+        var endpoints: [String]
+        /// The number of endpoints that had no room.
+        var more = 0
+        var since: Double
+        var isRevoked = false
+    }
+
+    /// A tunnel that ended, although neither end had announced that.
+    struct Break: Codable, Equatable, Sendable {
+        var process: String
+        var opened: Double
+        var time: Double
+
+        /// Whether the agent had reconnected in between. One outage breaks several tunnels, at different times.
+        func follows(_ earlier: Break) -> Bool { opened >= earlier.time - 1 && time >= earlier.time + 2 }
+    }
+
+    /// An agent whose tunnels have broken.
+    public struct UnstableAgent: Codable, Equatable, Sendable {
+        var agent: AgentLabel
+        var endpoints: [String]
+        var breaks: [Break]
+
+        var lastBreak: Double { breaks.last?.time ?? 0 }
+    }
+
+    /// An agent whose dials this node refuses.
+    public struct RefusedAgent: Codable, Equatable, Sendable {
+        /// A single refusal is normal, as before the renewal of a token.
+        static let minAttempts = 2
+
+        var agent: AgentLabel
+        var process: String
+        var reason: String
+        var endpoints: [String]
+        /// Counts up to `minAttempts`.
+        var attempts: Int
+        var since: Double
+    }
+
+    /// The restarts of a node after it had crashed.
+    public struct Crashes: Codable, Equatable, Sendable {
+        /// Several if its id is random. The current one is last.
+        var ids: [String]
+        /// That of its proxy port.
+        var address: String
+        var times: [Double]
+
+        public init(ids: [String], address: String, times: [Double]) {
+            (self.ids, self.address, self.times) = (ids, address, times)
+        }
+    }
+
+    /// An agent's token that ends within a week.
+    public struct Token: Codable, Equatable, Sendable {
+        public var name: String
+        public var ends: Double
+
+        public init(name: String, ends: Double) { (self.name, self.ends) = (name, ends) }
+    }
+
+    public var id: String
+    public var version: String
+    /// The node's clock when it wrote this.
+    public var time: Double
+    /// When the node was started.
+    public var started: Double
+    /// How many seconds the node's clock is ahead of that of the node that has received this; nil: not known.
+    public var lead: Double?
+    /// The node starts or stops, so its ports may be closed.
+    public var isAway: Bool?
+    /// The tunnels of agents to all nodes that this one reaches; nil: not known.
+    public var tunnels: UInt64?
+    /// The requests of the last minute, without those for names that nobody serves.
+    public var requests: UInt64 = 0
+    public var failed: UInt64 = 0
+    /// The endpoints with failed or abandoned requests, and those that peers or unresolved problems name.
+    @Listed public var failing: [Requests]
+    @Listed public var links: [Link]
+    /// The nodes that let everybody in, although this one has rules.
+    @Listed public var open: [String]
+    /// The nodes that do not know parts of endpoints, if there are any parts.
+    @Listed public var older: [String]
+    @Listed public var certificates: [Certificate]
+    @Listed public var reports: [Report]
+    @Listed public var tokens: [Token]
+    @Listed public var lost: [Loss]
+    /// nil for older versions.
+    public var agentKeys: KeyFingerprints?
+    @Listed public var offline: [OfflineAgent]
+    @Listed public var unstable: [UnstableAgent]
+    @Listed public var refused: [RefusedAgent]
+    @Listed public var crashes: [Crashes]
+    /// The unreachable nodes that an operator has dismissed.
+    @Listed public var dismissed: [String]
+    /// nil for older versions.
+    public var settings: SettingsFingerprints?
+    /// Since when the nodes differ in a section.
+    public var differing: [String: Double]?
+    /// Whether the node has `notify.url`; nil for older versions.
+    public var notifies: Bool?
+    /// The kinds of problems whose lists are incomplete.
+    @Listed var shortened: [String]
+
+    private enum CodingKeys: String, CodingKey {
+        case id, version, time, started, lead, isAway, tunnels, requests, failed, failing, links, open, older
+        case reports = "notices"
+        case certificates, tokens, lost, agentKeys, offline, unstable, refused, crashes, dismissed, settings, differing
+        case notifies, shortened
+    }
+
+    public init(id: String, version: String, time: Double, started: Double? = nil) {
+        (self.id, self.version, self.time, self.started) = (id, version, time, started ?? time)
+    }
+
+    /// Whether other nodes should hear of the change at once. Numbers alone can wait.
+    public func isNews(after last: NodeFacts) -> Bool {
+        var last = last
+        (last.time, last.lead, last.requests, last.failed) = (time, lead, requests, failed)
+        // The first and the last agent are news.
+        if last.tunnels != 0, tunnels != 0 { last.tunnels = tunnels }
+        return last != self || failed > 0
+    }
+
+    /// The facts with at most `limit` elements of each kind, so that they fit into gossip.
+    public func limited(to limit: Int) -> NodeFacts {
+        var kinds: Set<Problem.Kind> = []
+        func prefix<Element>(_ list: [Element], _ affected: Problem.Kind...) -> [Element] {
+            if list.count > limit { kinds.formUnion(affected) }
+            return Array(list.prefix(limit))
+        }
+        var facts = self
+        facts.failing = prefix(failing.interleaved { [$0.cause, $0.agent?.text] }, .requestsFail, .requestsUnanswered)
+        facts.links = prefix(links.interleaved(by: \.port), .nodeSilent, .portClosed)
+        facts.certificates = prefix(certificates.interleaved { $0.host == nil }, .certificateEnds)
+        facts.tokens = prefix(tokens)
+        facts.lost = prefix(lost)
+        facts.offline = prefix(offline.interleaved(by: \.agent.tenant), .agentGone)
+        facts.unstable = prefix(unstable, .agentRestarts, .tunnelsCut)
+        facts.refused = prefix(refused.interleaved(by: \.reason), .agentsRefused)
+        for index in facts.offline.indices {
+            facts.offline[index].more = max(facts.offline[index].endpoints.count - limit, 0)
+            facts.offline[index].endpoints = prefix(facts.offline[index].endpoints)
+        }
+        for index in facts.unstable.indices {
+            facts.unstable[index].endpoints = prefix(facts.unstable[index].endpoints)
+        }
+        for index in facts.refused.indices { facts.refused[index].endpoints = prefix(facts.refused[index].endpoints) }
+        facts.reports = []
+        for (_, group) in Dictionary(grouping: reports, by: \.about).sorted(by: { $0.key < $1.key }) {
+            if group.count > limit, let kind = Problems.kind(of: group[0]) { kinds.insert(kind) }
+            facts.reports += prefix(group.interleaved { $0.service?.process })
+        }
+        facts.shortened = kinds.map(\.rawValue).sorted()
+        return facts
+    }
+}
+
+/// A list that nodes of other versions may not send. It is empty then.
+@propertyWrapper public struct Listed<Element: Codable & Equatable & Sendable>: Codable, Equatable, Sendable {
+    public var wrappedValue: [Element]
+
+    public init(wrappedValue: [Element] = []) { self.wrappedValue = wrappedValue }
+    public init(from decoder: any Decoder) throws { wrappedValue = try [Element](from: decoder) }
+    public func encode(to encoder: any Encoder) throws { try wrappedValue.encode(to: encoder) }
+}
+
+extension KeyedDecodingContainer {
+    public func decode<Element>(_ type: Listed<Element>.Type, forKey key: Key) throws -> Listed<Element> {
+        try decodeIfPresent(type, forKey: key) ?? Listed()
+    }
+}

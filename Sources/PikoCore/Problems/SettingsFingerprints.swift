@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: MIT
+// The sections of the configuration that must be the same on all nodes, and their fingerprints. Pure. A section has a
+// public part and a secret one. Nodes of different versions compare them, so the text of a section must never change:
+// publish a new key as a section of its own.
+
+/// Digests of a node's configuration, by section. They are only compared, and never shown.
+public struct SettingsFingerprints: Codable, Equatable, Sendable {
+    public var sections: [String: String] = [:]
+    /// Keyed with a gossip key. Empty unless all gossip is encrypted.
+    public var secrets: [String: String] = [:]
+    /// Identifies that gossip key. During its rotation, only nodes with the same one can compare their secrets.
+    public var keyID = ""
+
+    public init() {}
+
+    /// - Parameter digest: a short HMAC of a text.
+    public init(_ configuration: ServerConfiguration, digest: (_ text: String, _ key: String) -> String) {
+        sections = configuration.sharedSections.mapValues { digest(Self.text($0), "piko settings") }
+        let gossip = configuration.cluster.gossip
+        guard !gossip.acceptUnsealed, let secret = gossip.keys.map(\.text).min() else { return }
+        let key = "piko settings \(secret)"
+        keyID = digest("", key)
+        secrets = configuration.sharedSecrets.mapValues { digest(Self.text($0), key) }
+    }
+
+    /// Unambiguous, whatever the parts contain.
+    fileprivate static func text(_ parts: [String]) -> String { parts.map { "\($0.utf8.count):\($0)" }.joined() }
+
+    /// For a list whose order has no effect.
+    fileprivate static func set(_ parts: [String]) -> String { text(Set(parts).sorted()) }
+}
+
+extension ServerConfiguration {
+    private typealias Text = SettingsFingerprints
+
+    /// Addresses, paths, limits and timeouts may differ between nodes.
+    fileprivate var sharedSections: [String: [String]] {
+        [
+            "access": access.map(\.sharedText),
+            "serve": serve.map(\.sharedText),
+            "domain": [domain],
+            "hosts": [Text.set(hosts.map { Text.text([$0.host.lowercased(), $0.endpointID]) })],
+            "login": [login.issuer, login.clientID, "\(login.trustEmail)"],
+            "notify.url": ["\(notify.url.isEmpty)"],
+            "proxy.auth": proxy.auth.sharedParts,
+            "proxy.domains": [Text.set(proxy.domains.map { $0.lowercased() })],
+            "proxy.public_url": [proxy.publicURL?.description ?? ""],
+            "proxy.allowed_origins": [Text.set(proxy.allowedOrigins)],
+            "proxy.tcp_must_be_declared": ["\(proxy.tcpMustBeDeclared)"],
+            "upstream.auth": upstream.auth.sharedParts,
+            "upstream.tenants": [Text.set(upstream.tenants.map(\.sharedText))],
+            "upstream.allowed_origins": [Text.set(upstream.allowedOrigins)],
+            "upstream.allow_devices_without_id": ["\(upstream.allowDevicesWithoutID)"],
+            "admin.auth": admin.auth.sharedParts,
+            "admin.allow": [Text.set(admin.allow)],
+        ]
+    }
+
+    fileprivate var sharedSecrets: [String: [String]] {
+        [
+            "login": [login.clientSecret],
+            "notify.url": [notify.url.trimmed],
+            "proxy.auth": proxy.auth.secretParts,
+            "upstream.auth": upstream.auth.secretParts,
+            "upstream.tenants": [Text.set(upstream.tenants.map { Text.text([$0.id] + $0.auth.secretParts) })],
+            "admin.auth": admin.auth.secretParts,
+        ]
+    }
+}
+
+extension TenantConfiguration {
+    fileprivate var sharedText: String {
+        SettingsFingerprints.text([id, SettingsFingerprints.set(endpoints)] + auth.sharedParts)
+    }
+}
+
+extension AccessRule {
+    fileprivate var sharedText: String {
+        SettingsFingerprints.text([endpoints, allow, networks].map(SettingsFingerprints.set) + ["\(preflight)"])
+    }
+}
+
+extension AuthConfiguration {
+    fileprivate var sharedParts: [String] {
+        let keys = [rsaPublicKey, ecdsaPublicKey].map { String(decoding: $0.utf8.filter { $0 > 0x20 }, as: UTF8.self) }
+        let flags = [secrets.isEmpty, jwks.endpoint.isEmpty, requireEndpoints].map { String($0) }
+        return keys + [audience, issuer] + flags
+    }
+
+    /// The URL of a key set may contain a password. The path of a file may differ between nodes.
+    fileprivate var secretParts: [String] {
+        [SettingsFingerprints.set(secrets), jwks.endpoint.hasPrefix("file:") ? "" : jwks.endpoint]
+    }
+}
