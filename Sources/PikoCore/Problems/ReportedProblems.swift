@@ -37,13 +37,17 @@ extension Problems {
         return problem
     }
 
-    /// One entry for each agent, or one for all if there are many.
+    /// One entry for each agent. Many agents whose services fail for the same reason share one.
     static func unhealthyServices(_ nodes: [NodeFacts]) -> [Problem] {
         let all = nodes.flatMap(\.reports).compactMap { report in report.service.map { (service: $0, report: report) } }
             .sorted { ($0.service.endpoint, $0.service.process) < ($1.service.endpoint, $1.service.process) }
-        let agents = Array(Dictionary(grouping: all, by: \.service.process).values)
+        let agents = Dictionary(grouping: all, by: \.service.process).values.sorted {
+            ($0[0].service.endpoint, $0[0].service.process) < ($1[0].service.endpoint, $1[0].service.process)
+        }
+        let byReason = Dictionary(grouping: agents) { $0[0].report.detail }
+        let groups = byReason.values.flatMap { agents in agents.count < groupSize ? agents : [Array(agents.joined())] }
         let isPartial = nodes.contains { $0.shortened.contains(Problem.Kind.serviceUnhealthy.rawValue) }
-        return (agents.count < groupSize ? agents : [all]).map { group in
+        return groups.map { group in
             let (first, endpoints) = (group[0].service, Set(group.map(\.service.endpoint)).sorted())
             let names = Dictionary(group.map { ($0.service.process, $0.service.agent) }) { name, _ in name }.values
             let isOne = endpoints.count == 1 && names.count == 1
