@@ -14,8 +14,8 @@ final class ProblemMonitor {
     private static let checking: UInt64 = 3_000
     /// Milliseconds between two messages to the other nodes without news.
     private static let pause: UInt64 = 10_000
-    /// Seconds within which a new node usually publishes its facts, and after which it certainly has.
-    private static let firstFacts = (usual: 3.0, latest: 15.0)
+    /// Seconds within which a new node publishes its facts.
+    private static let firstFacts = 15.0
     /// Seconds within which all nodes discard the failed requests of a cause that is over.
     private static let recoveryTime = 5.0
     /// Maximum size of the facts in bytes, and number of elements of each kind in them.
@@ -164,10 +164,10 @@ final class ProblemMonitor {
         (own.links, own.dismissed) = (check.links.broken, check.links.dismissed)
         let missing = Set(node.otherNodes.map(\.id)).subtracting(peers.map(\.id))
         withoutFacts = Dictionary(uniqueKeysWithValues: missing.map { ($0, withoutFacts[$0] ?? now) })
-        own.open = node.openNodes.filter { now - (withoutFacts[$0] ?? 0) > Self.firstFacts.usual }
+        own.open = node.openNodes
         // Such versions do not know path routes.
         if node.sites.hasParts {
-            own.older = withoutFacts.filter { now - $0.value > Self.firstFacts.latest }.keys.sorted()
+            own.older = withoutFacts.filter { now - $0.value > Self.firstFacts }.keys.sorted()
         }
         differing = Problems.differingSections([own] + peers, known: differing, now: now)
         own.differing = differing.isEmpty ? nil : differing
