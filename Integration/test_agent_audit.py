@@ -2,11 +2,22 @@
 # The audit log of an agent, and `allow_requests`.
 
 import json
+import re
+import socket
 import time
 
 import pytest
-from harness.customer import AS_ANN, AUTH, BEARER, Customer, is_served, mirror, session
-from harness.piko import listening
+from harness.customer import (
+    AS_ANN,
+    AUTH,
+    BEARER,
+    Customer,
+    is_served,
+    mirror,
+    session,
+    unique,
+)
+from harness.piko import Forward, listening
 from harness.ports import free_port
 from harness.usage import eventually
 from peer.client import Client, fetch
@@ -77,6 +88,37 @@ def test_a_line_that_cannot_be_written_is_counted(piko, database):
     with session(piko.forward(node, "db", *AS_ANN).addr):
         assert b"\npiko_agent_audit_lines_lost_total 1\n" in fetch(pages, "admin", "/metrics").body
     customer.kill()
+
+
+def test_a_udp_client_is_logged_with_its_name(piko):
+    node, port = piko.server(*AUTH), free_port()
+    with socket.socket(type=socket.SOCK_DGRAM) as service, socket.socket(type=socket.SOCK_DGRAM) as client:
+        service.bind(("127.0.0.1", 0))
+        service.settimeout(30)
+        listener = {"endpoint_id": "game", "addr": f"127.0.0.1:{service.getsockname()[1]}", "protocol": "udp"}
+        customer = Customer(piko, node.upstream_url, [listener]).start(node)
+        command = ["forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", node.proxy_url, *AS_ANN]
+        piko.start(Forward, "forward", command).wait_line(lambda line: line["msg"] == "forwarding")
+        client.sendto(b"move", ("127.0.0.1", port))
+        assert service.recv(100) == b"move"
+    (started,), joined = customer.lines("session started"), node.wait_line(lambda line: line["msg"] == "connected")
+    assert (started["user"], started["request_id"]) == ("ann", joined["request_id"])
+
+
+def test_status_shows_what_can_be_reached_and_who_is_connected(piko, database):
+    node, name = piko.server(*AUTH), unique("db")
+    listeners = [
+        {"endpoint_id": name, "addr": database.addr, "protocol": "tcp"},
+        {"endpoint_id": f"{name}-web", "addr": "1", "allow_requests": ["GET /a/*"], "enabled": False},
+        {"endpoint_id": f"{name}-net", "addr": "db.corp:5432, *.kafka.corp:9092", "protocol": "network"},
+    ]
+    customer = Customer(piko, node.upstream_url, listeners).start(node)
+    forward = piko.forward(node, name, *AS_ANN)
+    with session(forward.addr), session(forward.addr):
+        shown = eventually(lambda: name in (out := customer.run("status").out) and out)
+    assert re.search(rf"{name} \(tcp\) → .*\n +ann → {database.addr}: 2 sessions, the oldest for \w+\n", shown)
+    assert re.search(rf"{name}-web \(http\) → localhost:1: connected, disabled.*\n +allows GET /a/\*\n", shown)
+    assert f"{name}-net (network) → db.corp:5432,*.kafka.corp:9092: connected" in shown
 
 
 def test_a_request_is_logged_with_the_name_from_the_server_and_never_with_one_from_the_client(piko):

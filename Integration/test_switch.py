@@ -256,14 +256,15 @@ def test_root_switches_an_agent_that_runs_as_another_user(piko, node, database, 
 @pytest.mark.namespaces
 def test_an_installed_agent_stays_disabled_when_it_is_installed_again(piko, node, database, tmp_path):
     name, machine = unique("db"), Machine(tmp_path)
-    install = "agent", "install", "tcp", name, database.addr, "--connect.url", node.upstream_url
+    install = "agent", "install", "network", name, f"*.corp:1,{database.addr}", "--connect.url", node.upstream_url
     try:
         assert machine.piko(*install).returncode == 0
         machine.stop()
         done = machine.piko("agent", "disable", name)
         assert f"disabled in /etc/piko/agent-{name}.yaml.switch" in done.stdout, done.stderr
         assert machine.piko(*install).returncode == 0
-        assert refusal(node, name) == (403, DISABLED)
+        with pytest.raises(Refused, match=DISABLED):
+            WebSocket.dial(node.proxy, f"/_piko/v1/network/{name}/{database.addr}", [BEARER])
     finally:
         machine.stop()
 

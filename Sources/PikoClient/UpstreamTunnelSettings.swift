@@ -153,8 +153,11 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     /// A client of a network listener has arrived. Answer it now or later.
     func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetRequest)
     /// The node has opened a channel for UDP clients.
-    /// - Parameter node: where the tunnel has reached it.
-    func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?)
+    /// - Parameters:
+    ///   - node: where the tunnel has reached it.
+    ///   - namesCallers: the first packet of each client begins with a SessionHeader.
+    func tunnels(
+        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, namesCallers: Bool)
     /// A tunnel has opened. The `id` is nil for an original node, which does not report its name.
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode)
     /// Another agent has begun to serve the endpoint.
@@ -184,7 +187,9 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetRequest) { request.refuse(.declined) }
     public func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader) {}
-    public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {}
+    public func tunnels(
+        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, namesCallers: Bool
+    ) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}

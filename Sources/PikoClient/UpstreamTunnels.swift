@@ -379,7 +379,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let (namesCallers, hasPreamble) = (tunnel?.namesCallers == true, tunnel?.sendsPreambles == true)
         let hasHeader = namesCallers && settings.service.hasConnections
         if tunnel?.hasChannels == true {
-            handler.tunnels(self, didAcceptChannel: stream, from: tunnel?.address)
+            handler.tunnels(self, didAcceptChannel: stream, from: tunnel?.address, namesCallers: namesCallers)
         } else if hasHeader || hasPreamble {
             resumables.take(stream, hasHeader: hasHeader, hasPreamble: hasPreamble)
         } else {

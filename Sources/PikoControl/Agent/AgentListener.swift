@@ -215,7 +215,8 @@ final class AgentListener: UpstreamTunnelsHandler {
         let state = isLeaving ? "removed" : isConnected ? "connected" : "not connected"
         let title = "\(configuration.endpointID) (\(configuration.protocol.rawValue)) → \(configuration.shownService)"
         // All UDP clients share one stream.
-        return ["\(title): \(state)" + (configuration.protocol == .udp ? "" : ", \(StatusDetails.open(busyCount))")]
+        let open = configuration.protocol == .udp ? "" : ", \(StatusDetails.open(busyCount))"
+        return ["\(title): \(state)\(switchState)\(open)"] + accessLines
     }
 
     /// Drains the listener and removes it after its last stream, or after the grace period.
@@ -259,8 +260,10 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.serve(request)
     }
 
-    func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?) {
-        (service as? UDPService)?.serve(channel: stream, from: node) { [weak tunnels] in
+    func tunnels(
+        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, namesCallers: Bool
+    ) {
+        (service as? UDPService)?.serve(channel: stream, from: node, namesCallers: namesCallers) { [weak tunnels] in
             tunnels?.request(forLaneOf: $0)
         }
     }

@@ -21,10 +21,12 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private let sessions: ListenerSessions
     var outages: OutageMonitor?
     private var channels: [ObjectIdentifier: (channel: PacketChannel, lanes: ChannelLanes)] = [:]
+    /// The channels whose clients begin with a SessionHeader.
+    private var namingChannels: Set<ObjectIdentifier> = []
     /// The clients of older nodes, which open a stream for each.
     private let relays = OpenConnections()
     /// The clients that wait for the address of the service.
-    private var waiting: [ObjectIdentifier: Connection] = [:]
+    private var waiting: [ObjectIdentifier: WaitingClient] = [:]
     private var resolver: Resolver?
     private var nextLook: Timer?
     private var look: Resolver?
@@ -73,16 +75,24 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     // MARK: Channels
 
     /// - Parameter node: where the tunnel has reached the node.
-    func serve(channel stream: Connection, from node: SocketAddress?, lanes request: @escaping ChannelLanes.Request) {
+    func serve(
+        channel stream: Connection, from node: SocketAddress?, namesCallers: Bool,
+        lanes request: @escaping ChannelLanes.Request
+    ) {
         guard !isDraining, let channel = try? PacketChannel(on: stream, isNode: false, at: node, handler: self) else {
             return stream.abort()
         }
         let lanes = ChannelLanes(of: channel, on: stream.loop, request: request) { [unowned self] in tellWay($0) }
         channels[ObjectIdentifier(channel)] = (channel, lanes)
+        if namesCallers { namingChannels.insert(ObjectIdentifier(channel)) }
         if nextLook == nil { lookLater() }
     }
 
-    func channel(_ channel: PacketChannel, didAccept client: Connection) { serve(client, header: nil) }
+    func channel(_ channel: PacketChannel, didAccept client: Connection) {
+        guard namingChannels.contains(ObjectIdentifier(channel)) else { return serve(client, header: nil) }
+        client.handler = self
+        client.startReading()
+    }
 
     func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
         record(RelayEnd(client, isFromChannel: true), of: (client.attachment as? SessionTag)?.key)
@@ -92,6 +102,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     func channelDidClose(_ channel: PacketChannel) {
         channels[ObjectIdentifier(channel)] = nil
+        namingChannels.remove(ObjectIdentifier(channel))
         if channels.isEmpty { stopLooking() }
     }
 
@@ -140,17 +151,33 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     // MARK: Clients
 
-    func serve(_ client: Connection, header: SessionHeader?) {
+    func serve(_ client: Connection, header: SessionHeader?) { serve(client, header ?? SessionHeader(), first: []) }
+
+    private func serve(_ client: Connection, _ header: SessionHeader, first: [UInt8]) {
         client.holdAcceptance()
-        let facts = ConnectionFacts(endpoint: configuration.endpointID)
+        let header = SessionHeader(id: header.id, caller: header.caller, target: configuration.shownService)
+        let refusal = ConnectionFacts(endpoint: configuration.endpointID).refusal(by: policies)
+        if let refusal { sessions.refuse(header, refusal) }
         // The node tries another agent, or refuses the client.
-        guard !isDraining, case .pass = policies.decide(about: facts, canWait: false) else { return client.abort() }
+        guard !isDraining, refusal == nil else { return client.abort() }
         client.handler = self
-        waiting[ObjectIdentifier(client)] = client
+        waiting[ObjectIdentifier(client)] = WaitingClient(connection: client, header: header, first: first)
         resolver = resolver ?? resolve { [self] in didResolve($0) }
     }
 
-    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { 0 }
+    /// Reads the first packet of a client, which has two bytes with its length in front.
+    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        guard waiting[ObjectIdentifier(connection)] == nil, bytes.count >= 2 else { return 0 }
+        let end = min(2 + (Int(bytes[0]) << 8 | Int(bytes[1])), bytes.count)
+        connection.stopReading()
+        if case .complete(let header, let count) = SessionHeader.read(.init(rebasing: bytes[2..<end])) {
+            serve(connection, header, first: Array(bytes[(2 + count)..<end]))
+        } else {
+            connection.abort()
+        }
+        return end
+    }
+
     func connectionDidClose(_ connection: Connection, error: EngineError?) {
         waiting[ObjectIdentifier(connection)] = nil
     }
@@ -163,7 +190,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         resolver = nil
         switch result {
         case .success(let addresses):
-            for client in waiting.values where !client.isClosing { join(client, to: addresses[0]) }
+            for client in waiting.values where !client.connection.isClosing { join(client, to: addresses[0]) }
             waiting = [:]
         case .failure(let error):
             didNotReach(error)
@@ -172,16 +199,19 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     private func refuseWaiting() {
-        for client in waiting.values { client.abort() }
+        for client in waiting.values { client.connection.abort() }
         waiting = [:]
     }
 
     /// Nobody knows whether the service is there before it has answered.
-    private func join(_ client: Connection, to address: SocketAddress) {
-        let session = sessions.begin(SessionHeader(target: configuration.shownService)).key
+    private func join(_ waiting: WaitingClient, to address: SocketAddress) {
+        let (client, first, session) = (waiting.connection, waiting.first, sessions.begin(waiting.header).key)
         do throws(EngineError) {
             let service = try Connection.packets(to: address, on: owner.loop, refusals: refusals)
             service.attachment = SessionTag(session)
+            if !first.isEmpty {
+                ([UInt8(first.count >> 8), UInt8(first.count & 0xFF)] + first).withUnsafeBytes { _ = service.write($0) }
+            }
             if PacketChannel.join(client, service) { return }
             client.accept()
             let relay = Relay.join(client, service) { [self] in
@@ -207,6 +237,13 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         owner.faults.countService(of: configuration.endpointID)
         log.serviceNotReached(configuration.endpointID, at: url, error)
     }
+}
+
+private struct WaitingClient {
+    let connection: Connection
+    let header: SessionHeader
+    /// The header of the PROXY protocol, if it came behind the session header.
+    let first: [UInt8]
 }
 
 /// Identifies the session of a client that exists in the engine only.

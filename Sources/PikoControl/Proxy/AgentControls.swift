@@ -5,6 +5,11 @@
 import PikoCore
 import PikoEngine
 
+extension TokenGrant {
+    /// The name for audit logs. A token without a subject has an id.
+    var caller: String { name.isEmpty ? bearer.name : name }
+}
+
 extension ClientConnection {
     /// On a server: the request waits for an agent that has reported that it is disabled. The agent reports that before
     /// it resets its streams.

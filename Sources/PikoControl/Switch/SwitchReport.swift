@@ -48,13 +48,14 @@ public final class SwitchReport: Sendable {
 
     /// The agents that this user can see, each with the path of its report; nil for versions that have none.
     public static func agents() -> [(process: Int, report: String?)] {
-        StatusFile.all(.agent).map { agent in
-            let folder = "/proc/\(agent.process)/fd"
-            let files = ((try? FileManager.default.contentsOfDirectory(atPath: folder)) ?? []).map { "\(folder)/\($0)" }
-            let report = files.first {
-                (try? FileManager.default.destinationOfSymbolicLink(atPath: $0))?.hasPrefix("/memfd:\(name) ") == true
+        let processes = ((try? FileManager.default.contentsOfDirectory(atPath: "/proc")) ?? []).compactMap { Int($0) }
+        return processes.sorted().compactMap { process in
+            // Reading the descriptors of all processes can take seconds on a busy machine.
+            let words = SystemLimits.contents("/proc/\(process)/cmdline")?.split(separator: "\0") ?? []
+            guard words.contains("agent"), StatusFile.path(ofMemoryFile: "piko-agent", in: process) != nil else {
+                return nil
             }
-            return (agent.process, report)
+            return (process, StatusFile.path(ofMemoryFile: name, in: process))
         }
     }
 

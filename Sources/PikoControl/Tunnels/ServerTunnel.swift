@@ -136,7 +136,8 @@ final class ServerTunnel: TunnelSessionHandler {
         guard let session else { throw .closed }
         let stream: Connection
         if let channel {
-            stream = try channel.open(in: session, with: tcp?.header(for: self) ?? [], handler: handler)
+            let first = (service.wantsCallers ? header().bytes : []) + (tcp?.header(for: self) ?? [])
+            stream = try channel.open(in: session, with: first, handler: handler)
         } else {
             stream = try session.open(handler: handler)
             var first = service.wantsCallers && service.speaks?.hasConnections == true ? header().bytes : []

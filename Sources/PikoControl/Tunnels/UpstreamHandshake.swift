@@ -314,7 +314,9 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private var speaks: ServiceProtocol? { announced.flatMap(ServiceProtocol.init) }
     private var wantsChannel: Bool { speaks == .udp && head.fields.value(named: "x-piko-channel") != nil }
-    private var wantsCallers: Bool { speaks != .udp && head.fields.value(named: "x-piko-callers") != nil }
+    private var wantsCallers: Bool {
+        (speaks != .udp || wantsChannel) && head.fields.value(named: "x-piko-callers") != nil
+    }
     private var sessionLines: String {
         wantsCallers ? "x-piko-callers: 1\r\n" + (speaks == .network ? "x-piko-protocol: network\r\n" : "") : ""
     }

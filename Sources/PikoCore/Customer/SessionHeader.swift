@@ -67,8 +67,3 @@ public struct SessionHeader: Equatable, Sendable {
         writer.endLine()
     }
 }
-
-extension TokenGrant {
-    /// The name for audit logs. A token without a subject has an id.
-    public var caller: String { name.isEmpty ? bearer.name : name }
-}

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: MIT
+// The lines below a listener in `piko agent status`: what its owner permits, and who is connected now.
+
+import PikoCore
+import PikoEngine
+
+extension AgentListener {
+    /// Lines for the callers of one listener.
+    private static let maxCallers = 200
+
+    /// Follows the state of the tunnels.
+    var switchState: String {
+        if !configuration.enabled { return ", disabled" }
+        return windowEnd.map { ", enabled until \(AgentRow.text(Double($0 / 1000)))" } ?? ""
+    }
+
+    /// One line for each caller and target. A caller's name is text from the server.
+    var accessLines: [String] {
+        let now = EventLoop.nanoseconds
+        let groups = Dictionary(grouping: sessions.open.values) {
+            "\($0.header.caller.isEmpty ? "anonymous" : $0.header.caller) → \($0.header.target)"
+        }
+        let callers = groups.sorted { $0.key < $1.key }.prefix(Self.maxCallers).map { name, open in
+            let seconds = (now &- (open.map(\.startedAt).min() ?? now)) / 1_000_000_000
+            let age = Duration.seconds(max(seconds, 1)).configured
+            return "\(name): \(open.count == 1 ? "1 session for" : "\(open.count) sessions, the oldest for") \(age)"
+        }
+        let rest = groups.count > callers.count ? ["and \(groups.count - callers.count) more: see the audit log"] : []
+        return (configuration.allowRequests.map { "allows \($0)" } + callers + rest)
+            .map { "  \(UntrustedText.escaped($0, for: .terminal))" }
+    }
+}
