@@ -167,7 +167,9 @@ def websocket(stage: Stage, dice: random.Random) -> str:
 def tcp(stage: Stage, dice: random.Random) -> str:
     """Through the forward, or a public port."""
     number = dice.choice((1, 2))
-    host, port = dice.choice([("127.0.0.1", 6000), (address(number), 5433), (address(number), 5434)])
+    host, port = dice.choice([
+        ("127.0.0.1", 6000), ("127.0.0.1", 6100), (address(number), 5433), (address(number), 5434),
+    ])
     source = ("127.0.0.9", 0) if port == 5434 else None
     connection = socket.create_connection((host, port), 5, source)
     if port == 5434:

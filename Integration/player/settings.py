@@ -78,11 +78,13 @@ def connect(number: int, token: pathlib.Path, trust: pathlib.Path, dice: random.
 
 def agent(number: int, dice: random.Random, token: pathlib.Path, trust: pathlib.Path) -> Settings:
     web = dice.choice([{}, {"timeout": "1s"}, {"host_header": "rewrite", "set_request_headers": ["X-Env: test"]},
+                       {"allow_requests": ["GET /*", "POST /*"]},
                        {"http_client": {"max_idle_conns": 1, "idle_conn_timeout": "1s"}},
                        {"health": "/", "sticky": True}, {"health": "tcp", "sticky": True}])
     others: list[Settings] = [
-        {"endpoint_id": "db", "addr": str(ECHO), "protocol": "tcp"},
+        {"endpoint_id": "db", "addr": str(ECHO), "protocol": "tcp", "enabled": dice.random() < 0.8},
         {"endpoint_id": "own", "addr": str(ECHO_TLS), "protocol": "tls"},
+        {"endpoint_id": "net", "addr": f"localhost:{dice.choice([ECHO, NOBODY])}", "protocol": "network"},
         {"endpoint_id": "gone", "addr": str(NOBODY)},
         {"endpoint_id": "dev-ann", "addr": f"http://127.0.0.1:{WEB}/late", "allow": ["ann@example.com"]},
     ]
@@ -101,7 +103,8 @@ def agent(number: int, dice: random.Random, token: pathlib.Path, trust: pathlib.
 def forward(number: int, dice: random.Random, token: pathlib.Path, trust: pathlib.Path) -> Settings:
     return {
         "connect": connect(number, token, trust, dice) | {"url": "https://piko.example.com"},
-        "ports": [{"addr": f"127.0.0.1:{6000 + number}", "endpoint_id": "db"}],
+        "ports": [{"addr": f"127.0.0.1:{6000 + number}", "endpoint_id": "db"},
+                  {"addr": f"127.0.0.1:{6100 + number}", "endpoint_id": "net", "to": f"localhost:{ECHO}"}],
         "grace_period": "1s",
         "log": {"level": "info", "format": "json"},
     }

@@ -160,8 +160,8 @@ enum CommandTree {
                 next: [
                     "tcp": Word(ForwardTCP.self), "udp": Word(ForwardUDP.self), "start": Word(ForwardStart.self),
                     "status": Word(ForwardStatus.self), "list": Word(ForwardList.self),
-                    "install": Word(ForwardInstall.self), "uninstall": Word(),
-                ], valued: { flags(ForwardConfiguration.keys) }),
+                    "proxy": Word(ForwardProxyCommand.self), "install": Word(ForwardInstall.self), "uninstall": Word(),
+                ], valued: { flags(ForwardConfiguration.keys + [ForwardConfiguration.targetFlag]) }),
             "bench": Word(next: ["http": Word(BenchHTTP.self)], valued: { flags(BenchConfiguration.keys) }),
             "completion": Word(),
             "login": Word(Login.self),

@@ -12,7 +12,7 @@ struct Forward: ParsableCommand {
         version: CommandExit.version,
         subcommands: [
             ForwardTCP.self, ForwardUDP.self, ForwardStart.self, ForwardList.self, ForwardStatus.self,
-            ForwardInstall.self, ForwardUninstall.self,
+            ForwardProxyCommand.self, ForwardInstall.self, ForwardUninstall.self,
         ]
     )
 
@@ -21,9 +21,13 @@ struct Forward: ParsableCommand {
         "connect.proxy_url", "connect.resume", "config.path", "config.check", "log.level",
     ]
 
-    static func load(_ arguments: [String], _ help: CommandHelp) throws -> Loaded<ForwardConfiguration> {
+    /// - Parameter flags: nil: all keys of the file.
+    static func load(_ arguments: [String], _ help: CommandHelp, flags: [ConfigurationKey<ForwardConfiguration>]? = nil)
+        throws -> Loaded<ForwardConfiguration>
+    {
         let keys = ForwardConfiguration.keys
-        var loaded = try Loaded.read(arguments, into: ForwardConfiguration(), flags: keys, fileKeys: keys, help: help)
+        var loaded = try Loaded.read(
+            arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help)
         loaded.useLogin(\.connect, \.url)
         return loaded
     }
@@ -51,6 +55,7 @@ struct ForwardTCP: KeyedCommand {
                        piko forward ADDR ENDPOINT ADDR ENDPOINT... [flags]
                        piko forward [tcp] [ADDR] ENDPOINT [flags] -- COMMAND
                        piko forward list --help
+                       piko forward proxy --help
                        piko forward start --help
                        piko forward install --help
                 """,
@@ -69,7 +74,7 @@ struct ForwardTCP: KeyedCommand {
                     "port 5432 leads to the database, through a server elsewhere",
                     "forward 5432 my-db --connect.url http://YOUR-SERVER:8000"),
             ],
-            usual: Forward.usualFlags)
+            usual: ["to"] + Forward.usualFlags)
         try Forward.run { try Self.load(arguments, help) }
     }
 
@@ -77,8 +82,13 @@ struct ForwardTCP: KeyedCommand {
     static func load(_ arguments: [String], _ help: CommandHelp, _ service: ServiceProtocol = .tcp) throws
         -> Loaded<ForwardConfiguration>
     {
-        var loaded = try Forward.load(arguments, help)
+        let target = service == .tcp ? [ForwardConfiguration.targetFlag] : []
+        let flags = target + ForwardConfiguration.keys.filter { !$0.path.hasPrefix("proxy.") }
+        var loaded = try Forward.load(arguments, help, flags: flags)
         try loaded.takeArguments(service)
+        loaded.configuration.proxy.addr = ""
+        let to = loaded.configuration.target
+        for index in loaded.configuration.ports.indices { loaded.configuration.ports[index].target = to }
         try loaded.configuration.check()
         try loaded.configuration.takeProxy(from: .process)
         return loaded
@@ -118,10 +128,11 @@ struct ForwardStart: KeyedCommand {
             usual: Forward.usualFlags)
         var loaded = try Forward.load(arguments, help)
         _ = try loaded.arguments()
-        if loaded.configuration.ports.isEmpty {
+        if loaded.configuration.ports.isEmpty, loaded.configuration.proxy.addr.isEmpty {
             throw ConfigurationError("ports: expected at least one, in the file of --config.path")
         }
         try loaded.configuration.check()
+        try loaded.prepareProxy()
         try loaded.configuration.takeProxy(from: .process)
         return loaded
     }

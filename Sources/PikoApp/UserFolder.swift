@@ -26,7 +26,7 @@ enum UserFolder: String {
 
     /// Creates a folder and those above it, if they are missing. Returns false if nothing can be written there.
     static func create(_ path: String) -> Bool {
-        var folder = ""
+        var folder = path.hasPrefix("/") ? "" : "."
         for part in path.split(separator: "/") {
             folder += "/\(part)"
             mkdir(folder, 0o700)

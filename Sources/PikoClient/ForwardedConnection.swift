@@ -23,6 +23,8 @@ public final class ForwardedConnection: ConnectionHandler {
     /// Milliseconds for which a client that was not served stays connected. Those of UDP would begin again with their
     /// next packet.
     public var restAfterFailure: UInt64 = 0
+    /// For the client of a proxy: returns what it gets before the service's bytes, or before the close after a failure.
+    public var reply: ((DialFailure?) -> [UInt8])?
     private var rest: Timer?
     /// Keeps a connection to the server ready for the next client; nil: none is kept.
     public var spares: SpareDialer?
@@ -74,6 +76,7 @@ public final class ForwardedConnection: ConnectionHandler {
             socket.abort()
             return end(.cancelled)
         }
+        reply?(nil).withUnsafeBytes { _ = client.write($0) }
         client.expectDatagrams(at: socket.peerAddress)
         relay = Relay.join(client, socket) { [self] result in
             relay = nil
@@ -86,6 +89,11 @@ public final class ForwardedConnection: ConnectionHandler {
     public func drain() { connector?.stopResuming() }
 
     private func fail(_ failure: DialFailure) {
+        if let reply {
+            reply(failure).withUnsafeBytes { _ = client.write($0) }
+            client.close()
+            return end(.notReached(failure))
+        }
         rest = restAfterFailure == 0 ? nil : Timer(on: client.loop) { [self] in
             rest = nil
             client.abort()

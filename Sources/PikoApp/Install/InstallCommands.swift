@@ -88,9 +88,10 @@ struct ForwardInstall: KeyedCommand {
         let service = InstalledService(role: "forward", name: port.endpointID)
         settings += service.inheritedSettings(beside: settings, url: connect.url, proxy: connect.proxyURL)
         try service.install { copy in
-            let own = YAMLNode.mapping([])
+            let own = YAMLNode.mapping(settings.filter { $0.path == "to" })
                 .adding("addr", .text(port.addr)).adding("endpoint_id", .text(port.endpointID))
-            return YAMLNode.mapping(settings.map(copy)).adding("ports", YAMLNode(content: .sequence([own])))
+            return YAMLNode.mapping(settings.filter { $0.path != "to" }.map(copy))
+                .adding("ports", YAMLNode(content: .sequence([own])))
         }
     }
 }

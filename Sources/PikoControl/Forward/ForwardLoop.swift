@@ -29,6 +29,8 @@ final class ForwardLoop: EndingLoop {
     private static let pause: UInt64 = 10_000
     private var nextProbe: Timer?
     private var isStopping = false
+    /// On the first loop of `piko forward proxy`.
+    var proxy: ForwardProxy?
     private let spares: SpareDialer
 
     init(loop: EventLoop, configuration: ForwardConfiguration, tls: TLSIdentity, shared: ForwardShared) {
@@ -62,7 +64,10 @@ final class ForwardLoop: EndingLoop {
     }
 
     /// Later connections of the port go to this endpoint.
-    func lead(port id: Int, to endpoint: String) { ports[id]?.endpoint = endpoint }
+    func lead(port id: Int, to endpoint: String, _ target: NetworkTarget?) {
+        ports[id]?.endpoint = endpoint
+        ports[id]?.target = target
+    }
 
     func close(port id: Int) {
         ports[id]?.close()
@@ -74,6 +79,7 @@ final class ForwardLoop: EndingLoop {
     /// Joins standard input and output with an endpoint. The process ends when the output has taken the last byte.
     func joinStandard(to endpoint: String) {
         let (end, port) = (StandardEnd(shared.mainThread), LocalPort(endpoint: endpoint, address: nil))
+        port.target = configuration.target
         ports[0] = port
         shared.status?.note([])
         do throws(EngineError) {
@@ -113,7 +119,7 @@ final class ForwardLoop: EndingLoop {
             return onReachable = nil
         }
         do throws(DialFailure) {
-            probe = try settings(port.protocol).ask(about: port.endpointID, on: loop) { [unowned self] in
+            probe = try settings(port.protocol, port.target).ask(about: port.endpointID, on: loop) { [unowned self] in
                 probe = nil
                 answered($0, about: port.endpointID, isRepeated)
             }
@@ -153,6 +159,7 @@ final class ForwardLoop: EndingLoop {
         nextProbe = nil
         spares.stop()
         for port in Array(ports.values) { port.close() }
+        proxy?.drain()
         packetClients.abortAll()
     }
 
@@ -171,10 +178,22 @@ final class ForwardLoop: EndingLoop {
 
     var isEnded: Bool { busyCount == 0 }
 
-    private func accept(_ client: Connection, at port: LocalPort, standard: StandardEnd? = nil) {
-        let (endpoint, service) = (port.endpoint, port.service)
+    /// Connects a client of the proxy, or of one of its ports.
+    /// - Parameter reply: see ForwardedConnection.
+    func connect(
+        _ client: Connection, at port: LocalPort, to route: NetworkRoute, reply: ((DialFailure?) -> [UInt8])?
+    ) {
+        accept(client, at: port, route: route, reply: reply)
+    }
+
+    private func accept(
+        _ client: Connection, at port: LocalPort, standard: StandardEnd? = nil, route: NetworkRoute? = nil,
+        reply: ((DialFailure?) -> [UInt8])? = nil
+    ) {
+        let (endpoint, target, service) = (route?.endpoint ?? port.endpoint, route?.target ?? port.target, port.service)
         port.openCount += 1
         let forwarded = ForwardedConnection(client)
+        forwarded.reply = reply
         openConnections.add(forwarded) { forwarded.abort() }
         self.forwarded[ObjectIdentifier(forwarded)] = forwarded
         if service == .tcp, standard == nil { forwarded.spares = spares }
@@ -183,14 +202,14 @@ final class ForwardLoop: EndingLoop {
             packetClients.add(forwarded) { forwarded.abort() }
         }
         logInterruptions(of: forwarded, to: endpoint)
-        forwarded.start(endpoint, settings(service)) { [unowned self, unowned forwarded] in
+        forwarded.start(endpoint, settings(service, target)) { [unowned self, unowned forwarded] in
             openConnections.remove(forwarded)
             packetClients.remove(forwarded)
             self.forwarded[ObjectIdentifier(forwarded)] = nil
             port.openCount -= 1
             if port.isClosed, port.openCount == 0 { forgetUnusedPorts() }
             let isClean = if case .closed(let end) = $0 { end.error == nil } else { false }
-            if standard == nil || !isClean { log($0, of: endpoint, service) }
+            if standard == nil || !isClean { log($0, of: endpoint, target, service) }
             standard?.partDidEnd(isClean: isClean)
         }
     }
@@ -221,43 +240,52 @@ final class ForwardLoop: EndingLoop {
 
     private var hints: ForwardHints { ForwardHints(connect: configuration.connect, names: shared.names) }
 
-    private func settings(_ service: ServiceProtocol) -> EndpointDial {
+    private func settings(_ service: ServiceProtocol, _ target: NetworkTarget?) -> EndpointDial {
         let connect = configuration.connect
         var settings = EndpointDial(ServerLink(connect, tls: tls.source))
         settings.timeout = connect.timeout.wholeMilliseconds
         settings.service = service
-        if service == .tcp { settings.affinity = shared.affinity }
+        settings.target = target
+        if service == .tcp, target == nil { settings.affinity = shared.affinity }
         // Packets that are old are worth nothing.
         settings.resumeTimeout = service == .udp || isStopping ? 0 : connect.resume.wholeMilliseconds
         return settings
     }
 
-    private func log(_ end: ForwardedConnection.End, of endpoint: String, _ service: ServiceProtocol = .tcp) {
+    private func log(
+        _ end: ForwardedConnection.End, of endpoint: String, _ target: NetworkTarget?, _ service: ServiceProtocol
+    ) {
         switch end {
         case .closed(let end):
             let isLost = end.error?.isOfInterruption ?? false
             shared.didReach(endpoint)
             log.write(isLost ? .warn : log.isForPeople ? .info : .debug, .connectionEnded) {
                 $0.add("endpoint_id", endpoint)
+                if let target { $0.add("target", target.description) }
                 if service == .udp { $0.add("protocol", "udp") }
                 $0.add("sent", end.sent)
                 $0.add("received", end.received)
                 $0.add("duration", nanoseconds: end.nanoseconds)
                 if let error = end.error { $0.add("error", error.description) }
             }
-        case .notReached(let failure): report(failure, of: endpoint, .warn)
+        case .notReached(let failure): report(failure, of: endpoint, .warn, target: target)
         case .cancelled: break
         }
     }
 
-    private func report(_ failure: DialFailure, of endpoint: String, _ level: LogLevel) {
+    private func report(_ failure: DialFailure, of endpoint: String, _ level: LogLevel, target: NetworkTarget? = nil) {
         // A missing endpoint is not the fault of this process.
         shared.status?.note(failure.isOfEndpoint ? [] : [failure.description])
         log.peer(level, failure.isOfEndpoint ? .endpointNotReached : .serverNotReached) {
             $0.add("endpoint_id", endpoint)
+            if let target { $0.add("target", target.description) }
             $0.add("url", configuration.connect.url.description)
             $0.add("error", failure.description)
-            if let hint = hints.hint(for: failure, wasReached: shared.wasReached(endpoint)) { $0.add("hint", hint) }
+            var hint = hints.hint(for: failure, wasReached: shared.wasReached(endpoint))
+            if target != nil, case .refused(404, "not found") = failure {
+                hint = "upgrade the server: it does not support network listeners"
+            }
+            if let hint { $0.add("hint", hint) }
         }
     }
 }

@@ -56,11 +56,11 @@ final class ForwardPorts {
         }
         for old in removed { close(old.id) }
         var changed: [Open] = []
-        for index in next.indices where kept[index]?.port.endpointID != wanted[index].endpointID {
+        for index in next.indices where kept[index]?.port != wanted[index] {
             next[index].port = wanted[index]
             changed.append(next[index])
-            let (id, endpoint) = (next[index].id, wanted[index].endpointID)
-            loops.post { $0.lead(port: id, to: endpoint) }
+            let (id, port) = (next[index].id, wanted[index])
+            loops.post { $0.lead(port: id, to: port.endpointID, port.target) }
         }
         open = next
         return changed
@@ -93,7 +93,9 @@ final class ForwardPorts {
         lastID += 1
         let (id, first) = (lastID, loops.members[0])
         _ = loops.sync {
-            $0.add(LocalPort(endpoint: port.endpointID, service: port.protocol, address: address), as: id)
+            let local = LocalPort(
+                endpoint: port.endpointID, target: port.target, service: port.protocol, address: address)
+            $0.add(local, as: id)
         }
         let listen: @Sendable (ForwardLoop, SocketAddress) throws(EngineError) -> Void = {
             state, address throws(EngineError) in try state.listen(port: id, at: address, isShared: isShared)

@@ -37,7 +37,9 @@ public final class ForwardProcess {
             return try frame.serve(on: loops, tls: store) { loop throws(EngineError) in
                 try ForwardControl(loop: loop, loops: loops, configuration: configuration, shared: shared)
             } start: { control in
-                start(try ports.apply(configuration.ports), loops, control)
+                let opened = try ports.apply(configuration.ports)
+                try ForwardProxy.start(configuration, on: loops.members[0], shared: shared)
+                start(opened, loops, control)
             } reload: { _ in
                 live.reload { plan throws(ConfigurationError) in try reload(plan.configuration, ports, loops) }
             } drain: { _ in
@@ -126,6 +128,7 @@ public final class ForwardProcess {
             log.write(.info, .forwarding) {
                 $0.add("addr", open.address.description)
                 $0.add("endpoint_id", open.port.endpointID)
+                if let target = open.port.target { $0.add("target", target.description) }
                 if open.port.protocol == .udp { $0.add("protocol", "udp") }
                 $0.add("url", configuration.connect.url.description)
             }

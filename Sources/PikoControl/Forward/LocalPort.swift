@@ -9,6 +9,8 @@ import PikoEngine
 final class LocalPort {
     /// Where new connections lead. A reload can change it.
     var endpoint: String
+    /// nil unless the endpoint is a network listener.
+    var target: NetworkTarget?
     let service: ServiceProtocol
     /// With the actual port; nil for standard input and output.
     let address: HostPort?
@@ -18,7 +20,8 @@ final class LocalPort {
     private var packetPorts: [PacketPort] = []
     private var socketFile: SocketFile?
 
-    init(endpoint: String, service: ServiceProtocol = .tcp, address: HostPort?) {
+    init(endpoint: String, target: NetworkTarget? = nil, service: ServiceProtocol = .tcp, address: HostPort?) {
+        self.target = target
         self.endpoint = endpoint
         self.service = service
         self.address = address
@@ -67,7 +70,8 @@ struct ForwardSnapshot: Sendable {
         self.url = url
         self.ports = ports.map { id, port in
             let place = port.address.map { "\($0) (\(port.service.rawValue))" } ?? "standard input and output"
-            let title = "\(port.isClosed ? "closed: " : "")\(place) → \(port.endpoint)"
+            let target = port.target.map { " → \($0)" } ?? ""
+            let title = "\(port.isClosed ? "closed: " : "")\(place) → \(port.endpoint)\(target)"
             return Port(id: id, title: title, openCount: port.openCount)
         }
     }

@@ -52,11 +52,12 @@ struct LogText: Sendable {
         case .agentStarted: "connecting to \(fields["url"] ?? "")"
         case .inspecting: "inspect: \(link(fields["url"] ?? ""))"
         case .connected: connected(name, fields)
-        case .forwarding: "\(link(fields["addr"] ?? ""))\(Self.mark(fields)) → \(name) at \(fields["url"] ?? "")"
+        case .forwarding:
+            "\(link(fields["addr"] ?? ""))\(Self.mark(fields)) → \(name) at \(fields["url"] ?? "")\(Self.to(fields))"
         case .notConnected: yellow("\(name) is not connected: \(error)") + retry(fields) + hint(fields)
         case .tunnelMissing: "\(name) has \(Self.tunnels(fields)) left: \(error); trying again"
         case .serverNotReached: red("cannot connect to \(fields["url"] ?? ""): \(error)") + hint(fields)
-        case .endpointNotReached: red("cannot reach \(name): \(error)") + hint(fields)
+        case .endpointNotReached: red("cannot reach \(name)\(Self.to(fields)): \(error)") + hint(fields)
         case .connectionInterrupted:
             yellow("a connection to \(name) waits for \(fields["url"] ?? "the server")")
                 + (error.isEmpty ? "" : ": \(error)") + "; trying again" + hint(fields)
@@ -196,6 +197,8 @@ struct LogText: Sendable {
     // MARK: Values
 
     private static func from(_ fields: LogFields) -> String { fields["peer"].map { " at \($0)" } ?? "" }
+
+    private static func to(_ fields: LogFields) -> String { fields["target"].map { " → \($0)" } ?? "" }
 
     private static func mark(_ fields: LogFields) -> String { fields["protocol"] == "udp" ? " (UDP)" : "" }
 

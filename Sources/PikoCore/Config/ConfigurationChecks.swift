@@ -272,6 +272,7 @@ extension ForwardConfiguration {
     public func check() throws(ConfigurationError) {
         try connect.tls.check("connect.tls")
         try checkToken(connect.token, file: connect.tokenFile, "connect")
+        try proxy.check(connect)
         for port in ports where port.protocol == .udp && port.listen?.isSocket == true {
             throw .expected("a port or host:port for UDP", at: "ADDR", got: port.addr)
         }
@@ -306,6 +307,7 @@ extension PortConfiguration {
     func check(_ name: String) throws(ConfigurationError) {
         if endpointID.isEmpty { throw ConfigurationError("\(name).endpoint_id: expected an endpoint id") }
         if listen == nil { throw .expected(Self.expected, at: "\(name).addr", got: addr) }
+        if `protocol` == .udp, let target { throw .expected("nothing for UDP", at: "\(name).to", got: "\(target)") }
     }
 }
 

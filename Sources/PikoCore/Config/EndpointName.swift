@@ -7,6 +7,17 @@ public enum EndpointName {
         "\(adjectives.randomElement()!)-\(animals.randomElement()!)-\(Int.random(in: 100...999))"
     }
 
+    /// Whether the text is an endpoint id, which is a path segment without encoding.
+    static func isValid(_ text: String) -> Bool {
+        guard !text.isEmpty, text != ".", text != "..", text.utf8.count <= 255 else { return false }
+        return text.utf8.allSatisfy { byte in
+            switch byte {
+            case 0x30...0x39, 0x41...0x5A, 0x61...0x7A: true
+            default: "-._~:@".utf8.contains(byte)
+            }
+        }
+    }
+
     /// Whether `random` can have made the name, which may have a prefix such as "dev-".
     public static func isRandom(_ name: String) -> Bool {
         let parts = Array(name.split(separator: "-", omittingEmptySubsequences: false).suffix(3))

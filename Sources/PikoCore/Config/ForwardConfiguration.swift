@@ -9,6 +9,9 @@ public struct ForwardConfiguration: Equatable, Sendable {
     public var standardEndpoint = ""
     /// Runs while the ports are open. nil: none.
     public var command: ClientCommand?
+    /// `--to`: the target of the command line's endpoints, which are network listeners.
+    public var target: NetworkTarget?
+    public var proxy = ForwardProxyConfiguration()
     public var connect = ForwardConnectConfiguration()
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()

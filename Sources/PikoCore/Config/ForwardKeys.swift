@@ -7,9 +7,15 @@ extension ForwardConfiguration {
             "ports", \Self.ports, of: PortConfiguration.keys, empty: PortConfiguration(),
             "Local ports and their endpoints.")
         return connect.under("connect", \.connect)
+            + ForwardProxyConfiguration.keys.under("proxy", \.proxy)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), ports.live()]
+    }
+
+    /// `--to` of `piko forward tcp`.
+    public static var targetFlag: ConfigurationKey<Self> {
+        .init("to", \.target, .networkTarget, PortConfiguration.targetHelp)
     }
 
     private static var connect: [ConfigurationKey<ForwardConnectConfiguration>] {

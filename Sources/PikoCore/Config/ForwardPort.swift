@@ -7,6 +7,10 @@ public struct PortConfiguration: Equatable, Sendable {
     public var addr = ""
     public var endpointID = ""
     public var `protocol` = ServiceProtocol.tcp
+    /// `to`; nil unless the endpoint is a network listener.
+    public var target: NetworkTarget?
+
+    static let targetHelp = "If the endpoint is a network listener: the host:port that its agent connects to."
 
     public init() {}
 
@@ -27,6 +31,15 @@ public struct PortConfiguration: Equatable, Sendable {
             .init("addr", \.addr, .text, "Local address: a port, host:port or unix:/path. Port 0 takes a free one."),
             .init("endpoint_id", \.endpointID, .endpoint, "The endpoint to forward to."),
             .init("protocol", \.protocol, .word("TRANSPORT", among: ServiceProtocol.ofPorts), "tcp or udp."),
+            .init("to", \.target, .networkTarget, targetHelp),
         ]
+    }
+}
+
+extension ValueType<NetworkTarget?> {
+    static var networkTarget: Self {
+        Self(
+            "TARGET", NetworkTarget.expected, read: { NetworkTarget($0).map(Optional.some) },
+            write: { $0?.description ?? "" })
     }
 }

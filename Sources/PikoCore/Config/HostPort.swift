@@ -81,6 +81,15 @@ public struct HostPort: Hashable, Sendable, CustomStringConvertible {
         return UInt16(text)
     }
 
+    /// Reads a port above 0, or a range of them such as 7000-7005.
+    static func ports(_ text: Substring) -> ClosedRange<UInt16>? {
+        let ends = text.split(separator: "-", omittingEmptySubsequences: false).map(port)
+        guard ends.count <= 2, let first = ends[0], let last = ends[ends.count - 1], first > 0, first <= last else {
+            return nil
+        }
+        return first...last
+    }
+
     private static func isHostByte(_ byte: UInt8) -> Bool {
         switch byte {
         case 0x30...0x39, 0x41...0x5A, 0x61...0x7A, UInt8(ascii: "."), UInt8(ascii: "-"), UInt8(ascii: "_"): true

@@ -243,15 +243,7 @@ extension ValueType<String> {
 
     private static func visible(_ text: String) -> Bool { text.utf8.allSatisfy { $0 > 0x20 && $0 < 0x7F } }
 
-    private static func isEndpoint(_ text: String) -> Bool {
-        guard !text.isEmpty, text != ".", text != "..", text.utf8.count <= 255 else { return false }
-        return text.utf8.allSatisfy { byte in
-            switch byte {
-            case 0x30...0x39, 0x41...0x5A, 0x61...0x7A: true
-            default: "-._~:@".utf8.contains(byte)
-            }
-        }
-    }
+    private static func isEndpoint(_ text: String) -> Bool { EndpointName.isValid(text) }
 }
 
 extension ValueType<[String]> {

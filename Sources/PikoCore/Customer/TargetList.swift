@@ -14,12 +14,10 @@ public struct TargetList: Sendable {
         let ports: ClosedRange<UInt16>
 
         init?(_ text: Substring) {
-            guard let (host, digits) = NetworkTarget.split(text), let hosts = Self.hosts(host) else { return nil }
-            let ends = digits.split(separator: "-", omittingEmptySubsequences: false).map(HostPort.port)
-            guard ends.count <= 2, let first = ends[0], let last = ends[ends.count - 1], first > 0, first <= last else {
-                return nil
-            }
-            (self.hosts, ports) = (hosts, first...last)
+            guard let (host, digits) = NetworkTarget.split(text), let hosts = Self.hosts(host),
+                let ports = HostPort.ports(digits)
+            else { return nil }
+            (self.hosts, self.ports) = (hosts, ports)
         }
 
         private static func hosts(_ text: Substring) -> Hosts? {

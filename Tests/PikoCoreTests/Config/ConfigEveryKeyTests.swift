@@ -13,6 +13,8 @@ struct ConfigEveryKeyTests {
         "": ("true", ["maybe", "2", ""]),
         "TEXT": ("some text", []),
         "FILE": ("/some/file", [""]),
+        "TARGET": ("db.corp:5432", ["", "db.corp", "010.0.0.1:1"]),
+        "PORTS": ("1-2", ["", "2-1", "0", "1-"]),
         "TRANSPORT": ("udp", ["", "http"]),
         "PATH": ("/healthz", ["healthz", "/a b"]),
         "DEVICES": ("device-*", ["", "device", "a/*", "a*b"]),
@@ -200,7 +202,8 @@ struct ConfigEveryKeyTests {
             TokenConfiguration.keys, TokenConfiguration(), ["hmac_secret_key", "endpoint", "state_dir", "name"])
         let connect = ["token", "token_file", "tls.cert", "tls.key", "tls.root_cas"].map { "connect.\($0)" }
         refuseNothing(AgentConfiguration.keys, AgentConfiguration(), connect + ["connect.device_id"])
-        refuseNothing(ForwardConfiguration.keys, ForwardConfiguration(), connect)
+        let proxy = ["proxy.password", "proxy.password_file", "proxy.state_dir"]
+        refuseNothing(ForwardConfiguration.keys, ForwardConfiguration(), connect + proxy)
         let headers = ["remove_request_headers", "remove_response_headers", "allow", "allow_requests", "enabled"]
         refuseNothing(
             ListenerConfiguration.keys, ListenerConfiguration(), headers + ["tls.cert", "tls.key", "tls.root_cas"])

@@ -93,6 +93,7 @@ struct ConfigSurfaceTests {
         let connect = ["url", "token", "token_file", "timeout", "resume", "proxy_url"] + Self.clientTLS
         let forward =
             below("connect", connect)
+            + below("proxy", ["addr", "password", "password_file", "state_dir", "port_range", "max_connections"])
             + ["ports", "log.level", "log.format", "log.subsystems", "engine.loops", "grace_period"]
         #expect(ForwardConfiguration.keys.map(\.path).sorted() == forward.sorted())
         let bench =

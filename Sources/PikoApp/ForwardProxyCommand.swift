@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: MIT
+// The command `piko forward proxy`. Main thread.
+
+import ArgumentParser
+import PikoControl
+import PikoCore
+
+struct ForwardProxyCommand: KeyedCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "proxy", abstract: "Open a SOCKS5 and HTTP CONNECT proxy to network listeners.")
+
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "forward proxy ADDR [flags]",
+            about: """
+                Listens for SOCKS5 and HTTP CONNECT. The user name is the endpoint of a network listener,
+                whose agent connects to the target. ADDR is a port, host:port or unix:/path. Without
+                --proxy.password-file, the password is in ~/.local/state/piko/forward-password.
+
+                For clients without proxy support, PUT /ports/ENDPOINT/HOST:PORT at the same address
+                opens a local port to one target.
+                """,
+            examples: [.init("one proxy for all customers", "forward proxy 1080")],
+            usual: ["proxy.password_file", "proxy.state_dir", "proxy.port_range"] + Forward.usualFlags)
+        try Forward.run {
+            var loaded = try Forward.load(arguments, help)
+            let addr = try loaded.arguments("ADDR")[0]
+            (loaded.configuration.ports, loaded.configuration.proxy.addr) = ([], addr)
+            guard loaded.configuration.proxy.listen != nil else {
+                let shown = ShownText.value(addr)
+                throw CommandExit.failure("ADDR: expected a port, host:port or unix:/path, got \"\(shown)\"")
+            }
+            try loaded.configuration.check()
+            try loaded.configuration.takeProxy(from: .process)
+            try loaded.prepareProxy()
+            return loaded
+        }
+    }
+}
+
+extension Loaded<ForwardConfiguration> {
+    /// Chooses and creates the state folder of a proxy, and checks its password.
+    mutating func prepareProxy() throws {
+        let proxy = configuration.proxy
+        guard proxy.listen != nil else { return }
+        if !proxy.passwordFile.isEmpty || !proxy.password.isEmpty { _ = try ProxyPassword(proxy) }
+        guard !file.isOnlyChecked else { return }
+        if proxy.stateDir.isEmpty {
+            configuration.proxy.stateDir = UserFolder.state.path.flatMap { UserFolder.create($0) ? $0 : nil } ?? ""
+        } else if !UserFolder.create(proxy.stateDir) {
+            throw CommandExit.failure(
+                "proxy.state_dir: expected a folder that can be written, got \(ShownText.value(proxy.stateDir))")
+        }
+    }
+}

@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: MIT
+// `piko forward proxy`: one address for the networks of all customers, and the local ports that `PUT /ports` opens.
+// Lives on the first loop of a forward. ProxyHandshake reads what a client wants; PortStore keeps the ports.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+
+final class ForwardProxy {
+    /// Ids of LocalPort, behind those of the configured ports.
+    private static let firstID = 1 << 30
+
+    let password: ProxyPassword
+    let log: Log
+    private unowned let owner: ForwardLoop
+    private let store: PortStore
+    private let maxConnections: Int
+    private let port: LocalPort
+    private var ports: [UInt16: NetworkRoute] = [:]
+    private var handshakes: [UInt64: ProxyHandshake] = [:]
+    private var lastHandshake: UInt64 = 0
+    private var isDraining = false
+
+    private init(
+        at address: HostPort, password: ProxyPassword, store: PortStore, maxConnections: Int, log: Log,
+        owner: ForwardLoop
+    ) {
+        self.password = password
+        self.store = store
+        self.maxConnections = maxConnections
+        self.log = log
+        self.owner = owner
+        port = LocalPort(endpoint: "SOCKS5 and HTTP CONNECT", address: address)
+        owner.add(port, as: Self.firstID)
+    }
+
+    /// Opens the proxy, if one is configured, and the ports of the last process. Main thread.
+    static func start(_ configuration: ForwardConfiguration, on member: LoopBound<ForwardLoop>, shared: ForwardShared)
+        throws
+    {
+        guard let wanted = configuration.proxy.listen else { return }
+        let (log, limit) = (shared.log.named("forward"), configuration.proxy.maxConnections)
+        let password = try ProxyPassword(configuration.proxy)
+        let store = PortStore(configuration, on: member, log: log)
+        var actual = wanted
+        if !wanted.isSocket { actual.port = try Binding.resolve(wanted, key: "", on: member.loop)[0].port }
+        let address = actual
+        _ = member.sync {
+            $0.proxy = ForwardProxy(
+                at: address, password: password, store: store, maxConnections: limit, log: log, owner: $0)
+        }
+        store.restore()
+        if address.isSocket {
+            let failure = member.sync { state in
+                EngineError.thrown { () throws(EngineError) in try state.proxy?.listen(atSocket: address.host) }
+            }
+            if let reason = failure ?? nil { throw BindFailure(key: "", address: address, reason: reason) }
+        } else {
+            try Binding.listen(at: address, key: "", on: member) { state, address throws(EngineError) in
+                try state.proxy?.listen(at: address)
+            }
+        }
+        shared.status?.note([])
+        log.info("proxy started") {
+            $0.add("addr", address.description)
+            $0.add("url", configuration.connect.url.description)
+            if let file = password.file { $0.add("password_file", file) }
+        }
+    }
+
+    private func listen(at address: SocketAddress) throws(EngineError) {
+        try port.listen(at: address, isShared: false, on: owner.loop) { [unowned self] in accept($0) }
+    }
+
+    private func listen(atSocket path: String) throws(EngineError) {
+        try port.listen(atSocket: path, on: owner.loop) { [unowned self] in accept($0) }
+    }
+
+    /// Clients without the password have a limit of their own, so they cannot displace sessions.
+    private func accept(_ client: Connection) {
+        guard !isDraining, hasRoom(handshakes.count) else { return client.abort() }
+        lastHandshake += 1
+        let handshake = ProxyHandshake(client, number: lastHandshake, proxy: self)
+        handshakes[lastHandshake] = handshake
+        handshake.start()
+    }
+
+    private func hasRoom(_ count: Int) -> Bool {
+        if count < maxConnections { return true }
+        log.peer(.warn, "too many connections: refused a client") {
+            $0.add("limit", maxConnections)
+            $0.add("hint", "raise proxy.max_connections")
+        }
+        return false
+    }
+
+    func handshakeDidEnd(_ number: UInt64) { handshakes[number] = nil }
+
+    /// Takes over the client. Returns false, and leaves it alone, if there are too many connections.
+    func connect(_ client: Connection, to route: NetworkRoute, reply: @escaping (DialFailure?) -> [UInt8]) -> Bool {
+        guard hasRoom(owner.busyCount) else { return false }
+        owner.connect(client, at: port, to: route, reply: reply)
+        return true
+    }
+
+    func drain() {
+        isDraining = true
+        for handshake in Array(handshakes.values) { handshake.abort() }
+    }
+
+    // MARK: Ports
+
+    /// Answers the handshake with this number when the change is on the disk.
+    func change(_ route: NetworkRoute, isOpen: Bool, for number: UInt64) {
+        store.change(route, isOpen: isOpen) { proxy, result in proxy.handshakes[number]?.portDidChange(result) }
+    }
+
+    func isListening(on number: UInt16) -> Bool { ports[number] != nil }
+
+    func open(_ number: UInt16, for route: NetworkRoute) throws(EngineError) {
+        guard !isDraining, let address = PortStore.address(number) else { throw .closed }
+        let local = LocalPort(
+            endpoint: route.endpoint, target: route.target, address: HostPort(host: address.host, port: number))
+        try local.listen(at: address, isShared: false, on: owner.loop) { [unowned self] client in
+            guard hasRoom(owner.busyCount) else { return client.abort() }
+            owner.connect(client, at: local, to: route, reply: nil)
+        }
+        ports[number] = route
+        owner.add(local, as: Self.firstID + Int(number))
+    }
+
+    /// Open connections continue.
+    func close(_ route: NetworkRoute) {
+        for (number, own) in ports where own == route {
+            ports[number] = nil
+            owner.close(port: Self.firstID + Int(number))
+        }
+    }
+}

@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: MIT
+// Keeps the ports of `PUT /ports` in a file (PortLedger). A port is on the disk before it accepts a connection. Files
+// can block, so changes run on a queue of their own, one after the other. Any thread.
+
+import Dispatch
+import FoundationEssentials
+import Glibc
+import PikoCore
+import PikoEngine
+
+final class PortStore: Sendable {
+    struct Failure: Error, CustomStringConvertible { let description: String }
+
+    private let folder: String
+    private let owner: String
+    private let range: ClosedRange<UInt16>
+    private let member: LoopBound<ForwardLoop>
+    private let log: Log
+    private let queue = DispatchQueue(label: "ports")
+
+    private var path: String { "\(folder)/forward-ports" }
+
+    init(_ configuration: ForwardConfiguration, on member: LoopBound<ForwardLoop>, log: Log) {
+        folder = configuration.proxy.stateDir
+        owner = "\(configuration.proxy.listen?.description ?? "") \(configuration.connect.url)"
+        range = configuration.proxy.portRange
+        self.member = member
+        self.log = log
+    }
+
+    static func address(_ port: UInt16) -> SocketAddress? { SocketAddress(host: "127.0.0.1", port: port) }
+
+    /// Opens the ports that the last process had. Blocks.
+    func restore() {
+        guard !folder.isEmpty else { return }
+        do {
+            for (port, route) in try read().openPorts {
+                do { try listen(on: port, for: route) } catch { report(error) }
+            }
+        } catch {
+            report(error)
+        }
+    }
+
+    /// Calls `completion` on the proxy's loop, with the port unless it was closed.
+    func change(
+        _ route: NetworkRoute, isOpen: Bool,
+        completion: @escaping @Sendable (ForwardProxy, Result<UInt16?, Failure>) -> Void
+    ) {
+        queue.async { [self] in
+            let result = Result<UInt16?, any Error> {
+                guard !folder.isEmpty else { throw Failure(description: "set proxy.state_dir to keep the ports") }
+                return try DurableFile.whileLocking(folder) { isOpen ? try open(route) : try close(route) }
+            }
+            let answer = result.mapError { Failure(description: "\($0)") }
+            if case .failure(let failure) = answer { report(failure) }
+            member.post { state in
+                if let proxy = state.proxy { completion(proxy, answer) }
+            }
+        }
+    }
+
+    private func report(_ error: any Error) { log.peer(.error, "port not changed") { $0.add("error", "\(error)") } }
+
+    private func open(_ route: NetworkRoute) throws -> UInt16? {
+        var ledger = try read()
+        let current = ledger.openPorts
+        for port in ledger.candidates(for: route, in: range) {
+            if current[port] == route, member.sync({ $0.proxy?.isListening(on: port) }) == true { return port }
+            guard try isFree(port) else { continue }
+            ledger.open(port, for: route)
+            try DurableFile.write(Array(ledger.text.utf8), to: path)
+            try listen(on: port, for: route)
+            return port
+        }
+        throw Failure(description: "no port is left: widen proxy.port_range")
+    }
+
+    private func close(_ route: NetworkRoute) throws -> UInt16? {
+        var ledger = try read()
+        ledger.close(route)
+        try DurableFile.write(Array(ledger.text.utf8), to: path)
+        _ = member.sync { $0.proxy?.close(route) }
+        // libuv closes a socket at the end of the loop's turn.
+        _ = member.sync { _ in }
+        return nil
+    }
+
+    private func isFree(_ port: UInt16) throws(EngineError) -> Bool {
+        guard let address = Self.address(port) else { return false }
+        let failure = EngineError.thrown { () throws(EngineError) in _ = try Listener.probe(address) }
+        if let failure, failure.code != -EADDRINUSE { throw failure }
+        return failure == nil
+    }
+
+    private func listen(on port: UInt16, for route: NetworkRoute) throws(Failure) {
+        let failure = member.sync { state in
+            EngineError.thrown { () throws(EngineError) in try state.proxy?.open(port, for: route) }
+        }
+        if let reason = failure ?? EngineError.closed {
+            throw Failure(description: "cannot listen at 127.0.0.1:\(port): \(reason)")
+        }
+    }
+
+    /// A file that cannot be read is never replaced: its ports would get other targets.
+    private func read() throws(Failure) -> PortLedger {
+        if access(path, F_OK) != 0, errno == ENOENT || errno == ENOTDIR { return PortLedger(owner: owner) }
+        guard let data = FileManager.default.contents(atPath: path),
+            let ledger = PortLedger(text: String(decoding: data, as: UTF8.self), owner: owner)
+        else { throw Failure(description: "cannot read \(path): restore it, or delete it and restart all its clients") }
+        return ledger
+    }
+}

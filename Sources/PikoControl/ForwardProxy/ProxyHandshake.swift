@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: MIT
+// A client of `piko forward proxy` until it is joined or answered: SOCKS5, HTTP CONNECT, or a request for `/ports`.
+// Loop-confined.
+
+import FoundationEssentials
+import PikoClient
+import PikoCore
+import PikoEngine
+
+final class ProxyHandshake: ConnectionHandler {
+    /// Milliseconds for the whole handshake, and for the client to read a refusal.
+    private static let timeout: UInt64 = 10_000
+    private static let headLimits = HeadLimits(bytes: 8 * 1024, fields: 64)
+    private static let isFull = "too many connections: raise proxy.max_connections"
+
+    private let client: Connection
+    private let number: UInt64
+    private unowned let proxy: ForwardProxy
+    private var timer: Timer?
+    /// Decided by the first byte.
+    private var socks: SOCKSHandshake?
+    private var http: RequestReader?
+    /// The SOCKS client's user name, once its password was accepted.
+    private var endpoint = ""
+    private var isRead = false
+
+    init(_ client: Connection, number: UInt64, proxy: ForwardProxy) {
+        self.client = client
+        self.number = number
+        self.proxy = proxy
+    }
+
+    func start() {
+        client.handler = self
+        client.setKeptLimit(Self.headLimits.bytes)
+        timer = Timer(on: client.loop) { [unowned self] in client.abort() }
+        timer?.arm(Self.timeout)
+        client.startReading()
+    }
+
+    func abort() {
+        isRead = true
+        client.abort()
+        end()
+    }
+
+    private func end() {
+        timer = nil
+        proxy.handshakeDidEnd(number)
+    }
+
+    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        guard !isRead else { return bytes.count }
+        if socks == nil, http == nil {
+            if bytes.first == SOCKSHandshake.version {
+                socks = SOCKSHandshake()
+            } else {
+                http = RequestReader(limits: Self.headLimits)
+            }
+        }
+        if let step = socks?.read(bytes) { return take(step) ?? bytes.count }
+        switch http?.read(bytes) {
+        case .incomplete?, nil: return 0
+        case .refused(let status, let text)?:
+            respond(Int(status), "\(text)")
+            return bytes.count
+        case .complete(let count)?:
+            if let head = http?.head { take(head) }
+            return count
+        }
+    }
+
+    func connectionDidEnd(_ connection: Connection) {
+        if !isRead { client.close() }
+    }
+
+    func connectionDidClose(_ connection: Connection, error: EngineError?) { end() }
+
+    /// Sends the last bytes.
+    private func finish(_ bytes: [UInt8]) {
+        isRead = true
+        bytes.withUnsafeBytes { _ = client.write($0) }
+        client.close()
+        timer?.arm(Self.timeout)
+    }
+
+    /// Bytes that the client has sent behind its request stay unread, for the service.
+    private func connect(to route: NetworkRoute, full: [UInt8], reply: @escaping (DialFailure?) -> [UInt8]) {
+        client.stopReading()
+        client.setKeptLimit(0)
+        guard proxy.connect(client, to: route, reply: reply) else { return finish(full) }
+        isRead = true
+        end()
+    }
+
+    private func accepts(_ password: [UInt8]?) -> Bool {
+        if proxy.password.accepts(password ?? []) { return true }
+        // Many HTTP clients first try without one.
+        if password != nil { proxy.log.peer(.warn, "wrong password for the proxy") }
+        return false
+    }
+
+    // MARK: SOCKS5
+
+    /// Returns how many bytes were consumed; nil: all of them.
+    private func take(_ step: SOCKSHandshake.Step) -> Int? {
+        switch step {
+        case .needsMore: return 0
+        case .greeted(let reply, let count):
+            reply.withUnsafeBytes { _ = client.write($0) }
+            return count
+        case .credentials(let user, let password, let count):
+            guard accepts(password) else { return take(.refused(reply: SOCKSHandshake.reply(isAuthenticated: false))) }
+            endpoint = user
+            SOCKSHandshake.reply(isAuthenticated: true).withUnsafeBytes { _ = client.write($0) }
+            return count
+        case .connect(let target, let count):
+            guard let route = NetworkRoute(endpoint: endpoint, target: target) else {
+                proxy.log.peer(.warn, "invalid endpoint or target") { $0.add("hint", "the user name is the endpoint") }
+                return take(.refused(reply: SOCKSHandshake.Status.notAllowed.reply))
+            }
+            connect(to: route, full: SOCKSHandshake.Status.failed.reply) { Self.socksStatus($0).reply }
+            return count
+        case .refused(let reply):
+            finish(reply)
+            return nil
+        }
+    }
+
+    private static func socksStatus(_ failure: DialFailure?) -> SOCKSHandshake.Status {
+        switch failure {
+        case nil: .succeeded
+        case .refused(401, _)?, .refused(403, _)?: .notAllowed
+        case .refused(502, _)?, .refused(504, _)?: .hostUnreachable
+        default: .failed
+        }
+    }
+
+    // MARK: HTTP
+
+    private func take(_ head: RequestHead) {
+        if head.traits.method == .connect { return tunnel(head) }
+        // A request that the backend sends through its proxy has an absolute URL, and must not change ports.
+        guard head.targetAsSent.first == UInt8(ascii: "/") else {
+            return respond(405, "this proxy supports CONNECT and SOCKS5: use socks5h:// for http:// URLs")
+        }
+        let value = head.fields.value(of: .authorization)
+        guard accepts(Self.credentials(value)?.password) else {
+            return respond(401, "the proxy's password is needed", lines: "www-authenticate: Basic realm=\"piko\"\r\n")
+        }
+        guard let route = NetworkRoute(portsPath: head.pathAndQuery) else {
+            return respond(404, "expected /ports/ENDPOINT/HOST:PORT")
+        }
+        guard head.traits.method == .put || head.traits.method == .delete else {
+            return respond(405, "expected PUT or DELETE", lines: "allow: PUT, DELETE\r\n")
+        }
+        isRead = true
+        timer?.disarm()
+        proxy.change(route, isOpen: head.traits.method == .put, for: number)
+    }
+
+    private func tunnel(_ head: RequestHead) {
+        guard let (user, password) = Self.credentials(head.fields.value(of: .proxyAuthorization)), accepts(password)
+        else {
+            let challenge = "proxy-authenticate: Basic realm=\"piko\"\r\n"
+            return respond(407, "expected the endpoint as user name, and the proxy's password", lines: challenge)
+        }
+        let target = NetworkTarget(String(decoding: head.targetAsSent, as: UTF8.self))
+        guard let route = NetworkRoute(endpoint: user, target: target) else {
+            return respond(400, "invalid endpoint or target")
+        }
+        connect(to: route, full: Self.response(503, Self.isFull)) { failure in
+            switch failure {
+            case nil: Array("HTTP/1.1 200 OK\r\n\r\n".utf8)
+            // A 401 is about the forward's token, which the client cannot change.
+            case .refused(let status, let text)? where [401, 403, 504].contains(status):
+                Self.response(status == 504 ? 504 : 403, text)
+            case let failure?: Self.response(502, failure.description)
+            }
+        }
+    }
+
+    /// - Parameter result: the port, which is nil after DELETE.
+    func portDidChange(_ result: Result<UInt16?, PortStore.Failure>) {
+        switch result {
+        case .success(let port?):
+            let json = JSONValue.object([("port", .number(UInt64(port))), ("addr", .text("127.0.0.1:\(port)"))])
+            finish(Self.response(200, "OK", json: json))
+        case .success(nil): finish(Self.response(200, "OK", json: .object([])))
+        case .failure(let failure): respond(503, failure.description)
+        }
+    }
+
+    /// Reads Basic credentials (RFC 7617).
+    private static func credentials(_ value: UnsafeRawBufferPointer?) -> (user: String, password: [UInt8])? {
+        guard let value, String(decoding: value.prefix(6), as: UTF8.self).lowercased() == "basic ",
+            let text = Data(base64Encoded: Data(value.dropFirst(6))), let colon = text.firstIndex(of: UInt8(ascii: ":"))
+        else { return nil }
+        return (String(decoding: text[..<colon], as: UTF8.self), Array(text[(colon + 1)...]))
+    }
+
+    private func respond(_ status: Int, _ error: String, lines: String = "") {
+        finish(Self.response(status, error, lines: lines))
+    }
+
+    /// The reason phrase has the error too: it is all that most clients show of a response to CONNECT.
+    private static func response(_ status: Int, _ text: String, lines: String = "", json: JSONValue? = nil) -> [UInt8] {
+        let reason = String(decoding: text.utf8.prefix(200).filter { $0 >= 0x20 && $0 < 0x7F }, as: UTF8.self)
+        let body = (json ?? .object([("error", .text(text))])).text + "\n"
+        let fields = "content-type: application/json\r\ncontent-length: \(body.utf8.count)\r\nconnection: close\r\n"
+        return Array("HTTP/1.1 \(status) \(reason)\r\n\(fields)\(lines)\r\n\(body)".utf8)
+    }
+}

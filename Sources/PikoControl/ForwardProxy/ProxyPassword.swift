@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: MIT
+// The password of `piko forward proxy`. Without one, any local user or one forged request of the backend would reach
+// the networks of all customers. Created on the main thread; then a plain value.
+
+import Glibc
+import PikoClient
+import PikoCore
+
+public struct ProxyPassword: Sendable {
+    /// RFC 1929 has one byte for the length.
+    private static let maxLength = 255
+
+    /// nil: the permissions of a Unix socket protect the proxy.
+    private let secret: [UInt8]?
+    /// Where the user finds the password; nil if it is in the configuration.
+    let file: String?
+
+    /// Reads the password, or creates one in the state folder.
+    public init(_ proxy: ForwardProxyConfiguration) throws(ConfigurationError) {
+        let isGiven = !proxy.password.isEmpty || !proxy.passwordFile.isEmpty
+        guard isGiven || proxy.listen?.isSocket != true else {
+            (secret, file) = (nil, nil)
+            return
+        }
+        let path = isGiven ? proxy.passwordFile : try Self.create(in: proxy.stateDir)
+        do throws(DialFailure) {
+            secret = Array(try TokenFile.read(path, otherwise: proxy.password, key: "proxy.password_file").utf8)
+        } catch {
+            throw ConfigurationError(error.description)
+        }
+        file = path.isEmpty ? nil : path
+        if secret?.count ?? 0 > Self.maxLength {
+            throw ConfigurationError("proxy.password: expected at most \(Self.maxLength) characters")
+        }
+    }
+
+    /// Returns the path of the file.
+    private static func create(in folder: String) throws(ConfigurationError) -> String {
+        let (path, missing) = ("\(folder)/forward-password", "proxy.password_file: expected a file with a password")
+        guard !folder.isEmpty else { throw ConfigurationError(missing) }
+        do {
+            try DurableFile.whileLocking(folder) {
+                guard access(path, F_OK) != 0 else { return }
+                let password = (0..<3).map { _ in TokenID.random() }.joined()
+                try DurableFile.write(Array("\(password)\n".utf8), to: path)
+            }
+        } catch {
+            throw ConfigurationError("\(missing), since none can be created: \(error)")
+        }
+        return path
+    }
+
+    /// Takes the same time wherever the first difference is.
+    func accepts(_ password: [UInt8]) -> Bool {
+        guard let secret else { return true }
+        let difference = zip(secret, password).reduce(UInt8(0)) { $0 | ($1.0 ^ $1.1) }
+        return difference == 0 && password.count == secret.count
+    }
+}

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: MIT
+// `proxy.*` of a forward: the SOCKS5 and HTTP CONNECT proxy for network listeners. Plain values and their keys.
+
+public struct ForwardProxyConfiguration: Equatable, Sendable {
+    /// A port, host:port or unix:/path. Empty: no proxy.
+    public var addr = ""
+    public var password = ""
+    public var passwordFile = ""
+    /// Empty: the command line sets the user's folder.
+    public var stateDir = ""
+    /// Below the ephemeral ports of Linux, and the node ports of Kubernetes.
+    public var portRange: ClosedRange<UInt16> = 20_000...29_999
+    public var maxConnections = 10_000
+
+    public init() {}
+
+    /// A port alone is on `localhost`. nil if there is no proxy.
+    public var listen: HostPort? { HostPort(socket: addr) ?? HostPort(addr, portAloneOn: "localhost") }
+
+    static var keys: [ConfigurationKey<Self>] {
+        [
+            .init(
+                "addr", \.addr, .text,
+                "Address of a SOCKS5 and HTTP CONNECT proxy for network listeners: a port, host:port or unix:/path."),
+            .init("password", \.password, .token, "Password of the proxy. Default: a random one in proxy.state_dir."),
+            .init("password_file", \.passwordFile, .path, "File with that password."),
+            .init(
+                "state_dir", \.stateDir, .folder,
+                "Folder that keeps the ports of PUT /ports across restarts. Default: ~/.local/state/piko."),
+            .init("port_range", \.portRange, portRange, "The local ports that PUT /ports can open."),
+            .init(
+                "max_connections", \.maxConnections, .integer(1...1_000_000),
+                "Maximum number of connections through the proxy and its ports."),
+        ]
+    }
+
+    private static var portRange: ValueType<ClosedRange<UInt16>> {
+        ValueType(
+            "PORTS", "a range such as 20000-29999", read: { HostPort.ports($0[...]) },
+            write: { "\($0.lowerBound)-\($0.upperBound)" })
+    }
+
+    func check(_ connect: ForwardConnectConfiguration) throws(ConfigurationError) {
+        if !addr.isEmpty, listen == nil {
+            throw .expected("a port, host:port or unix:/path", at: "proxy.addr", got: addr)
+        }
+        if !password.isEmpty, !passwordFile.isEmpty {
+            throw ConfigurationError("proxy.password_file: expected no proxy.password beside it")
+        }
+        if password.isEmpty ? !passwordFile.isEmpty && passwordFile == connect.tokenFile : password == connect.token {
+            throw ConfigurationError("proxy.password: expected a password of its own, not the token")
+        }
+    }
+}
