@@ -7,22 +7,24 @@ import PikoCore
 import PikoEngine
 
 final class ListenerSessions {
-    struct Key: Hashable, Sendable { fileprivate let number: UInt64 }
-
-    struct Session {
+    /// Small, because each UDP client has one.
+    final class Session: Hashable, Sendable {
         let header: SessionHeader
-        /// EventLoop.nanoseconds
-        let startedAt: UInt64
-        /// Why the agent has aborted it.
-        fileprivate var abortReason: StaticString?
+        let startedAt = EventLoop.nanoseconds
+
+        fileprivate init(_ header: SessionHeader) { self.header = header }
+
+        static func == (one: Session, other: Session) -> Bool { one === other }
+        func hash(into hasher: inout Hasher) { hasher.combine(ObjectIdentifier(self)) }
     }
 
     private let endpoint: String
     private let speaks: ServiceProtocol
     private let log: Log
     private let lost: Counter
-    private(set) var open: [Key: Session] = [:]
-    private var lastNumber: UInt64 = 0
+    private(set) var open: Set<Session> = []
+    /// Why the agent aborts sessions that have not ended yet.
+    private var abortReasons: [Session: StaticString] = [:]
     private var random = GossipRandom(seed: .random(in: 0 ... .max))
 
     /// - Parameter lost: counts the lines that could not be written.
@@ -34,36 +36,37 @@ final class ListenerSessions {
     }
 
     /// Call it before the session reaches the service. `isLogged` is false if its line was lost.
-    func begin(_ header: SessionHeader) -> (key: Key, isLogged: Bool) {
+    func begin(_ header: SessionHeader) -> (session: Session, isLogged: Bool) {
         var header = header
         // Both lines of a session need an id, even if the server sends none.
         if header.id.isEmpty { header.id = RequestID.new(random.next(), random.next()) }
-        lastNumber += 1
-        let key = Key(number: lastNumber)
-        open[key] = Session(header: header, startedAt: EventLoop.nanoseconds)
-        return (key, write(.info, .sessionStarted) { add(header, to: &$0) })
+        let session = Session(header)
+        open.insert(session)
+        return (session, write(.info, .sessionStarted) { add(header, to: &$0) })
     }
 
     /// - Parameters:
     ///   - received: bytes from the client.
     ///   - more: further fields of the line.
     func end(
-        _ key: Key, received: UInt64 = 0, sent: UInt64 = 0, error: String?, more: (inout LogLine) -> Void = { _ in }
+        _ session: Session, received: UInt64 = 0, sent: UInt64 = 0, error: String?,
+        more: (inout LogLine) -> Void = { _ in }
     ) {
-        guard let session = open.removeValue(forKey: key) else { return }
+        guard open.remove(session) != nil else { return }
+        let error = abortReasons.removeValue(forKey: session).map { "\($0)" } ?? error
         write(.info, .sessionEnded) {
             add(session.header, to: &$0)
             more(&$0)
             $0.add("received", received)
             $0.add("sent", sent)
             $0.add("duration", nanoseconds: EventLoop.nanoseconds &- session.startedAt)
-            if let error = session.abortReason.map({ "\($0)" }) ?? error { $0.add("error", error) }
+            if let error { $0.add("error", error) }
         }
     }
 
     /// The relay's first connection leads to the client.
-    func end(_ key: Key, _ relay: RelayEnd, more: (inout LogLine) -> Void = { _ in }) {
-        end(key, received: relay.sent, sent: relay.received, error: relay.error?.description, more: more)
+    func end(_ session: Session, _ relay: RelayEnd, more: (inout LogLine) -> Void = { _ in }) {
+        end(session, received: relay.sent, sent: relay.received, error: relay.error?.description, more: more)
     }
 
     func refuse(_ header: SessionHeader, _ reason: StaticString) {
@@ -74,8 +77,8 @@ final class ListenerSessions {
     }
 
     /// Gives the last line of a session its reason; nil: of all open ones.
-    func willAbort(_ key: Key? = nil, _ reason: StaticString) {
-        for key in key.map({ [$0] }) ?? Array(open.keys) { open[key]?.abortReason = reason }
+    func willAbort(_ session: Session?, _ reason: StaticString) {
+        for session in session.map({ [$0] }) ?? Array(open) { abortReasons[session] = reason }
     }
 
     /// - Parameter until: the end of a support window.

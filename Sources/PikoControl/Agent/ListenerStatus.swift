@@ -17,7 +17,7 @@ extension AgentListener {
     /// One line for each caller and target. A caller's name is text from the server.
     var accessLines: [String] {
         let now = EventLoop.nanoseconds
-        let groups = Dictionary(grouping: sessions.open.values) {
+        let groups = Dictionary(grouping: sessions.open) {
             "\($0.header.caller.isEmpty ? "anonymous" : $0.header.caller) → \($0.header.target)"
         }
         let callers = groups.sorted { $0.key < $1.key }.prefix(Self.maxCallers).map { name, open in

@@ -13,7 +13,7 @@ final class NetworkService: AgentService {
     private let loop: EventLoop
     /// Those of the loop, for which a stop waits.
     private let openConnections: OpenConnections
-    private var open: [ListenerSessions.Key: NetworkSession] = [:]
+    private var open: [ListenerSessions.Session: NetworkSession] = [:]
     /// There is no single service to monitor.
     var outages: OutageMonitor?
 
@@ -33,8 +33,8 @@ final class NetworkService: AgentService {
         self.configuration = configuration
         guard hasNewList else { return }
         list = TargetList(configuration.addr)
-        for (key, session) in open where !session.isPermitted(by: list) {
-            sessions.willAbort(key, ProxyError.notListed.text)
+        for (audited, session) in open where !session.isPermitted(by: list) {
+            sessions.willAbort(audited, ProxyError.notListed.text)
             session.abort()
         }
     }
@@ -52,19 +52,19 @@ final class NetworkService: AgentService {
         guard let target = NetworkTarget(request.header.target), list.permits(target) else {
             return refuse(.notListed, .notListed)
         }
-        let (key, isLogged) = sessions.begin(request.header)
+        let (audited, isLogged) = sessions.begin(request.header)
         guard isLogged else {
-            sessions.end(key, error: "the audit log could not be written")
+            sessions.end(audited, error: "the audit log could not be written")
             return request.refuse(.declined)
         }
-        let session = NetworkSession(request, to: target, key: key, service: self)
-        open[key] = session
+        let session = NetworkSession(request, to: target, audited: audited, service: self)
+        open[audited] = session
         openConnections.add(session) { session.abort() }
         session.start(on: loop)
     }
 
     fileprivate func remove(_ session: NetworkSession) {
-        open[session.key] = nil
+        open[session.audited] = nil
         openConnections.remove(session)
     }
 
@@ -77,7 +77,7 @@ final class NetworkService: AgentService {
 
 /// One session, from the lookup of its target to its end.
 private final class NetworkSession: ConnectionHandler {
-    let key: ListenerSessions.Key
+    let audited: ListenerSessions.Session
     private let target: NetworkTarget
     private let service: NetworkService
     /// nil once it is answered.
@@ -89,10 +89,12 @@ private final class NetworkSession: ConnectionHandler {
     private var timeout: Timer?
     private var relay: Relay?
 
-    init(_ request: TargetRequest, to target: NetworkTarget, key: ListenerSessions.Key, service: NetworkService) {
+    init(
+        _ request: TargetRequest, to target: NetworkTarget, audited: ListenerSessions.Session, service: NetworkService
+    ) {
         self.request = request
         self.target = target
-        self.key = key
+        self.audited = audited
         self.service = service
         request.stream.handler = self
     }
@@ -149,7 +151,7 @@ private final class NetworkSession: ConnectionHandler {
         connection.boundReceiving()
         relay = Relay.join(client, connection) { [self] end in
             relay = nil
-            service.sessions.end(key, end) { if let peer { $0.add("addr", peer.description) } }
+            service.sessions.end(audited, end) { if let peer { $0.add("addr", peer.description) } }
             service.remove(self)
         }
     }
@@ -161,7 +163,7 @@ private final class NetworkSession: ConnectionHandler {
         dialer?.cancel()
         (resolver, dialer, timeout) = (nil, nil, nil)
         request.refuse(answer)
-        service.sessions.end(key, error: error)
+        service.sessions.end(audited, error: error)
         service.remove(self)
     }
 

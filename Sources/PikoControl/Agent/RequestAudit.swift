@@ -21,7 +21,7 @@ struct RequestAudit {
     /// Call it while the head is read.
     func begin(_ client: ClientConnection) {
         guard coversAll || client.request.traits.isUpgrade || !client.request.user.isEmpty else { return }
-        client.request.record.session = sessions.begin(header(of: client)).key
+        client.request.record.session = sessions.begin(header(of: client)).session
     }
 
     /// Call it while the head is read.
@@ -39,10 +39,10 @@ struct RequestAudit {
 extension ListenerSessions {
     func end(request client: ClientConnection, error: StaticString?) {
         let record = client.request.record
-        guard let key = record.session else { return }
+        guard let session = record.session else { return }
         client.request.record.session = nil
         let error = (record.failure ?? error).map { "\($0)" }
-        end(key, received: record.requestBytes, sent: record.responseBytes, error: error) {
+        end(session, received: record.requestBytes, sent: record.responseBytes, error: error) {
             $0.add("status", record.status)
         }
     }

@@ -50,7 +50,7 @@ final class TCPService: AgentService {
             stream.holdAcceptance()
             return stream.abort()
         }
-        let served = ServedStream(stream, session: sessions.begin(header).key, service: self)
+        let served = ServedStream(stream, session: sessions.begin(header).session, service: self)
         owner.openConnections.add(served) { served.abort() }
         streams.add(served) { served.abort() }
         served.dial(host: url.host, port: url.port, timeout: timeout, on: owner.loop)
@@ -86,14 +86,14 @@ final class TCPService: AgentService {
 
 /// One stream from its opening to its end. The loop's `openConnections` retains it.
 private final class ServedStream: ConnectionHandler {
-    let session: ListenerSessions.Key
+    let session: ListenerSessions.Session
     private let stream: Connection
     private let service: TCPService
     /// Ends the dial; nil: it is over.
     private var cancelDial: (() -> Void)?
     private var relay: Relay?
 
-    init(_ stream: Connection, session: ListenerSessions.Key, service: TCPService) {
+    init(_ stream: Connection, session: ListenerSessions.Session, service: TCPService) {
         self.session = session
         self.stream = stream
         self.service = service

@@ -19,6 +19,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private let accessLog: Log
     private unowned let owner: AgentLoop
     private let sessions: ListenerSessions
+    /// The service, for the audit log.
+    private let target: String
     var outages: OutageMonitor?
     private var channels: [ObjectIdentifier: (channel: PacketChannel, lanes: ChannelLanes)] = [:]
     /// The channels whose clients begin with a SessionHeader.
@@ -40,6 +42,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerSessions, owner: AgentLoop) {
         self.sessions = sessions
+        target = configuration.shownService
         self.configuration = configuration
         self.url = url
         self.owner = owner
@@ -95,7 +98,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
-        record(RelayEnd(client, isFromChannel: true), of: (client.attachment as? SessionTag)?.key)
+        record(RelayEnd(client, isFromChannel: true), of: client.attachment as? ListenerSessions.Session)
     }
 
     func channelDidChangeWay(_ channel: PacketChannel) { channels[ObjectIdentifier(channel)]?.lanes.wayDidChange() }
@@ -155,7 +158,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     private func serve(_ client: Connection, _ header: SessionHeader, first: [UInt8]) {
         client.holdAcceptance()
-        let header = SessionHeader(id: header.id, caller: header.caller, target: configuration.shownService)
+        let header = SessionHeader(id: header.id, caller: header.caller, target: target)
         let refusal = ConnectionFacts(endpoint: configuration.endpointID).refusal(by: policies)
         if let refusal { sessions.refuse(header, refusal) }
         // The node tries another agent, or refuses the client.
@@ -205,10 +208,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     /// Nobody knows whether the service is there before it has answered.
     private func join(_ waiting: WaitingClient, to address: SocketAddress) {
-        let (client, first, session) = (waiting.connection, waiting.first, sessions.begin(waiting.header).key)
+        let (client, first, session) = (waiting.connection, waiting.first, sessions.begin(waiting.header).session)
         do throws(EngineError) {
             let service = try Connection.packets(to: address, on: owner.loop, refusals: refusals)
-            service.attachment = SessionTag(session)
+            service.attachment = session
             if !first.isEmpty {
                 ([UInt8(first.count >> 8), UInt8(first.count & 0xFF)] + first).withUnsafeBytes { _ = service.write($0) }
             }
@@ -226,7 +229,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         }
     }
 
-    private func record(_ end: RelayEnd, of session: ListenerSessions.Key?) {
+    private func record(_ end: RelayEnd, of session: ListenerSessions.Session?) {
         if let session { sessions.end(session, end) }
         // In a terminal, the audit line has the same text.
         let level = accessLog.isForPeople ? nil : configuration.accessLevel
@@ -244,11 +247,4 @@ private struct WaitingClient {
     let header: SessionHeader
     /// The header of the PROXY protocol, if it came behind the session header.
     let first: [UInt8]
-}
-
-/// Identifies the session of a client that exists in the engine only.
-private final class SessionTag: Sendable {
-    let key: ListenerSessions.Key
-
-    init(_ key: ListenerSessions.Key) { self.key = key }
 }
