@@ -39,13 +39,13 @@ SERVER = [
     ("--access-log.disable", "--access-log.disable: unknown flag, did you mean --proxy.access-log.disable?"),
     ("--config a.yaml", "--config: unknown flag, did you mean --config.path?"),
     ("statsu", "server statsu: unknown command, did you mean 'piko server status'?"),
-    ("extra", "server extra: unknown command, expected install, revoke, status, uninstall"),
+    ("extra", "server extra: unknown command, expected install, revoke, routes, status, uninstall"),
     ("--grace-period 1s extra", "unexpected argument: extra"),
     ("piko.yaml", "unexpected argument: piko.yaml, did you mean --config.path piko.yaml?"),
     ("-- --help", "unexpected argument: --help"),
 ]
 
-AGENT_COMMANDS = "expected http, install, kubernetes, start, status, tcp, tls, udp, uninstall"
+AGENT_COMMANDS = "expected disable, enable, http, install, kubernetes, network, start, status, tcp, tls, udp, uninstall"
 
 
 @pytest.mark.parametrize("words, error", SERVER, ids=[words for words, _ in SERVER])

@@ -51,7 +51,12 @@ def test_health_checks_need_no_port_and_no_configuration(piko: Piko, service: Se
 def test_the_status_shows_server_endpoints_ports_and_open_connections(piko: Piko, service: Service) -> None:
     def shows(kind: str, *lines: str) -> None:
         expected = [f"  {line}" for line in lines]
-        eventually(lambda: status(piko, kind)[1].splitlines()[1:] == expected, what=f"{lines} in {status(piko, kind)}")
+
+        def shown() -> list[str]:
+            """Without the callers below a listener, whose ages change."""
+            return [line for line in status(piko, kind)[1].splitlines()[1:] if not line.startswith("    ")]
+
+        eventually(lambda: shown() == expected, what=f"{lines} in {shown()}")
 
     node = piko.server()
     piko.agent("tcp", node, "db", service.addr, user=USER)

@@ -51,7 +51,8 @@ def test_a_session_survives_failovers_and_ends_with_the_switch(deployment):
                 assert connection.execute("select pg_backend_pid()").fetchone() == process
                 node.start()
                 deployment.settle()
-            assert run(*curl, "", "-i", "-x", f"socks5h://{name}:{password}@{PROXY}", f"http://{office.service.web}/")
+            socks = f"socks5h://{name}:{password}@{PROXY}"
+            assert run(*curl, "", "-x", socks, "-H", "x-id: hello", f"http://{office.service.web}/") == "hello"
             run(binary(), "agent", "disable", name)
             with pytest.raises(psycopg.OperationalError):
                 connection.execute("select 1")

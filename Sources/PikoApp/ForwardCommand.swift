@@ -74,7 +74,7 @@ struct ForwardTCP: KeyedCommand {
                     "port 5432 leads to the database, through a server elsewhere",
                     "forward 5432 my-db --connect.url http://YOUR-SERVER:8000"),
             ],
-            usual: ["to"] + Forward.usualFlags)
+            usual: ["to"] + Forward.usualFlags.filter { $0 != "connect.resume" })
         try Forward.run { try Self.load(arguments, help) }
     }
 

@@ -21,7 +21,8 @@ struct ForwardProxyCommand: KeyedCommand {
                 opens a local port to one target.
                 """,
             examples: [.init("one proxy for all customers", "forward proxy 1080")],
-            usual: ["proxy.password_file", "proxy.state_dir", "proxy.port_range"] + Forward.usualFlags)
+            usual: ["proxy.password_file", "proxy.state_dir", "proxy.port_range"]
+                + Forward.usualFlags.filter { !["connect.tls.cert", "connect.tls.key", "connect.resume"].contains($0) })
         try Forward.run {
             var loaded = try Forward.load(arguments, help)
             let addr = try loaded.arguments("ADDR")[0]
