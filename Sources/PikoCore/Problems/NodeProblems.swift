@@ -16,7 +16,13 @@ extension Problems {
         let shown = links.filter {
             $0.link.port == "gossip" || !silent.contains($0.link.node) && !away.contains($0.link.node)
         }
-        return Dictionary(grouping: shown) { [$0.link.node, $0.link.port] }.values.map { group in
+        // A node that receives no packets misses the replies of all peers, although their ports are open.
+        let udp = Dictionary(grouping: shown.filter { $0.link.port == "udp" }, by: \.link.node)
+        let blocked = Set(udp.filter { $0.value.count > 1 }.keys)
+        let causes = shown.filter {
+            $0.link.port != "udp" || !blocked.contains($0.from) || blocked.contains($0.link.node)
+        }
+        return Dictionary(grouping: causes) { [$0.link.node, $0.link.port] }.values.map { group in
             let (link, others) = (group[0].link, group.map(\.from).sorted())
             var problem = self.problem(link, text(others), isAlone: others.count == nodes.count)
             problem.since = group.map(\.link.since).min()
