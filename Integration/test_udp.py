@@ -348,17 +348,20 @@ def test_the_agent_says_that_nothing_listens_and_the_session_goes_on(piko: Piko,
             assert late.recv(100) == b"hello"
 
 
-def test_the_service_learns_the_client_before_its_first_packet(piko: Piko, tmp_path) -> None:
+def test_each_packet_begins_with_the_header_of_the_proxy_protocol(piko: Piko, tmp_path) -> None:
     port = free_port()
     config = with_port(tmp_path, port, "game")
     server = piko.server("--config.path", config)
     with udp() as service, udp() as client:
         piko.agent("udp", server, "game", f"127.0.0.1:{service.getsockname()[1]}", "--proxy-protocol", "v2")
-        client.sendto(b"hello", ("127.0.0.1", port))
-        header = service.recv(100)
-        assert header.startswith(b"\r\n\r\n\0\r\nQUIT\n\x21\x12")
-        assert struct.unpack("!H", header[24:26])[0] == client.getsockname()[1]
-        assert service.recv(100) == b"hello"
+        addresses = socket.inet_aton("127.0.0.1") * 2 + struct.pack("!HH", client.getsockname()[1], port)
+        header = b"\r\n\r\n\0\r\nQUIT\n\x21\x12\0\x0c" + addresses
+        for packet in (b"hello", b"", b"again"):
+            client.sendto(packet, ("127.0.0.1", port))
+            arrived, source = service.recvfrom(100)
+            assert arrived == header + packet
+        service.sendto(b"reply", source)
+        assert client.recv(100) == b"reply"
 
 
 def test_many_clients_that_never_answer_get_little(piko: Piko, tmp_path) -> None:
@@ -386,14 +389,17 @@ def test_many_clients_that_never_answer_get_little(piko: Piko, tmp_path) -> None
 
 
 class Network:
-    """A router between agents and the node's port for datagrams. It can block them, and give agents a new address."""
+    """A router between agents and the node's port for datagrams. It can block them, all or the large ones, and give
+    agents a new address."""
 
-    def __init__(self, node: int) -> None:
-        self.node = ("127.0.0.1", node)
+    def __init__(self, node: int, host: str = "127.0.0.1") -> None:
+        self.node = (host, node)
         self.inside, self.outside = udp(), udp()
         self.agent = None
         self.is_blocked = False
-        self.passed = 0
+        self.largest = 65536
+        self.sizes: list[int] = []
+        self.senders: set[tuple[str, int]] = set()
         self.is_open = True
         self.thread = threading.Thread(target=self.run)
         self.thread.start()
@@ -402,17 +408,22 @@ class Network:
     def port(self) -> int:
         return self.inside.getsockname()[1]
 
+    @property
+    def passed(self) -> int:
+        return len(self.sizes)
+
     def run(self) -> None:
         while self.is_open:
             for ready in select.select([self.inside, self.outside], [], [], 0.05)[0]:
                 packet, source = ready.recvfrom(65536)
-                if self.is_blocked:
+                if self.is_blocked or len(packet) > self.largest:
                     continue
-                self.passed += 1
+                self.sizes.append(len(packet))
                 if ready is self.inside:
                     self.agent = source
                     self.outside.sendto(packet, self.node)
                 else:
+                    self.senders.add(source)
                     self.inside.sendto(packet, self.agent)
 
     def change_address(self) -> None:

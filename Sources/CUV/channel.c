@@ -69,6 +69,7 @@ struct cuv_channel {
     uint16_t turn;
     cuv_link clients;
     uint32_t client_count, lane_count;
+    uint64_t read_ms;         // when the tunnel or a lane last delivered bytes
     lane tunnel;
     lane lanes[CUV_CHANNEL_LANES];
     lane *open[CUV_CHANNEL_LANES];   // the first `lane_count` of them
@@ -111,15 +112,19 @@ static void tell(cuv_channel *channel, uint32_t number, uint32_t kind) {
     if (!channel->is_over) put(&channel->tunnel, number | MESSAGE, kind, NULL, 0);
 }
 
-// Returns whether the client may add a packet to the lane's queue, and counts the packet if so.
-static bool has_room(const lane *way, share *own, size_t count) {
+// Returns whether the client may add a packet to the lane's queue, and counts the packet if so. The burst that has
+// waited for its session arrives at once, so its first bytes do not count.
+static bool has_room(const lane *way, channel_client *client, size_t count) {
+    share *own = &client->share;
     size_t queued = cuv_stream_queued(way->stream);
     uint32_t waiting = (uint32_t)queued + (way->batch ? way->batch->end : 0);
     if (queued == 0 || way->written - own->newer_until >= waiting) *own = (share){.older_until = way->written};
     else if (way->written - own->older_until >= waiting)
         *own = (share){.older = own->newer, .older_until = own->newer_until, .newer_until = own->newer_until};
     uint32_t sum = own->older + own->newer;
-    if (queued > MOST_QUEUED || (sum > 0 && sum + count > PACKET_QUEUE)) return false;
+    if (queued > MOST_QUEUED) return false;
+    if (client->record.sent <= PACKET_BURST) return true;
+    if (sum > 0 && sum + count > PACKET_QUEUE) return false;
     own->newer += (uint32_t)(HEAD + count);
     own->newer_until = way->written + (uint32_t)(HEAD + count);
     return true;
@@ -138,7 +143,7 @@ static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
     uint32_t step = lanes > 1 && count <= SMALL ? 1 + client->turn / lanes % (lanes - 1) : 0;
     lane *second = step > 0 ? channel->open[(client->turn + step) % lanes] : NULL;
     if (second && cuv_stream_queued(second->stream) > 0) second = NULL;
-    if (!has_room(first, &client->share, count)) first = NULL;
+    if (!has_room(first, client, count)) first = NULL;
     if (!first && !second) return cuv_udp_drop(CUV_DROP_QUEUE, 1);
     if (!first || !second) return put(first ? first : second, number, 0, bytes, count);
     if (++client->sequence == 0) client->sequence = 1;
@@ -165,7 +170,9 @@ static void end_client(packet_end *end, int error) {
     remove_client(client, error);
 }
 
-static const packet_end_ops client_ops = {.send = send_packet, .close = end_client};
+static void move_client(packet_end *end, const cuv_address *to) { ((channel_client *)end)->record.address = *to; }
+
+static const packet_end_ops client_ops = {.send = send_packet, .close = end_client, .moved = move_client};
 
 // Returns the stream of a new client, or NULL if the number is in use or when out of memory.
 static cuv_stream *add_client(cuv_channel *channel, uint32_t number) {
@@ -339,7 +346,7 @@ static void take_record(lane *way, const uint8_t *record) {
     } else if (!client) {
         cuv_udp_drop(CUV_DROP_INVALID, 1);
     } else if (is_first(client, word)) {
-        cuv_sealed_doubt(channel->sealed);
+        cuv_sealed_doubt(channel->sealed, packet.count);
         receive(client, packet.bytes, packet.count);
     }
 }
@@ -347,6 +354,7 @@ static void take_record(lane *way, const uint8_t *record) {
 static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_t count) {
     lane *way = ctx;
     cuv_channel *channel = way->channel;
+    channel->read_ms = cuv_loop_now_ms(channel->loop);
     if (!channel->sealed) {
         if (count < CUV_PACKET_OFFER_SIZE) return 0;
         channel->sealed = cuv_sealed_accept(channel->loop, bytes, &channel->address, &sealed_events, channel);
@@ -424,7 +432,9 @@ bool cuv_channel_add_lane(cuv_channel *channel, cuv_stream *stream) {
 
 cuv_channel_state cuv_channel_look(const cuv_channel *channel) {
     const cuv_sealed *sealed = channel->sealed;
+    uint64_t datagram_ms = sealed ? cuv_sealed_heard_ms(sealed) : 0;
     return (cuv_channel_state){
+        .heard_ms = datagram_ms > channel->read_ms ? datagram_ms : channel->read_ms,
         .number = sealed ? cuv_sealed_number(sealed) : 0, .clients = channel->client_count,
         .lanes = channel->lane_count, .takes_datagrams = sealed && cuv_sealed_is_reached(sealed),
         .is_open = !channel->is_over};

@@ -6,8 +6,11 @@
 
 #include "cuv_packets.h"
 
-/// Bytes of one client that may wait in a queue. Old packets are worth less than no packets.
-enum { PACKET_QUEUE = 4096 };
+enum {
+    PACKET_QUEUE = 4096,        ///< bytes of one client in a queue; old packets are worth less than no packets
+    PACKET_BURST = 256 << 10,   ///< the same at the start of its session; the largest GELF message has 180 kB
+    PACKET_BURSTS = 4 << 20,    ///< bytes of all such bursts
+};
 
 typedef struct packet_end packet_end;
 
@@ -16,6 +19,8 @@ typedef struct packet_end_ops {
     void (*send)(packet_end *end, const uint8_t *bytes, size_t count);
     /// The other end has gone, with an error or with 0. May free this one.
     void (*close)(packet_end *end, int error);
+    /// The other end sends to another address from now on. May be NULL.
+    void (*moved)(packet_end *end, const cuv_address *to);
 } packet_end_ops;
 
 struct packet_end {
@@ -39,8 +44,9 @@ static inline void packet_leave(packet_end *end, int error) {
 /// Returns a stream that is the other end of `end`. It is not open and has no owner. Returns NULL when out of memory.
 cuv_stream *packet_stream_new(cuv_loop *loop, packet_end *end);
 
-/// Lets the packets expire that wait until the stream is read for the first time, or joined.
-void packet_stream_expire(cuv_stream *stream);
+/// Keeps a burst of packets, for a limited time, until the stream is read for the first time or joined.
+/// all_waiting: counts the bytes of all streams that share PACKET_BURSTS. It must be valid until the other end leaves.
+void packet_stream_await_session(cuv_stream *stream, size_t *all_waiting);
 
 /// Returns the other end of a stream; NULL if it has gone, or if the stream is of another kind.
 packet_end *packet_stream_other(const cuv_stream *stream);

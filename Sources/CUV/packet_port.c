@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The sockets of UDP clients and services. All clients of a port share its socket, and are told apart by their
-// addresses. A service gets a socket for each client. Loop thread only.
+// The port of UDP clients, and its amplification limits. All clients share its socket, and are told apart by their
+// addresses. Loop thread only.
 #include <stdlib.h>
 
 #include "cuv_timer.h"
@@ -18,7 +18,12 @@ enum {
     BYTES_FOR_ONE = 50,         // and that many more for each byte that it sent in the second before
     IDLE_MS = 300000,
     UNPROVEN_IDLE_MS = 15000,
+    CROWDED_IDLE_MS = 5000,     // without limits: for unproven clients while there are more than MOST_UNPROVEN
+    ACTIVE_MS = 1000,           // a client with a packet in this time may be waiting for a reply
+    EVICTION_TRIES = 16,        // active clients that make_room passes over
+    REPORT_MS = 60000,          // between two reports of a limit
     LOOK_MS = 10000,
+    CROWDED_LOOK_MS = 1000,
     REFUSALS = 256,             // slots for refused clients; a new one replaces the one in its slot
     REFUSAL_MS = 1000,          // a refused client is not checked or logged again for this long
 };
@@ -32,6 +37,7 @@ typedef struct port_client {
     uint32_t second, sent, left;  // bytes that the client has sent in this second, and that it can still get
     uint8_t answers;              // packets to a client that is not proven
     bool proven;                  // it has sent again after an answer, so the address is its own
+    cuv_address local[];          // one, if the port is open on all addresses: where the client has sent to
 } port_client;
 
 // What unproven clients of a network got in a second.
@@ -47,9 +53,13 @@ typedef struct refusal {
 struct cuv_packet_port {
     cuv_udp *udp;
     cuv_loop *loop;
-    cuv_on_packet_client on_client;
+    const cuv_packet_port_events *events;
     void *ctx;
     cuv_timer *timer;
+    cuv_address address;
+    bool is_limited, is_wildcard;
+    uint64_t next_report_ms[CUV_PACKET_LIMITS];
+    size_t waiting;               // bytes of the bursts that wait for their sessions
     uint32_t count, unproven;
     uint32_t next_place;          // the slot where make_room continues its search
     network networks[NETWORKS];
@@ -63,10 +73,29 @@ static port_client **place_of(cuv_packet_port *port, const cuv_address *peer) {
     return &port->places[(hash ^ hash >> 15) % PLACES];
 }
 
+// Returns the client of the packet that is being received.
 static port_client *find(cuv_packet_port *port, const cuv_address *peer) {
-    port_client *client = *place_of(port, peer);
-    while (client && !cuv_address_is_same(&client->peer, peer)) client = client->next;
-    return client;
+    for (port_client *client = *place_of(port, peer); client; client = client->next) {
+        if (!cuv_address_is_same(&client->peer, peer)) continue;
+        if (!port->is_wildcard || cuv_address_is_same(client->local, cuv_udp_destination(port->udp))) return client;
+    }
+    return NULL;
+}
+
+static size_t client_size(const cuv_packet_port *port) {
+    return sizeof(port_client) + (port->is_wildcard ? sizeof(cuv_address) : 0);
+}
+
+static void prove(port_client *client) {
+    client->proven = true;
+    client->port->unproven--;
+}
+
+static void report(cuv_packet_port *port, cuv_packet_limit limit) {
+    uint64_t now = cuv_loop_now_ms(port->loop);
+    if (now < port->next_report_ms[limit]) return;
+    port->next_report_ms[limit] = now + REPORT_MS;
+    port->events->on_limit(port->ctx, limit);
 }
 
 static void end_client(packet_end *end, int error) {
@@ -78,7 +107,7 @@ static void end_client(packet_end *end, int error) {
     port->count--;
     if (!client->proven) port->unproven--;
     packet_leave(end, error);
-    cuv_object_give(port->loop, client, sizeof *client);
+    cuv_object_give(port->loop, client, client_size(port));
 }
 
 // Sending to clients.
@@ -108,7 +137,10 @@ static bool has_credit(port_client *client, uint32_t second, size_t count) {
 static bool may_answer(port_client *client, uint32_t second, size_t count) {
     network *sum = &client->port->networks[network_of(&client->peer)];
     if (sum->second != second) *sum = (network){.second = second};
-    if (client->answers == UNPROVEN_PACKETS || sum->bytes + count > UNPROVEN_BYTES) return false;
+    if (client->answers == UNPROVEN_PACKETS || sum->bytes + count > UNPROVEN_BYTES) {
+        report(client->port, client->answers == UNPROVEN_PACKETS ? CUV_LIMIT_REPLIES : CUV_LIMIT_NETWORK);
+        return false;
+    }
     sum->bytes += (uint32_t)count;
     client->answers++;
     return true;
@@ -116,46 +148,64 @@ static bool may_answer(port_client *client, uint32_t second, size_t count) {
 
 static void send_to_client(packet_end *end, const uint8_t *bytes, size_t count) {
     port_client *client = (port_client *)end;
-    uint64_t now = cuv_loop_now_ms(client->port->loop);
+    cuv_packet_port *port = client->port;
+    uint64_t now = cuv_loop_now_ms(port->loop);
     uint32_t second = (uint32_t)(now / 1000);
-    if (!client->proven && !may_answer(client, second, count)) return cuv_udp_drop(CUV_DROP_UNPROVEN, 1);
-    if (!has_credit(client, second, count)) return cuv_udp_drop(CUV_DROP_RATE, 1);
+    if (port->is_limited) {
+        if (!client->proven && !may_answer(client, second, count)) return cuv_udp_drop(CUV_DROP_UNPROVEN, 1);
+        if (!has_credit(client, second, count)) {
+            report(port, CUV_LIMIT_RATE);
+            return cuv_udp_drop(CUV_DROP_RATE, 1);
+        }
+    } else if (!client->proven && ++client->answers > UNPROVEN_PACKETS) {
+        // Here only the idle timeout depends on it. A second packet would not do: resolvers reuse their ports.
+        prove(client);
+    }
     client->moved_ms = now;
-    cuv_udp_send(client->port->udp, &client->peer, bytes, count);
+    cuv_udp_send_from(port->udp, port->is_wildcard ? client->local : NULL, &client->peer, bytes, count);
 }
 
 static const packet_end_ops client_ops = {.send = send_to_client, .close = end_client};
 
 // Receiving from clients.
 
-// Ends an unproven client if the port is full. Returns whether a new client fits.
+// Ends an unproven client if the port is full, an idle one if possible. Returns whether a new client fits.
 static bool make_room(cuv_packet_port *port) {
-    if (port->count < MOST && port->unproven < MOST_UNPROVEN) return true;
-    while (port->unproven > 0) {
+    if (port->count < MOST && (port->unproven < MOST_UNPROVEN || !port->is_limited)) return true;
+    uint64_t now = cuv_loop_now_ms(port->loop);
+    for (uint32_t tries = cuv_smaller(port->unproven, EVICTION_TRIES); tries > 0;) {
         port->next_place = (port->next_place + 1) % PLACES;
-        for (port_client *client = port->places[port->next_place]; client; client = client->next)
-            if (!client->proven) {
-                end_client(&client->end, CUV_E_ABORTED);
-                return true;
-            }
+        for (port_client *client = port->places[port->next_place]; client; client = client->next) {
+            bool is_active = now - client->moved_ms < ACTIVE_MS;
+            if (client->proven || (is_active && --tries > 0)) continue;
+            if (is_active && client->answers == 0 && port->count < MOST) report(port, CUV_LIMIT_SESSIONS);
+            end_client(&client->end, CUV_E_ABORTED);
+            return true;
+        }
     }
     return false;
 }
 
 // Returns NULL if there is no room, or if the owner has refused the client.
 static port_client *welcome(cuv_packet_port *port, const cuv_address *from) {
-    port_client *client = make_room(port) ? cuv_object_take(port->loop, sizeof *client) : NULL;
+    port_client *client = make_room(port) ? cuv_object_take(port->loop, client_size(port)) : NULL;
     if (!client) return NULL;
     port_client **place = place_of(port, from);
     *client = (port_client){.end.ops = &client_ops, .port = port, .peer = *from, .next = *place};
     *place = client;
     port->count++;
-    port->unproven++;
+    if (++port->unproven == MOST_UNPROVEN + 1) cuv_timer_arm(port->timer, CROWDED_LOOK_MS);
+    cuv_address to = port->address;
+    if (port->is_wildcard) {
+        *client->local = *cuv_udp_destination(port->udp);
+        if (client->local->family != 0) to = *client->local;
+        to.port = port->address.port;
+    }
     cuv_stream *stream = packet_stream_new(port->loop, &client->end);
     if (stream) {
         cuv_stream_mark_open(stream);
-        packet_stream_expire(stream);
-        port->on_client(port->ctx, stream, from);
+        packet_stream_await_session(stream, &port->waiting);
+        port->events->on_client(port->ctx, stream, from, &to);
     } else {
         end_client(&client->end, CUV_E_NO_MEMORY);
     }
@@ -178,10 +228,7 @@ static void on_client_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size
     port_client *client = find(port, from);
     if (!client) client = admit(port, from);
     if (!client) return cuv_udp_drop(CUV_DROP_REFUSED, 1);
-    if (client->answers > 0 && !client->proven) {
-        client->proven = true;
-        port->unproven--;
-    }
+    if (!client->proven && client->answers > 0 && port->is_limited) prove(client);
     client->moved_ms = cuv_loop_now_ms(port->loop);
     if (client->sent < FREE_BYTES) client->sent += (uint32_t)count;
     packet_pass(&client->end, bytes, count);
@@ -192,12 +239,15 @@ static void on_client_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size
 static void look(void *ctx) {
     cuv_packet_port *port = ctx;
     uint64_t now = cuv_loop_now_ms(port->loop);
+    // Each DNS lookup leaves a session behind, but a subscriber that waits for its next event looks the same.
+    bool is_crowded = port->unproven > MOST_UNPROVEN;
+    uint64_t unproven_ms = port->is_limited ? UNPROVEN_IDLE_MS : is_crowded ? CROWDED_IDLE_MS : IDLE_MS;
     for (uint32_t i = 0; i < PLACES; i++)
         for (port_client *client = port->places[i], *next; client; client = next) {
             next = client->next;
-            if (now - client->moved_ms >= (client->proven ? IDLE_MS : UNPROVEN_IDLE_MS)) end_client(&client->end, 0);
+            if (now - client->moved_ms >= (client->proven ? IDLE_MS : unproven_ms)) end_client(&client->end, 0);
         }
-    cuv_timer_arm(port->timer, LOOK_MS);
+    cuv_timer_arm(port->timer, port->unproven > MOST_UNPROVEN ? CROWDED_LOOK_MS : LOOK_MS);
 }
 
 static void on_port_closed(void *ctx, cuv_udp *udp) {
@@ -210,12 +260,14 @@ static void on_port_closed(void *ctx, cuv_udp *udp) {
 static const cuv_udp_events port_events = {.on_packet = on_client_packet, .on_closed = on_port_closed};
 
 cuv_packet_port *cuv_packet_listen(
-    cuv_loop *loop, const cuv_address *at, cuv_on_packet_client on_client, void *ctx, int *error) {
+    cuv_loop *loop, const cuv_address *at, bool is_limited, const cuv_packet_port_events *events, void *ctx,
+    int *error) {
     cuv_packet_port *port = calloc(1, sizeof *port);
     *error = CUV_E_NO_MEMORY;
     if (!port) return NULL;
     port->loop = loop;
-    port->on_client = on_client;
+    port->events = events;
+    port->is_limited = is_limited;
     port->ctx = ctx;
     port->timer = cuv_timer_new(loop, look, port);
     if (port->timer) port->udp = cuv_udp_bind(loop, at, &port_events, port, error);
@@ -224,81 +276,16 @@ cuv_packet_port *cuv_packet_listen(
         return NULL;
     }
     cuv_udp_expect_much(port->udp);
+    cuv_udp_address(port->udp, &port->address);
+    port->is_wildcard = cuv_udp_track_destinations(port->udp);
     cuv_timer_arm(port->timer, LOOK_MS);
     return port;
 }
+
+cuv_address cuv_packet_port_address(const cuv_packet_port *port) { return port->address; }
 
 void cuv_packet_port_close(cuv_packet_port *port) {
     for (uint32_t i = 0; i < PLACES; i++)
         while (port->places[i]) end_client(&port->places[i]->end, CUV_E_ABORTED);
     cuv_udp_close(port->udp);
-}
-
-// Services.
-
-typedef struct service_socket {
-    packet_end end;
-    cuv_loop *loop;
-    cuv_udp *udp;
-    const cuv_packet_service *events;   // NULL until the socket is ready
-    void *ctx;
-    bool is_refused;
-} service_socket;
-
-static void send_to_service(packet_end *end, const uint8_t *bytes, size_t count) {
-    cuv_udp_send(((service_socket *)end)->udp, NULL, bytes, count);
-}
-
-static void close_service(packet_end *end, int error) {
-    (void)error;
-    cuv_udp_close(((service_socket *)end)->udp);
-}
-
-static const packet_end_ops service_ops = {.send = send_to_service, .close = close_service};
-
-static void on_service_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
-    (void)udp;
-    (void)from;
-    packet_pass(ctx, bytes, count);
-}
-
-static void on_refused(void *ctx, cuv_udp *udp) {
-    service_socket *service = ctx;
-    (void)udp;
-    if (!service->is_refused) service->events->on_refused(service->ctx);
-    service->is_refused = true;
-}
-
-static void on_service_closed(void *ctx, cuv_udp *udp) {
-    service_socket *service = ctx;
-    (void)udp;
-    if (service->events) service->events->on_closed(service->ctx);
-    cuv_object_give(service->loop, service, sizeof *service);
-}
-
-static const cuv_udp_events service_events = {
-    .on_packet = on_service_packet, .on_closed = on_service_closed, .on_refused = on_refused};
-
-cuv_stream *cuv_packet_dial(
-    cuv_loop *loop, const cuv_address *to, const cuv_packet_service *events, void *ctx, int *error) {
-    service_socket *service = cuv_object_take(loop, sizeof *service);
-    *error = CUV_E_NO_MEMORY;
-    if (!service) return NULL;
-    *service = (service_socket){.end.ops = &service_ops, .loop = loop, .ctx = ctx};
-    service->udp = cuv_udp_bind(loop, &(cuv_address){.family = to->family}, &service_events, service, error);
-    if (!service->udp) {
-        on_service_closed(service, NULL);
-        return NULL;
-    }
-    *error = cuv_udp_connect(service->udp, to);
-    cuv_stream *stream = *error == 0 ? packet_stream_new(loop, &service->end) : NULL;
-    if (!stream) {
-        if (*error == 0) *error = CUV_E_NO_MEMORY;
-        cuv_udp_close(service->udp);
-        return NULL;
-    }
-    service->events = events;
-    cuv_udp_expect_much(service->udp);
-    cuv_stream_mark_open(stream);
-    return stream;
 }

@@ -25,14 +25,30 @@ typedef struct packet_stream {
     cuv_packet_count *count;      // of the bytes in datagrams; NULL without `sealed` and `node`
     cuv_hook ending;
     uint64_t stale_ms;            // when the waiting packets expire; 0: never
+    size_t *all_waiting;          // bytes of all clients of the port whose sessions are opening; NULL afterwards
+    size_t waiting;               // this stream's part of them
 } packet_stream;
 
 static packet_stream *of(packet_end *end) { return CUV_CONTAINER(end, packet_stream, end); }
 
 // From the other end to the reader.
 
-void packet_stream_expire(cuv_stream *base) {
-    ((packet_stream *)base)->stale_ms = cuv_loop_now_ms(base->loop) + STALE_MS;
+void packet_stream_await_session(cuv_stream *base, size_t *all_waiting) {
+    packet_stream *stream = (packet_stream *)base;
+    stream->stale_ms = cuv_loop_now_ms(base->loop) + STALE_MS;
+    stream->all_waiting = all_waiting;
+    // Above this limit, the reader would get the packets before read_start can drop the stale ones.
+    cuv_stream_set_kept_limit(base, 2 * PACKET_BURST);
+}
+
+static void release_burst(packet_stream *stream) {
+    if (stream->all_waiting) *stream->all_waiting -= stream->waiting;
+    stream->waiting = 0;
+}
+
+static void end_burst(packet_stream *stream) {
+    release_burst(stream);
+    stream->all_waiting = NULL;
 }
 
 static void drop_stale(packet_stream *stream) {
@@ -40,13 +56,26 @@ static void drop_stale(packet_stream *stream) {
     cuv_udp_drop(CUV_DROP_STALE, stream->expiring);
     stream->expiring = 0;
     cuv_stream_drop_kept(&stream->base);
-    packet_stream_expire(&stream->base);
+    release_burst(stream);
+    stream->stale_ms = cuv_loop_now_ms(stream->base.loop) + STALE_MS;
 }
 
 static void read_start(cuv_stream *base) {
     packet_stream *stream = (packet_stream *)base;
     drop_stale(stream);
+    end_burst(stream);
     stream->stale_ms = stream->expiring = 0;
+}
+
+// Returns whether a packet may wait in the stream, and counts it if so.
+static bool has_room(packet_stream *stream, size_t count) {
+    size_t kept = cuv_stream_kept(&stream->base).count, whole = CUV_UDP_HEADROOM + count;
+    if (cuv_stream_wants(&stream->base) || kept == 0 || kept + count <= PACKET_QUEUE) return true;
+    if (!stream->all_waiting || kept + whole > PACKET_BURST || *stream->all_waiting + whole > PACKET_BURSTS)
+        return false;
+    *stream->all_waiting += whole;
+    stream->waiting += whole;
+    return true;
 }
 
 static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
@@ -56,9 +85,7 @@ static void deliver(packet_end *end, const uint8_t *bytes, size_t count) {
         return;
     }
     drop_stale(stream);
-    size_t waiting = cuv_stream_kept(&stream->base).count;
-    if (!cuv_stream_wants(&stream->base) && waiting > 0 && waiting + count > PACKET_QUEUE)
-        return cuv_udp_drop(CUV_DROP_QUEUE, 1);
+    if (!has_room(stream, count)) return cuv_udp_drop(CUV_DROP_QUEUE, 1);
     uint8_t *packet = (uint8_t *)(uintptr_t)bytes - CUV_UDP_HEADROOM;
     write16(packet, (uint16_t)count);
     if (stream->stale_ms != 0) stream->expiring++;
@@ -85,7 +112,7 @@ static void take(packet_stream *stream, const uint8_t *head) {
     cuv_address node = stream->node;
     stream->node.family = 0;
     if (!cuv_sealed_is_offer(head)) {
-        if (stream->sealed) cuv_sealed_doubt(stream->sealed);
+        if (stream->sealed) cuv_sealed_doubt(stream->sealed, length_in(head));
         packet_pass(&stream->end, head + CUV_UDP_HEADROOM, length_in(head));
     } else if (node.family != 0 && !stream->sealed && stream->end.other) {
         stream->sealed = cuv_sealed_accept(stream->base.loop, head, &node, &sealed_events, stream);
@@ -149,6 +176,7 @@ static void on_ending(cuv_hook *hook) { cuv_stream_deliver_end(&CUV_CONTAINER(ho
 static void leave(packet_stream *stream, int error) {
     if (stream->sealed) cuv_sealed_free(stream->sealed);
     stream->sealed = NULL;
+    end_burst(stream);
     packet_leave(&stream->end, error);
 }
 
@@ -168,6 +196,7 @@ static void close_stream(cuv_stream *base) { abort_stream(base, base->flags & CU
 
 static void on_other_gone(packet_end *end, int error) {
     cuv_stream *base = &of(end)->base;
+    if (error == 0) drop_stale(of(end));
     if (error == 0) return (void)shut(base);
     cuv_stream_break(base, error);
     abort_stream(base, error);

@@ -14,11 +14,12 @@
 #include "big_endian.h"
 #include "cuv_seal.h"
 #include "loop_uv.h"
+#include "path_mtu.h"
 
 enum {
     HEAD = 8,
     TAG = 12,
-    LARGEST = 1452,            // a full packet of WireGuard; larger ones would be split
+    LARGEST = PATH_MTU_MAX,
     PLACES = 16384,            // of the table of clients
     KEY_BITS = 23,             // after as many packets, there is a new key
     KEY_MS = 3600000,          // or after an hour
@@ -33,6 +34,8 @@ enum {
     RANDOM = 8,
     PROBE = 1,                 // kinds of messages between the two sides
     ANSWER = 2,
+    SIZE_PROBE = 3,
+    SIZE_ANSWER = 4,
 };
 
 // The highest bit of a client's number marks a message of the other side, not of the client.
@@ -56,6 +59,8 @@ struct cuv_sealed {
     uint64_t seen[WORDS];      // which of the newest packets have arrived
     cuv_address peer;          // family 0: not known yet
     cuv_address candidate;     // another address where the other side may be
+    cuv_address local;         // where the other side's newest packet arrived; family 0: the system chooses
+    path_mtu mtu;
     uint8_t random[2][RANDOM]; // what the answers from both addresses have to return
     uint64_t heard_ms;         // when the last packet came
     uint64_t asked_ms;
@@ -113,7 +118,7 @@ static void send_to(cuv_sealed *sealed, const cuv_address *to, uint32_t number, 
     write32(out + 4, (uint32_t)sealed->out.counter);
     cuv_seal_set_key(port->sealing, sealed->out.key);
     if (cuv_seal_close(port->sealing, sealed->out.counter, out, 4, text, count, out + HEAD) < 0) return;
-    cuv_udp_send_room(port->udp, to, HEAD + count + TAG);
+    cuv_udp_send_room(port->udp, &sealed->local, to, HEAD + count + TAG);
 }
 
 static void ask(cuv_sealed *sealed, bool other) {
@@ -148,15 +153,28 @@ static void try_way(cuv_sealed *sealed) {
     if (!sealed->is_reached && is_other) ask(sealed, true);
 }
 
-void cuv_sealed_doubt(cuv_sealed *sealed) {
+void cuv_sealed_doubt(cuv_sealed *sealed, size_t count) {
     uint64_t now = cuv_loop_now_ms(sealed->port->loop);
-    if (sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= DOUBT_MS) set_reached(sealed, false);
+    bool is_late = sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= DOUBT_MS;
+    // A large packet may have taken the stream for its size.
+    if (is_late && count <= PATH_MTU_MIN) set_reached(sealed, false);
     try_way(sealed);
+}
+
+// Returns whether a datagram with so many bytes of text arrives. Sends the size probes that are due.
+static bool fits(cuv_sealed *sealed, size_t count) {
+    if (count <= PATH_MTU_MIN) return true;
+    if (count > LARGEST) return false;
+    static const uint8_t probe[LARGEST] = {SIZE_PROBE};
+    uint64_t now = cuv_loop_now_ms(sealed->port->loop);
+    for (size_t size = path_mtu_first_probe(&sealed->mtu, now); size != 0; size = path_mtu_next_probe(size))
+        send_to(sealed, &sealed->peer, sealed->own.number | MESSAGE, probe, size);
+    return count <= sealed->mtu.limit;
 }
 
 bool cuv_sealed_send(cuv_sealed *sealed, const cuv_sealed_client *client, const uint8_t *bytes, size_t count) {
     try_way(sealed);
-    if (!sealed->is_reached || count > LARGEST) return false;
+    if (!sealed->is_reached || !fits(sealed, count)) return false;
     send_to(sealed, &sealed->peer, client ? client->number : sealed->own.number, bytes, count);
     return true;
 }
@@ -219,6 +237,12 @@ static void follow(cuv_sealed *sealed, const cuv_address *from) {
 }
 
 static void hear(cuv_sealed *sealed, const uint8_t *text, size_t count, const cuv_address *from) {
+    if (count >= PATH_MTU_MIN && text[0] == SIZE_PROBE) {
+        uint8_t answer[3] = {SIZE_ANSWER};
+        write16(answer + 1, (uint16_t)count);
+        return send_to(sealed, from, sealed->own.number | MESSAGE, answer, sizeof answer);
+    }
+    if (count == 3 && text[0] == SIZE_ANSWER) return path_mtu_confirm(&sealed->mtu, read16(text + 1));
     if (count != 1 + RANDOM) return;
     if (text[0] == PROBE) {
         uint8_t answer[1 + RANDOM] = {ANSWER};
@@ -234,7 +258,6 @@ static void hear(cuv_sealed *sealed, const uint8_t *text, size_t count, const cu
 
 static void on_datagram(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {
     cuv_sealed_port *port = ctx;
-    (void)udp;
     if (count < HEAD + TAG || count > HEAD + LARGEST + TAG) return cuv_udp_drop(CUV_DROP_INVALID, 1);
     uint32_t number = read32(bytes);
     bool is_newest;
@@ -246,6 +269,7 @@ static void on_datagram(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t co
     cuv_sealed *sealed = client->sealed;
     uint8_t *text = port->text + CUV_UDP_HEADROOM;
     count -= HEAD + TAG;
+    if (is_newest) sealed->local = *cuv_udp_destination(udp);
     if (number & MESSAGE) hear(sealed, text, count, from);
     if (is_newest) follow(sealed, from);
     if (number & MESSAGE) return;
@@ -312,7 +336,9 @@ int cuv_packet_listen_sealed(cuv_loop *loop, const cuv_address *at, uint32_t mem
     port->member = member;
     port->members = members;
     int error = open_socket(port, at, members);
-    if (error < 0) leave(port);
+    // A NAT drops replies from another address than the one that the agent has sent to.
+    if (error == 0) cuv_udp_track_destinations(port->udp);
+    else leave(port);
     return error;
 }
 
@@ -358,6 +384,8 @@ void cuv_sealed_remove(cuv_sealed_client *client) {
 uint32_t cuv_sealed_number(const cuv_sealed *sealed) { return sealed->own.number; }
 
 bool cuv_sealed_is_reached(const cuv_sealed *sealed) { return sealed->is_reached; }
+
+uint64_t cuv_sealed_heard_ms(const cuv_sealed *sealed) { return sealed->heard_ms; }
 
 void cuv_sealed_free(cuv_sealed *sealed) {
     cuv_sealed_port *port = sealed->port;

@@ -54,8 +54,11 @@ cuv_sealed_client *cuv_sealed_find(cuv_sealed *sealed, uint32_t number);
 /// Sends a packet; `client` is NULL for the one without a number. Returns false if it has to take the stream.
 bool cuv_sealed_send(cuv_sealed *sealed, const cuv_sealed_client *client, const uint8_t *bytes, size_t count);
 
-/// Notes that a packet of the other side has taken the stream: it may not reach this one any more.
-void cuv_sealed_doubt(cuv_sealed *sealed);
+/// Notes that a packet of the other side, of `count` bytes, has taken the stream: it may not reach this one any more.
+void cuv_sealed_doubt(cuv_sealed *sealed, size_t count);
+
+/// Returns when the last datagram of the other side arrived, by the loop's clock; 0: none has.
+uint64_t cuv_sealed_heard_ms(const cuv_sealed *sealed);
 
 /// Returns whether datagrams arrive at the other side.
 bool cuv_sealed_is_reached(const cuv_sealed *sealed);

@@ -7,6 +7,8 @@
 #endif
 #include <errno.h>
 #include <fcntl.h>
+#include <time.h>   // before linux/errqueue.h, which needs it
+#include <linux/errqueue.h>
 #include <linux/filter.h>
 #include <netinet/in.h>
 #include <netinet/udp.h>
@@ -58,12 +60,15 @@ struct cuv_udp {
 typedef struct packet {
     cuv_udp *udp;
     cuv_address to;      // family 0: where the socket is connected to
+    cuv_address source;  // family 0: the system chooses
     uint32_t at, count;
 } packet;
 
-// Room for the one value that a message has besides its bytes: the size of the packets in it.
+// Room for the ancillary data of a message: the size of the packets in it, and the local address. A dual-stack socket
+// gets that of an IPv4 packet in both forms.
 typedef union control {
-    char bytes[CMSG_SPACE(sizeof(int))];
+    char bytes[CMSG_SPACE(sizeof(int)) + CMSG_SPACE(sizeof(struct in_pktinfo)) +
+               CMSG_SPACE(sizeof(struct in6_pktinfo))];
     struct cmsghdr align;
 } control;
 
@@ -71,6 +76,7 @@ typedef union control {
 typedef struct cuv_udp_batch {
     cuv_hook flush;
     uint32_t queued, queued_bytes;
+    cuv_address destination;   // of the packet that is being delivered
     packet packets[QUEUED];
     struct mmsghdr heads[BATCH];
     struct iovec spans[BATCH];
@@ -108,20 +114,34 @@ static uint32_t joinable(const cuv_udp_batch *batch, uint32_t first) {
         const packet *one = &batch->packets[next];
         bytes += one->count;
         if (one->udp != head->udp || one->count > head->count || one->count == 0 || bytes > LARGEST_JOINED) break;
-        if (!cuv_address_is_same(&one->to, &head->to)) break;
+        if (!cuv_address_is_same(&one->to, &head->to) || one->source.family != head->source.family) break;
+        if (head->source.family != 0 && !cuv_address_is_same(&one->source, &head->source)) break;
         if (one->count < head->count) return next + 1 - first;
     }
     return next - first;
 }
 
-static void set_segment(struct msghdr *head, control *room, uint16_t size) {
+static void add_control(struct msghdr *head, control *room, int level, int type, const void *data, size_t size) {
+    struct cmsghdr *value = (struct cmsghdr *)(void *)(room->bytes + head->msg_controllen);
+    memset(value, 0, CMSG_SPACE(size));
+    value->cmsg_level = level;
+    value->cmsg_type = type;
+    value->cmsg_len = CMSG_LEN(size);
+    memcpy(CMSG_DATA(value), data, size);
     head->msg_control = room->bytes;
-    head->msg_controllen = CMSG_SPACE(sizeof size);
-    struct cmsghdr *value = CMSG_FIRSTHDR(head);
-    value->cmsg_level = SOL_UDP;
-    value->cmsg_type = UDP_SEGMENT;
-    value->cmsg_len = CMSG_LEN(sizeof size);
-    memcpy(CMSG_DATA(value), &size, sizeof size);
+    head->msg_controllen += CMSG_SPACE(size);
+}
+
+static void set_source(struct msghdr *head, control *room, const cuv_address *source) {
+    if (source->family == 4) {
+        struct in_pktinfo four = {0};
+        memcpy(&four.ipi_spec_dst, source->bytes, 4);
+        add_control(head, room, IPPROTO_IP, IP_PKTINFO, &four, sizeof four);
+    } else {
+        struct in6_pktinfo six = {.ipi6_ifindex = source->scope};
+        memcpy(&six.ipi6_addr, source->bytes, 16);
+        add_control(head, room, IPPROTO_IPV6, IPV6_PKTINFO, &six, sizeof six);
+    }
 }
 
 typedef struct outgoing {
@@ -144,7 +164,14 @@ static void add(cuv_udp_batch *batch, outgoing *out, int index, uint32_t first) 
         message->msg_name = &out->to[index];
         message->msg_namelen = cuv_address_to_socket(&head->to, &out->to[index]);
     }
-    if (joined > 1) set_segment(message, &out->controls[index], (uint16_t)head->count);
+    uint16_t segment = (uint16_t)head->count;
+    if (joined > 1) add_control(message, &out->controls[index], SOL_UDP, UDP_SEGMENT, &segment, sizeof segment);
+    if (head->source.family != 0) set_source(message, &out->controls[index], &head->source);
+}
+
+static bool is_unreachable(int error) {
+    return error == ECONNREFUSED || error == EHOSTUNREACH || error == ENETUNREACH || error == EHOSTDOWN ||
+           error == EACCES;
 }
 
 // The system refuses a message for one of its packets, or because it cannot split it. Returns how many packets
@@ -168,8 +195,8 @@ static uint32_t send_batch(cuv_udp_batch *batch, uint32_t first) {
         next += out.packets[count];
     }
     int sent = sendmmsg(udp->fd, out.heads, (unsigned)count, MSG_DONTWAIT);
-    // An earlier packet was refused by the machine that got it. This one was not sent for that reason only.
-    if (sent < 0 && errno == ECONNREFUSED) sent = sendmmsg(udp->fd, out.heads, (unsigned)count, MSG_DONTWAIT);
+    // The error may be the ICMP reply to an earlier packet.
+    if (sent < 0 && is_unreachable(errno)) sent = sendmmsg(udp->fd, out.heads, (unsigned)count, MSG_DONTWAIT);
     if (sent < 0) return give_up(udp, out.packets[0], errno);
     uint32_t done = 0;
     for (int i = 0; i < sent; i++) done += out.packets[i];
@@ -198,7 +225,7 @@ static cuv_address in_family(const cuv_udp *udp, const cuv_address *to) {
     return mapped;
 }
 
-bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *to, size_t count) {
+bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *source, const cuv_address *to, size_t count) {
     cuv_udp_batch *batch = udp->loop->udp;
     cuv_address target = {0};
     if (!udp->is_connected) target = in_family(udp, to);
@@ -206,20 +233,27 @@ bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *to, size_t count) {
         lose(udp, 1);
         return false;
     }
-    batch->packets[batch->queued++] = (packet){udp, target, batch->queued_bytes, (uint32_t)count};
+    packet *next = &batch->packets[batch->queued++];
+    *next = (packet){.udp = udp, .to = target, .at = batch->queued_bytes, .count = (uint32_t)count};
+    if (source && source->family == to->family) next->source = *source;
     batch->queued_bytes += (uint32_t)count;
     cuv_loop_flush(udp->loop, &batch->flush);
     return true;
 }
 
 bool cuv_udp_send(cuv_udp *udp, const cuv_address *to, const uint8_t *bytes, size_t count) {
+    return cuv_udp_send_from(udp, NULL, to, bytes, count);
+}
+
+bool cuv_udp_send_from(
+    cuv_udp *udp, const cuv_address *source, const cuv_address *to, const uint8_t *bytes, size_t count) {
     uint8_t *room = cuv_udp_room(udp, count);
     if (!room) {
         lose(udp, 1);
         return false;
     }
     if (count > 0) memcpy(room, bytes, count);
-    return cuv_udp_send_room(udp, to, count);
+    return cuv_udp_send_room(udp, source, to, count);
 }
 
 // Receiving.
@@ -235,12 +269,28 @@ static int sender_of(const struct msghdr *head, cuv_address *from) {
     return 0;
 }
 
-// The size of the packets that the system has joined into a message.
-static size_t segment_of(struct msghdr *head, size_t count) {
+// Returns the size of the packets that the system has joined into a message, and writes the address for replies.
+static size_t read_controls(struct msghdr *head, size_t count, cuv_address *destination) {
     int size = 0;
-    struct cmsghdr *value = CMSG_FIRSTHDR(head);
-    if (!value || value->cmsg_level != SOL_UDP || value->cmsg_type != UDP_GRO) return count;
-    memcpy(&size, CMSG_DATA(value), sizeof size);
+    *destination = (cuv_address){0};
+    for (struct cmsghdr *value = CMSG_FIRSTHDR(head); value; value = CMSG_NXTHDR(head, value)) {
+        if (value->cmsg_level == SOL_UDP && value->cmsg_type == UDP_GRO) {
+            memcpy(&size, CMSG_DATA(value), sizeof size);
+        } else if (value->cmsg_level == IPPROTO_IP && value->cmsg_type == IP_PKTINFO) {
+            // Unlike the address in the packet's header, this one is not a broadcast address.
+            struct in_pktinfo four;
+            memcpy(&four, CMSG_DATA(value), sizeof four);
+            destination->family = 4;
+            memcpy(destination->bytes, &four.ipi_spec_dst, 4);
+        } else if (value->cmsg_level == IPPROTO_IPV6 && value->cmsg_type == IPV6_PKTINFO) {
+            struct in6_pktinfo six;
+            memcpy(&six, CMSG_DATA(value), sizeof six);
+            if (IN6_IS_ADDR_V4MAPPED(&six.ipi6_addr) || IN6_IS_ADDR_MULTICAST(&six.ipi6_addr)) continue;
+            destination->family = 6;
+            destination->scope = IN6_IS_ADDR_LINKLOCAL(&six.ipi6_addr) ? six.ipi6_ifindex : 0;
+            memcpy(destination->bytes, &six.ipi6_addr, 16);
+        }
+    }
     return size > 0 ? (size_t)size : count;
 }
 
@@ -252,7 +302,7 @@ static void deliver(cuv_udp *udp, struct mmsghdr *message) {
         return;
     }
     const uint8_t *bytes = head->msg_iov->iov_base;
-    size_t left = message->msg_len, each = segment_of(head, left);
+    size_t left = message->msg_len, each = read_controls(head, left, &udp->loop->udp->destination);
     do {
         size_t count = left < each ? left : each;
         udp->events->on_packet(udp->ctx, udp, bytes, count, &from);
@@ -260,6 +310,8 @@ static void deliver(cuv_udp *udp, struct mmsghdr *message) {
         left -= count;
     } while (left > 0 && !udp->closing);
 }
+
+const cuv_address *cuv_udp_destination(const cuv_udp *udp) { return &udp->loop->udp->destination; }
 
 static int receive(cuv_udp *udp) {
     cuv_udp_batch *batch = udp->loop->udp;
@@ -274,16 +326,34 @@ static int receive(cuv_udp *udp) {
     return count;
 }
 
+// Clears the socket's errors. Returns one that means that the peer is unreachable, or 0.
+static int take_errors(cuv_udp *udp) {
+    int error = 0;
+    socklen_t length = sizeof error;
+    getsockopt(udp->fd, SOL_SOCKET, SO_ERROR, &error, &length);
+    // The queue is empty without cuv_udp_report_all_errors.
+    for (;;) {
+        _Alignas(struct cmsghdr) char room[256];
+        struct msghdr head = {.msg_control = room, .msg_controllen = sizeof room};
+        if (recvmsg(udp->fd, &head, MSG_ERRQUEUE | MSG_DONTWAIT) < 0) break;
+        for (struct cmsghdr *value = CMSG_FIRSTHDR(&head); value; value = CMSG_NXTHDR(&head, value)) {
+            bool is_error = (value->cmsg_level == IPPROTO_IP && value->cmsg_type == IP_RECVERR) ||
+                            (value->cmsg_level == IPPROTO_IPV6 && value->cmsg_type == IPV6_RECVERR);
+            if (!is_error || is_unreachable(error)) continue;
+            error = (int)((const struct sock_extended_err *)(const void *)CMSG_DATA(value))->ee_errno;
+        }
+    }
+    return is_unreachable(error) ? -error : 0;
+}
+
 static void on_readable(uv_poll_t *poll, int status, int events) {
     cuv_udp *udp = poll->data;
     (void)events;
     if (status < 0) {
         // libuv stops to watch a socket with an error, such as a packet that the peer's machine has refused.
-        int error = 0;
-        socklen_t length = sizeof error;
-        getsockopt(udp->fd, SOL_SOCKET, SO_ERROR, &error, &length);
+        int error = take_errors(udp);
         uv_poll_start(poll, UV_READABLE, on_readable);
-        if (error == ECONNREFUSED && udp->events->on_refused) udp->events->on_refused(udp->ctx, udp);
+        if (error < 0 && udp->events->on_unreachable) udp->events->on_unreachable(udp->ctx, udp, error);
         return;
     }
     for (int round = 0; round < ROUNDS && !udp->closing; round++) {
@@ -387,6 +457,22 @@ int cuv_udp_address(const cuv_udp *udp, cuv_address *out) {
     socklen_t length = sizeof address;
     int error = getsockname(udp->fd, (struct sockaddr *)&address, &length);
     return error < 0 ? -errno : cuv_address_from_socket(out, (struct sockaddr *)&address);
+}
+
+void cuv_udp_report_all_errors(cuv_udp *udp) {
+    int on = 1;
+    setsockopt(udp->fd, IPPROTO_IP, IP_RECVERR, &on, sizeof on);
+    if (udp->family == 6) setsockopt(udp->fd, IPPROTO_IPV6, IPV6_RECVERR, &on, sizeof on);
+}
+
+bool cuv_udp_track_destinations(cuv_udp *udp) {
+    static const uint8_t any[16];
+    cuv_address own;
+    int on = 1;
+    if (cuv_udp_address(udp, &own) < 0 || memcmp(own.bytes, any, sizeof any) != 0) return false;
+    setsockopt(udp->fd, IPPROTO_IP, IP_PKTINFO, &on, sizeof on);
+    if (udp->family == 6) setsockopt(udp->fd, IPPROTO_IPV6, IPV6_RECVPKTINFO, &on, sizeof on);
+    return true;
 }
 
 void cuv_udp_expect_much(cuv_udp *udp) {

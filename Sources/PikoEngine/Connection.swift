@@ -31,11 +31,14 @@ extension ConnectionHandler {
 final class NamedClient: Sendable {
     /// nil if it is unknown.
     let address: SocketAddress?
+    /// The address that a UDP client has sent to.
+    let local: SocketAddress?
     /// For UDP clients that may take datagrams to or from another process.
     let datagrams: DatagramCount?
 
-    init(address: SocketAddress?, datagrams: DatagramCount? = nil) {
+    init(address: SocketAddress?, local: SocketAddress? = nil, datagrams: DatagramCount? = nil) {
         self.address = address
+        self.local = local
         self.datagrams = datagrams
     }
 }
@@ -256,7 +259,7 @@ public final class Connection {
     /// - Parameter address: nil if it is unknown.
     public func nameClient(_ address: SocketAddress?) { named = NamedClient(address: address) }
 
-    public var localAddress: SocketAddress? { address(cuv_tcp_local_address) }
+    public var localAddress: SocketAddress? { named?.local ?? address(cuv_tcp_local_address) }
 
     /// Enables keepalive probes after this many seconds without traffic. Has no effect for carriers other than TCP.
     public func setProbeIdle(seconds: UInt64) {

@@ -72,5 +72,5 @@ nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_udp_events> = perm
             Unmanaged<Datagram>.fromOpaque(context!).takeUnretainedValue()
                 .received(UnsafeRawBufferPointer(start: bytes, count: count), SocketAddress(source!.pointee))
         },
-        on_closed: { context, _ in Unmanaged<Datagram>.fromOpaque(context!).release() }, on_refused: nil
+        on_closed: { context, _ in Unmanaged<Datagram>.fromOpaque(context!).release() }, on_unreachable: nil
     ))

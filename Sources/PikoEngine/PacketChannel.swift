@@ -68,6 +68,8 @@ public final class PacketChannel {
     public var clientCount: Int { Int(state.clients) }
     public var laneCount: Int { Int(state.lanes) }
     public var takesDatagrams: Bool { state.takes_datagrams }
+    /// Milliseconds since the peer's last bytes arrived, by any transport.
+    public var silence: UInt64 { loop.now &- state.heard_ms }
     public var isOpen: Bool { state.is_open }
 
     /// Asks the agent to serve a client. The handler receives connectionDidOpen, or connectionDidClose (with

@@ -4,34 +4,48 @@
 
 internal import CUV
 
+/// A limit that keeps a port from amplifying spoofed packets. The cases have the order of `cuv_packet_limit`.
+public enum AmplificationLimit: String, CaseIterable, Sendable {
+    case replies, network, rate, sessions
+}
+
 /// A UDP port whose clients are connections. Loop-confined.
 public final class PacketPort {
     private var raw: OpaquePointer?
     private let loop: EventLoop
     private let onAccept: (Connection) -> Void
+    fileprivate let onLimit: ((AmplificationLimit) -> Void)?
 
-    private init(loop: EventLoop, onAccept: @escaping (Connection) -> Void) {
+    private init(loop: EventLoop, onLimit: ((AmplificationLimit) -> Void)?, onAccept: @escaping (Connection) -> Void) {
         self.loop = loop
+        self.onLimit = onLimit
         self.onAccept = onAccept
     }
 
     /// Listens on `address`. An unspecified IPv6 address also receives IPv4. `onAccept` receives a connection for each
     /// client, open, with reading off and without a handler; it must set a handler or close the connection.
+    /// - Parameter onLimit: reports that a limit drops packets, at most once a minute for each, and must not change any
+    ///   connection. nil: the port has no amplification limits.
     public static func listen(
-        at address: SocketAddress, on loop: EventLoop, onAccept: @escaping (Connection) -> Void
+        at address: SocketAddress, on loop: EventLoop, onLimit: ((AmplificationLimit) -> Void)?,
+        onAccept: @escaping (Connection) -> Void
     ) throws(EngineError) -> PacketPort {
         loop.assertCurrent()
-        let port = PacketPort(loop: loop, onAccept: onAccept)
+        let port = PacketPort(loop: loop, onLimit: onLimit, onAccept: onAccept)
         var raw = address.raw
         var error: Int32 = 0
         let context = Unmanaged.passRetained(port)
-        guard let handle = cuv_packet_listen(loop.raw, &raw, didAccept, context.toOpaque(), &error) else {
+        guard let handle = cuv_packet_listen(loop.raw, &raw, onLimit != nil, portTable, context.toOpaque(), &error)
+        else {
             context.release()
             throw EngineError(code: error)
         }
         port.raw = handle
         return port
     }
+
+    /// The address of the socket, with the actual port.
+    public var address: SocketAddress? { raw.map { SocketAddress(cuv_packet_port_address($0)) } }
 
     /// Accepts no more clients, and aborts the connections of the others. Further calls have no effect.
     public func close() {
@@ -41,35 +55,46 @@ public final class PacketPort {
         Unmanaged.passUnretained(self).release()
     }
 
-    fileprivate func accepted(_ stream: UnsafeMutablePointer<cuv_stream>, _ client: SocketAddress) {
+    fileprivate func accepted(_ stream: UnsafeMutablePointer<cuv_stream>, from: SocketAddress, to: SocketAddress) {
         let connection = Connection(accepted: stream, loop: loop)
-        connection.nameClient(client)
+        connection.named = NamedClient(address: from, local: to)
         onAccept(connection)
     }
 }
 
-private func didAccept(
-    _ context: UnsafeMutableRawPointer?, _ stream: UnsafeMutablePointer<cuv_stream>?,
-    _ from: UnsafePointer<cuv_address>?
-) {
-    Unmanaged<PacketPort>.fromOpaque(context!).takeUnretainedValue().accepted(stream!, SocketAddress(from!.pointee))
-}
+nonisolated(unsafe) private let portTable: UnsafePointer<cuv_packet_port_events> = permanent(
+    cuv_packet_port_events(
+        on_client: { context, stream, from, to in
+            Unmanaged<PacketPort>.fromOpaque(context!).takeUnretainedValue()
+                .accepted(stream!, from: SocketAddress(from!.pointee), to: SocketAddress(to!.pointee))
+        },
+        on_limit: { context, limit in
+            Unmanaged<PacketPort>.fromOpaque(context!).takeUnretainedValue()
+                .onLimit?(AmplificationLimit.allCases[Int(limit.rawValue)])
+        }
+    ))
 
 extension Connection {
-    /// Returns a connection to the UDP service at an address. It is open and has no handler.
-    public static func packets(to address: SocketAddress, on loop: EventLoop, refusals: PacketRefusals)
-        throws(EngineError) -> Connection
-    {
+    /// Returns a connection to a UDP service. It is open and has no handler.
+    /// - Parameters:
+    ///   - addresses: it uses the first one, and the next one whenever that is unreachable.
+    ///   - hasHeader: the first packet is a header of the PROXY protocol, for the start of each later one.
+    public static func packets(
+        to addresses: [SocketAddress], hasHeader: Bool, on loop: EventLoop, failures: PacketFailures
+    ) throws(EngineError) -> Connection {
         loop.assertCurrent()
-        var raw = address.raw
+        let raw = addresses.map(\.raw)
+        var used = cuv_address()
         var error: Int32 = 0
-        let context = Unmanaged.passRetained(refusals)
-        guard let stream = cuv_packet_dial(loop.raw, &raw, serviceTable, context.toOpaque(), &error) else {
+        let context = Unmanaged.passRetained(failures)
+        let stream = cuv_packet_dial(
+            loop.raw, raw, raw.count, hasHeader, serviceTable, context.toOpaque(), &used, &error)
+        guard let stream else {
             context.release()
             throw EngineError(code: error)
         }
         let connection = Connection(accepted: stream, loop: loop)
-        connection.nameClient(address)
+        connection.nameClient(SocketAddress(used))
         return connection
     }
 
@@ -96,7 +121,7 @@ extension Connection {
     private func countDatagrams() -> UnsafeMutablePointer<cuv_packet_count>? {
         guard carrier == "udp" else { return nil }
         let count = named?.datagrams ?? DatagramCount()
-        named = NamedClient(address: named?.address, datagrams: count)
+        named = NamedClient(address: named?.address, local: named?.local, datagrams: count)
         return count.raw
     }
 }
@@ -134,15 +159,26 @@ final class DatagramCount: Sendable {
     var bytes: (sent: UInt64, received: UInt64) { (raw.pointee.sent, raw.pointee.received) }
 }
 
-/// Hears, once for each connection, that the machine of a UDP service says that nothing listens at the address.
-public final class PacketRefusals {
-    fileprivate let onRefusal: () -> Void
+/// Receives the ICMP errors of the connections to a UDP service.
+public final class PacketFailures {
+    fileprivate let onUnreachable: (SocketAddress) -> Void
+    fileprivate let onOutage: (EngineError) -> Void
 
-    public init(onRefusal: @escaping () -> Void) { self.onRefusal = onRefusal }
+    /// - Parameters:
+    ///   - onUnreachable: one of several addresses is unreachable.
+    ///   - onOutage: all addresses are. Called once for each connection.
+    public init(onUnreachable: @escaping (SocketAddress) -> Void, onOutage: @escaping (EngineError) -> Void) {
+        self.onUnreachable = onUnreachable
+        self.onOutage = onOutage
+    }
 }
 
 nonisolated(unsafe) private let serviceTable: UnsafePointer<cuv_packet_service> = permanent(
     cuv_packet_service(
-        on_refused: { Unmanaged<PacketRefusals>.fromOpaque($0!).takeUnretainedValue().onRefusal() },
-        on_closed: { Unmanaged<PacketRefusals>.fromOpaque($0!).release() }
+        on_unreachable: { context, address, error, isOutage in
+            let failures = Unmanaged<PacketFailures>.fromOpaque(context!).takeUnretainedValue()
+            if let address { failures.onUnreachable(SocketAddress(address.pointee)) }
+            if isOutage { failures.onOutage(EngineError(code: error)) }
+        },
+        on_closed: { Unmanaged<PacketFailures>.fromOpaque($0!).release() }
     ))

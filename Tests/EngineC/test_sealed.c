@@ -145,7 +145,8 @@ static bool agent_has_all(void) { return agent.received >= expected; }
 static void both_ways(void) {
     static char full[1453];
     memset(full, 'w', 1452);
-    CHECK(send_text(&agent, full));
+    CHECK(!send_text(&agent, full));   // until a probe of this size has arrived
+    for (int i = 0; i < 500 && !send_text(&agent, full); i++) carry(NULL);
     uint8_t bytes[2000];
     CHECK_EQUAL(carry(bytes), 1452 + OVERHEAD);
     CHECK(memcmp(bytes + 8, full, 100) != 0);

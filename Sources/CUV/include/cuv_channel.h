@@ -63,6 +63,7 @@ void cuv_channel_close_lanes(cuv_channel *channel);
 typedef struct cuv_channel_state {
     uint32_t number;   ///< names the channel on both sides; 0 until the agent has the node's offer
     uint32_t clients, lanes;
+    uint64_t heard_ms;   ///< when the peer's last bytes arrived, by any transport
     bool takes_datagrams;
     bool is_open;
 } cuv_channel_state;

@@ -10,31 +10,53 @@
 /// A UDP port whose clients are streams: one for each address and port. It exists until cuv_packet_port_close.
 typedef struct cuv_packet_port cuv_packet_port;
 
-/// Called with the stream of a new client, which is open and has no owner yet: set one before this call returns.
-typedef void (*cuv_on_packet_client)(void *ctx, cuv_stream *stream, const cuv_address *from);
+/// The limits that keep a port from amplifying spoofed packets. A client is unproven until it has sent again after a
+/// reply.
+typedef enum cuv_packet_limit {
+    CUV_LIMIT_REPLIES,    ///< packets to an unproven client
+    CUV_LIMIT_NETWORK,    ///< bytes a second to all unproven clients of a network
+    CUV_LIMIT_RATE,       ///< bytes a second to any client
+    CUV_LIMIT_SESSIONS,   ///< the number of unproven clients
+    CUV_PACKET_LIMITS,
+} cuv_packet_limit;
 
-/// Listens at an address. A client that sends and gets nothing for 5 minutes has ended. Until it has sent again after
-/// the first answer, it gets a few packets only: whoever forges addresses needs more than one packet for a flood.
-/// Returns NULL with *error set on failure. Loop thread only.
+typedef struct cuv_packet_port_events {
+    /// Called with the stream of a new client, which is open and has no owner yet: set one before this call returns.
+    /// to: the address of this machine that the client has sent to.
+    void (*on_client)(void *ctx, cuv_stream *stream, const cuv_address *from, const cuv_address *to);
+    /// Called when a limit drops packets, at most once a minute for each. May run inside any call: only report it.
+    void (*on_limit)(void *ctx, cuv_packet_limit limit);
+} cuv_packet_port_events;
+
+/// Listens at an address. A client that sends and gets nothing for 5 minutes has ended. is_limited: whether each
+/// cuv_packet_limit applies. `events` must outlive the port (static). Returns NULL with *error set on failure. Loop
+/// thread only.
 cuv_packet_port *cuv_packet_listen(
-    cuv_loop *loop, const cuv_address *at, cuv_on_packet_client on_client, void *ctx, int *error);
+    cuv_loop *loop, const cuv_address *at, bool is_limited, const cuv_packet_port_events *events, void *ctx,
+    int *error);
 
-/// Aborts all clients. on_client is not called any more. Loop thread only.
+/// The address that the port is bound to, with its actual port. Loop thread only.
+cuv_address cuv_packet_port_address(const cuv_packet_port *port);
+
+/// Aborts all clients. There are no more events. Loop thread only.
 void cuv_packet_port_close(cuv_packet_port *port);
 
 /// What the socket to a UDP service reports.
 typedef struct cuv_packet_service {
-    /// Called once, when the service's machine says that nothing listens at the address. The stream goes on.
-    void (*on_refused)(void *ctx);
+    /// Called when ICMP reports an address as unreachable; NULL: the only one. The stream goes on.
+    /// is_outage: all others are unreachable too. That is reported once for a stream.
+    void (*on_unreachable)(void *ctx, const cuv_address *address, int error, bool is_outage);
     /// Called as the last call.
     void (*on_closed)(void *ctx);
 } cuv_packet_service;
 
-/// Creates a stream to the service at an address. It is open and has no owner yet: set one before the loop continues.
-/// `events` must outlive the socket (static). Returns NULL with *error set on failure: ctx then gets no call. Loop
-/// thread only.
+/// Creates a stream to a service. It is open and has no owner yet: set one before the loop continues. It uses the first
+/// of `count` addresses, and the next one whenever that is unreachable. has_header: the first packet is a header of the
+/// PROXY protocol, which is put at the start of each later one. `events` must outlive the socket (static). Writes the
+/// address in use to *used. Returns NULL with *error set on failure: ctx then gets no call. Loop thread only.
 cuv_stream *cuv_packet_dial(
-    cuv_loop *loop, const cuv_address *to, const cuv_packet_service *events, void *ctx, int *error);
+    cuv_loop *loop, const cuv_address *addresses, size_t count, bool has_header, const cuv_packet_service *events,
+    void *ctx, cuv_address *used, int *error);
 
 // Packets need not take a stream: two processes can also send them to each other as encrypted datagrams. A node offers
 // that with some bytes at the start of the stream.

@@ -20,8 +20,8 @@ typedef struct cuv_udp_events {
     void (*on_packet)(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from);
     /// Called exactly once after cuv_udp_close, as the last call. The socket is freed when this function returns.
     void (*on_closed)(void *ctx, cuv_udp *udp);
-    /// Called when the machine that cuv_udp_connect has named says that nobody receives there. May be NULL.
-    void (*on_refused)(void *ctx, cuv_udp *udp);
+    /// Called when ICMP reports that the address of cuv_udp_connect is unreachable. May be NULL.
+    void (*on_unreachable)(void *ctx, cuv_udp *udp, int error);
 } cuv_udp_events;
 
 /// Binds a socket to `at` and starts to receive. Family 6 with the unspecified address also receives IPv4 (dual stack).
@@ -41,17 +41,31 @@ int cuv_udp_address(const cuv_udp *udp, cuv_address *out);
 /// Sends and receives only to and from `to`, which costs less. Returns 0 or an error. Loop thread only.
 int cuv_udp_connect(cuv_udp *udp, const cuv_address *to);
 
+/// Makes on_unreachable also report hosts and networks that are down, not just closed ports. Loop thread only.
+void cuv_udp_report_all_errors(cuv_udp *udp);
+
+/// Makes cuv_udp_destination work. Returns false, and does nothing, if the socket is bound to a single address.
+/// Loop thread only.
+bool cuv_udp_track_destinations(cuv_udp *udp);
+
+/// During on_packet: the local address for replies to this packet, without a port. Family 0 if the system chooses it.
+const cuv_address *cuv_udp_destination(const cuv_udp *udp);
+
 /// Sends a packet at the end of this loop iteration, or earlier. `to` does not count after cuv_udp_connect. A
 /// dual-stack socket also reaches IPv4 addresses. Returns false if the packet is too long or the address is of another
 /// family; it is then counted as lost. Loop thread only.
 bool cuv_udp_send(cuv_udp *udp, const cuv_address *to, const uint8_t *bytes, size_t count);
 
+/// The same with a source address from cuv_udp_destination, or NULL. Loop thread only.
+bool cuv_udp_send_from(
+    cuv_udp *udp, const cuv_address *source, const cuv_address *to, const uint8_t *bytes, size_t count);
+
 /// Returns room for a packet of at most `count` bytes, to be filled and then sent with cuv_udp_send_room, without
 /// another call between them. Returns NULL if no packet is as long. Loop thread only.
 uint8_t *cuv_udp_room(cuv_udp *udp, size_t count);
 
-/// Sends the first `count` bytes of the room, like cuv_udp_send. Loop thread only.
-bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *to, size_t count);
+/// Sends the first `count` bytes of the room, like cuv_udp_send_from. Loop thread only.
+bool cuv_udp_send_room(cuv_udp *udp, const cuv_address *source, const cuv_address *to, size_t count);
 
 /// Prepares for bursts and long streams of packets, as far as the system permits (net.core.rmem_max). Loop thread only.
 void cuv_udp_expect_much(cuv_udp *udp);

@@ -2,7 +2,6 @@
 // The service of a UDP listener: gives each client a socket of its own to the service. Loop-confined. The packets stay
 // in C.
 
-import Glibc
 import PikoClient
 import PikoCore
 import PikoEngine
@@ -38,7 +37,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// What the log has said last about the way of packets.
     private var takesDatagrams: Bool?
     /// Clients go on, because the service may come back.
-    private lazy var refusals = PacketRefusals { [weak self] in self?.didNotReach(EngineError(code: -ECONNREFUSED)) }
+    private lazy var failures = PacketFailures(
+        onUnreachable: { [weak self] in self?.order.recordFailure(of: $0) },
+        onOutage: { [weak self] in self?.didNotReach($0) })
+    private var order = AddressOrder<SocketAddress>()
 
     init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerSessions, owner: AgentLoop) {
         self.sessions = sessions
@@ -193,7 +195,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         resolver = nil
         switch result {
         case .success(let addresses):
-            for client in waiting.values where !client.connection.isClosing { join(client, to: addresses[0]) }
+            let addresses = order.sorted(addresses)
+            for client in waiting.values where !client.connection.isClosing { join(client, to: addresses) }
             waiting = [:]
         case .failure(let error):
             didNotReach(error)
@@ -207,10 +210,11 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     /// Nobody knows whether the service is there before it has answered.
-    private func join(_ waiting: WaitingClient, to address: SocketAddress) {
+    private func join(_ waiting: WaitingClient, to addresses: [SocketAddress]) {
         let (client, first, session) = (waiting.connection, waiting.first, sessions.begin(waiting.header).session)
         do throws(EngineError) {
-            let service = try Connection.packets(to: address, on: owner.loop, refusals: refusals)
+            let service = try Connection.packets(
+                to: addresses, hasHeader: configuration.proxyProtocol != nil, on: owner.loop, failures: failures)
             service.attachment = session
             if !first.isEmpty {
                 ([UInt8(first.count >> 8), UInt8(first.count & 0xFF)] + first).withUnsafeBytes { _ = service.write($0) }

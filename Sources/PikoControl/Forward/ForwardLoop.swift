@@ -55,7 +55,10 @@ final class ForwardLoop: EndingLoop {
 
     func listen(port id: Int, at address: SocketAddress, isShared: Bool) throws(EngineError) {
         guard let port = ports[id] else { return }
-        try port.listen(at: address, isShared: isShared, on: loop) { [unowned self] in accept($0, at: port) }
+        let onLimit = configuration.limitReport(at: address, endpoint: port.endpoint, to: log, shared.names)
+        try port.listen(at: address, isShared: isShared, on: loop, onLimit: onLimit) { [unowned self] in
+            accept($0, at: port)
+        }
     }
 
     func listen(port id: Int, atSocket path: String) throws(EngineError) {

@@ -28,11 +28,13 @@ final class LocalPort {
     }
 
     /// - Parameter isShared: other loops listen on the same address.
-    func listen(at address: SocketAddress, isShared: Bool, on loop: EventLoop, onAccept: @escaping (Connection) -> Void)
-        throws(EngineError)
-    {
+    /// - Parameter onLimit: for UDP; see `PacketPort.listen`.
+    func listen(
+        at address: SocketAddress, isShared: Bool, on loop: EventLoop, onLimit: ((AmplificationLimit) -> Void)? = nil,
+        onAccept: @escaping (Connection) -> Void
+    ) throws(EngineError) {
         if service == .udp {
-            packetPorts.append(try PacketPort.listen(at: address, on: loop, onAccept: onAccept))
+            packetPorts.append(try PacketPort.listen(at: address, on: loop, onLimit: onLimit, onAccept: onAccept))
         } else {
             listeners.append(try Listener.listen(at: address, shared: isShared, on: loop, onAccept: onAccept))
         }

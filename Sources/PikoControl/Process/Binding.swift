@@ -65,20 +65,28 @@ package enum Binding {
         return addresses
     }
 
-    /// Listens for packets at the first of the configured addresses that is free, on a single loop.
+    /// Listens for packets on a single loop: at every address of a name that this machine has, like `listen`. An
+    /// address in use is an error, because its clients would reach another program.
+    /// - Parameter isSingle: the caller has one socket, so the first address is enough.
     static func listenOnce<State>(
-        at address: HostPort, key: String, on member: LoopBound<State>,
+        at address: HostPort, key: String, isSingle: Bool = false, on member: LoopBound<State>,
         by listen: @escaping @Sendable (State, SocketAddress) throws(EngineError) -> Void
     ) throws(BindFailure) {
         var reason = EngineError(code: -EADDRNOTAVAIL)
-        for candidate in try candidates(address, key: key, on: member.loop) {
+        var bound: [SocketAddress] = []
+        for candidate in try candidates(address, key: key, on: member.loop) where !bound.contains(candidate) {
             let failure = member.sync { state in
                 EngineError.thrown { () throws(EngineError) in try listen(state, candidate) }
             }
-            guard let failure = failure ?? nil else { return }
-            reason = failure
+            if let failure = failure ?? nil {
+                if failure.code == -EADDRINUSE { throw BindFailure(key: key, address: address, reason: failure) }
+                reason = failure
+            } else {
+                if isSingle || address.host.isEmpty { return }
+                bound.append(candidate)
+            }
         }
-        throw BindFailure(key: key, address: address, reason: reason)
+        if bound.isEmpty { throw BindFailure(key: key, address: address, reason: reason) }
     }
 
     /// Returns the numeric addresses to listen on, all of them free at the moment: all interfaces for an empty host, or

@@ -34,7 +34,7 @@ extension ServerLoop {
     func listen(for port: PublicPort, at address: SocketAddress) throws(EngineError) {
         let place = port.place
         publicPorts.open[place, default: (port, [])].port = port
-        if port.protocol == .udp { return try listenForPackets(at: address, place) }
+        if port.protocol == .udp { return try listenForPackets(for: port, at: address) }
         let surplus: Listener.Surplus = (
             .clients,
             { [unowned self] in
@@ -52,9 +52,17 @@ extension ServerLoop {
         }
     }
 
-    private func listenForPackets(at address: SocketAddress, _ place: PublicPort.Place) throws(EngineError) {
-        let port = try PacketPort.listen(at: address, on: loop) { [unowned self] in accept($0, at: place) }
-        publicPorts.open[place]?.close.append { port.close() }
+    private func listenForPackets(for port: PublicPort, at address: SocketAddress) throws(EngineError) {
+        let (place, addr, setting) = (port.place, port.addr.description, "ports[].amplification_limits")
+        let report = { [unowned self] (limit: AmplificationLimit) in
+            proxy.log.packetsDropped(by: limit, at: addr, endpoint: port.endpointID, setting: setting)
+            // Longer than the minute between two reports.
+            node.troubles.notices.note("packets", addr, setting, for: 90)
+        }
+        let socket = try PacketPort.listen(at: address, on: loop, onLimit: port.amplificationLimits ? report : nil) {
+            [unowned self] in accept($0, at: place)
+        }
+        publicPorts.open[place]?.close.append { socket.close() }
     }
 
     private func accept(_ connection: Connection, at place: PublicPort.Place) {

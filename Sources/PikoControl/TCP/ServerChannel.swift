@@ -9,12 +9,15 @@ import PikoEngine
 /// The UDP clients of a tunnel. Its channel is open only while there are some, because an idle tunnel needs few pings.
 final class ServerChannel: PacketChannelHandler {
     private unowned let server: ServerLoop
+    private weak var tunnel: ServerTunnel?
     private let endpoint: String
     private var channel: PacketChannel?
+    private var failover: PacketFailover?
     private lazy var counters = server.metrics.endpoints?.counters(of: endpoint, exists: true)
 
-    init(of endpoint: String, on server: ServerLoop) {
-        self.endpoint = endpoint
+    init(of tunnel: ServerTunnel, on server: ServerLoop) {
+        self.tunnel = tunnel
+        endpoint = tunnel.endpoint
         self.server = server
     }
 
@@ -36,11 +39,36 @@ final class ServerChannel: PacketChannelHandler {
         do throws(EngineError) {
             let new = try PacketChannel(on: stream, isNode: true, at: server.publicPorts.sealedAddress, handler: self)
             channel = new
+            failover = PacketFailover(
+                on: server.loop, isOverdue: { [unowned self] in isAgentOverdue },
+                failOver: { [unowned self] in failOver() })
             return try new.open(with: first, handler: handler)
         } catch {
             stream.abort()
             throw error
         }
+    }
+
+    /// Datagrams and lanes can work while the tunnel does not.
+    private var isAgentOverdue: Bool {
+        guard let tunnel, let channel, channel.isOpen, channel.silence >= 3_000 else { return false }
+        return tunnel.isSilent || tunnel.awaitsAnswer
+    }
+
+    /// Ends all sessions, so that the next packets open new ones. Those have new source ports, so the clients stay
+    /// while there is no other tunnel.
+    private func failOver() {
+        guard let tunnel, let channel else { return }
+        let node = server.node
+        guard
+            node.registry.count(endpoint: endpoint, filter: TunnelFilter(.udp), excluding: [tunnel.id]) > 0
+                || node.cluster.remoteMarks(of: endpoint).contains(.speaks(.udp))
+        else { return }
+        server.proxy.log.peer(.info, "UDP clients leave an unresponsive agent") {
+            tunnel.agent.add(to: &$0, endpoint)
+            $0.add("clients", channel.clientCount)
+        }
+        channel.abort()
     }
 
     /// Leaves a client of a public port to the engine. Returns false for other clients, which need a relay.
@@ -88,7 +116,9 @@ final class ServerChannel: PacketChannelHandler {
         server.clientDidEnd()
     }
 
-    func channelDidClose(_ channel: PacketChannel) { if self.channel === channel { self.channel = nil } }
+    func channelDidClose(_ channel: PacketChannel) {
+        if self.channel === channel { (self.channel, failover) = (nil, nil) }
+    }
 }
 
 extension ServerProcess {
@@ -102,7 +132,7 @@ extension ServerProcess {
             let own = HostPort(AdvertisedAddress.of(upstream.advertiseAddr, bound: bound[0])) ?? upstream.bindAddr
             let reached = try Binding.candidates(own, key: "upstream.advertise_addr", on: members[0].loop)
             for member in members {
-                try Binding.listenOnce(at: upstream.bindAddr, key: key, on: member) {
+                try Binding.listenOnce(at: upstream.bindAddr, key: key, isSingle: true, on: member) {
                     [count = members.count] server, address throws(EngineError) in
                     try server.publicPorts.listenSealed(at: address, reachedAt: reached[0], on: server, of: count)
                 }

@@ -479,7 +479,7 @@ final class UpstreamHandshake: ConnectionHandler {
         tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
         tunnel.service.speaks = speaks
         tunnel.service.wantsCallers = wantsCallers
-        if wantsChannel { tunnel.service.channel = ServerChannel(of: tunnel.endpoint, on: server) }
+        if wantsChannel { tunnel.service.channel = ServerChannel(of: tunnel, on: server) }
         if let service = head.fields.value(named: "x-piko-sticky") {
             tunnel.service.mark = listener(tunnel.endpoint)?.mark(service: service)
         }

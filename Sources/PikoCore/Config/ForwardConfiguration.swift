@@ -12,6 +12,8 @@ public struct ForwardConfiguration: Equatable, Sendable {
     /// `--to`: the target of the command line's endpoints, which are network listeners.
     public var target: NetworkTarget?
     public var proxy = ForwardProxyConfiguration()
+    /// Limits the replies on UDP ports that other machines can reach.
+    public var amplificationLimits = true
     public var connect = ForwardConnectConfiguration()
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()

@@ -6,11 +6,14 @@ extension ForwardConfiguration {
         let ports = ConfigurationKey(
             "ports", \Self.ports, of: PortConfiguration.keys, empty: PortConfiguration(),
             "Local ports and their endpoints.")
+        let limits = ConfigurationKey<Self>(
+            "amplification_limits", \.amplificationLimits, .boolean,
+            "Limit UDP replies on ports other than loopback. Turn it off if a firewall keeps them private.")
         return connect.under("connect", \.connect)
             + ForwardProxyConfiguration.keys.under("proxy", \.proxy)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
-            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), ports.live()]
+            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), limits, ports.live()]
     }
 
     /// `--to` of `piko forward tcp`.

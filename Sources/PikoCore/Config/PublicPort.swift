@@ -15,16 +15,22 @@ public struct PublicPort: Equatable, Sendable {
         let `protocol`: ServiceProtocol
         /// Clients of UDP never leave by themselves, so a port with another endpoint is another one.
         let udpEndpoint: String
+        /// So is one with other limits: its clients were admitted under the old ones.
+        let amplificationLimits: Bool
     }
 
     public var place: Place {
-        Place(addr: addr, protocol: `protocol`, udpEndpoint: `protocol` == .udp ? endpointID : "")
+        Place(
+            addr: addr, protocol: `protocol`, udpEndpoint: `protocol` == .udp ? endpointID : "",
+            amplificationLimits: amplificationLimits)
     }
     public var addr = HostPort(port: 0)
     public var `protocol` = ServiceProtocol.tcp
     public var endpointID = ""
     /// Only load balancers may connect, and they name their client in a header of the PROXY protocol.
     public var proxyProtocol = false
+    /// Limits the replies to UDP clients, whose addresses may be spoofed.
+    public var amplificationLimits = true
 
     public init() {}
 
@@ -36,6 +42,9 @@ public struct PublicPort: Equatable, Sendable {
             .init(
                 "proxy_protocol", \.proxyProtocol, .boolean,
                 "Require a header of the PROXY protocol, and accept only connections of proxy.trusted_proxies."),
+            .init(
+                "amplification_limits", \.amplificationLimits, .boolean,
+                "Limit UDP replies, because senders can be spoofed. Turn it off if a firewall keeps the port private."),
         ]
     }
 
@@ -45,6 +54,9 @@ public struct PublicPort: Equatable, Sendable {
         if endpointID.isEmpty { throw ConfigurationError("\(name).endpoint_id: expected an endpoint id") }
         if proxyProtocol, `protocol` == .udp {
             throw .expected("false: it is for TCP only", at: "\(name).proxy_protocol", got: "true")
+        }
+        if !amplificationLimits, `protocol` != .udp {
+            throw .expected("true: it is for UDP only", at: "\(name).amplification_limits", got: "false")
         }
         if proxyProtocol, proxy.trustedProxies.isEmpty {
             throw ConfigurationError("\(name).proxy_protocol: expected load balancers in proxy.trusted_proxies")

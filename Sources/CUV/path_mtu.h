@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: MIT
+// Path MTU discovery for sealed packets. It uses padded probes, because paths that drop large datagrams or their
+// fragments rarely send ICMP. Sizes are bytes of text. Decides only: no socket, no clock.
+#ifndef PATH_MTU_H
+#define PATH_MTU_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+enum {
+    PATH_MTU_MIN = 512,    ///< needs no probe: with all headers, it fits the 576 bytes that every IPv4 host accepts
+    PATH_MTU_MAX = 1452,   ///< a full packet of WireGuard; larger ones would be fragmented on Ethernet
+};
+
+/// One direction of a path. Initialise it with zeros.
+typedef struct path_mtu {
+    uint64_t probed_ms;
+    uint64_t unconfirmed_ms;   // since when `limit` waits for a confirmation, or 0
+    uint16_t limit;            ///< the largest size that arrives
+    uint16_t smaller;          // the largest size below it that was confirmed since unconfirmed_ms
+    bool has_answered;         // older versions ignore size probes
+} path_mtu;
+
+/// Call it for each packet above PATH_MTU_MIN. Returns the size of the first probe to send now, or 0.
+size_t path_mtu_first_probe(path_mtu *path, uint64_t now_ms);
+
+/// Returns the size of the probe to send after one of `size`, or 0.
+size_t path_mtu_next_probe(size_t size);
+
+/// The peer has received a probe of this size.
+void path_mtu_confirm(path_mtu *path, uint16_t size);
+
+#endif
