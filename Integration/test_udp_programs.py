@@ -118,6 +118,7 @@ def start_unbound(start: Callable[..., Process], directory: Path, port: int, *op
 
 
 @unlimited
+@pytest.mark.alone
 def test_300_lookups_a_second(start: Callable[..., Process], reach: Callable[..., int], tmp_path: Path) -> None:
     """Each lookup has a source port of its own and no retry. Their replies exceed the 64 kB a second of a port with
     limits, and their number its 1,000 new clients."""
