@@ -108,6 +108,12 @@ def test_a_public_port_names_the_setting_that_lifts_its_limits(piko: Piko, tmp_p
         eventually(lambda: dropped(server, "unproven") == 46)
         (line,) = eventually(lambda: [line for line in server.lines() if line["msg"] == LIMIT])
         assert (line["addr"], line["limit"]) == (addr, "replies") and "amplification_limits" in line["hint"]
+
+        def is_a_problem() -> bool:
+            problems = map(json.dumps, json.loads(server.ask("/status/problems").body)["problems"])
+            return any(addr in problem and "amplification_limits" in problem for problem in problems)
+
+        eventually(is_a_problem)
         public_port(tmp_path, addr, amplification_limits=False)
         server.signal(signal.SIGHUP)
         logs(server, "configuration read again")
