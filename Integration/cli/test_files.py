@@ -311,3 +311,12 @@ def test_a_file_whose_aliases_expand_to_too_many_values_is_rejected(run, file):
     for name, before in zip("bcdefghij", "abcdefghi"):
         lines.append(f"{name}: &{name} [{', '.join(['*' + before] * 9)}]")
     assert "expected a file of fewer values" in server(run, file, "\n".join(lines)).error
+
+
+@pytest.mark.parametrize(("text", "error"), [
+    ("a: " + "[" * 1_000_000, "expected a file of fewer levels; the limit is 100"),
+    (f"a: &a {'x' * 100_000}\nb: [{'*a,' * 3000}]", "its aliases expand it to more than 16 MiB"),
+    (f"? {'k' * 50_000}\n: [{'1,' * 25_000}]", "expected shorter keys; those of a value have more than 1024 bytes"),
+], ids=["levels", "aliases", "keys"])
+def test_a_file_that_would_take_minutes_is_rejected_with_its_limit(run, file, text, error):
+    assert error in server(run, file, text).error

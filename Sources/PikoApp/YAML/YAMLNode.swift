@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: MIT
-// A YAML document as a tree. JSON is YAML too.
+// A YAML document as a tree.
 
 import CYAML
-import FoundationEssentials
 import PikoCore
 
 /// One node of a document and the line where it begins, from 1.
@@ -55,8 +54,9 @@ extension YAMLNode {
         precondition(yaml_parser_initialize(parser) == 1, "no memory for a YAML parser")
         defer { yaml_parser_delete(parser) }
         yaml_parser_set_input_string(parser, bytes.baseAddress, bytes.count)
+        var composer = YAMLComposer(parser, text: text)
         var found: YAMLNode?
-        while let next = try document(parser, text) {
+        while let next = try composer.document() {
             if next.isNull, found != nil { continue }
             if let found, !found.isNull {
                 throw ConfigurationError("expected one document; another begins here, behind ---", line: next.line)
@@ -64,125 +64,6 @@ extension YAMLNode {
             found = next
         }
         return found
-    }
-
-    /// Reads the next document. Returns nil at the end of the text.
-    private static func document(_ parser: UnsafeMutablePointer<yaml_parser_t>, _ text: String)
-        throws(ConfigurationError) -> YAMLNode?
-    {
-        let document = UnsafeMutablePointer<yaml_document_t>.allocate(capacity: 1)
-        defer { document.deallocate() }
-        guard yaml_parser_load(parser, document) == 1 else { throw error(of: parser.pointee, in: text) }
-        defer { yaml_document_delete(document) }
-        guard let root = yaml_document_get_root_node(document) else { return nil }
-        var tree = YAMLTree(document)
-        return try tree.node(root.pointee, depth: 0)
-    }
-
-    private static func error(of parser: yaml_parser_t, in text: String) -> ConfigurationError {
-        let problem = parser.problem.map { String(cString: $0) } ?? "unreadable"
-        let hasLine =
-            parser.error == YAML_SCANNER_ERROR || parser.error == YAML_PARSER_ERROR
-            || parser.error == YAML_COMPOSER_ERROR
-        guard hasLine else { return ConfigurationError("not YAML: \(problem)") }
-        let line = Int(parser.problem_mark.line) + 1
-        return FileText.strayError(in: text, lines: 1...line, allowsTabs: parser.flow_level > 0)
-            ?? ConfigurationError("not YAML: \(problem)", line: line)
-    }
-}
-
-/// Copies libyaml's document. Aliases can make a short file an endless tree, so the copy has limits.
-private struct YAMLTree {
-    private static let maximumDepth = 100
-    private let document: UnsafeMutablePointer<yaml_document_t>
-    private var nodesLeft = 100_000
-
-    init(_ document: UnsafeMutablePointer<yaml_document_t>) { self.document = document }
-
-    mutating func node(_ raw: yaml_node_t, depth: Int) throws(ConfigurationError) -> YAMLNode {
-        let line = Int(raw.start_mark.line) + 1
-        nodesLeft -= 1
-        guard nodesLeft > 0 else { throw ConfigurationError("expected a file of fewer values", line: line) }
-        guard depth < Self.maximumDepth else { throw ConfigurationError("expected a file of fewer levels", line: line) }
-        let tag = try Self.tag(of: raw, line: line)
-        switch raw.type {
-        case YAML_SEQUENCE_NODE:
-            var nodes: [YAMLNode] = []
-            var item = raw.data.sequence.items.start
-            while let current = item, current != raw.data.sequence.items.top {
-                nodes.append(try node(at: current.pointee, depth: depth + 1))
-                item = current + 1
-            }
-            return YAMLNode(content: .sequence(nodes), line: line)
-        case YAML_MAPPING_NODE:
-            return YAMLNode(content: .mapping(try pairs(raw, depth: depth)), line: line)
-        default:
-            return YAMLNode(content: try scalar(raw, isBinary: tag == "binary", line: line), line: line)
-        }
-    }
-
-    /// Returns the name of a standard tag, such as "str" for `!!str`. Others are for the program that should have
-    /// filled in the value. The error does not show them: a password may begin with "!".
-    private static func tag(of raw: yaml_node_t, line: Int) throws(ConfigurationError) -> String {
-        guard let tag = raw.tag else { return "" }
-        let text = String(cString: UnsafeRawPointer(tag).assumingMemoryBound(to: CChar.self))
-        let name = text.hasPrefix(standard) ? String(text.dropFirst(standard.count)) : "!"
-        guard tags.contains(name) else {
-            throw ConfigurationError(
-                "the value begins with a tag (!), which piko does not know; write the value itself, or $NAME with "
-                    + "--config.expand-env; quote it if the ! belongs to it", line: line)
-        }
-        return name
-    }
-
-    private static let standard = "tag:yaml.org,2002:"
-    private static let tags: Set = [
-        "str", "int", "float", "bool", "null", "timestamp", "binary", "merge", "seq", "map",
-    ]
-
-    /// Reads the pairs of a mapping. The key `<<` adds those of other mappings whose keys are not there yet
-    /// (https://yaml.org/type/merge.html).
-    private mutating func pairs(_ raw: yaml_node_t, depth: Int) throws(ConfigurationError) -> [YAMLNode.Pair] {
-        var pairs: [YAMLNode.Pair] = []
-        var merged: [YAMLNode.Pair] = []
-        var pair = raw.data.mapping.pairs.start
-        while let current = pair, current != raw.data.mapping.pairs.top {
-            let key = try node(at: current.pointee.key, depth: depth + 1)
-            let value = try node(at: current.pointee.value, depth: depth + 1)
-            pair = current + 1
-            guard case .scalar("<<", isQuoted: false) = key.content else {
-                pairs.append((key, value))
-                continue
-            }
-            let sources = if case .sequence(let nodes) = value.content { nodes } else { [value] }
-            for source in sources {
-                guard case .mapping(let found) = source.content else {
-                    throw ConfigurationError("<<: expected a mapping, such as *name", line: key.line)
-                }
-                merged += found
-            }
-        }
-        for pair in merged where !pairs.contains(where: { $0.key.text == pair.key.text }) { pairs.append(pair) }
-        return pairs
-    }
-
-    private mutating func node(at index: Int32, depth: Int) throws(ConfigurationError) -> YAMLNode {
-        guard let raw = yaml_document_get_node(document, index) else { return .text("") }
-        return try node(raw.pointee, depth: depth)
-    }
-
-    private func scalar(_ raw: yaml_node_t, isBinary: Bool, line: Int) throws(ConfigurationError) -> YAMLNode.Content {
-        let scalar = raw.data.scalar
-        let text = String(decoding: UnsafeBufferPointer(start: scalar.value, count: scalar.length), as: UTF8.self)
-        guard isBinary else {
-            let isQuoted = scalar.style != YAML_PLAIN_SCALAR_STYLE
-            return .scalar(isQuoted ? text : FileText.withoutStrays(text), isQuoted: isQuoted)
-        }
-        let data = Data(base64Encoded: text.filter { !$0.isWhitespace })
-        guard let data, let decoded = String(validating: data, as: UTF8.self) else {
-            throw ConfigurationError("!!binary: expected base64 of UTF-8 text", line: line)
-        }
-        return .scalar(decoded, isQuoted: true)
     }
 }
 

@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: MIT
+// Builds trees from libyaml's events. libyaml's own loader reads a whole document first, which takes quadratic time
+// for deep nesting and many aliases. Here a limit stops the parser at once, and an alias shares its anchor's tree.
+
+import CYAML
+import FoundationEssentials
+import PikoCore
+
+struct YAMLComposer {
+    private static let maxDepth = 100
+    /// Aliases can make a short file a huge tree. It may have this many values, and one more for each byte of the file.
+    private static let maxValues = 100_000
+    /// Bytes of all texts, with those that aliases repeat.
+    private static let maxBytes = 16 << 20
+    /// Bytes of the keys that lead to a value. Errors and warnings repeat them for each value.
+    private static let maxPath = 1_024
+
+    /// A tree, and its size with all aliases expanded.
+    private struct Subtree {
+        var node: YAMLNode
+        var values = 1
+        var bytes = 0
+        var height = 0
+        var path = 0
+
+        mutating func count(_ child: Subtree, key: Int = 0) {
+            values += child.values
+            bytes += child.bytes
+            height = max(height, child.height + 1)
+            path = max(path, child.path + key)
+        }
+    }
+
+    private struct Event {
+        let type: yaml_event_type_t
+        let line: Int
+        var anchor: String?
+        var tag: String?
+        var text = ""
+        var isQuoted = false
+    }
+
+    private let parser: UnsafeMutablePointer<yaml_parser_t>
+    private let text: String
+    private var anchors: [String: Subtree] = [:]
+    private var values = 0
+    private var bytes = 0
+
+    /// - Parameter text: the input of the parser.
+    init(_ parser: UnsafeMutablePointer<yaml_parser_t>, text: String) {
+        self.parser = parser
+        self.text = text
+    }
+
+    /// Reads the next document. Returns nil at the end of the text.
+    mutating func document() throws(ConfigurationError) -> YAMLNode? {
+        var event = try next()
+        while event.type == YAML_STREAM_START_EVENT || event.type == YAML_DOCUMENT_END_EVENT { event = try next() }
+        guard event.type == YAML_DOCUMENT_START_EVENT else { return nil }
+        anchors = [:]
+        return try subtree(try next(), depth: 0).node
+    }
+
+    // MARK: Events
+
+    private func next() throws(ConfigurationError) -> Event {
+        func string(_ bytes: UnsafeMutablePointer<yaml_char_t>?) -> String? { bytes.map { String(cString: $0) } }
+        var raw = yaml_event_t()
+        guard yaml_parser_parse(parser, &raw) == 1 else { throw syntaxError }
+        defer { yaml_event_delete(&raw) }
+        var event = Event(type: raw.type, line: Int(raw.start_mark.line) + 1)
+        switch raw.type {
+        case YAML_ALIAS_EVENT: event.anchor = string(raw.data.alias.anchor)
+        case YAML_SEQUENCE_START_EVENT:
+            (event.anchor, event.tag) = (string(raw.data.sequence_start.anchor), string(raw.data.sequence_start.tag))
+        case YAML_MAPPING_START_EVENT:
+            (event.anchor, event.tag) = (string(raw.data.mapping_start.anchor), string(raw.data.mapping_start.tag))
+        case YAML_SCALAR_EVENT:
+            let scalar = raw.data.scalar
+            (event.anchor, event.tag) = (string(scalar.anchor), string(scalar.tag))
+            event.text = String(decoding: UnsafeBufferPointer(start: scalar.value, count: scalar.length), as: UTF8.self)
+            event.isQuoted = scalar.style != YAML_PLAIN_SCALAR_STYLE
+        default: break
+        }
+        return event
+    }
+
+    private var syntaxError: ConfigurationError {
+        let state = parser.pointee
+        let problem = state.problem.map { String(cString: $0) } ?? "unreadable"
+        guard state.error == YAML_SCANNER_ERROR || state.error == YAML_PARSER_ERROR else {
+            return ConfigurationError("not YAML: \(problem)")
+        }
+        return syntaxError(problem, line: Int(state.problem_mark.line) + 1)
+    }
+
+    private func syntaxError(_ problem: String, line: Int) -> ConfigurationError {
+        FileText.strayError(in: text, lines: 1...line, allowsTabs: parser.pointee.flow_level > 0)
+            ?? ConfigurationError("not YAML: \(problem)", line: line)
+    }
+
+    // MARK: Nodes
+
+    private mutating func subtree(_ event: Event, depth: Int) throws(ConfigurationError) -> Subtree {
+        guard event.type != YAML_ALIAS_EVENT else {
+            guard let tree = anchors[event.anchor ?? ""] else {
+                throw syntaxError("found undefined alias", line: event.line)
+            }
+            try count(tree, depth: depth, line: event.line)
+            return tree
+        }
+        var tree = Subtree(node: YAMLNode(content: .sequence([]), line: event.line), bytes: event.text.utf8.count)
+        try count(tree, depth: depth, line: event.line)
+        let tag = try Self.tag(of: event)
+        switch event.type {
+        case YAML_SEQUENCE_START_EVENT: try readElements(of: &tree, depth: depth + 1)
+        case YAML_MAPPING_START_EVENT: try readPairs(of: &tree, depth: depth + 1)
+        default: tree.node.content = try Self.scalar(event, isBinary: tag == "binary")
+        }
+        if let anchor = event.anchor { anchors[anchor] = tree }
+        return tree
+    }
+
+    private mutating func count(_ tree: Subtree, depth: Int, line: Int) throws(ConfigurationError) {
+        values += tree.values
+        bytes += tree.bytes
+        guard depth + tree.height < Self.maxDepth else {
+            throw ConfigurationError("expected a file of fewer levels; the limit is \(Self.maxDepth)", line: line)
+        }
+        let maxValues = Self.maxValues + text.utf8.count
+        guard values <= maxValues else {
+            throw ConfigurationError(
+                "expected a file of fewer values; its aliases expand it to more than \(maxValues)", line: line)
+        }
+        guard bytes <= Self.maxBytes else {
+            throw ConfigurationError(
+                "expected a file of less text; its aliases expand it to more than \(Self.maxBytes >> 20) MiB",
+                line: line)
+        }
+    }
+
+    private mutating func readElements(of tree: inout Subtree, depth: Int) throws(ConfigurationError) {
+        var nodes: [YAMLNode] = []
+        while case let event = try next(), event.type != YAML_SEQUENCE_END_EVENT {
+            let element = try subtree(event, depth: depth)
+            tree.count(element)
+            nodes.append(element.node)
+        }
+        tree.node.content = .sequence(nodes)
+    }
+
+    /// The key `<<` adds the pairs of other mappings whose keys are not there yet (https://yaml.org/type/merge.html).
+    private mutating func readPairs(of tree: inout Subtree, depth: Int) throws(ConfigurationError) {
+        var pairs: [YAMLNode.Pair] = []
+        var merged: [YAMLNode.Pair] = []
+        while case let event = try next(), event.type != YAML_MAPPING_END_EVENT {
+            let key = try subtree(event, depth: depth)
+            let value = try subtree(try next(), depth: depth)
+            tree.count(key)
+            tree.count(value, key: key.bytes)
+            guard tree.path <= Self.maxPath else {
+                throw ConfigurationError(
+                    "expected shorter keys; those of a value have more than \(Self.maxPath) bytes", line: event.line)
+            }
+            if case .scalar("<<", isQuoted: false) = key.node.content {
+                merged += try Self.pairs(toMerge: value.node, line: event.line)
+            } else {
+                pairs.append((key.node, value.node))
+            }
+        }
+        if !merged.isEmpty {
+            var keys = Set(pairs.map(\.key.text))
+            pairs += merged.filter { keys.insert($0.key.text).inserted }
+        }
+        tree.node.content = .mapping(pairs)
+    }
+
+    private static func pairs(toMerge value: YAMLNode, line: Int) throws(ConfigurationError) -> [YAMLNode.Pair] {
+        let sources = if case .sequence(let nodes) = value.content { nodes } else { [value] }
+        var pairs: [YAMLNode.Pair] = []
+        for source in sources {
+            guard case .mapping(let found) = source.content else {
+                throw ConfigurationError("<<: expected a mapping, such as *name", line: line)
+            }
+            pairs += found
+        }
+        return pairs
+    }
+
+    private static let standard = "tag:yaml.org,2002:"
+    private static let tags: Set = [
+        "str", "int", "float", "bool", "null", "timestamp", "binary", "merge", "seq", "map",
+    ]
+
+    /// Returns the name of a standard tag, such as "str" for `!!str`. Others are for the program that should have
+    /// filled in the value. The error does not show them: a password may begin with "!".
+    private static func tag(of event: Event) throws(ConfigurationError) -> String {
+        guard let text = event.tag, text != "!" else { return "" }
+        let name = text.hasPrefix(standard) ? String(text.dropFirst(standard.count)) : "!"
+        guard tags.contains(name) else {
+            throw ConfigurationError(
+                "the value begins with a tag (!), which piko does not know; write the value itself, or $NAME with "
+                    + "--config.expand-env; quote it if the ! belongs to it", line: event.line)
+        }
+        return name
+    }
+
+    private static func scalar(_ event: Event, isBinary: Bool) throws(ConfigurationError) -> YAMLNode.Content {
+        guard isBinary else {
+            return .scalar(event.isQuoted ? event.text : FileText.withoutStrays(event.text), isQuoted: event.isQuoted)
+        }
+        let data = Data(base64Encoded: event.text.filter { !$0.isWhitespace })
+        guard let data, let decoded = String(validating: data, as: UTF8.self) else {
+            throw ConfigurationError("!!binary: expected base64 of UTF-8 text", line: event.line)
+        }
+        return .scalar(decoded, isQuoted: true)
+    }
+}
