@@ -2,16 +2,29 @@
 // Converts answers of an admin port to the output format of Piko 0.9's status commands, so that existing scripts
 // continue to work. The order of the fields is preserved.
 
+import PikoCore
+
 enum StatusAnswer {
     static func read(_ json: String) throws -> YAMLNode {
-        guard let node = try? YAMLNode.read(json) else { throw unexpected }
-        return node
+        guard let value = JSONValue(parsing: Array(json.utf8)) else { throw unexpected }
+        return YAMLNode(value)
     }
 
     static var unexpected: CommandExit { .failure("--server.url: expected JSON from the admin port") }
 }
 
 extension YAMLNode {
+    fileprivate init(_ json: JSONValue) {
+        switch json {
+        case .text(let text): self.init(content: .scalar(text, isQuoted: true))
+        case .literal(let text): self = .text(text)
+        case .null: self = .text("null")
+        case .flag, .number, .decimal: self = .text(json.text)
+        case .list(let values): self.init(content: .sequence(values.map { YAMLNode($0) }))
+        case .object(let fields): self.init(content: .mapping(fields.map { (YAMLNode(.text($0)), YAMLNode($1)) }))
+        }
+    }
+
     private static func fields(_ pairs: [(String, YAMLNode)]) -> YAMLNode {
         YAMLNode(content: .mapping(pairs.map { (.text($0), $1) }))
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // JSON with fields in a fixed order, as in the original. JSONEncoder does not preserve the order. A plain value.
 
-/// A JSON value for output.
+/// A JSON value.
 public indirect enum JSONValue: Sendable {
     case null
     case text(String)
