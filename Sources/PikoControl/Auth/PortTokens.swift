@@ -153,11 +153,12 @@ final class NodeTokens: Sendable {
     let upstream: PortTokens
     let admin: PortTokens
     let counters = TokenCounters()
-    let signing = SigningKeys()
+    let signing: SigningKeys
 
     /// - Throws: an error that names the key, if a configured key is invalid.
     init(_ configuration: ServerConfiguration, log: Log) throws(ConfigurationError) {
         let log = log.named("auth")
+        signing = SigningKeys(log: log)
         let (visitors, counters) = (visitors, counters)
         func tokens(
             _ port: String, _ auth: AuthConfiguration, _ tenants: [TenantConfiguration] = [], areForPeople: Bool = false

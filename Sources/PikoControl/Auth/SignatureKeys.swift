@@ -81,6 +81,9 @@ struct SignatureKeys: Sendable {
     /// Keys that are configured individually; nil for a key set. They are tried regardless of a token's key id.
     private var configured: [SignatureKey]?
 
+    /// Whether the key set has more keys than were read.
+    private(set) var isTruncated = false
+
     /// The number of key ids in the key set.
     var count: Int { byID.count }
 
@@ -131,7 +134,7 @@ extension SignatureKeys {
         configured = keys
     }
 
-    private static let maximumKeys = 256
+    private static let maximumKeys = FixedLimit.keySetKeys.value
 
     /// The keys of a JSON Web Key Set (RFC 7517 5) that verify signatures. Keys of other kinds and for other uses are
     /// skipped.
@@ -139,6 +142,7 @@ extension SignatureKeys {
         guard let set = try? JSONDecoder().decode(KeySetText.self, from: text) else {
             throw KeyFault(expected: "a JSON Web Key Set")
         }
+        isTruncated = set.keys.count > Self.maximumKeys
         for entry in set.keys.prefix(Self.maximumKeys) {
             if let key = entry.signatureKey { byID[entry.kid ?? "", default: []].append(key) }
         }

@@ -9,7 +9,7 @@ import Synchronization
 /// The secrets with which a node signs the tokens of devices.
 final class SigningKeys: Sendable {
     /// Maximum number of fingerprints, which must fit into gossip.
-    private static let maxPublished = 2_000
+    private static let maxPublished = FixedLimit.signingTenants.value
     private static let maxRenewals = 100_000
     /// Seconds for which all dials with an old token are refused, so that each listener returns with the new one.
     private static let refusal: UInt64 = 5
@@ -19,6 +19,9 @@ final class SigningKeys: Sendable {
     private let published = Mutex(KeyFingerprints(signing: [], all: ""))
     /// When each token was refused first, in seconds of a monotonic clock.
     private let renewals = Mutex<[String: UInt64]>([:])
+    private let log: Log
+
+    init(log: Log) { self.log = log }
 
     /// Identifies a secret. It is too short to confirm a guess of the secret.
     static func id(of secret: String, tenant: String = "") -> String {
@@ -33,6 +36,7 @@ final class SigningKeys: Sendable {
         // Sections in a rotation come first, in case there are too many.
         let signing = (sections.filter { $0.auth.secrets.count > 1 } + sections.filter { $0.auth.secrets.count == 1 })
             .prefix(Self.maxPublished).map { Self.id(of: $0.auth.secrets[0], tenant: $0.tenant) }
+        if sections.count(where: { !$0.auth.secrets.isEmpty }) > Self.maxPublished { log.reached(.signingTenants) }
         let all = sections.flatMap { [$0.tenant, $0.auth.audience, $0.auth.issuer] + $0.auth.secrets.sorted() }
         published.withLock { $0 = KeyFingerprints(signing: signing, all: Self.id(of: all.joined(separator: "\n"))) }
     }

@@ -12,7 +12,7 @@ final class ServiceNotes {
     /// Milliseconds after which a complaint is told again. Kubernetes forgets Events after an hour.
     private static let interval: UInt64 = 3_660_000
     /// Maximum number of Events that wait.
-    private static let most = 100
+    private static let most = FixedLimit.kubernetesEvents.value
 
     private let account: PodAccount
     private let tls: TLSIdentity?
@@ -47,7 +47,8 @@ final class ServiceNotes {
                 $0.add("service", complaint.service.metadata.name)
                 $0.add("error", complaint.text)
             }
-            if !isForbidden, waiting.count < Self.most { waiting.append(complaint) }
+            guard !isForbidden else { continue }
+            if waiting.count < Self.most { waiting.append(complaint) } else { log.reached(.kubernetesEvents) }
         }
         send()
     }

@@ -75,7 +75,7 @@ final class AccessLog {
     private static let prefixRoom = 192
     /// Space reserved behind the header fields for the outcome of the request.
     private static let outcomeRoom = 384
-    private static let fieldLimit = 64
+    private static let fieldLimit = FixedLimit.loggedHeaders.value
     private static let idleLimit = 256
     private static let redacted: StaticString = "[redacted]"
 
@@ -196,9 +196,9 @@ final class AccessLog {
         let fields = self.fields
         var count = 0
         visitFields { name, value in
-            guard count < Self.fieldLimit else { return }
             let verdict = filter.verdict(on: name)
             guard verdict != .hide else { return }
+            guard count < Self.fieldLimit else { return log.reached(.loggedHeaders) }
             let shown = verdict == .redact ? nil : HeaderFilter.shown(value, isURL: verdict == .showURL)
             fields[count] = Field(name: name, value: shown ?? value, isRedacted: shown == nil)
             count += 1

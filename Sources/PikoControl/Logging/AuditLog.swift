@@ -11,14 +11,21 @@ struct Repetitions {
     /// Seconds between two lines about the same.
     static let pause: UInt64 = 3_600
     /// Maximum number of things that are remembered.
-    private static let most = 20_000
+    private static let most = FixedLimit.auditSubjects.value
 
     private var last: [String: (time: UInt64, count: Int)] = [:]
+    private var nextSweep: UInt64 = 0
+
+    /// Whether it got no line because too many others are remembered.
+    func isDropped(_ what: String) -> Bool { last[what] == nil }
 
     /// Returns how often it has happened since the last line about it, with this time; nil: it gets no line now.
     mutating func count(_ what: String, now: UInt64) -> Int? {
         guard let before = last[what] else {
-            if last.count >= Self.most { last = last.filter { now < $0.value.time + Self.pause } }
+            if last.count >= Self.most, now >= nextSweep {
+                nextSweep = now + 60
+                last = last.filter { now < $0.value.time + Self.pause }
+            }
             guard last.count < Self.most else { return nil }
             last[what] = (now, 0)
             return 1
@@ -79,7 +86,9 @@ final class AuditLog: Sendable {
     }
 
     private func repetitions(_ what: String) -> Int? {
-        repetitions.withLock { $0.count(what, now: TimeOfDay.seconds) }
+        let (count, isDropped) = repetitions.withLock { ($0.count(what, now: TimeOfDay.seconds), $0.isDropped(what)) }
+        if isDropped { log.reached(.auditSubjects) }
+        return count
     }
 
     /// Somebody was refused.

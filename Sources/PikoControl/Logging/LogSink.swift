@@ -18,6 +18,7 @@ public final class LogSink: Sendable {
     static let peerRate: UInt64 = 100
     static let peerBurst: UInt64 = 200
 
+    let limits = LimitReports()
     private let thresholds: Mutex<LogThresholds>
     private let output: Output
     /// Maximum bytes of access log lines in one write; 0: `output` takes one line at a time.

@@ -81,7 +81,7 @@ public struct AgentSearch: Sendable {
     /// nodes do not say that they have the agent.
     static let memory: UInt64 = 15_000
     /// The maximum number of searches. Forwards of further listeners wait until their own timeout.
-    static let limit = 1_000
+    static let limit = FixedLimit.agentSearches.value
     /// How long an agent may return that did not close its tunnel itself: as long as forwards wait.
     private static let timeToReturn: UInt64 = 120_000
     /// How long a sign of life counts, so that `update` notices it.
@@ -117,9 +117,12 @@ public struct AgentSearch: Sendable {
     public var isEmpty: Bool { searches.isEmpty }
 
     /// A forward asks this node for a listener that has no tunnel here.
-    public mutating func miss(_ name: ListenerName, now: UInt64) {
-        if searches[name] == nil, searches.count >= Self.limit { return }
+    /// - Returns: false if there are too many searches.
+    @discardableResult
+    public mutating func miss(_ name: ListenerName, now: UInt64) -> Bool {
+        if searches[name] == nil, searches.count >= Self.limit { return false }
         searches[name, default: Search(since: now)].missedAt = now
+        return true
     }
 
     /// Whether the agent is gone for good.

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: MIT
+// The fixed limits whose effect no error response names. Each has a row in the manual, which a test checks, and is
+// logged and counted when it is reached.
+
+/// The raw value is the name in the log, the metrics and the manual.
+public enum FixedLimit: String, CaseIterable, Sendable {
+    case queuedPerEndpoint = "queued_requests_per_endpoint"
+    case queuedPerClient = "queued_requests_per_client"
+    case offlineEndpoints = "offline_endpoints"
+    case offlineAgents = "offline_agents"
+    case agentSearches = "agent_searches"
+    case tableEntries = "table_entries"
+    case gossipKeys = "gossip_keys"
+    case gossipSeeds = "gossip_seeds"
+    case keySetKeys = "key_set_keys"
+    case signingTenants = "signing_tenants"
+    case auditSubjects = "audit_subjects"
+    case loggedHeaders = "logged_headers"
+    case lostTimeout = "lost_timeout_seconds"
+    case kubernetesEvents = "kubernetes_events"
+
+    public var value: Int {
+        switch self {
+        case .queuedPerEndpoint: 2_048
+        case .queuedPerClient: 1_024
+        case .offlineEndpoints: 10_000
+        case .offlineAgents, .tableEntries: 100_000
+        case .agentSearches: 1_000
+        // 100,000 tunnels with three marks each, and as many deleted keys before a compaction.
+        case .gossipKeys: 1_000_000
+        case .gossipSeeds, .loggedHeaders: 64
+        case .keySetKeys: 256
+        case .signingTenants: 2_000
+        case .auditSubjects: 20_000
+        case .lostTimeout: 600
+        case .kubernetesEvents: 100
+        }
+    }
+
+    /// What happens beyond the limit.
+    public var effect: String {
+        switch self {
+        case .queuedPerEndpoint, .queuedPerClient: "further requests fail instead of waiting for their agent"
+        case .offlineEndpoints: "further offline endpoints are not listed, and their requests do not wait"
+        case .offlineAgents: "further offline agents are listed only if they have a token"
+        case .agentSearches: "further forwards wait for their own timeout if their agent has exited"
+        case .tableEntries: "further entries of this kind are not stored"
+        case .gossipKeys: "further changes of that peer are ignored"
+        case .gossipSeeds: "further addresses of cluster.join are not contacted"
+        case .keySetKeys: "tokens of further keys are refused"
+        case .signingTenants: "devices of further tenants do not move to a new secret"
+        case .auditSubjects: "further uses of endpoints get no audit line"
+        case .loggedHeaders: "further headers are not logged"
+        case .lostTimeout: "the node closes a silent tunnel before connect.lost_timeout"
+        case .kubernetesEvents: "further warnings get no Kubernetes Event"
+        }
+    }
+}
