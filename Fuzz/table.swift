@@ -31,7 +31,7 @@ private func compare(_ entries: [TableEntry]) {
     for entry in entries { _ = one.merge(entry, now: 10) }
     for entry in entries.reversed() { _ = other.merge(entry, now: 10) }
     precondition(one.mark.digest == other.mark.digest && one.count == other.count, "the order matters")
-    for entry in other.news(after: 0).part().entries {
+    for entry in other.part(after: 0).entries {
         precondition(!one.merge(entry, now: 10), "an equal table has news")
     }
     _ = one.removeEnded(now: .max)

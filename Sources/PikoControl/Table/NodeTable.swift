@@ -11,7 +11,7 @@ final class NodeTable: Sendable {
     private let disk: TableDisk?
     private let unread: UnreadEntries
     private let watchers = Mutex<[(kind: String, body: @Sendable ([String]) -> Void)]>([])
-    private let log: Log
+    let log: Log
 
     /// - Parameters:
     ///   - entries: those of an earlier run.
@@ -99,6 +99,7 @@ final class NodeTable: Sendable {
                 return .failure(error)
             }
         }
+        if case .failure(.full) = result { log.reached(.tableEntries) { $0.add("kind", kind) } }
         let entry = try result.get()
         didChange([entry], onSaved: onSaved)
         if disk == nil { onSaved?(nil) }
@@ -134,7 +135,7 @@ final class NodeTable: Sendable {
     /// What another member asks for.
     func answer(_ query: TableQuery) -> TablePart {
         merge(query.entries)
-        return state.withLock { $0.news(after: query.run == $0.mark.run ? query.after : 0) }.part()
+        return state.withLock { $0.part(after: query.run == $0.mark.run ? query.after : 0) }
     }
 
     /// Waits until the disk has everything.

@@ -47,7 +47,7 @@ public struct ClusterNode: Equatable, Sendable {
     var marks: [String: Set<EndpointMark>] = [:]
 
     /// The number of listeners of all endpoints together.
-    public var upstreamCount: Int { endpoints.values.reduce(0, +) }
+    public internal(set) var upstreamCount = 0
     /// Whether both addresses are known. Nodes are not shown before that.
     public var isComplete: Bool { !proxyAddress.isEmpty && !adminAddress.isEmpty }
 }
@@ -109,7 +109,9 @@ public struct ClusterView: Sendable {
     }
 
     private mutating func set(_ id: String, _ endpoint: String, _ listeners: Int) {
-        guard let had = known[id].map({ $0.endpoints[endpoint] != nil }) else { return }
+        guard let before = known[id].map({ $0.endpoints[endpoint] ?? 0 }) else { return }
+        let had = before > 0
+        known[id]?.upstreamCount &+= max(listeners, 0) - before
         known[id]?.endpoints[endpoint] = listeners > 0 ? listeners : nil
         if listeners > 0, !had { hold(endpoint, id) }
         if listeners <= 0, had { release(endpoint, id) }

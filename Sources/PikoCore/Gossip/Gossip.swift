@@ -22,7 +22,11 @@ public struct Gossip: Sendable {
         /// Time between contacts to the seeds: until the node has joined, while a seed is missing, and while all are
         /// active.
         static let seeds: (joining: UInt64, missing: UInt64, complete: UInt64) = (500, 2_000, 30_000)
-        static let seedCount = 64
+        static let seedCount = FixedLimit.gossipSeeds.value
+        /// A join carries a state of up to this many keys. A peer gets a larger one after it has answered this many
+        /// joins in a row without sending a digest.
+        static let pushedEntries = 100
+        static let joinsWithoutPull = 5
         static let dials = 3
         static let dialTime: UInt64 = 11_000
         static let pullsPerSecond: UInt64 = 200

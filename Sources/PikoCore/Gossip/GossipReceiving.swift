@@ -72,6 +72,7 @@ extension Gossip {
         counters.digestEntriesInbound += UInt64(digest.count)
         let claims = digest.first { $0.peer.id == peer.id }?.version
         guard accept(peer, claims: claims, isCertain: false) else { return }
+        recordPull(by: peer.id)
         for entry in digest { hear(entry) }
         if limit < .max { askForProof(peer) }
         if let claims, members[peer.id]?.misses(claims) == true, budgets.proofs.take(now) { join(peer.address) }
@@ -205,6 +206,7 @@ extension Gossip {
         var changes: [ClusterChange] = []
         let applied = members[id]?.apply(node.entries, now: now, &changes) ?? 0
         out += changes.map { .change($0) }
+        if members[id]?.entries.count == Member.maxEntries { meetBound(.limitReached(.gossipKeys)) }
         guard applied > 0, let member = members[id] else { return false }
         if isNamed(node.peer) { members[id]?.peer.address = node.peer.address }
         if member.hasLeft, member.status != .left { setStatus(id, .left) }
@@ -229,13 +231,15 @@ extension Gossip {
         case .join(settings.peer, _, _): return GossipReply(from: settings.peer, nodes: []).bytes(toJoin: true)
         case .join(let peer, let nodes, let digest):
             guard isAnother(peer, peer.address) else { return [] }
-            guard accept(peer, claims: digest.first { $0.peer.id == peer.id }?.version, isCertain: true) else {
-                return []
-            }
+            let claims = digest.first { $0.peer.id == peer.id }?.version
+            guard accept(peer, claims: claims, isCertain: true) else { return [] }
             heartbeat(peer.id, isPacket: false)
             for node in nodes { _ = hear(node, from: peer, isWhole: node.peer.id == peer.id) }
             counters.digestEntriesInbound += UInt64(digest.count)
             for entry in digest { hear(entry) }
+            recordPull(by: peer.id)
+            // A join without the peer's state only announces it, and UDP may be blocked.
+            if nodes.isEmpty, claims ?? 0 > version(of: peer.id), budgets.proofs.take(now) { join(peer.address) }
             let lacking = wholeDelta(above: digest)
             countOutbound(lacking)
             return GossipReply(from: settings.peer, nodes: lacking).bytes(toJoin: true)
@@ -284,6 +288,7 @@ extension Gossip {
         guard isAnother(reply.from, address) else { return }
         guard accept(reply.from, claims: nil, isCertain: true) else { return }
         heartbeat(reply.from.id, isPacket: false)
+        members[reply.from.id]?.lastPull.joinsSince += 1
         if reply.from.address == address { members[reply.from.id]?.provenAddress = address }
         for node in reply.nodes { _ = hear(node, from: reply.from, isWhole: true) }
         if !isJoined { out.append(.log(.joined(by: reply.from.id))) }

@@ -171,6 +171,7 @@ extension Gossip {
     /// detected only after some seconds.
     mutating func ask(seeds addresses: [String]) {
         guard !own.hasLeft else { return }
+        if addresses.count > Limit.seedCount { out.append(.log(.limitReached(.gossipSeeds))) }
         seeds = Array(addresses.prefix(Limit.seedCount))
         aliases.formIntersection(seeds)
         let known = activeAddresses
@@ -188,11 +189,30 @@ extension Gossip {
         let digest =
             [ownDigest]
             + order.compactMap { members[$0] }.filter { $0.status != .unreachable }.map(Self.digestEntry)
-        let bytes = GossipMessage.join(from: settings.peer, [ownDelta], digest).bytes
+        let state = pushesState(to: address) ? [ownDelta] : []
+        let bytes = GossipMessage.join(from: settings.peer, state, digest).bytes
         counters.connectionsOutbound += 1
         counters.streamBytesOutbound += UInt64(bytes.count)
         counters.digestEntriesOutbound += UInt64(digest.count)
-        countOutbound([ownDelta])
+        countOutbound(state)
         out.append(.join(bytes, to: address))
+    }
+
+    /// Whether a join carries this node's state. It carries all or nothing, because a part would leave a gap at a peer
+    /// that has restarted. A large state is left for the peer to pull, unless the peer never does: without UDP, older
+    /// versions rely on the joins that they receive.
+    private mutating func pushesState(to address: String) -> Bool {
+        guard own.entries.count > Limit.pushedEntries else { return true }
+        guard let id = order.first(where: { members[$0]?.peer.address == address }),
+            let pull = members[id]?.lastPull, pull.joinsSince >= Limit.joinsWithoutPull, pull.version < own.version
+        else { return false }
+        recordPull(by: id)
+        return true
+    }
+
+    /// The peer gets what it lacks of this node's present state.
+    mutating func recordPull(by id: String) {
+        let version = own.version
+        members[id]?.lastPull = (version, 0)
     }
 }

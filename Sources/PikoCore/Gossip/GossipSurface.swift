@@ -104,6 +104,7 @@ public enum GossipFact: Equatable, Sendable {
     case tooManyNodes
     /// The maximum size of the nodes' state was reached.
     case tooMuchState
+    case limitReached(FixedLimit)
     /// An endpoint is not announced, because its name does not fit into a packet.
     case endpointTooLong(bytes: Int)
     /// This process was paused for this long.

@@ -24,11 +24,13 @@ struct Member: Sendable {
     var nextProof: UInt64 = 0
     /// How many digests in a row reported news of this node that had not arrived, and the version known meanwhile.
     private var missed: (version: UInt64, digests: Int) = (0, 0)
+    /// This node's version when the peer last sent a digest, and how many joins the peer has answered since.
+    var lastPull: (version: UInt64, joinsSince: Int) = (0, 0)
     /// When the last entry arrived.
     private(set) var changed: UInt64 = 0
 
     /// Limits for one node. The number of listeners of one endpoint has its own limit, `maxListeners`.
-    static let maxEntries = 1 << 18
+    static let maxEntries = FixedLimit.gossipKeys.value
     static let maxText = 4096
     static let maxListeners = 1 << 24
 

@@ -127,7 +127,7 @@ extension TableMark {
 public struct SharedTable: Sendable {
     /// Limits of each kind. A node writes no more than this; from others it accepts twice as much, because both halves
     /// of a split cluster may have written. Entries that were taken back only count towards the memory.
-    public static let maxEntries = 100_000
+    public static let maxEntries = FixedLimit.tableEntries.value
     public static let maxWeight = 64 << 20
     /// Newer members may write kinds that this one does not know.
     static let maxKinds = 32
@@ -159,6 +159,8 @@ public struct SharedTable: Sendable {
     }
 
     private var stored: [Key: Stored] = [:]
+    /// The key of each change, oldest first, so that a peer's query costs what is new and not the whole table.
+    private var history: [(change: UInt64, key: Key)] = []
     private var sizes: [String: Size] = [:]
     private let run: UInt64
     private var changes: UInt64 = 0
@@ -250,8 +252,11 @@ public struct SharedTable: Sendable {
     private mutating func put(_ entry: TableEntry) {
         changes += 1
         let new = Stored(entry: entry, change: changes)
-        if let old = stored.updateValue(new, forKey: Key(kind: entry.kind, name: entry.name)) { count(old.entry, -1) }
+        let key = Key(kind: entry.kind, name: entry.name)
+        if let old = stored.updateValue(new, forKey: key) { count(old.entry, -1) }
         count(entry, 1)
+        history.append((changes, key))
+        if history.count > 2 * stored.count + 64 { history = history.filter { stored[$0.key]?.change == $0.change } }
     }
 
     private mutating func count(_ entry: TableEntry, _ sign: Int) {
@@ -263,29 +268,22 @@ public struct SharedTable: Sendable {
 
     // MARK: For other members
 
-    /// What came after a change. Takes a moment only, unlike `TableNews.part`.
-    public func news(after change: UInt64) -> TableNews {
-        TableNews(
-            mark: mark,
-            entries: stored.values.lazy.filter { $0.change > change }.map { (entry: $0.entry, change: $0.change) })
-    }
-}
-
-/// What came into a table after a certain change, in any order.
-public struct TableNews: Sendable {
-    fileprivate let mark: TableMark
-    fileprivate let entries: [(entry: TableEntry, change: UInt64)]
-
-    /// Returns the oldest entries: at least one if there is any, and no more after `weight` bytes.
-    public func part(weight: Int = 1 << 20) -> TablePart {
+    /// The oldest entries after a change: at least one if there is any, and no more after `weight` bytes.
+    public func part(after change: UInt64, weight: Int = 1 << 20) -> TablePart {
+        var (low, high) = (0, history.count)
+        while low < high {
+            let middle = (low + high) / 2
+            if history[middle].change > change { high = middle } else { low = middle + 1 }
+        }
         var part: [TableEntry] = []
         var left = weight
-        for next in entries.sorted(by: { $0.change < $1.change }) {
-            guard left > 0 else { return TablePart(run: mark.run, upTo: next.change - 1, isLast: false, entries: part) }
+        for (change, key) in history[low...] {
+            guard let next = stored[key], next.change == change else { continue }
+            guard left > 0 else { return TablePart(run: run, upTo: change - 1, isLast: false, entries: part) }
             left -= next.entry.weight
             part.append(next.entry)
         }
-        return TablePart(run: mark.run, upTo: mark.changes, isLast: true, entries: part)
+        return TablePart(run: run, upTo: changes, isLast: true, entries: part)
     }
 }
 

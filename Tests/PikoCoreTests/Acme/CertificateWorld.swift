@@ -159,7 +159,7 @@ struct CertificateWorld {
                     members[to].seen[from] = changes
                     continue
                 }
-                let part = members[from].table.news(after: members[to].seen[from] ?? 0).part(weight: .max)
+                let part = members[from].table.part(after: members[to].seen[from] ?? 0, weight: .max)
                 members[to].seen[from] = changes
                 for entry in part.entries where members[to].table.merge(entry, now: moment(to).date) {
                     keep(entry, to)

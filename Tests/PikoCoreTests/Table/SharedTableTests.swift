@@ -45,7 +45,7 @@ import Testing
             let queries = members[index].reading.due(own: members[index].table.mark, now: now, using: &random)
             for query in queries {
                 let other = Int(query.member)!
-                let part = members[other].table.news(after: query.after).part(weight: 300)
+                let part = members[other].table.part(after: query.after, weight: 300)
                 if Double.random(in: 0..<1, using: &random) < loss {
                     members[index].reading.answered(query.member, nil, now: now)
                     members[index].received.append((other, part))
@@ -66,7 +66,7 @@ import Testing
         mutating func restart(_ index: Int, keepsDisk: Bool) {
             var table = SharedTable(run: random.next())
             if keepsDisk {
-                for entry in members[index].table.news(after: 0).part(weight: .max).entries {
+                for entry in members[index].table.part(after: 0, weight: .max).entries {
                     _ = table.merge(entry, now: 1)
                 }
             }
@@ -75,7 +75,7 @@ import Testing
 
         var contents: [[TableEntry]] {
             members.map {
-                $0.table.news(after: 0).part(weight: .max).entries.sorted { ($0.kind, $0.name) < ($1.kind, $1.name) }
+                $0.table.part(after: 0, weight: .max).entries.sorted { ($0.kind, $0.name) < ($1.kind, $1.name) }
             }
         }
     }
@@ -144,7 +144,7 @@ import Testing
         mutating func meet() throws -> Bool {
             let before = tables
             for node in 0...1 {
-                for entry in before[1 - node].news(after: 0).part().entries { _ = tables[node].merge(entry, now: 0) }
+                for entry in before[1 - node].part(after: 0).entries { _ = tables[node].merge(entry, now: 0) }
             }
             try #require(tables[0].mark.digest == tables[1].mark.digest)
             return tables[0]["revoked", "n"] != nil
