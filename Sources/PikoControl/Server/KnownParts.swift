@@ -12,16 +12,18 @@ extension ServerNode {
     private static let renewal: UInt64 = 86_400
 
     func watchParts() {
-        let read = { @Sendable [weak table, sites] in
-            let names = table?.entries(of: TableEntry.parts).map(\.name) ?? []
-            sites.change { $0.set(pastParts: names) }
+        let read = { @Sendable [weak table, sites] (names: [String]) in
+            // Under the lock of the sites, so that the later of two concurrent changes is applied last.
+            for name in names {
+                sites.change { $0.set(name, hadAgent: table?.version(of: TableEntry.parts, name) != nil) }
+            }
         }
         table.watch(TableEntry.parts) { [weak self] names in
-            read()
+            read(names)
             // An agent that stays for weeks changes nothing that would renew its entry.
             for name in names where self?.table[TableEntry.parts, name] == nil { self?.notePart(name, isNews: false) }
         }
-        read()
+        read(table.entries(of: TableEntry.parts).map(\.name))
     }
 
     /// An agent, here or at another node, has opened or closed a tunnel. Nodes without gossip keys share no table, so

@@ -12,6 +12,11 @@ public final class Sites: Sendable {
     /// SiteTable.version
     private let version = Atomic<UInt64>(0)
 
+    /// The most recently resolved sites with many routes, oldest first.
+    private let largeSites = Mutex<[Site]>([])
+    private let hasLargeSites = Atomic(false)
+    private static let maxLargeSites = 64
+
     public init() {}
 
     /// Whether a site that was found earlier is still what these names stand for.
@@ -22,9 +27,21 @@ public final class Sites: Sendable {
     /// The site that a request is for.
     /// - Parameter isServed: whether an agent, here or at another node, serves the endpoint with exactly this name.
     func site(of names: RequestNames, isServed: (String) -> Bool) -> Site {
+        if hasLargeSites.load(ordering: .relaxed),
+            let site = largeSites.withLock({ $0 }).first(where: { isCurrent($0, for: names) })
+        {
+            return site
+        }
         let found = table.withLock { $0.site(of: names) }
+        if found.exact.isLarge { share(found.exact) }
         guard let other = found.otherwise, !isServed(found.exact.endpoint) else { return found.exact }
         return other
+    }
+
+    private func share(_ site: Site) {
+        let version = version.load(ordering: .relaxed)
+        largeSites.withLock { $0 = $0.filter { $0.version == version }.suffix(Self.maxLargeSites - 1) + [site] }
+        hasLargeSites.store(true, ordering: .relaxed)
     }
 
     /// The site of an endpoint that a path or a public port names exactly.

@@ -37,12 +37,13 @@ extension ServerNode {
 
     /// Learns from the table whose services keep their certificates.
     func watchPassed() {
-        let read = { @Sendable [weak table, sites] in
-            let names = table?.entries(of: Self.passedKind).map(\.name) ?? []
-            sites.change { $0.set(passedLast: names) }
+        let read = { @Sendable [weak table, sites] (names: [String]) in
+            for name in names {
+                sites.change { $0.set(name, passedLast: table?.version(of: Self.passedKind, name) != nil) }
+            }
         }
-        table.watch(Self.passedKind) { _ in read() }
-        read()
+        table.watch(Self.passedKind, read)
+        read(table.entries(of: Self.passedKind).map(\.name))
     }
 
     /// An agent says what its service speaks. All nodes remember it, also over a restart: none may read requests for

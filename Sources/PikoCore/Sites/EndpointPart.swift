@@ -38,6 +38,8 @@ struct ServedPath {
         }
     }
 
+    var names: [[UInt8]] { segments.map(\.name) }
+
     /// Returns where the target goes on behind a part, without the slash before it; nil if it does not lead there.
     func rest(behind part: String) -> Int? {
         let names = part.utf8.split(separator: ByteClass.slash)
@@ -77,12 +79,6 @@ struct PartNames: Sendable {
         names[whole, default: [:]][name] = sources.isEmpty ? nil : sources
         if names[whole]?.isEmpty == true { names[whole] = nil }
         return true
-    }
-
-    mutating func set(past: [String]) {
-        let past = Set(past)
-        for name in names.values.flatMap(\.keys) where !past.contains(name) { _ = set(name, .past, false) }
-        for name in past { _ = set(name, .past, true) }
     }
 
     mutating func configure(_ rules: [AccessRule]) {

@@ -32,6 +32,7 @@ public final class Site: Sendable {
     private let source: (names: RequestNames.Copy, version: UInt64)?
     /// The sites of the endpoint's parts, the longest names first.
     private let parts: [Site]
+    private let routeIndex: RouteIndex?
     /// `hosts` gives the host name to exactly this endpoint or route, so every path belongs to it.
     let ownsHost: Bool
     let rules: EndpointRules
@@ -62,6 +63,7 @@ public final class Site: Sendable {
                 endpoint: $0, host: host, place: place, hasField: hasField, isForeign: isForeign,
                 isConfigured: isConfigured, access: access)
         }
+        routeIndex = parts.count < RouteIndex.minRoutes ? nil : RouteIndex(self.parts.map(\.rules.route))
         rules = EndpointRules(for: endpoint ?? "", by: access)
         pathLength = self.parts.reduce(rules.pathLength) { max($0, $1.pathLength) }
     }
@@ -74,16 +76,23 @@ public final class Site: Sendable {
     /// The site of the route that a path leads to; nil: none. An ambiguous path leads where most services take it.
     func route(at path: DecodedPath, _ target: UnsafeRawBufferPointer) -> Site? {
         if parts.isEmpty { return nil }
-        if case .plain(let plain) = path { return parts.first { plain.isWithin($0.rules.route) } }
+        let candidates = routeIndex?.candidates(for: ServedPath(target)).map { parts[$0] } ?? parts
+        if case .plain(let plain) = path { return candidates.first { plain.isWithin($0.rules.route) } }
         let served = ServedPath(target)
-        return parts.first { served.rest(behind: $0.rules.route) != nil }
+        return candidates.first { served.rest(behind: $0.rules.route) != nil }
     }
+
+    /// Whether it has so many routes that connections should share it instead of resolving it again.
+    public var isLarge: Bool { routeIndex != nil && source != nil }
 
     /// Whether it has routes of an endpoint with another spelling.
     var hasOtherSpelling: Bool { parts.contains { EndpointName.whole($0.endpoint) != EndpointName.whole(endpoint) } }
 
     /// The rule for the endpoint or route as such, whatever the path.
     public var rule: AccessRules.Rule? { rules.rule }
+
+    /// The version of the table that resolved it.
+    public var version: UInt64? { source?.version }
 
     /// Whether a table of this version would answer a request with these names in the same way.
     public func answers(_ names: RequestNames, version: UInt64) -> Bool {

@@ -51,13 +51,14 @@ public struct SiteTable: Sendable {
         if passesTLSElsewhere { passedElsewhere.insert(endpoint) } else { passedElsewhere.remove(endpoint) }
     }
 
-    /// Sets the endpoints whose last agent said that their service has its own certificate.
-    public mutating func set(passedLast: [String]) { self.passedLast = Set(passedLast) }
+    /// Records whether the endpoint's last agent announced that its service has its own certificate.
+    public mutating func set(_ endpoint: String, passedLast isPassed: Bool) {
+        if isPassed { passedLast.insert(endpoint) } else { passedLast.remove(endpoint) }
+    }
 
-    /// Sets the parts of endpoints that had an agent lately.
-    public mutating func set(pastParts: [String]) {
-        parts.set(past: pastParts)
-        version += 1
+    /// Records whether a route had an agent recently.
+    public mutating func set(_ route: String, hadAgent: Bool) {
+        if parts.set(route, .past, hadAgent) { version += 1 }
     }
 
     /// Whether parts of endpoints have agents of their own.

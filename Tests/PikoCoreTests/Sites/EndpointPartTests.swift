@@ -48,12 +48,25 @@ struct EndpointPartTests {
                 && endpoint("/", table, named: "shop/api") == "shop/api")
     }
 
+    @Test("many other routes do not change where a path leads")
+    func manyRoutes() {
+        let names = ["shop", "shop/a", "shop/a/b", "shop/b/a/b", "shop/ab"]
+        let (few, many) = (table(names), table(names + (0..<RouteIndex.minRoutes).map { "shop/x\($0)" }))
+        let segments = ["a", "b", "ab", "%61", "", "..", "a;v", "A"]
+        var random = GossipRandom(seed: 1)
+        for _ in 0..<100 {
+            let path = (0...random.next() % 4).map { _ in "/" + segments[Int(random.next() % 8)] }.joined()
+            #expect(endpoint(path, many) == endpoint(path, few), "\(path)")
+        }
+        #expect(endpoint("/x7/a", many) == "shop/x7" && endpoint("/a/b/c", many) == "shop/a/b")
+    }
+
     @Test("a part keeps its requests without an agent, if it had one or if a rule closes it")
     func absence() {
         var past = table(["shop"])
-        past.set(pastParts: ["shop/api"])
+        past.set("shop/api", hadAgent: true)
         #expect(endpoint("/api", past) == "shop/api")
-        past.set(pastParts: [])
+        past.set("shop/api", hadAgent: false)
         #expect(endpoint("/api", past) == "shop")
         let closed = table(
             ["shop"], [rule("*/admin", "group:ops"), rule("shop/hooks", "everyone"), rule("*", "token")])

@@ -121,7 +121,7 @@ import Testing
         table.configure(configuration([host("vault.example.org", "vault")], ["piko.example.com"]))
         #expect(table.readsServerNames && !table.passesTLS)
         #expect(table.isConfigured("vault") && !table.isConfigured("web"))
-        table.set(passedLast: ["vault"])
+        table.set("vault", passedLast: true)
         #expect(table.passedLast(to: "vault") && !table.passesTLS(to: "vault"))
     }
 
