@@ -1,43 +1,54 @@
 // SPDX-License-Identifier: MIT
 // The requests of one loop that wait for an agent or a service which was here a moment ago: it may only have restarted.
-// The rules have let them in already. Loop-confined.
+// The rules have admitted them already. A poll costs one check for each endpoint, however many requests wait for it.
+// Loop-confined.
 
 import PikoCore
 import PikoEngine
 
 /// Requests without an upstream that may get one soon.
 final class AwaitedAgents {
-    /// Milliseconds between two looks.
+    /// Milliseconds between two polls.
     private static let interval: UInt64 = 100
-    /// Requests that may wait for one endpoint, and of one client.
-    private static let mostOfEndpoint = 2_048
-    private static let mostOfClient = 1_024
-
     /// Milliseconds after which a node that had no agent is asked again: it may only have heard of the loss first.
     private static let timeToSpread: UInt64 = 1_000
     /// Milliseconds between two tries while a service restarts. Its agent gets none of them.
     private static let retryInterval: UInt64 = 300
 
+    /// What several requests wait for: an upstream of the endpoint besides these nodes.
+    private struct Condition: Hashable {
+        let endpoint: String
+        let nodes: [String]
+    }
+
     private struct Waiting {
         let receiver: any UpstreamReceiver
         let endpoint: String
         let client: NumericAddress?
-        /// The nodes that had no agent when it began to wait.
-        let nodes: [String]
-        let since: UInt64
-        let wait: UpstreamWait
+        /// Requests continue in the order of their arrival.
+        let ticket: UInt64
+        let end: UInt64
+        /// nil if it waits for a service.
+        var condition: Condition?
+        /// The poll at which it continues, or at which its condition widens.
+        var slot: UInt64 = 0
     }
 
     private let isBack: (_ endpoint: String, _ nodes: [String]) -> Bool
     private let loop: EventLoop
+    private let log: Log
     private var timer: Timer?
+    private var lastTicket: UInt64 = 0
     private var waiting: [ObjectIdentifier: Waiting] = [:]
+    private var byCondition: [Condition: Set<ObjectIdentifier>] = [:]
+    private var bySlot: [UInt64: Set<ObjectIdentifier>] = [:]
     private var counts: [String: Int] = [:]
     private var clientCounts: [NumericAddress?: Int] = [:]
 
     /// - Parameter isBack: whether there is an upstream besides these nodes, or no hope any more.
-    init(on loop: EventLoop, isBack: @escaping (_ endpoint: String, _ nodes: [String]) -> Bool) {
+    init(on loop: EventLoop, log: Log, isBack: @escaping (_ endpoint: String, _ nodes: [String]) -> Bool) {
         self.loop = loop
+        self.log = log
         self.isBack = isBack
     }
 
@@ -45,27 +56,46 @@ final class AwaitedAgents {
     /// late, or if too many requests wait.
     func add(_ receiver: any UpstreamReceiver, for request: UpstreamRequest, _ wait: UpstreamWait) -> Bool {
         let (client, endpoint) = (receiver.sender, request.endpoint)
-        guard loop.now < wait.end, counts[endpoint, default: 0] < Self.mostOfEndpoint,
-            clientCounts[client, default: 0] < Self.mostOfClient
-        else { return false }
-        waiting[ObjectIdentifier(receiver)] = Waiting(
-            receiver: receiver, endpoint: endpoint, client: client, nodes: request.attempts.nodes, since: loop.now,
-            wait: wait)
-        clientCounts[client, default: 0] += 1
-        counts[endpoint, default: 0] += 1
+        guard loop.now < wait.end, hasRoom(endpoint, client) else { return false }
+        lastTicket += 1
+        var one = Waiting(receiver: receiver, endpoint: endpoint, client: client, ticket: lastTicket, end: wait.end)
+        var due = loop.now + Self.retryInterval
+        if wait.reason == .agent {
+            let nodes = request.attempts.nodes
+            one.condition = Condition(endpoint: endpoint, nodes: nodes)
+            due = nodes.isEmpty ? wait.end : loop.now + Self.timeToSpread
+        }
+        insert(one, due: due)
         if timer == nil { arm() }
         return true
     }
 
-    private func arm() {
-        timer = Timer(on: loop) { [unowned self] in look() }
-        timer?.arm(Self.interval)
+    func cancel(_ receiver: any UpstreamReceiver) { _ = remove(ObjectIdentifier(receiver)) }
+
+    private func hasRoom(_ endpoint: String, _ client: NumericAddress?) -> Bool {
+        let isEndpointFull = counts[endpoint, default: 0] >= FixedLimit.queuedPerEndpoint.value
+        guard isEndpointFull || clientCounts[client, default: 0] >= FixedLimit.queuedPerClient.value else {
+            return true
+        }
+        log.reached(isEndpointFull ? .queuedPerEndpoint : .queuedPerClient) { $0.add("endpoint_id", endpoint) }
+        return false
     }
 
-    func cancel(_ receiver: any UpstreamReceiver) { _ = remove(ObjectIdentifier(receiver)) }
+    private func insert(_ one: Waiting, due: UInt64) {
+        var one = one
+        let id = ObjectIdentifier(one.receiver)
+        one.slot = (min(due, one.end) - 1) / Self.interval + 1
+        waiting[id] = one
+        bySlot[one.slot, default: []].insert(id)
+        if let condition = one.condition { byCondition[condition, default: []].insert(id) }
+        clientCounts[one.client, default: 0] += 1
+        counts[one.endpoint, default: 0] += 1
+    }
 
     private func remove(_ id: ObjectIdentifier) -> Waiting? {
         guard let one = waiting.removeValue(forKey: id) else { return nil }
+        Self.remove(id, at: one.slot, in: &bySlot)
+        if let condition = one.condition { Self.remove(id, at: condition, in: &byCondition) }
         counts[one.endpoint, default: 1] -= 1
         if counts[one.endpoint] == 0 { counts[one.endpoint] = nil }
         clientCounts[one.client, default: 1] -= 1
@@ -73,22 +103,34 @@ final class AwaitedAgents {
         return one
     }
 
-    private func look() {
+    private static func remove<Key>(_ id: ObjectIdentifier, at key: Key, in sets: inout [Key: Set<ObjectIdentifier>]) {
+        sets[key]?.remove(id)
+        if sets[key]?.isEmpty == true { sets[key] = nil }
+    }
+
+    /// Polls begin with their slots, so a deadline is late by one interval at most.
+    private func arm() {
+        timer = Timer(on: loop) { [unowned self] in poll() }
+        timer?.arm(Self.interval - loop.now % Self.interval)
+    }
+
+    private func poll() {
         timer = nil
         let now = loop.now
-        // Many requests for an endpoint usually have the same answer.
-        var answers: [[String]: Bool] = [:]
-        func isDue(_ one: Waiting) -> Bool {
-            guard one.wait.reason == .agent else { return now &- one.since >= Self.retryInterval }
-            let nodes = now &- one.since < Self.timeToSpread ? one.nodes : []
-            let key = [one.endpoint] + nodes
-            let answer = answers[key] ?? isBack(one.endpoint, nodes)
-            answers[key] = answer
-            return answer
+        var ready: Set<ObjectIdentifier> = []
+        for id in bySlot.filter({ $0.key <= now / Self.interval }).values.joined() {
+            if waiting[id].map({ $0.condition != nil && now < $0.end }) == true, var one = remove(id) {
+                one.condition = Condition(endpoint: one.endpoint, nodes: [])
+                insert(one, due: one.end)
+            } else {
+                ready.insert(id)
+            }
         }
+        for (condition, ids) in byCondition where isBack(condition.endpoint, condition.nodes) { ready.formUnion(ids) }
+        let queue = ready.compactMap { id in waiting[id].map { (id: id, ticket: $0.ticket) } }
         // An earlier one may have ended it.
-        for (id, one) in waiting where (isDue(one) || one.wait.end <= now) && remove(id) != nil {
-            one.receiver.selectAgain()
+        for (id, ticket) in queue.sorted(by: { $0.ticket < $1.ticket }) where waiting[id]?.ticket == ticket {
+            remove(id)?.receiver.selectAgain()
         }
         if !waiting.isEmpty, timer == nil { arm() }
     }

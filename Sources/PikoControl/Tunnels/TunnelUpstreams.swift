@@ -34,7 +34,7 @@ final class TunnelUpstreams: UpstreamProvider {
         queueTimeout = proxy.queueTimeout.wholeMilliseconds
     }
 
-    private lazy var awaited = AwaitedAgents(on: server.loop) { [unowned self] endpoint, nodes in
+    private lazy var awaited = AwaitedAgents(on: server.loop, log: node.log) { [unowned self] endpoint, nodes in
         node.registry.count(endpoint: endpoint) > 0
             || node.cluster.remoteListeners(endpoint, excluding: nodes) > 0
             || !node.agents.mayReturn(endpoint, within: queueTimeout, on: node)
