@@ -33,12 +33,16 @@ public final class DialQueue {
     }
 
     private let loop: EventLoop
-    private var limit = DialLimit(16...256, first: 16, slow: 2000)
+    private var limit: DialLimit
     private var running = 0
     private var urgent = Line()
     private var others = Line()
 
-    public init(on loop: EventLoop) { self.loop = loop }
+    /// - Parameter isShared: the dials are streams of shared connections, which need no TLS handshake.
+    public init(on loop: EventLoop, isShared: Bool = false) {
+        self.loop = loop
+        limit = isShared ? DialLimit(512...1024, first: 512, slow: 2000) : DialLimit(16...256, first: 16, slow: 2000)
+    }
 
     /// Calls `begin` when it is this dial's turn. `leave` must follow, also if the dial is not needed anymore.
     /// - Parameter isUrgent: whether the listener has no other tunnel.

@@ -33,8 +33,8 @@ final class AgentLoop: EndingLoop {
     private let mainThread: MainThread
     /// Carries the tunnels of all listeners; nil if each has its own connections.
     let sharedConnections: SharedConnections?
-    /// Says when each listener dials; nil if their tunnels share connections.
-    let dials: DialQueue?
+    /// Says when each listener dials.
+    let dials: DialQueue
     private var listeners: [AgentListener] = []
     private var openListeners = 0
     private var isStopping = false
@@ -68,7 +68,7 @@ final class AgentLoop: EndingLoop {
         self.log = log
         self.mainThread = mainThread
         sharedConnections = configuration.connect.share ? SharedConnections(on: loop) { mainThread.wake() } : nil
-        dials = configuration.connect.share ? nil : DialQueue(on: loop)
+        dials = DialQueue(on: loop, isShared: configuration.connect.share)
         openConnections.onEmpty = { mainThread.wake() }
     }
 
@@ -130,8 +130,8 @@ final class AgentLoop: EndingLoop {
         listenersDidChange()
     }
 
-    /// A listener has another number of tunnels. Thousands can change at once.
-    func tunnelsDidChange() { statusUpdate.arm(0) }
+    /// A listener has another number of tunnels. Thousands can change at once, and an update visits all of them.
+    func tunnelsDidChange() { if !statusUpdate.isArmed { statusUpdate.arm(UInt64(listeners.count / 10)) } }
 
     /// Opens a listener's tunnels and keeps them open.
     private func start(
