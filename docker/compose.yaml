@@ -50,6 +50,7 @@ services:
     image: docker.io/prom/prometheus:v3.5.0
     volumes:
       - ../monitoring/prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ../monitoring/admin-token:/etc/prometheus/admin-token:ro
       - ../monitoring/alerts.yaml:/etc/prometheus/alerts.yaml:ro
 
   grafana:

@@ -7,12 +7,16 @@ groups:
       - alert: PikoNodeDown
         expr: up{job="piko"} == 0
         for: 1m
+        labels:
+          severity: critical
         annotations:
           summary: Prometheus cannot reach {{ $labels.instance }}.
 
       - alert: PikoProblem
         expr: max by (kind) (piko_problems{level="now"}) > 0
         for: 1m
+        labels:
+          severity: critical
         annotations:
           summary: "Piko has a problem that needs somebody now: {{ $labels.kind }}"
           description: "This command says who is affected, why, and what to do: piko server status problems"
@@ -20,6 +24,8 @@ groups:
       - alert: PikoProblemSoon
         expr: max by (kind) (piko_problems{level="soon"}) > 0
         for: 15m
+        labels:
+          severity: warning
         annotations:
           summary: "Piko has a problem that can wait until tomorrow: {{ $labels.kind }}"
           description: "This command says who is affected, why, and what to do: piko server status problems"
@@ -28,6 +34,8 @@ groups:
       - alert: PikoNoTunnels
         expr: sum(piko_upstreams_connected_upstreams) == 0
         for: 5m
+        labels:
+          severity: critical
         annotations:
           summary: No agent is connected.
 
@@ -36,6 +44,8 @@ groups:
           sum by (instance) (rate(piko_proxy_requests_total{status=~"502|503|504"}[5m]))
           / sum by (instance) (rate(piko_proxy_requests_total[5m])) > 0.05
         for: 5m
+        labels:
+          severity: critical
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests."
           description: >-
@@ -45,16 +55,22 @@ groups:
       - alert: PikoNodesDisagree
         expr: max(piko_cluster_nodes{status="active"}) != min(piko_cluster_nodes{status="active"})
         for: 2m
+        labels:
+          severity: warning
         annotations:
           summary: The nodes report different numbers of active nodes.
           description: Some nodes cannot reach others on the gossip port, or have other gossip keys.
 
       - alert: PikoCertificateRefused
         expr: increase(piko_tls_reload_failures_total[15m]) > 0
+        labels:
+          severity: warning
         annotations:
           summary: New certificate files on {{ $labels.instance }} are broken. It still uses the old ones.
 
       - alert: PikoOutOfDescriptors
         expr: increase(piko_descriptors_exhausted_total[5m]) > 0
+        labels:
+          severity: critical
         annotations:
           summary: "{{ $labels.instance }} refuses connections because it has no file descriptors left."

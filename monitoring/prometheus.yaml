@@ -8,6 +8,10 @@ rule_files:
 
 scrape_configs:
   - job_name: piko
+    # With admin.auth, put a token into this file: piko token --config.path server.yaml --port admin --expiry 365d
+    # Without admin.auth, the file stays empty.
+    authorization:
+      credentials_file: admin-token
     static_configs:
       - targets: [node-1:8002, node-2:8002, node-3:8002]
   - job_name: piko-agent

@@ -12,8 +12,10 @@ import pytest
 from harness.piko import ROOT, listening
 from harness.ports import free_port
 from harness.process import Process
+from harness.tokens import SECRET, token
 from harness.usage import eventually
 from peer.client import fetch
+from peer.service import reply
 
 pytestmark = [
     pytest.mark.long,
@@ -27,7 +29,8 @@ MONITORING = ROOT / "monitoring"
 class Prometheus(Process):
     """Runs with the project's own configuration; only the addresses and the interval differ."""
 
-    def __init__(self, directory, nodes, agent):
+    def __init__(self, directory, nodes, agent, admin_token=""):
+        (directory / "admin-token").write_text(admin_token)
         self.addr = f"127.0.0.1:{free_port()}"
         text = (MONITORING / "prometheus.yaml").read_text()
         changes = {"node-1:8002, node-2:8002, node-3:8002": ", ".join(nodes), "agent:5000": agent,
@@ -85,9 +88,30 @@ def test_every_query_works_and_names_metrics_that_exist(prometheus):
     used = {name for query in [*sum(panels.values(), []), *alerts.values()] for name in re.findall(r"piko_\w+", query)}
     assert used - names == set()
 
+    # It is empty in a healthy cluster.
+    del panels["Problems by kind"]
     for title, queries in panels.items():
         eventually(lambda: any([prometheus.query(query) for query in queries]), 20, f"data for the panel {title!r}")
     assert {name: found for name, query in alerts.items() if (found := prometheus.query(query))} == {}
+
+
+def test_a_protected_node_is_scraped_and_its_problem_and_endpoint_are_shown(piko, service, tmp_path):
+    node = piko.server("--admin.auth.hmac-secret-key", SECRET)
+    service.fresh(reply(500))
+    piko.agent("http", node, "web", service.addr, wait=False)
+    prometheus, panels = Prometheus(tmp_path, [node.admin], node.admin, f"{token()}\n"), dashboard()
+
+    def shown(title):
+        assert fetch(node.proxy, "web").status >= 500
+        return [one["metric"] for one in prometheus.query(panels[title][0]) if float(one["value"][1]) > 0]
+
+    try:
+        eventually(lambda: {"kind": "requests_fail", "level": "now"} in shown("Problems by kind") and shown("Problems"))
+        eventually(lambda: {"endpoint": "web"} in shown("Endpoints: errors"))
+        rules = [rule for group in prometheus.ask("rules")["groups"] for rule in group["rules"]]
+        assert {rule["labels"].get("severity") for rule in rules} == {"critical", "warning"}
+    finally:
+        prometheus.kill()
 
 
 def test_promtool_accepts_the_metrics_of_server_and_agent(prometheus):
