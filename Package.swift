@@ -45,6 +45,7 @@ let package = Package(
                 .embedInCode("Web/exchange.js"), .embedInCode("Web/json.js"), .embedInCode("Web/messages.js"),
                 .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
                 .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
+                .embedInCode("Web/elements.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
         .target(name: "PikoTools", dependencies: ["PikoControl", "PikoClient", "PikoEngine", "PikoCore"]),
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),

@@ -21,6 +21,7 @@ from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.tokens import SECRET, token
 from harness.usage import eventually
+from peer.agent import FakeAgent
 from peer.client import Client, fetch
 from peer.http2 import HTTP2Service
 from peer.service import Service, echo, reply
@@ -687,6 +688,49 @@ def test_a_dashboard_without_tokens_says_which_line_would_let_it_lock_somebody_o
     page = Page(browser)
     page.shows("admin: {auth: {hmac_secret_key: SECRET}}")
     assert "Lock out" not in page.text
+
+
+@pytest.mark.tokenless("the page would ask for one")
+def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, browser):
+    node = piko.server()
+
+    def start(number, name, version="9.0.0"):
+        fields = [("User-Agent", f"piko/{version}"), ("x-piko-agent", str(number)), ("x-piko-lost-timeout", "600000")]
+        return FakeAgent(node.upstream, name, reply(body=b"x" * 200_000), headers=fields)
+
+    def names():
+        return browser.execute_script("return [...document.querySelectorAll('#fleet .name')].map((td) => td.innerText)")
+
+    agents = {name: start(number, name) for number, name in enumerate([*"abcdefghijklmnopqrst", "slow", "vip", "zombie"])}
+    agents["veteran"] = start(99, "veteran", "0.1.0")
+    agents.pop("zombie").close()
+    send = agents["slow"].session.send_frame
+    agents["slow"].session.send_frame = lambda *frame: threading.Timer(1, send, frame).start()
+    assert fetch(node.proxy, "vip").status == 200
+    browser.get(f"{node.admin_url}/")
+    page = Page(browser)
+    page.shows("1 to 20 of 24 agents")
+    for view, first in (("Offline", "zombie"), ("Outdated", "veteran"), ("Slowest", "slow"), ("Busiest", "vip")):
+        page.press(view)
+        eventually(lambda first=first: names()[:1] == [first], what=view)
+    page.press("All")
+    page.shows("1 to 20 of 24 agents")
+    page.find("#fleet-next").click()
+    eventually(lambda: names() == ["slow", "veteran", "vip", "zombie"])
+    page.find("#fleet-search").send_keys("v")
+    eventually(lambda: names() == ["veteran", "vip"])
+    page.find("#fleet th button", "Agent").click()
+    eventually(lambda: names() == ["vip", "veteran"])
+
+    gaps = """return [...document.querySelectorAll('.top')].map(
+        ({children: [title, box]}) => box.getBoundingClientRect().left - title.getBoundingClientRect().right)"""
+    page.find("#warnings td", "Gossip is open. Everybody who reaches its port can join")
+    page.find("#warnings td", "Set cluster.gossip.keys.")
+    browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": 360, "height": 700, "deviceScaleFactor": 1, "mobile": False})
+    assert min(browser.execute_script(gaps)) >= 8
+    assert browser.execute_script("return [...document.querySelectorAll('section')].every((one) => one.scrollWidth <= one.clientWidth)")
+    for agent in agents.values():
+        agent.close()
 
 
 @pytest.mark.slow

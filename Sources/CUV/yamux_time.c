@@ -188,6 +188,10 @@ bool cuv_yamux_awaits_answer(cuv_yamux *session) {
     return !session->over && !session->silent && yamux_check_quiet(session);
 }
 
+void cuv_yamux_measure(cuv_yamux *session) {
+    if (!session->over && !session->silent) yamux_measure(session);
+}
+
 // Calls `tell` for each session on a stream of this session. Callbacks of the user cannot free a stream in between.
 static void tell_carried(cuv_yamux *session, void (*tell)(cuv_yamux *)) {
     if (!session->carried) return;

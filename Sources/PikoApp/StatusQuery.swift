@@ -55,9 +55,9 @@ struct StatusQuery {
         -> String
     {
         let forward = configuration.forward
-        let query = forward.isEmpty ? "" : "?forward=\(PercentEncoding.pathSegment(forward))"
+        let query: QueryFields = ["forward": forward]
         do {
-            return try AdminQuery.get(path + query, of: configuration)
+            return try AdminQuery.get(forward.isEmpty ? path : query.added(to: path), of: configuration)
         } catch {
             if let older, error.reason.hasPrefix("status 404") { return try ask(older, configuration) }
             throw failure(error, configuration)

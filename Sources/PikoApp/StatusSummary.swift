@@ -28,10 +28,11 @@ struct StatusSummary: KeyedCommand {
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
         try configuration.check()
         let page = { (path: String) in try StatusAnswer.read(try StatusQuery.ask(path, configuration)) }
-        let node = try page("/status/cluster/nodes/local").clusterNode
-        let agents = try page("/status/upstream/agents")
+        let isTable = configuration.output ?? .table == .table
+        let node = try page("/status/cluster/nodes/local\(isTable ? "?limit=0" : "")").clusterNode
+        let agents = try page("/status/upstream/agents\(isTable ? "?limit=\(Self.maxTunnels)" : "")")
         let nodes = try page("/status/cluster/nodes")
-        if let format = configuration.output, format != .table {
+        if let format = configuration.output, !isTable {
             let all = YAMLNode.mapping([]).adding("node", node).adding("agents", agents).adding("nodes", nodes)
             throw CommandExit.text(all.printed(as: format))
         }
@@ -43,7 +44,8 @@ struct StatusSummary: KeyedCommand {
         let problems = (try? page(ProblemList.path)).map(ProblemList.init)?.lines ?? []
         // The agents' part says it already.
         let wrong = problems.filter { !$0.hasSuffix(": No agent is connected.") }
-        let parts = [head, Self.text(agents: agents)] + Self.text(nodes: nodes) + [wrong.joined(separator: "\n")]
+        let tunnels = Self.text(agents: agents, total: overview["tunnels"]?.text.flatMap { Int($0) } ?? 0)
+        let parts = [head, tunnels] + Self.text(nodes: nodes) + [wrong.joined(separator: "\n")]
         throw CommandExit.text(parts.filter { !$0.isEmpty }.joined(separator: "\n\n"))
     }
 
@@ -56,13 +58,13 @@ struct StatusSummary: KeyedCommand {
         return ", up \(uptime); requests: \(number("requests")), errors (5xx): \(number("errors"))"
     }
 
-    private static func text(agents: YAMLNode) -> String {
+    private static func text(agents: YAMLNode, total: Int) -> String {
         guard case .sequence(let tunnels) = agents.content, !tunnels.isEmpty else {
             return "no agent is connected; start one next to a service: piko agent http my-app 3000"
         }
         let rows = tunnels.prefix(maxTunnels).map(\.withoutToken)
         let first = YAMLNode(content: .sequence(rows)).printed(as: .table)
-        let more = tunnels.count - maxTunnels
+        let more = max(tunnels.count, total) - maxTunnels
         return more > 0 ? "\(first)\nand \(more) more: piko server status agents" : first
     }
 

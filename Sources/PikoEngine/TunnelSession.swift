@@ -134,6 +134,17 @@ public final class TunnelSession {
     /// The last measured round trip in nanoseconds; 0 before the first measurement.
     public var roundTrip: UInt64 { raw.map { cuv_yamux_round_trip($0) } ?? 0 }
 
+    /// Sends a ping, whose answer updates `roundTrip`.
+    public func measure() {
+        if let raw { cuv_yamux_measure(raw) }
+    }
+
+    /// Bytes in both directions, with the headers of frames.
+    public var bytes: UInt64 {
+        guard let raw, let carrier = cuv_yamux_carrier(raw) else { return 0 }
+        return cuv_stream_bytes_read(carrier) &+ cuv_stream_bytes_written(carrier)
+    }
+
     fileprivate func didAccept(_ stream: UnsafeMutablePointer<cuv_stream>) {
         Connection.offer(stream, on: loop) { handler?.session(self, didAccept: $0) }
     }

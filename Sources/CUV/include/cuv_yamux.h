@@ -115,6 +115,8 @@ bool cuv_yamux_awaits_answer(cuv_yamux *session);
 uint32_t cuv_yamux_stream_count(const cuv_yamux *session);
 /// Returns the last measured round trip time in nanoseconds, or 0 before the first measurement. Loop thread only.
 uint64_t cuv_yamux_round_trip(const cuv_yamux *session);
+/// Sends a ping to measure the round trip, unless one is under way or was just sent. Loop thread only.
+void cuv_yamux_measure(cuv_yamux *session);
 /// Returns the carrier, or NULL after it has closed. Loop thread only.
 cuv_stream *cuv_yamux_carrier(const cuv_yamux *session);
 

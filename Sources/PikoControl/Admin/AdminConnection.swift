@@ -10,8 +10,10 @@ final class AdminConnection: ConnectionHandler {
     private static let limits = HeadLimits(bytes: 16 * 1024, fields: 100)
     /// Timeout for the first head in milliseconds, including a TLS handshake.
     private static let headTimeout: UInt64 = 10_000
-    /// Timeout in milliseconds from an answer to the end of the next head.
+    /// Timeout in milliseconds without progress in sending an answer, and from there to the end of the next head.
     private static let timeout: UInt64 = 60_000
+    /// Milliseconds that a client has to close the connection after its last answer was sent.
+    private static let closeTimeout: UInt64 = 1_000
 
     private let connection: Connection
     private let port: AdminPort
@@ -24,6 +26,9 @@ final class AdminConnection: ConnectionHandler {
     /// When the connection began to wait for a head, on the loop's clock; nil while a request is being answered.
     private(set) var idleSince: UInt64?
     private var hasAnswered = false
+    /// Whether the last answer is written, and whether the client has half-closed the connection.
+    private var isClosing = false
+    private var hasClientEnded = false
     /// The request whose body is being read.
     private var posting: (request: AdminRequest, missing: Int, closes: Bool)?
     /// The pending token verification, if any.
@@ -63,7 +68,9 @@ final class AdminConnection: ConnectionHandler {
     /// The timeout has expired. A connection that is idle between requests is closed silently; a client that has not
     /// sent a complete head or has not read its answer is counted as refused.
     private func giveUp() {
-        if !isAtRest { port.didRefuse(408) }
+        // A reset would destroy the end of an answer that the system has not delivered yet.
+        guard !isAtRest else { return connection.close() }
+        port.didRefuse(408)
         connection.abort()
     }
 
@@ -204,17 +211,30 @@ final class AdminConnection: ConnectionHandler {
             lease = answer.lease
             connection.watchDrain()
         }
-        timer?.arm(closes ? 1000 : Self.timeout)
-        if closes { connection.shut() } else if connection.queued == 0 { connection.resume() }
+        isClosing = closes
+        armTimer()
+        if closes { connection.shut() }
+        if connection.queued == 0 { didSend() }
+    }
+
+    private func armTimer() { timer?.arm(isClosing && connection.queued == 0 ? Self.closeTimeout : Self.timeout) }
+
+    private func didSend() {
+        if hasClientEnded { connection.close() } else if !isClosing { connection.resume() }
     }
 
     func connectionDidDrain(_ connection: Connection) {
+        if idleSince != nil { armTimer() }
         guard connection.queued == 0 else { return }
         lease = nil
-        if idleSince != nil { connection.resume() }
+        if idleSince != nil { didSend() }
     }
 
-    func connectionDidEnd(_ connection: Connection) { connection.close() }
+    /// A client that half-closes after its request still gets the answer.
+    func connectionDidEnd(_ connection: Connection) {
+        hasClientEnded = true
+        if idleSince != nil { connection.close() }
+    }
 
     func connectionDidClose(_ connection: Connection, error: EngineError?) {
         timer = nil

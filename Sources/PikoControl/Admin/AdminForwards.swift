@@ -12,10 +12,14 @@ final class AdminForwards {
 
     /// Timeout for the whole answer in milliseconds.
     static let timeout: UInt64 = 10_000
+    /// The same for a list, which takes longer the more tunnels the peer has.
+    static func timeout(of peer: ClusterNode) -> UInt64 {
+        timeout + UInt64(clamping: min(peer.upstreamCount, 80_000)) / 2
+    }
     /// Maximum number of concurrent requests.
     private static let limit = 64
     /// Memory limit for all answers together, until they have been sent to the clients.
-    private let budget = ByteBudget(bytes: SystemLimits.current.messages)
+    private let budget = ByteBudget(bytes: min(SystemLimits.current.memory / 8, AdminQuery.maxResponse))
 
     /// nil if the admin ports of other nodes do not use TLS.
     private let tls: TLSIdentity?
@@ -37,6 +41,7 @@ final class AdminForwards {
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: hostPort.host, port: hostPort.port)
         var page = PageRequest(url: url, target: request.target, timeout: timeout)
         page.tls = tls
+        page.longest = AdminQuery.maxResponse
         page.fields = [("x-piko-forward", "true")] + request.credentials
         var key: ObjectIdentifier?
         let lease = ByteBudget.Lease(of: budget)
@@ -46,6 +51,9 @@ final class AdminForwards {
             case .success(let reply):
                 var page = AdminAnswer(status: reply.status, contentType: reply.contentType, body: reply.body)
                 page.lease = reply.lease
+                for name in AdminAnswer.pageFields {
+                    if let value = reply.fields[name] { page.fields += "\(name): \(value)\r\n" }
+                }
                 answer(page)
             case .failure(let failure): answer(.error(502, "node unreachable: \(failure.reason)"))
             }

@@ -47,15 +47,6 @@ final class AdminOrders {
         var versions: [UInt64] = []
     }
 
-    /// Those who are locked out, since when and by whom.
-    var list: JSONValue {
-        .list(
-            node.table.entries(of: Revocations.kind).map {
-                // The value is an object, too.
-                .literal("{\"name\":\(JSONValue.text($0.name).text),\($0.value.dropFirst())")
-            })
-    }
-
     /// Calls `answer` once, in a later loop turn.
     func carryOut(_ order: Order, _ answer: @escaping (AdminAnswer) -> Void) {
         guard order.name.utf8.count <= TableEntry.maxName else {

@@ -11,6 +11,10 @@ final class AdminPages {
     private let loop: EventLoop
     private let forwards: AdminForwards
     private let gossip: LoopBound<GossipShell>
+    private let builder: PageBuilder
+    /// Scrapes do not wait for lists.
+    private let metricsBuilder: PageBuilder
+    private let agents: AgentLists
     let overview: Overview
     private let orders: AdminOrders
     let operators: Operators
@@ -22,7 +26,12 @@ final class AdminPages {
         self.gossip = gossip
         self.loop = loop
         forwards = AdminForwards(loop: loop, tls: node.tls.admins)
-        overview = Overview(node: node, loop: loop)
+        builder = PageBuilder(on: loop)
+        metricsBuilder = PageBuilder(on: loop)
+        agents = AgentLists(
+            loops: node.loops, cluster: node.cluster, memory: node.agents, forwards: forwards, builder: builder,
+            loop: loop, markOldKeys: { node.markingOldKeys($0) })
+        overview = Overview(node: node, builder: builder, loop: loop)
         orders = AdminOrders(node: node, gossip: gossip, forwards: forwards, loop: loop)
         operators = Operators(node)
     }
@@ -37,39 +46,50 @@ final class AdminPages {
     func respond(to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
         if request.forward == nil, let file = WebFile.answer(to: request.path, page: .dashboard) { return answer(file) }
         switch AdminRoute(request, localID: node.id) {
-        case .here(.metrics): metrics(answer)
-        case .here(.agents):
-            agents(of: request.query["endpoint_id"]) { [node] in answer(.json(node.markingOldKeys($0).page)) }
-        case .here(.allAgents): allAgents(request, answer)
-        case .here(.revocation(let name)): order(name, request, answer)
-        case .here(.names(let name)): swapNames(name, request, answer)
-        case .here(.release(let route)): release(route, request, answer)
-        case .here(.visitors): orders.traces(request) { answer(.json($0.json)) }
-        case .here(.overview): overview.respond(to: request, answer)
-        case .here(.gossipNodes): gossipNodes(answer)
-        case .here(.gossipNode(let id)): gossipNode(id, answer)
-        case .here(let page): answer(self.page(page, request))
+        case .here(let page):
+            do throws(InvalidParameter) {
+                try respond(with: page, to: request, answer)
+            } catch {
+                answer(.error(400, error.message))
+            }
         case .nowhere(let reason): answer(.error(404, reason))
         case .node(let id):
             guard let other = node.cluster.node(id) else { return answer(.error(404, "no node \(id)")) }
-            forwards.ask(other.adminAddress, request, answer)
+            forwards.ask(other.adminAddress, request, timeout: AdminForwards.timeout(of: other), answer)
         }
     }
 
-    private func page(_ page: AdminPage, _ request: AdminRequest) -> AdminAnswer {
+    private func respond(with page: AdminPage, to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void)
+        throws(InvalidParameter)
+    {
+        let query = request.query
         switch page {
-        case .health, .metrics, .agents, .allAgents, .overview, .gossipNodes, .gossipNode, .revocation, .names,
-            .visitors, .release:
-            .text(200)
-        case .dismissal(let id): dismiss(id, request)
-        case .revoked: .json(orders.list)
-        case .routes: .json(routes.list)
-        case .problems: .json(JSONValue(node.problems.list))
-        case .login: operators.logIn(request)
-        case .ready: ready(request)
-        case .endpoints: .json(JSONValue(node.registry.listeners))
-        case .clusterNodes: clusterNodes
-        case .clusterNode(let id): clusterNode(id == "local" ? node.id : id)
+        case .health: answer(.text(200))
+        case .ready: answer(ready(request))
+        case .metrics: metrics(answer)
+        case .login: answer(operators.logIn(request))
+        case .problems: answer(.json(JSONValue(node.problems.list)))
+        case .dismissal(let id): answer(dismiss(id, request))
+        case .revocation(let name): order(name, request, answer)
+        case .names(let name): swapNames(name, request, answer)
+        case .release(let route): release(route, request, answer)
+        case .routes: answer(.json(routes.list))
+        case .visitors: orders.traces(request) { answer(.json($0.json)) }
+        case .overview: overview.respond(try ListQuery(query), answer)
+        case .agents: agents.tunnels(request, try ListQuery(query), answer)
+        case .allAgents: agents.allTunnels(request, try ListQuery(query), answer)
+        case .fleet: agents.fleet(request, try FleetQuery(query), answer)
+        case .fleetParts: agents.fleetParts(answer)
+        case .revoked:
+            let list = try StatusList(query)
+            builder.run({ [node] in list.revocations(node.table.entries(of: Revocations.kind)) }, then: answer)
+        case .endpoints:
+            let list = try StatusList(query)
+            builder.run({ [node] in list.endpoints(node.registry.listeners) }, then: answer)
+        case .clusterNodes: answer(try StatusList(query).nodes(node.cluster.nodes, open: node.openNodes))
+        case .clusterNode(let id): clusterNode(id == "local" ? node.id : id, try StatusList(query), answer)
+        case .gossipNodes: gossipNodes(try StatusList(query), answer)
+        case .gossipNode(let id): gossipNode(id, try StatusList(query), answer)
         }
     }
 
@@ -81,28 +101,19 @@ final class AdminPages {
 
     private var clock: WallClock { WallClock(loopNow: loop.now) }
 
-    private var clusterNodes: AdminAnswer {
-        let open = node.openNodes
-        return .json(.list(node.cluster.nodes.map { JSONValue(summaryOf: $0, isOpen: open.contains($0.id)) }))
+    private func clusterNode(_ id: String, _ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
+        builder.run({ [node] in node.cluster.node(id).map(list.node) ?? .error(404, "no node \(id)") }, then: answer)
     }
 
-    private func clusterNode(_ id: String) -> AdminAnswer {
-        node.cluster.node(id).map { .json(JSONValue($0)) } ?? .error(404, "no node \(id)")
+    private func gossipNodes(_ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
+        askGossip({ [clock] in list.gossipNodes($0?.nodes ?? [], clock: clock) }, answer)
     }
 
-    /// Writes the page on the loop of gossip, because a node can have very many entries.
-    private func gossipNodes(_ answer: @escaping (AdminAnswer) -> Void) {
-        askGossip({ [clock] gossip in
-            let nodes = (gossip?.nodes ?? []).sorted { $0.peer.id < $1.peer.id }
-            return .json(.list(nodes.map { JSONValue($0, clock: clock) }))
-        }, answer)
-    }
-
-    private func gossipNode(_ id: String, _ answer: @escaping (AdminAnswer) -> Void) {
-        askGossip({ [clock] gossip in
-            guard let gossip, let state = gossip.state(id) else { return .error(404, "no node \(id)") }
-            return .json(JSONValue(state, entries: gossip.entries(id) ?? [], clock: clock))
-        }, answer)
+    private func gossipNode(_ id: String, _ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
+        askGossip({ ($0?.state(id), $0?.entries(id) ?? []) }) { [builder, clock] found in
+            guard let state = found.0 else { return answer(.error(404, "no node \(id)")) }
+            builder.run({ list.gossipNode(state, entries: found.1, clock: clock) }, then: answer)
+        }
     }
 
     /// Calls `ask` on the loop of gossip, and `completion` with its result on this loop. `ask` gets nil if gossip has
@@ -116,43 +127,6 @@ final class AdminPages {
             let part = ask(gossip.value)
             waiting.postOnce { $0(part) }
         }
-    }
-
-    /// The agents with a tunnel to this node.
-    /// - Parameter endpoint: nil for the agents of all endpoints.
-    private func agents(of endpoint: String? = nil, _ completion: @escaping ([AgentRow]) -> Void) {
-        LoopQuery.start(from: node.loops, to: loop) { server in
-            server.tunnels.values.filter { endpoint == nil || $0.endpoint == endpoint }
-                .map { AgentRow($0, node: server.node.id) }
-        } completion: {
-            completion($0.flatMap { $0 })
-        }
-    }
-
-    /// Asks the other nodes for their agents, and adds those that no node has now.
-    private func allAgents(_ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
-        var rows: [AgentRow] = []
-        let others = node.otherNodes
-        var missing = others.count + 1
-        let take = { [self] (part: [AgentRow]) in
-            rows += part
-            missing -= 1
-            guard missing == 0 else { return }
-            let connected = Set(rows.map(\.identity))
-            rows += node.agents.rows.filter { !connected.contains($0.identity) }
-            answer(.json(node.markingOldKeys(rows).page))
-        }
-        for other in others {
-            var lookup = AdminRequest("/status/upstream/agents")
-            lookup.credentials = request.credentials
-            forwards.ask(other.adminAddress, lookup) {
-                // A row of its own, so that nobody takes the node's agents for missing.
-                var silent = AgentRow(endpoint: "?")
-                silent.node = "\(other.id) (no answer)"
-                take($0.status == 200 ? AgentRow.read(String(decoding: $0.body, as: UTF8.self)) : [silent])
-            }
-        }
-        agents(take)
     }
 
     private func order(_ name: String, _ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
@@ -201,40 +175,47 @@ final class AdminPages {
         LoopQuery.start(from: node.loops, to: loop) {
             ($0.metrics.snapshot, $0.otherNodes.requests, $0.otherNodes.sharedRequests, $0.exhausted)
         } completion: { [self] parts in
-            var proxy = ProxySnapshot()
-            var upstreams = upstreams
-            for part in parts {
-                proxy.add(part.0)
-                upstreams.remoteRequests.merge(part.1, uniquingKeysWith: +)
-                upstreams.sharedRequests.merge(part.2, uniquingKeysWith: +)
-            }
-            var page = PrometheusText()
-            page.add([(labels: [], snapshot: proxy)], prefix: "piko_proxy")
-            page.add(http2Faults: proxy)
-            page.add(proxy.endpoints)
-            page.add(upstreams)
-            page.add(clusterNodes: node.cluster.nodes.map(\.status))
-            page.add(node.problems.list)
-            if let gossip { page.add(gossip.counters, lostPackets: gossip.lostPackets, gossip.nodes) }
-            if let port { page.add([port.refused]) }
-            page.add(
-                exhaustedDescriptors: parts.reduce(0) { $0 + $1.3 } + (port?.exhausted ?? 0) + (gossip?.exhausted ?? 0))
-            page.add(node.refusals.all)
-            page.add([node.tokens.counters.refused, node.tokens.counters.failures])
-            page.add(node.tls, node.certificateStates)
-            if let certificates = node.certificates { page.add([certificates.orders]) }
-            page.add(droppedLines: node.log.dropped)
-            page.addProcess()
-            answer(AdminAnswer(contentType: PrometheusText.contentType, body: Array(page.text.utf8)))
+            let (node, refused, exhausted) = (node, port?.refused, port?.exhausted ?? 0)
+            metricsBuilder.run({ Self.metrics(of: node, parts, gossip, refused, exhausted: exhausted) }, then: answer)
         }
     }
 
-    private var upstreams: UpstreamSnapshot {
+    /// - Parameters:
+    ///   - parts: of each loop: its requests, those that it forwarded and that shared a session, and the connections
+    ///     that found no descriptor.
+    ///   - refused: what the admin port has refused.
+    private static func metrics(
+        of node: ServerNode, _ parts: [(ProxySnapshot, [String: UInt64], [String: UInt64], UInt64)],
+        _ gossip: GossipReport?, _ refused: Counter?, exhausted: UInt64
+    ) -> AdminAnswer {
+        var proxy = ProxySnapshot()
         var upstreams = UpstreamSnapshot()
         upstreams.connectedUpstreams = node.registry.tunnelCount
         upstreams.registeredEndpoints = node.registry.endpointCount
         upstreams.upstreamRequests = node.upstreamRequests.load(ordering: .relaxed)
-        return upstreams
+        for part in parts {
+            proxy.add(part.0)
+            upstreams.remoteRequests.merge(part.1, uniquingKeysWith: +)
+            upstreams.sharedRequests.merge(part.2, uniquingKeysWith: +)
+        }
+        var page = PrometheusText()
+        page.add([(labels: [], snapshot: proxy)], prefix: "piko_proxy")
+        page.add(http2Faults: proxy)
+        page.add(proxy.endpoints)
+        page.add(upstreams)
+        page.add(clusterNodes: node.cluster.nodes.map(\.status))
+        page.add(node.problems.list)
+        if let gossip { page.add(gossip.counters, lostPackets: gossip.lostPackets, gossip.nodes) }
+        if let refused { page.add([refused]) }
+        page.add(exhaustedDescriptors: parts.reduce(exhausted) { $0 + $1.3 } + (gossip?.exhausted ?? 0))
+        page.add(node.refusals.all)
+        page.add([node.tokens.counters.refused, node.tokens.counters.failures])
+        page.add(node.tls, node.certificateStates)
+        if let certificates = node.certificates { page.add([certificates.orders]) }
+        page.add(droppedLines: node.log.dropped)
+        page.add([node.log.sink.limits.counter])
+        page.addProcess()
+        return AdminAnswer(contentType: PrometheusText.contentType, body: Array(page.text.utf8))
     }
 }
 

@@ -6,6 +6,8 @@ enum AdminPage: Equatable {
     case health, ready, metrics, login, overview, problems, endpoints, agents, clusterNodes, gossipNodes
     /// The agents of all nodes, and those that were here before.
     case allAgents
+    /// One row for each agent of the cluster, and this node's part of these rows.
+    case fleet, fleetParts
     /// What the node knows about a name that was locked out.
     case visitors
     /// Those who are locked out, and an order about one of them.
@@ -26,6 +28,7 @@ enum AdminPage: Equatable {
         case 2 where path == ["status", "overview"]: self = .overview
         case 2 where path == ["status", "problems"]: self = .problems
         case 2 where path == ["status", "agents"]: self = .allAgents
+        case 2 where path == ["status", "fleet"]: self = .fleet
         case 2 where path == ["status", "visitors"]: self = .visitors
         case 2 where path[0] == "revoked": self = .revocation(path[1])
         case 2 where path[0] == "names": self = .names(path[1])
@@ -54,6 +57,7 @@ enum AdminPage: Equatable {
         switch list {
         case ["status", "upstream", "endpoints"]: self = .endpoints
         case ["status", "upstream", "agents"]: self = .agents
+        case ["status", "upstream", "fleet"]: self = .fleetParts
         case ["status", "cluster", "nodes"]: self = .clusterNodes
         case ["status", "gossip", "nodes"]: self = .gossipNodes
         default: return nil

@@ -11,17 +11,19 @@ final class Overview {
     private let loop: EventLoop
     private var timer: Timer?
     private var lastMinute = LastMinute()
-    /// Since when endpoints have no agent.
-    private(set) var gone: [String: Double] = [:]
     private var hour = LastHour()
     private let startedAt = EventLoop.nanoseconds
-    /// Maximum number of endpoints in an answer.
-    private static let mostRows = 200
+    private let builder: PageBuilder
+    /// Whether the log has reported that `metrics.endpoints` is reached.
+    private var hasReportedLimit = false
+    /// The number of endpoints in an answer without `limit`.
+    private static let defaultRows = 50
     /// Maximum number of host names whose certificates are in an answer.
     private static let mostHosts = 20
 
-    init(node: ServerNode, loop: EventLoop) {
+    init(node: ServerNode, builder: PageBuilder, loop: EventLoop) {
         self.node = node
+        self.builder = builder
         self.loop = loop
         timer = Timer(on: loop) { [unowned self] in look() }
         timer?.arm(LastMinute.interval)
@@ -29,17 +31,22 @@ final class Overview {
 
     func end() { timer = nil }
 
-    /// The endpoints of all active nodes with the number of their tunnels.
-    private var listeners: [String: Int] {
-        node.cluster.nodes.filter { $0.status == .active }.reduce(into: [:]) {
-            $0.merge($1.endpoints, uniquingKeysWith: +)
+    private func look() {
+        TunnelScan.start(from: node.loops, to: loop) {
+            for tunnel in $0 { tunnel.meter.sample(tunnel.session) }
+        } completion: { _ in
         }
+        builder.run({ [node] in Self.expire(on: node) }, then: { [weak self] in self?.sample(forgetting: $0) })
     }
 
-    private func look() {
-        let served = Set(listeners.keys)
-        gone = node.agents.lost(besides: served, now: TokenClock.now)
-        let former = node.endpointNames.makeRoom(keeping: served)
+    /// Forgets what has been offline for long. Returns the endpoints that lose their counters.
+    private static func expire(on node: ServerNode) -> Set<String> {
+        node.agents.expireLost(now: TokenClock.now)
+        node.agents.offline.expire(now: TimeOfDay.seconds)
+        return node.endpointNames.makeRoom(keeping: node.cluster.isServed)
+    }
+
+    private func sample(forgetting former: Set<String>) {
         if !former.isEmpty {
             node.loops.post { $0.metrics.endpoints?.forget(former) }
             lastMinute.forget(former)
@@ -48,8 +55,16 @@ final class Overview {
         counters { [self] in
             lastMinute.add($0)
             hour.look(at: $0, now: loop.now)
+            if $0[""]?.requests ?? 0 > 0 { reportLimit() }
         }
         timer?.arm(LastMinute.interval)
+    }
+
+    private func reportLimit() {
+        let limit = node.configuration.metrics.endpoints
+        guard limit > 0, !hasReportedLimit else { return }
+        hasReportedLimit = true
+        node.log.limitReached("metrics.endpoints", value: limit, effect: "requests to further endpoints count as other")
     }
 
     /// Adds up the counters of all loops.
@@ -63,45 +78,39 @@ final class Overview {
 
     // MARK: The answer
 
-    /// Calls `answer` in a later loop turn. The parameters `search`, `after` and `limit` select the endpoints.
-    func respond(to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    /// Calls `answer` in a later loop turn.
+    func respond(_ query: ListQuery, _ answer: @escaping (AdminAnswer) -> Void) {
         counters { [self] counters in
-            let listeners = listeners
-            gone = node.agents.lost(besides: Set(listeners.keys), now: TokenClock.now)
             let traffic = lastMinute.traffic(until: counters)
-            let names = Set(listeners.keys).union(gone.keys)
-            let search = request.query["search"]?.lowercased() ?? ""
-            let limit = min(request.query["limit"].flatMap { Int($0) } ?? 50, Self.mostRows)
-            let found = search.isEmpty ? Array(names) : names.filter { $0.lowercased().contains(search) }
-            // Those without an agent or with errors come first. All nodes agree on them, because they know the same
-            // facts.
-            let troubled = Set(gone.keys).union(node.problems.failingEndpoints)
-            let place = { (name: String) in (troubled.contains(name) ? 0 : 1, name) }
-            let last = request.query["after"] ?? ""
-            let after = last.isEmpty ? (0, "") : place(last)
-            let rows = found.map(place).filter { $0 > after }.sorted(by: <).prefix(max(limit, 0)).map { _, name in
-                row(name, tunnels: listeners[name] ?? 0, traffic[name] ?? Traffic())
+            let facts = facts(traffic) + [("total", total(counters)), ("hour", hour.json(of: nil))]
+            let worst = Self.worst(traffic.filter { node.cluster.isServed($0.key) || node.agents.wasServed($0.key) })
+            let table = EndpointTable(
+                nodes: node.cluster.nodes.filter { $0.status == .active }, offline: node.agents.lost,
+                failing: Set(node.problems.failingEndpoints), traffic: traffic, hour: hour)
+            builder.run({ table.select(query, defaultLimit: Self.defaultRows) }) { [self] page in
+                let failing = worst.map(\.key)
+                services(of: page.names + failing) { [builder] services in
+                    builder.run(
+                        {
+                            let lists: [(String, JSONValue)] = [
+                                ("found", .number(UInt64(page.total))),
+                                ("endpoints", table.rows(page.names, services)),
+                                ("failing", table.rows(failing, services)),
+                            ]
+                            return .json(.object(facts + lists))
+                        }, then: answer)
+                }
             }
-            // Strangers ask for names that nobody has ever served. Those are no news.
-            let failing = Self.worst(traffic.filter { names.contains($0.key) }).map {
-                row($0.key, tunnels: listeners[$0.key] ?? 0, $0.value)
-            }
-            var fields = facts(traffic)
-            fields.append(("total", total(counters)))
-            fields.append(("hour", hour.json(of: nil)))
-            fields.append(("found", .number(UInt64(found.count))))
-            fields.append(("endpoints", .list(rows)))
-            fields.append(("failing", .list(failing)))
-            answer(.json(.object(fields)))
         }
     }
 
-    private func row(_ name: String, tunnels: Int, _ traffic: Traffic) -> JSONValue {
-        var fields: [(String, JSONValue)] = [("endpoint_id", .text(name)), ("tunnels", .number(UInt64(tunnels)))]
-        fields += traffic.fields
-        fields.append(("gone_since", gone[name].map { .number(UInt64($0)) } ?? .null))
-        fields.append(("hour", hour.json(of: name)))
-        return .object(fields)
+    /// What the tunnels of this node carry, by loop.
+    private func services(of names: [String], _ completion: @escaping ([[String: EndpointLoad]]) -> Void) {
+        LoopQuery.start(
+            from: node.loops, to: loop,
+            ask: { (server: ServerLoop) in
+                Dictionary(names.map { ($0, EndpointLoad(server.tunnels(of: $0))) }) { first, _ in first }
+            }, completion: completion)
     }
 
     /// The endpoints with the most errors.
@@ -149,7 +158,7 @@ final class Overview {
 }
 
 extension Traffic {
-    fileprivate var fields: [(String, JSONValue)] {
+    var fields: [(String, JSONValue)] {
         let median = medianMilliseconds.map { ($0 * 10).rounded() / 10 }
         return [
             ("requests", .number(requests)), ("errors", .number(errors)),

@@ -5,10 +5,59 @@
 import FoundationEssentials
 import PikoCore
 
+/// The part of a list that a request selects.
+struct StatusList: Sendable {
+    private let query: QueryFields
+    private let list: ListQuery
+
+    init(_ query: QueryFields) throws(InvalidParameter) {
+        self.query = query
+        list = try ListQuery(query)
+    }
+
+    /// Searches and sorts the rows by one text.
+    private func page<Row>(_ rows: some Sequence<Row>, by name: (Row) -> String, body: ([Row]) -> JSONValue)
+        -> AdminAnswer
+    {
+        .page(list.page(of: rows.filter { list.matches([name($0)]) }, cursor: name), for: query, body: body)
+    }
+
+    func endpoints(_ listeners: [String: Int]) -> AdminAnswer {
+        page(listeners, by: { $0.key }, body: { JSONValue($0) })
+    }
+
+    func node(_ node: ClusterNode) -> AdminAnswer {
+        page(node.endpoints, by: { $0.key }, body: { JSONValue(node, endpoints: $0) })
+    }
+
+    /// - Parameter open: the nodes that do not check access rules, although they should.
+    func nodes(_ nodes: [ClusterNode], open: [String]) -> AdminAnswer {
+        page(nodes, by: \.id) { .list($0.map { JSONValue(summaryOf: $0, isOpen: open.contains($0.id)) }) }
+    }
+
+    func gossipNodes(_ nodes: [GossipNodeState], clock: WallClock) -> AdminAnswer {
+        page(nodes, by: \.peer.id) { .list($0.map { JSONValue($0, clock: clock) }) }
+    }
+
+    /// The keys are in the order of their versions.
+    func gossipNode(_ state: GossipNodeState, entries: [GossipEntry], clock: WallClock) -> AdminAnswer {
+        let page = list.page(of: entries.filter { list.matches([$0.key]) }) { ListQuery.cursor($0.version) }
+        return .page(page, for: query) { JSONValue(state, entries: $0, clock: clock) }
+    }
+
+    /// The revoked subjects, since when and by whom.
+    func revocations(_ entries: [TableEntry]) -> AdminAnswer {
+        page(entries, by: \.name) {
+            // The value is an object, too.
+            .list($0.map { .literal("{\"name\":\(JSONValue.text($0.name).text),\($0.value.dropFirst())") })
+        }
+    }
+}
+
 extension JSONValue {
     /// The number of listeners of each endpoint.
-    init(_ endpoints: [String: Int]) {
-        self = .object(endpoints.sorted { $0.key < $1.key }.map { ($0.key, .number(UInt64(clamping: $0.value))) })
+    fileprivate init(_ endpoints: [(key: String, value: Int)]) {
+        self = .object(endpoints.map { ($0.key, .number(UInt64(clamping: $0.value))) })
     }
 
     /// A node in the list of nodes: with the number of its endpoints and the total number of their listeners.
@@ -22,8 +71,8 @@ extension JSONValue {
     }
 
     /// A node on its own page.
-    init(_ node: ClusterNode) {
-        self = .object(Self.identity(node) + [("endpoints", JSONValue(node.endpoints))])
+    fileprivate init(_ node: ClusterNode, endpoints: [(key: String, value: Int)]) {
+        self = .object(Self.identity(node) + [("endpoints", JSONValue(endpoints))])
     }
 
     private static func identity(_ node: ClusterNode) -> [(String, JSONValue)] {

@@ -6,9 +6,12 @@ import PikoCore
 import PikoEngine
 
 public enum AdminQuery {
+    /// Maximum size of a response in bytes. A tunnel takes about 300.
+    static let maxResponse = 1 << 30
+
     /// Returns the body of a 200 answer. `path` begins with a slash; `server` contains the address and the connection
     /// settings. `timeout` is in milliseconds. Do not call it on a loop's thread.
-    public static func get(_ path: String, of server: StatusConfiguration, timeout: UInt64 = 15_000) throws(PageFailure)
+    public static func get(_ path: String, of server: StatusConfiguration, timeout: UInt64 = 60_000) throws(PageFailure)
         -> String
     {
         try send("GET", path, to: server, timeout: timeout)
@@ -20,6 +23,7 @@ public enum AdminQuery {
     ) throws(PageFailure) -> String {
         var request = PageRequest(url: server.url, target: path, timeout: timeout)
         request.method = method
+        request.longest = maxResponse
         request.tls = try PageQuery.identity(server.tls, "server.tls", towards: server.url)
         let token = try token(server)
         if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }

@@ -158,9 +158,11 @@ package final class PageExchange: ConnectionHandler {
     }
 
     private func readBody(_ bytes: UnsafeRawBufferPointer, _ connection: Connection) -> Int {
-        guard body.count + chunks.payload.count + bytes.count <= request.longest, lease?.take(bytes.count) ?? true
-        else {
-            return giveUp("an answer too long", bytes, connection)
+        guard body.count + chunks.payload.count + bytes.count <= request.longest else {
+            return giveUp("an answer too long: the limit is \(request.longest) bytes", bytes, connection)
+        }
+        guard lease?.take(bytes.count) ?? true else {
+            return giveUp("an answer too long for the memory of this node", bytes, connection)
         }
         switch head.traits.framing {
         case .chunked:

@@ -136,13 +136,13 @@ final class EndpointNames: Sendable {
     init(limit: Int) { self.limit = limit }
 
     /// If the limit is reached, makes room for new endpoints. Returns the names that have no counters any more.
-    /// - Parameter served: the endpoints that have agents now. Only they keep their counters.
-    func makeRoom(keeping served: Set<String>) -> Set<String> {
-        names.withLock { names in
-            guard names.count >= limit else { return [] }
-            defer { names.formIntersection(served) }
-            return names.subtracting(served)
-        }
+    /// - Parameter isServed: whether an endpoint has an agent now. Only those keep their counters.
+    func makeRoom(keeping isServed: (String) -> Bool) -> Set<String> {
+        let all = names.withLock { $0 }
+        guard all.count >= limit else { return [] }
+        let former = all.filter { !isServed($0) }
+        names.withLock { $0.subtract(former) }
+        return former
     }
 
     fileprivate func admit(_ name: String) -> Bool {

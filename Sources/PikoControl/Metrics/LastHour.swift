@@ -9,8 +9,6 @@ struct LastHour {
     /// Milliseconds of a step.
     static let step: UInt64 = 120_000
     static let steps = 30
-    /// Maximum number of endpoints. The others have no line.
-    private static let most = 1_000
 
     private struct Step {
         var requests: [String: UInt32] = [:]
@@ -40,7 +38,7 @@ struct LastHour {
             guard requests > 0 else { continue }
             step.requests["", default: 0] &+= requests
             step.errors["", default: 0] &+= errors
-            guard !name.isEmpty, step.requests.count <= Self.most else { continue }
+            guard !name.isEmpty else { continue }
             step.requests[name] = requests
             if errors > 0 { step.errors[name] = errors }
         }

@@ -21,12 +21,18 @@ final class LoopQuery<Part: Sendable> {
         from group: LoopGroup<State>, to loop: EventLoop, ask: @escaping @Sendable (State) -> Part,
         completion: @escaping ([Part]) -> Void
     ) {
+        collect(from: group, to: loop, ask: { state, reply in reply(ask(state)) }, completion: completion)
+    }
+
+    /// Like `start`, but a loop may reply in a later turn.
+    static func collect<State>(
+        from group: LoopGroup<State>, to loop: EventLoop,
+        ask: @escaping @Sendable (State, _ reply: @escaping @Sendable (Part) -> Void) -> Void,
+        completion: @escaping ([Part]) -> Void
+    ) {
         let sum = LoopBound<LoopQuery<Part>>(on: loop)
         sum.value = LoopQuery(missing: group.count, completion: completion)
-        group.post { state in
-            let part = ask(state)
-            sum.post { $0.add(part) }
-        }
+        group.post { state in ask(state) { part in sum.post { $0.add(part) } } }
     }
 
     private func add(_ part: Part) {

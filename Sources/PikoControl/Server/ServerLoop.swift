@@ -284,7 +284,7 @@ final class ServerLoop: EndingLoop {
         node.registry.count(endpoint: endpoint) > 0 || upstreams.hasOtherNode(for: endpoint)
     }
 
-    private func tunnels(of endpoint: String) -> [ServerTunnel] {
+    func tunnels(of endpoint: String) -> [ServerTunnel] {
         node.agents.tunnels(of: endpoint).compactMap { tunnels[$0.session] }
     }
 
@@ -379,6 +379,7 @@ final class ServerLoop: EndingLoop {
         tunnels[tunnel.id.session] = nil
         node.problems.recordLoss(of: tunnel, isClosed: true)
         upstreams.probeDidEnd(of: tunnel.id)
+        node.agents.offline.tunnelClosed(of: tunnel.agent, endpoint: tunnel.endpoint, node: node.id)
         // An agent of a node that leaves moves to another one.
         if tunnel.agent.bearer != nil, !isDraining || node.otherNodes.isEmpty { remember(tunnel, isOpen: false) }
         // Unless the agent closed the tunnel itself, it may only have lost its network.

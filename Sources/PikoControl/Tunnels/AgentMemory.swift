@@ -35,7 +35,7 @@ final class AgentMemory: Sendable {
         /// The tunnels of each endpoint, and the shared connections by their own names.
         var tunnels: [ListenerName: [Tunnel]] = [:]
         var search: AgentSearch
-        /// The endpoints that had agents at the last look, and when the others lost theirs, in seconds since 1970.
+        /// The endpoints that have agents, and when the others lost theirs, in seconds since 1970.
         var served: Set<String> = []
         var gone: [String: Double] = [:]
         var cuts = ConnectionCuts()
@@ -46,10 +46,12 @@ final class AgentMemory: Sendable {
     }
 
     let table: NodeTable
+    let offline: OfflineAgents
     private let state: Mutex<State>
 
     init(localID: String, table: NodeTable) {
         self.table = table
+        offline = OfflineAgents(log: table.log)
         state = Mutex(State(search: AgentSearch(localID: localID)))
     }
 
@@ -251,47 +253,55 @@ final class AgentMemory: Sendable {
     /// - Parameter isPartitioned: some peers are unreachable, so that a search without result proves nothing.
     func isGone(_ listener: ListenerName, isPartitioned: Bool, now: UInt64) -> Bool {
         if table[Self.gone, listener.text] != nil { return true }
-        return state.withLock {
-            $0.search.miss(listener, now: now)
-            return !isPartitioned && $0.search.isGone(listener, now: now)
+        let (isSearched, isGone) = state.withLock {
+            ($0.search.miss(listener, now: now), $0.search.isGone(listener, now: now))
         }
+        if !isSearched { table.log.reached(.agentSearches) }
+        return !isPartitioned && isGone
     }
 
     // MARK: Who was here
 
     /// Seconds for which an endpoint without an agent is remembered, and the maximum number of them.
     private static let endpointMemory = 3600.0
-    private static let mostEndpoints = 10_000
+    private static let mostEndpoints = FixedLimit.offlineEndpoints.value
 
     /// Since when endpoints have no agent.
     var lost: [String: Double] { state.withLock { $0.gone } }
 
-    /// Takes the endpoints that have agents now, on any node. Returns since when others have none.
-    func lost(besides names: Set<String>, now: Double) -> [String: Double] {
+    /// Forgets the endpoints that have had no agent for an hour.
+    func expireLost(now: Double) {
         state.withLock { state in
-            state.gone = state.gone.filter { !names.contains($0.key) && now - $0.value < Self.endpointMemory }
-            for name in state.served.subtracting(names) where state.gone.count < Self.mostEndpoints {
-                state.gone[name] = now
+            for (name, since) in state.gone where now - since >= Self.endpointMemory {
+                state.gone[name] = nil
+                state.last[name] = nil
             }
-            state.served = names
-            state.last = state.last.filter { names.contains($0.key) || state.gone[$0.key] != nil }
-            return state.gone
+            // An endpoint can close before gossip has recorded it.
+            guard state.last.count > state.served.count + state.gone.count else { return }
+            state.last = state.last.filter { state.served.contains($0.key) || state.gone[$0.key] != nil }
         }
     }
 
     /// A node says how many tunnels an endpoint has there.
     func noteTunnels(of endpoint: String, on node: ServerNode) {
-        let isServed = node.cluster.isServed(endpoint)
-        state.withLock { state in
+        record(endpoint, isServed: node.cluster.isServed(endpoint), now: TokenClock.now)
+    }
+
+    /// - Parameter isServed: whether it has an agent now, on any node.
+    func record(_ endpoint: String, isServed: Bool, now: Double) {
+        let isKept = state.withLock { state in
             if isServed {
                 // Another agent has served it since.
                 if state.tunnels[ListenerName(endpoint: endpoint)] == nil { state.last[endpoint] = nil }
                 state.gone[endpoint] = nil
                 state.served.insert(endpoint)
-            } else if state.served.remove(endpoint) != nil, state.gone.count < Self.mostEndpoints {
-                state.gone[endpoint] = TokenClock.now
+            } else if state.served.remove(endpoint) != nil {
+                guard state.gone.count < Self.mostEndpoints else { return false }
+                state.gone[endpoint] = now
             }
+            return true
         }
+        if !isKept { table.log.reached(.offlineEndpoints) }
     }
 
     /// Whether the tunnel's agent is the one that served the endpoint last, as far as this node knows.
@@ -349,7 +359,7 @@ final class AgentMemory: Sendable {
         let longest = now + (isDevice ? Self.memory : Self.shortMemory)
         let expiry = isNamed || end >= Double(longest) ? longest : UInt64(max(end, 0))
         // A full table forgets nobody who is in it.
-        _ = try? table.write(Self.kind, row.identity, value: row.json.text, end: expiry)
+        _ = try? table.write(Self.kind, row.identity, value: row.storedJSON.text, end: expiry)
     }
 
     /// The secret with which this agent has connected last. A device may have renewed its token since it opened the
@@ -359,8 +369,10 @@ final class AgentMemory: Sendable {
         return AgentRow.read(last.value).first { $0.key == row.key }?.signedBy
     }
 
-    /// The last row of each agent.
-    var rows: [AgentRow] { table.entries(of: Self.kind).flatMap { AgentRow.read($0.value) } }
+    /// The last row of each agent, except for those with these identities.
+    func rows(excluding identities: Set<String>) -> [AgentRow] {
+        table.entries(of: Self.kind).filter { !identities.contains($0.name) }.flatMap { AgentRow.read($0.value) }
+    }
 
     /// The last rows of agents with this name. Does not read all the others, which can take seconds.
     func rows(of name: String) -> [AgentRow] {

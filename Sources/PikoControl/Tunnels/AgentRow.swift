@@ -10,8 +10,16 @@ struct AgentRow: Decodable, Sendable {
     var endpoint: String
     var addr: String?
     var version: String?
-    /// When the tunnel was opened; nil: the agent has none.
-    var since: String?
+    /// When the tunnel was opened; nil: the agent has none. Formatted on demand, because that is too slow for a worker
+    /// loop with many tunnels.
+    var since: String? {
+        get { sinceText ?? openedAt.map(Self.text) }
+        set { (sinceText, openedAt) = (newValue, nil) }
+    }
+    private var sinceText: String?
+    private var openedAt: Double?
+    /// The id of the agent's process, which only stored rows show.
+    private var process: String?
     var requests: UInt64?
     var open: UInt64?
     var roundTrip: Double?
@@ -38,7 +46,9 @@ struct AgentRow: Decodable, Sendable {
 
     private enum CodingKeys: String, CodingKey {
         case endpoint = "endpoint_id"
-        case addr, version, since, requests, open
+        case addr, version, requests, open
+        case sinceText = "since"
+        case process = "agent_id"
         case roundTrip = "round_trip_ms"
         case node = "node_id"
         case name, key
@@ -52,11 +62,12 @@ struct AgentRow: Decodable, Sendable {
 
     init(_ tunnel: ServerTunnel, node: String) {
         endpoint = tunnel.endpoint
-        addr = tunnel.agent.shownAddress
+        addr = tunnel.address
         version = tunnel.agent.version
-        since = Self.text(tunnel.connectedAt)
+        openedAt = tunnel.connectedAt
+        process = tunnel.agent.processID
         requests = tunnel.requests
-        open = UInt64(clamping: max(tunnel.streamCount, tunnel.channel?.clientCount ?? 0))
+        open = UInt64(clamping: tunnel.openCount)
         packets = tunnel.channel?.way
         let nanoseconds = tunnel.session?.roundTrip ?? 0
         roundTrip = nanoseconds == 0 ? nil : Double(nanoseconds / 1000) / 1000
@@ -72,7 +83,11 @@ struct AgentRow: Decodable, Sendable {
     /// Identifies the agent among those that were here.
     var identity: String { "\(endpoint)\n\(name ?? "")" }
 
-    var json: JSONValue {
+    var json: JSONValue { .object(fields) }
+
+    var storedJSON: JSONValue { .object(fields + (process.map { [("agent_id", JSONValue.text($0))] } ?? [])) }
+
+    private var fields: [(String, JSONValue)] {
         func text(_ text: String?) -> JSONValue { text.map { .text($0) } ?? .null }
         func number(_ number: UInt64?) -> JSONValue { number.map { .number($0) } ?? .null }
         let others = [("tenant_id", tenant), ("packets", packets), ("signed_by", signedBy)].compactMap { name, value in
@@ -80,26 +95,40 @@ struct AgentRow: Decodable, Sendable {
         }
         let flags = [("old_key", needsOldKey), ("recorded", isRecorded)].filter(\.1)
             .map { ($0.0, JSONValue.flag(true)) }
-        return .object(
-            [
-                ("endpoint_id", .text(endpoint)), ("addr", .text(addr ?? "")), ("version", .text(version ?? "")),
-                ("since", text(since)), ("requests", number(requests)), ("open", number(open)),
-                ("round_trip_ms", roundTrip.map { .decimal($0) } ?? .null), ("node_id", text(node)),
-                ("name", text(name)), ("key", text(key)), ("last_seen", text(lastSeen)),
-            ] + others + flags)
+        return [
+            ("endpoint_id", .text(endpoint)), ("addr", .text(addr ?? "")), ("version", .text(version ?? "")),
+            ("since", text(since)), ("requests", number(requests)), ("open", number(open)),
+            ("round_trip_ms", roundTrip.map { .decimal($0) } ?? .null), ("node_id", text(node)),
+            ("name", text(name)), ("key", text(key)), ("last_seen", text(lastSeen)),
+        ] + others + flags
     }
 
-    /// Reads a list of rows, or a single one; none if the text is neither.
+    /// What a stored row, or a row of an older node, adds to the fleet table.
+    var fleetPart: FleetAgent {
+        let address = addr.map { HostPort($0)?.host ?? $0 } ?? ""
+        let id =
+            process
+            ?? FleetAgent.id(
+                name: name ?? "", isSubject: name != key, tenant: tenant ?? "", address: address, endpoint: endpoint)
+        var part = FleetAgent(id: id)
+        (part.name, part.tenant, part.address, part.version) = (name ?? "", tenant ?? "", address, version ?? "")
+        part.isOnline = since != nil
+        let time = (since ?? lastSeen).flatMap { try? Date($0, strategy: .iso8601) }
+        part.since = UInt64(max(time?.timeIntervalSince1970 ?? 0, 0))
+        part.roundTrip = roundTrip.flatMap { UInt64(exactly: ($0 * 1_000).rounded()) }
+        part.endpoints = [endpoint]
+        if let node { part.nodes = [node] }
+        part.load.open = open ?? 0
+        return part
+    }
+
+    /// Reads a stored row; none if the text is not one.
     static func read(_ text: String) -> [AgentRow] {
-        let data = Data(text.utf8)
-        return (try? JSONDecoder().decode([AgentRow].self, from: data))
-            ?? (try? JSONDecoder().decode(AgentRow.self, from: data)).map { [$0] } ?? []
+        (try? JSONDecoder().decode(AgentRow.self, from: Data(text.utf8))).map { [$0] } ?? []
     }
-}
 
-extension [AgentRow] {
-    /// Sorted by endpoint, oldest first.
-    var page: JSONValue {
-        .list(sorted { ($0.endpoint, $0.since ?? "~") < ($1.endpoint, $1.since ?? "~") }.map(\.json))
+    /// Reads the list of a peer.
+    static func read(_ body: [UInt8]) -> [AgentRow] {
+        (try? JSONDecoder().decode([AgentRow].self, from: Data(body))) ?? []
     }
 }

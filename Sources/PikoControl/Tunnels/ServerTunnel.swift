@@ -76,6 +76,9 @@ final class ServerTunnel: TunnelSessionHandler {
     private(set) lazy var address = agent.shownAddress
     /// Seconds since 1970.
     let connectedAt = TokenClock.now
+    var meter = TunnelMeter()
+    /// nil if the tunnel has a connection of its own.
+    weak var sharedConnection: SharedConnection?
     /// Number of requests and TCP connections so far.
     private(set) var requests: UInt64 = 0
     private var stage = Stage.serving

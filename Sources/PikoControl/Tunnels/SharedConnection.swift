@@ -17,6 +17,7 @@ final class SharedConnection: TunnelSessionHandler {
     let tenant: String?
     private unowned let server: ServerLoop
     private var session: TunnelSession?
+    private var meter = TunnelMeter()
 
     /// - Parameter id: a slot taken in the registry; released when the connection has closed.
     init(id: TunnelID, name: ListenerName?, _ agent: AgentIdentity, tenant: String?, server: ServerLoop) {
@@ -43,6 +44,9 @@ final class SharedConnection: TunnelSessionHandler {
     }
 
     func abort() { session?.abort() }
+
+    /// In microseconds. It is measured once for all its tunnels.
+    func roundTrip() -> UInt64? { meter.roundTrip(of: session) }
 
     /// The agent opens a tunnel.
     func session(_ session: TunnelSession, didAccept stream: Connection) {

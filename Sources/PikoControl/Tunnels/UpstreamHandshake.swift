@@ -393,7 +393,7 @@ final class UpstreamHandshake: ConnectionHandler {
             more: true)
         var settings = server.node.tunnelSettings
         settings.maxStreams = 0  // the limit is for the requests of a tunnel; the registry limits tunnels
-        settings.wait(for: head.fields.value(named: "x-piko-lost-timeout"))
+        settings.wait(for: head.fields.value(named: "x-piko-lost-timeout"), log: server.upstreamLog)
         var carrier = connection
         do throws(EngineError) {
             carrier = try connection.upgradeToWebSocket(client: false, halfClose: false)
@@ -434,11 +434,12 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         tunnel.resumes = resumes
         tunnel.agent = agent
+        tunnel.sharedConnection = shared
         readRules(of: tunnel)
         if isOurs { readService(of: tunnel) }
         var settings = server.node.tunnelSettings
         settings.peerServesLate = isOurs
-        if isOurs { settings.wait(for: head.fields.value(named: "x-piko-lost-timeout")) }
+        if isOurs { settings.wait(for: head.fields.value(named: "x-piko-lost-timeout"), log: server.upstreamLog) }
         if !isOurs { settings.lostTimeout = TunnelSettings.originalLostTimeout }
         var carrier = connection
         do throws(EngineError) {
@@ -589,13 +590,14 @@ final class UpstreamHandshake: ConnectionHandler {
 
 extension TunnelSettings {
     /// Maximum milliseconds for which an agent can keep a dead tunnel.
-    private static let longestLostTimeout: UInt64 = 600_000
+    private static let longestLostTimeout = UInt64(FixedLimit.lostTimeout.value) * 1_000
     /// Milliseconds for agents of Piko 0.9. Its own server waits 10 s for the answer to a ping.
     fileprivate static let originalLostTimeout: UInt64 = 15_000
 
     /// Waits for a silent agent as long as the agent waits for this node. Piko 0.9 agents do not announce that timeout.
-    fileprivate mutating func wait(for value: UnsafeRawBufferPointer?) {
+    fileprivate mutating func wait(for value: UnsafeRawBufferPointer?, log: Log) {
         guard let value, let timeout = UInt64(String(decoding: value.prefix(16), as: UTF8.self)) else { return }
+        if timeout > Self.longestLostTimeout { log.reached(.lostTimeout) }
         lostTimeout = min(timeout, Self.longestLostTimeout)
         // The agent sends the pings of an idle tunnel. This node only pings to detect an agent that has stopped.
         idlePingInterval = max(lostTimeout - min(lostTimeout / 2, 5000), 2400)

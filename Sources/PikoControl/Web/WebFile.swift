@@ -28,6 +28,9 @@ enum WebFile {
         case (["inspector.css"], .inspector): file("text/css", PackageResources.inspector_css)
         case ([], .dashboard): file("text/html", PackageResources.dashboard_html)
         case (["dashboard.js"], .dashboard): file("text/javascript", PackageResources.dashboard_js)
+        case (["elements.js"], .dashboard): file("text/javascript", PackageResources.elements_js)
+        case (["fleet.js"], .dashboard): file("text/javascript", PackageResources.fleet_js)
+        case (["warnings.js"], .dashboard): file("text/javascript", PackageResources.warnings_js)
         case (["pages.css"], _): file("text/css", PackageResources.pages_css)
         case (["icon.svg"], _): file("image/svg+xml", PackageResources.icon_svg)
         default:

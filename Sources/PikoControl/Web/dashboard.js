@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: MIT
 // The dashboard of a cluster. It asks the node that serves it, and through it all others. Names reach the page as text.
-'use strict';
+
+import {age, cell, clock, count, day, duration, errors, fill, find, list, make, moment, openCell, pause, row, trafficCell, visible} from './elements.js';
+import {refreshFleet, startFleet} from './fleet.js';
+import {sentences} from './warnings.js';
 
 const pageSize = 50;
-const interval = 2000;   // milliseconds between two updates
-const patience = 2500;   // milliseconds that another node has to answer
+const patience = 2500;   // milliseconds that another node has to answer, and more for each of its endpoints
 const most = 5;          // entries of what is wrong that are shown at first
 let token = sessionStorage.getItem('token') ?? '';
 let after = '';          // the last endpoint of the page before this one
@@ -17,86 +19,13 @@ let typing = 0;
 let orders;              // changes when the list of those who are locked out does; null: the port takes no orders
 let revoked = [];
 
-const find = (id) => document.getElementById(id);
-
-function make(tag, properties = {}, ...children) {
-  const element = Object.assign(document.createElement(tag), properties);
-  element.append(...children);
-  return element;
-}
-
-async function ask(path, {node = '', within = 20000, method = 'GET', bearer = token, ...parameters} = {}) {
+async function ask(path, {node = '', within = 60000, method = 'GET', bearer = token, ...parameters} = {}) {
   if (node) parameters.forward = node;
   const headers = bearer ? {authorization: `Bearer ${bearer}`} : {};
   const answer = await fetch(`${path}?${new URLSearchParams(parameters)}`, {method, cache: 'no-store', headers, signal: AbortSignal.timeout(within)});
   if (answer.ok) return answer.json();
   const {error} = await answer.json().catch(() => ({error: `status ${answer.status}`}));
   throw Object.assign(new Error(error), {status: answer.status});
-}
-
-// Text
-
-const visible = (text) => String(text).replace(/[\0-\x1f\x7f-\x9f\u200b\u200e\u200f\u202a-\u202e\u2060-\u2069\ufeff]/g, '\ufffd');
-const count = (number, one, many = `${one}s`) => `${number.toLocaleString('en')} ${number === 1 ? one : many}`;
-const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString('en-GB', {hour: '2-digit', minute: '2-digit'});
-const day = (seconds) => new Date(seconds * 1000).toLocaleDateString('en-GB', {day: 'numeric', month: 'short', year: 'numeric'});
-const moment = (text) => Date.now() - Date.parse(text) < 864e5 ? new Date(text).toLocaleTimeString('en-GB') : day(Date.parse(text) / 1000);
-const duration = (ms) => ms === null || ms === undefined ? '' : ms < 1000 ? `${ms < 10 ? ms : Math.round(ms)} ms` : `${(ms / 1000).toFixed(1)} s`;
-
-function age(seconds) {
-  const [value, unit] = seconds < 120 ? [seconds, 'second'] : seconds < 7200 ? [seconds / 60, 'minute']
-    : seconds < 172800 ? [seconds / 3600, 'hour'] : [seconds / 86400, 'day'];
-  return count(Math.max(0, Math.round(value)), unit);
-}
-
-const cell = (text, className = '') => make('td', {className}, text instanceof Node ? text : visible(text));
-const errors = ({errors}) => cell(errors ? errors.toLocaleString('en') : '', errors ? 'number bad' : 'number');
-
-function list(names) {
-  const shown = names.slice(0, 3).map(visible);
-  if (names.length > 3) shown.push(count(names.length - 3, 'other', 'others'));
-  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`;
-}
-
-// Elements
-
-/** Gives a parent these children. What does not change stays in place, with its selection, its focus and its clicks. */
-function fill(parent, children) {
-  const keys = new Set(children.map((child) => child.dataset?.key));
-  Array.from(parent.children).filter(({dataset: {key}}) => key && !keys.has(key)).forEach((old) => old.remove());
-  let at = parent.firstChild;
-  for (const child of children) {
-    const key = child.dataset?.key;
-    const known = key && at?.dataset?.key !== key ? [...parent.children].find((one) => one.dataset.key === key) : null;
-    if (known) parent.insertBefore(known, at);
-    if (known) patch(known, child);
-    else if (at && at.dataset?.key === key) [at] = [at.nextSibling, patch(at, child)];
-    else parent.insertBefore(child, at);
-  }
-  while (at) [at] = [at.nextSibling, at.remove()];
-}
-
-/** Makes an element look and act like a new one. */
-function patch(old, fresh) {
-  if (old.nodeName !== fresh.nodeName) return old.replaceWith(fresh);
-  if (old.nodeType === Node.TEXT_NODE) return old.data === fresh.data || isSelected(old) || (old.data = fresh.data);
-  old.onclick = fresh.onclick;
-  for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
-  for (const {name, value} of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  return fill(old, [...fresh.childNodes]);
-}
-
-/** Whether somebody is about to copy this text. It changes later. */
-function isSelected(text) {
-  const selection = getSelection();
-  return selection.type === 'Range' && selection.containsNode(text, true);
-}
-
-/** A row of a table. The key tells it from the others while its texts change. */
-function row(key, ...cells) {
-  const line = make('tr', {}, ...cells);
-  line.dataset.key = key;
-  return line;
 }
 
 // What is wrong
@@ -183,6 +112,8 @@ function sum(rows) {
     known.hours.push(row.hour);
     known.requests += row.requests;
     known.errors += row.errors;
+    for (const field of ['open', 'bytes', 'bytes_per_second']) known[field] += row[field] ?? 0;
+    known.protocols = [...new Set([...known.protocols, ...row.protocols ?? []])].sort();
   }
   return [...all.values()];
 }
@@ -209,8 +140,13 @@ function showEndpoints(own, present) {
     const name = one.endpoint_id;
     const button = make('button', {className: 'plain', onclick: () => toggle(name)}, visible(name));
     button.ariaExpanded = name === opened;
-    const state = one.gone_since ? cell(`none since ${clock(one.gone_since)}`, 'number bad') : cell(one.tunnels.toLocaleString('en'), 'number');
-    const line = row(name, cell(button), state, cell(one.requests ? one.requests.toLocaleString('en') : '', 'number'), errors(one), cell(lastHour(one.hours), 'wide'), cell(duration(one.median_ms), 'number wide'));
+    const protocols = (one.protocols ?? []).join(', ').toUpperCase();
+    const offline = one.gone_since ? `none since ${clock(one.gone_since)}` : '';
+    const title = make('td', {}, button, make('small', {className: `narrow below ${offline ? 'bad' : ''}`},
+      offline ? `offline since ${clock(one.gone_since)}` : [protocols, count(one.tunnels, 'tunnel')].filter(Boolean).join(', ')));
+    const line = row(name, title, cell(protocols, 'wide dim'), cell(offline || one.tunnels.toLocaleString('en'), offline ? 'number wide bad' : 'number wide'),
+      openCell(one), trafficCell(one), cell(one.requests ? one.requests.toLocaleString('en') : '', 'number wide'), errors(one),
+      cell(lastHour(one.hours), 'wide'), cell(duration(one.median_ms), 'number wide'));
     return name === opened ? [line, agentsLine()] : [line];
   }));
   find('count').textContent = own.found ? count(own.found, 'endpoint') : find('search').value ? 'No endpoint has this in its name.' : 'No agent has connected yet.';
@@ -245,7 +181,7 @@ function agentsLine() {
   });
   const head = make('tr', {}, ...columns.map(([title, className = '']) => make('th', {className}, title)));
   const table = make('table', {}, make('thead', {}, head), make('tbody', {}, ...rows));
-  const line = row('agents of', make('td', {colSpan: 6}, rows.length ? table : 'No agent is connected.'));
+  const line = row('agents of', make('td', {colSpan: 9}, rows.length ? table : 'No agent is connected.'));
   line.className = 'agents';
   return line;
 }
@@ -270,9 +206,13 @@ function showWarnings(present) {
     const key = JSON.stringify({...line, ts: '', request_id: '', agent: '', peer: line.peer?.replace(/:\d+$/, '')});
     groups.set(key, [...(groups.get(key) ?? []), line]);
   }
-  const rows = [...groups].slice(0, 20).map(([key, [{ts, level, msg, node, subsystem: _subsystem, ...rest}, ...others]]) => row(key,
-    cell(moment(ts), 'dim'), cell(node, 'dim'), cell(others.length ? `${msg} (${others.length + 1} times)` : msg, level === 'error' ? 'bad' : ''),
-    cell(Object.entries(rest).map(([name, text]) => `${name}: ${typeof text === 'object' ? JSON.stringify(text) : text}`).join(' · '), 'dim')));
+  const rows = [...groups].slice(0, 20).map(([key, [{node, ...line}, ...others]]) => {
+    const [what, ...more] = sentences(line).map(visible);
+    if (others.length) more.push(`It was logged ${others.length + 1} times.`);
+    const text = make('td', {}, make('span', {className: line.level === 'error' ? 'bad' : ''}, what), ' ', make('span', {className: 'dim'}, more.join(' ')));
+    return row(key, cell(moment(line.ts), 'dim'), cell(node, 'dim'), text);
+  });
+  if (groups.size > rows.length) rows.push(row('older', make('td', {className: 'dim', colSpan: 3}, 'The logs of the nodes have older warnings.')));
   fill(find('warnings').tBodies[0], rows.length ? rows : [row('none', cell('None since the nodes started.', 'dim'))]);
 }
 
@@ -339,12 +279,15 @@ async function update() {
   const number = ++updates;
   const query = {search: find('search').value.trim(), after, limit: pageSize + 1};
   const [own, nodes, wrong] = await Promise.all([ask('status/overview', query), ask('status/cluster/nodes'), ask('status/problems')]);
+  own.all = nodes.reduce((all, node) => all + node.endpoints, 0);
+  // It has a request of its own, so that a silent peer does not delay the rest of the page.
+  refreshFleet();
   own.hasMore = own.endpoints.length > pageSize;
   own.endpoints = own.endpoints.slice(0, pageSize);
   const answers = new Map([[own.id, own]]);
   showProblems(wrong);
   await Promise.all([opened && askForAgents(nodes), ...nodes.filter((node) => node.id !== own.id && node.status === 'active').map(async ({id}) => {
-    answers.set(id, await ask('status/overview', {...query, node: id, within: patience}).catch((error) => ({error})));
+    answers.set(id, await ask('status/overview', {...query, node: id, within: patience + Math.floor(own.all / 5)}).catch((error) => ({error})));
   })]);
   if (number !== updates) return;
   const present = [...answers.values()].filter((answer) => !answer.error);
@@ -394,6 +337,7 @@ async function enter(text) {
 
 async function run() {
   for (;;) {
+    const start = performance.now();
     try {
       await update();
     } catch (error) {
@@ -407,7 +351,7 @@ async function run() {
       find('notice').hidden = false;
       find('notice').textContent = error.status ? `The node says: ${error.message}` : 'The node does not answer. Trying again…';
     }
-    await new Promise((wake) => setTimeout(wake, interval));
+    await new Promise((wake) => setTimeout(wake, pause(start)));
     if (document.hidden) await new Promise((wake) => addEventListener('visibilitychange', wake, {once: true}));
   }
 }
@@ -431,6 +375,7 @@ find('first').onclick = () => { after = ''; update().catch(() => {}); };
 addEventListener('keydown', (event) => {
   if (event.key === '/' && !event.target.matches('input')) { event.preventDefault(); find('search').focus(); }
 });
+startFleet(ask, (subject) => go('endpoints', {subject}));
 const code = new URLSearchParams(location.search).get('code');
 if (code) history.replaceState(null, '', location.pathname);
 if (code) enter(code); else run();

@@ -33,6 +33,8 @@ public struct QueryFields: Sendable, ExpressibleByDictionaryLiteral {
 
     public mutating func append(_ name: String, _ value: String) { fields.append((name, value)) }
 
+    public mutating func remove(_ name: String) { fields.removeAll { $0.name == name } }
+
     /// The first value with this name; nil if there is none.
     public subscript(name: String) -> String? { fields.first { $0.name == name }?.value }
 

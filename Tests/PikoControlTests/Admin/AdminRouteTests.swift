@@ -62,7 +62,7 @@ import Testing
     }
 
     @Test("a node in the list and on its own page has the field names of Piko 0.9, in the same order")
-    func nodes() {
+    func nodes() throws {
         var view = ClusterView(localID: "n")
         for change in [
             ClusterChange.added(id: "n"), .proxyAddress(id: "n", "p:1"), .adminAddress(id: "n", "a:1"),
@@ -71,7 +71,8 @@ import Testing
         let node = view.nodes[0]
         let place = #""id":"n","status":"active","proxy_addr":"p:1","admin_addr":"a:1""#
         #expect(JSONValue(summaryOf: node).text == "{\(place),\"endpoints\":2,\"upstreams\":3}")
-        #expect(JSONValue(node).text == "{\(place),\"endpoints\":{\"db\":1,\"web\":2}}")
+        let page = String(decoding: try StatusList([:]).node(node).body, as: UTF8.self)
+        #expect(page == "{\(place),\"endpoints\":{\"db\":1,\"web\":2}}\n")
     }
 
     @Test("gossip: a node's state and keys are listed, and a missing expiry is Go's zero time")

@@ -22,14 +22,19 @@ import Testing
     @Test("an endpoint without an agent is remembered for an hour, which begins again when an agent returns and goes")
     func endpoints() {
         let memory = AgentMemory(localID: "a", table: NodeTable(log: Log(sink: LoggingCapture().sink())))
-        #expect(memory.lost(besides: ["web", "db"], now: 0).isEmpty)
-        #expect(memory.lost(besides: ["db"], now: 10) == ["web": 10])
-        #expect(memory.lost(besides: ["db"], now: 3609) == ["web": 10])
-        #expect(memory.lost(besides: ["db"], now: 3610).isEmpty)
-        #expect(memory.lost(besides: ["web"], now: 3620) == ["db": 3620])
-        #expect(memory.lost(besides: ["web", "db"], now: 3630).isEmpty)
-        #expect(memory.lost(besides: ["web"], now: 7000) == ["db": 7000])
-        #expect(memory.lost(besides: ["web"], now: 7700) == ["db": 7000])
+        func lost(serving names: Set<String>, now: Double) -> [String: Double] {
+            for name in ["web", "db"] { memory.record(name, isServed: names.contains(name), now: now) }
+            memory.expireLost(now: now)
+            return memory.lost
+        }
+        #expect(lost(serving: ["web", "db"], now: 0).isEmpty)
+        #expect(lost(serving: ["db"], now: 10) == ["web": 10])
+        #expect(lost(serving: ["db"], now: 3609) == ["web": 10])
+        #expect(lost(serving: ["db"], now: 3610).isEmpty)
+        #expect(lost(serving: ["web"], now: 3620) == ["db": 3620])
+        #expect(lost(serving: ["web", "db"], now: 3630).isEmpty)
+        #expect(lost(serving: ["web"], now: 7000) == ["db": 7000])
+        #expect(lost(serving: ["web"], now: 7700) == ["db": 7000])
     }
 
     @Test("a request waits for an agent that has just left, even before its loss is recorded")
@@ -37,7 +42,7 @@ import Testing
         try NodeStage.run(log: Log(sink: LoggingCapture().sink())) { stage in
             let agents = stage.node.agents
             #expect(!agents.mayReturn("web", within: 10_000, on: stage.node))
-            _ = agents.lost(besides: ["web"], now: 0)
+            agents.record("web", isServed: true, now: 0)
             #expect(agents.mayReturn("web", within: 10_000, on: stage.node))
         }
     }

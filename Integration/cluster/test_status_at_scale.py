@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: MIT
+# Costs grow like the fleet: ten times the endpoints take at most twelve times the CPU and the gossip traffic.
+
+import concurrent.futures
+import json
+
+import pytest
+from harness.process import PikoProcess
+from harness.usage import cpu_time, eventually
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+
+COMMANDS = [
+    "", "agents", "agents --all", "problems", "upstream endpoints", "cluster nodes", "cluster node local",
+    "gossip nodes", "gossip node home",
+]
+PAGES = ["/status/fleet?limit=20&sort=-traffic", "/status/overview?limit=51"]
+
+
+def endpoints(node):
+    return sum(peer["endpoints"] for peer in node.nodes)
+
+
+def cost(piko, names):
+    """The CPU seconds and gossip bytes of three nodes while the endpoints come, are listed, and leave."""
+    flags = ["--cluster.gossip.keys", "a5" * 32, "--log.level", "warn"]
+    nodes = [piko.server(*flags, "--cluster.node-id", "home")]
+    nodes += [piko.server(*flags, "--cluster.join", nodes[0].gossip) for _ in range(2)]
+    path = piko.directory / f"{len(names)}.yaml"
+    path.write_text(json.dumps({"listeners": [{"endpoint_id": name, "addr": "127.0.0.1:1"} for name in names]}))
+    connect = ["--connect.url", nodes[0].upstream_url, "--connect.share", "--connect.tunnels", "1", *piko.dialling]
+    agent = piko.start(PikoProcess, "agent", piko.looped("agent", "start", "--config.path", path, *connect))
+    eventually(lambda: all(endpoints(node) == len(names) for node in nodes), 400)
+    for words in COMMANDS:
+        command = ["server", "status", *words.split(), "--server.url", nodes[0].admin_url, *piko.asking]
+        done = piko.run(*command, timeout=200)
+        assert done.child.returncode == 0, done.log
+        assert not words.startswith("agents") or len(done.out.splitlines()) == len(names) + 1
+    assert [nodes[1].ask(page).status for page in PAGES] == [200, 200]
+    with concurrent.futures.ThreadPoolExecutor() as operator:
+        listing, probes = operator.submit(nodes[0].ask, "/status/agents"), 0
+        while not listing.done():
+            probes += nodes[0].ready
+        assert probes > 10, "health checks do not wait for a list"
+    agent.kill()
+    agent.checked = True
+    eventually(lambda: not any(endpoints(node) for node in nodes), 400)
+    counters = [f"piko_gossip_{kind}_bytes_outbound_total" for kind in ("stream", "packet")]
+    figures = sum(cpu_time(node.pid) for node in nodes), sum(node.metric(name) for node in nodes for name in counters)
+    for node in nodes:
+        node.stop()
+    return figures
+
+
+@pytest.mark.parametrize(("pattern", "count"), [("shop-{}", 5000), ("shop/route-{}", 500)], ids=["endpoints", "routes"])
+def test_ten_times_the_endpoints_cost_at_most_twelve_times_as_much(piko, pattern, count):
+    small, large = (cost(piko, [pattern.format(number) for number in range(size)]) for size in (count, 10 * count))
+    print(f"CPU seconds and gossip bytes: {small} and {large}")
+    assert large[0] <= 12 * small[0] and large[1] <= 12 * small[1]

@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: MIT
+// The lists of agents: one row for each tunnel, or one for each agent (the fleet), of this node or of the cluster.
+// Control loop only. The rows come from the worker loops and from peers, and the page builder puts them together.
+
+import PikoCore
+import PikoEngine
+
+struct AgentLists {
+    let loops: LoopGroup<ServerLoop>
+    let cluster: Cluster
+    let memory: AgentMemory
+    let forwards: AdminForwards
+    let builder: PageBuilder
+    let loop: EventLoop
+    let markOldKeys: @Sendable ([AgentRow]) -> [AgentRow]
+
+    /// What a peer has answered.
+    private struct Reply: Sendable {
+        let node: String
+        let answer: AdminAnswer
+        /// The peer is older and has listed its tunnels instead of its agents.
+        var isFallback = false
+    }
+
+    // MARK: Tunnels
+
+    /// The tunnels of this node.
+    func tunnels(_ request: AdminRequest, _ list: ListQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+        ownTunnels(of: request.query["endpoint_id"]) { [markOldKeys] parts in
+            builder.run({ Self.page(parts.flatMap { $0 }, list, request, markOldKeys) }, then: answer)
+        }
+    }
+
+    /// The tunnels of all nodes, and the last row of each agent that has none.
+    func allTunnels(_ request: AdminRequest, _ list: ListQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+        let endpoint = request.query["endpoint_id"]
+        let filter = endpoint.map { "?endpoint_id=\(PercentEncoding.pathSegment($0))" } ?? ""
+        askPeers("/status/upstream/agents\(filter)", for: request) { replies in
+            ownTunnels(of: endpoint) { [memory, markOldKeys] parts in
+                builder.run(
+                    {
+                        var rows = parts.flatMap { $0 } + replies.flatMap(Self.rows)
+                        rows += memory.rows(excluding: Set(rows.map(\.identity))).filter {
+                            endpoint == nil || $0.endpoint == endpoint
+                        }
+                        return Self.page(rows, list, request, markOldKeys)
+                    }, then: answer)
+            }
+        }
+    }
+
+    private func ownTunnels(of endpoint: String?, _ completion: @escaping ([[AgentRow]]) -> Void) {
+        let id = cluster.localID
+        guard let endpoint else {
+            return TunnelScan.start(
+                from: loops, to: loop, visit: { $0.map { AgentRow($0, node: id) } }, completion: completion)
+        }
+        LoopQuery.start(
+            from: loops, to: loop, ask: { $0.tunnels(of: endpoint).map { AgentRow($0, node: id) } },
+            completion: completion)
+    }
+
+    private static func rows(in reply: Reply) -> [AgentRow] {
+        guard reply.answer.status != 200 else { return AgentRow.read(reply.answer.body) }
+        // A row of its own, so that the node's agents are not taken for offline.
+        var silent = AgentRow(endpoint: "?")
+        silent.node = "\(reply.node) (no answer)"
+        return [silent]
+    }
+
+    /// Sorted by endpoint, oldest first.
+    private static func page(
+        _ rows: [AgentRow], _ list: ListQuery, _ request: AdminRequest, _ markOldKeys: ([AgentRow]) -> [AgentRow]
+    ) -> AdminAnswer {
+        let found = rows.filter { list.matches([$0.endpoint, $0.name, $0.addr, $0.version, $0.node, $0.tenant]) }
+        let page = list.page(of: found) {
+            "\($0.endpoint)\n\($0.since ?? "~")\n\($0.node ?? "")\n\($0.addr ?? "")\n\($0.name ?? "")"
+        }
+        return .page(page, for: request.query) { .list(markOldKeys($0).map(\.json)) }
+    }
+
+    // MARK: The fleet
+
+    /// This node's part of the fleet, for its peers.
+    func fleetParts(_ answer: @escaping (AdminAnswer) -> Void) {
+        ownAgents { [memory] parts in
+            builder.run({ .json(.list(Fleet.merged(parts.joined() + memory.offline.all).map(\.json))) }, then: answer)
+        }
+    }
+
+    func fleet(_ request: AdminRequest, _ query: FleetQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+        askPeers("/status/upstream/fleet", fallback: "/status/upstream/agents", for: request) { replies in
+            ownAgents { [memory] parts in
+                builder.run({ Self.page(of: parts, replies, memory, query) }, then: answer)
+            }
+        }
+    }
+
+    private static func page(of own: [[FleetAgent]], _ replies: [Reply], _ memory: AgentMemory, _ query: FleetQuery)
+        -> AdminAnswer
+    {
+        var parts = own.flatMap { $0 } + memory.offline.all
+        var silent: [JSONValue] = []
+        for reply in replies {
+            if let agents = agents(in: reply) { parts += agents } else { silent.append(.text(reply.node)) }
+        }
+        let known = Set(parts.flatMap { part in part.endpoints.map { "\($0)\n\(part.name)" } })
+        parts += memory.rows(excluding: known).map(\.fleetPart)
+        return .json(.object(Fleet(parts).page(query, version: PikoVersion.text) + [("silent", .list(silent))]))
+    }
+
+    private static func agents(in reply: Reply) -> [FleetAgent]? {
+        guard reply.answer.status == 200 else { return nil }
+        if reply.isFallback { return AgentRow.read(reply.answer.body).map(\.fleetPart) }
+        return JSONValue(parsing: reply.answer.body)?.elements?.compactMap { FleetAgent($0) }
+    }
+
+    private func ownAgents(_ completion: @escaping ([[FleetAgent]]) -> Void) {
+        let id = cluster.localID
+        TunnelScan.start(
+            from: loops, to: loop, visit: { Fleet.merged($0.map { $0.fleetPart(node: id) }) }, completion: completion)
+    }
+
+    // MARK: Peers
+
+    /// Gets a page from each active peer.
+    /// - Parameter fallback: the page for a peer that does not have the first one.
+    private func askPeers(
+        _ target: String, fallback: String? = nil, for request: AdminRequest, _ completion: @escaping ([Reply]) -> Void
+    ) {
+        let peers = cluster.nodes.filter { $0.id != cluster.localID && $0.status == .active }
+        guard !peers.isEmpty else { return completion([]) }
+        var replies: [Reply] = []
+        let count = peers.count
+        func ask(_ id: String, at address: String, timeout: UInt64, for page: String) {
+            var lookup = AdminRequest(page)
+            lookup.credentials = request.credentials
+            forwards.ask(address, lookup, timeout: timeout) { answer in
+                if answer.status == 404, let fallback, page != fallback {
+                    return ask(id, at: address, timeout: timeout, for: fallback)
+                }
+                replies.append(Reply(node: id, answer: answer, isFallback: page == fallback))
+                if replies.count == count { completion(replies) }
+            }
+        }
+        for peer in peers { ask(peer.id, at: peer.adminAddress, timeout: AdminForwards.timeout(of: peer), for: target) }
+    }
+}

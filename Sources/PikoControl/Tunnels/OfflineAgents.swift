@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: MIT
+// The agents whose tunnels to this node closed in the last hour. The shared table keeps them longer, but only those
+// with a token, and it reaches other nodes only with gossip keys. Any thread.
+
+import PikoCore
+import Synchronization
+
+final class OfflineAgents: Sendable {
+    /// In seconds.
+    private static let memory: UInt64 = 3_600
+
+    private struct State {
+        var agents: [String: FleetAgent] = [:]
+        /// The id of the last agent of each endpoint and name, so that an agent that restarts is kept once.
+        var owners: [String: String] = [:]
+
+        mutating func release(_ endpoint: String, of name: String) {
+            guard let id = owners.removeValue(forKey: "\(endpoint)\n\(name)") else { return }
+            agents[id]?.endpoints.remove(endpoint)
+            if agents[id]?.endpoints.isEmpty == true { agents[id] = nil }
+        }
+    }
+
+    private let state = Mutex(State())
+    private let log: Log
+
+    init(log: Log) { self.log = log }
+
+    var all: [FleetAgent] { Array(state.withLock { $0.agents }.values) }
+
+    func tunnelClosed(of agent: AgentIdentity, endpoint: String, node: String) {
+        var part = FleetAgent(agent, endpoint: endpoint, node: node)
+        (part.isOnline, part.since) = (false, TimeOfDay.seconds)
+        let isKept = state.withLock { state in
+            state.release(endpoint, of: part.name)
+            guard state.owners.count < FixedLimit.offlineAgents.value else { return false }
+            state.owners["\(endpoint)\n\(part.name)"] = part.id
+            if state.agents[part.id]?.add(part) == nil { state.agents[part.id] = part }
+            return true
+        }
+        if !isKept { log.reached(.offlineAgents) }
+    }
+
+    /// - Parameter now: seconds since 1970.
+    func expire(now: UInt64) {
+        state.withLock { state in
+            let agents = state.agents.filter { $0.value.since + Self.memory > now }
+            guard agents.count < state.agents.count else { return }
+            state = State(agents: agents, owners: state.owners.filter { agents[$0.value] != nil })
+        }
+    }
+}

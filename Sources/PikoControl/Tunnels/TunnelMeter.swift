@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: MIT
+// The traffic and the round trip of an agent's connection, for the status pages. Loop-confined.
+
+import PikoCore
+import PikoEngine
+
+struct TunnelMeter {
+    /// Seconds between two pings while an operator watches.
+    private static let pingInterval = 60.0
+
+    private var rate = RateMeter(now: TunnelMeter.now)
+    private var pingedAt = -Double.infinity
+
+    private static var now: Double { Double(EventLoop.nanoseconds) / 1e9 }
+
+    mutating func sample(_ session: TunnelSession?) { rate.sample(session?.bytes ?? 0, now: Self.now) }
+
+    func load(of session: TunnelSession?, open: Int) -> TunnelLoad {
+        var load = TunnelLoad()
+        load.open = UInt64(clamping: open)
+        load.bytes = session?.bytes ?? 0
+        load.bytesPerSecond = rate.rate(load.bytes, now: Self.now)
+        return load
+    }
+
+    /// The last round trip in microseconds. On an idle tunnel only the agent pings, so this starts a new measurement.
+    mutating func roundTrip(of session: TunnelSession?) -> UInt64? {
+        guard let session else { return nil }
+        if Self.now - pingedAt >= Self.pingInterval {
+            pingedAt = Self.now
+            session.measure()
+        }
+        return session.roundTrip == 0 ? nil : session.roundTrip / 1_000
+    }
+}
+
+extension ServerTunnel {
+    /// Open requests, connections and UDP clients.
+    var openCount: Int { max(streamCount, channel?.clientCount ?? 0) }
+
+    var load: TunnelLoad { meter.load(of: session, open: openCount) }
+
+    /// What this tunnel adds to its agent's row. A silent one counts as offline.
+    func fleetPart(node: String) -> FleetAgent {
+        var part = FleetAgent(agent, endpoint: endpoint, node: node)
+        part.isOnline = !isSilent
+        part.since = isSilent ? TimeOfDay.seconds : UInt64(max(connectedAt, 0))
+        part.load = load
+        part.roundTrip = if let sharedConnection { sharedConnection.roundTrip() } else { meter.roundTrip(of: session) }
+        return part
+    }
+}
+
+extension FleetAgent {
+    init(_ agent: AgentIdentity, endpoint: String, node: String) {
+        let (name, address) = (agent.bearer?.name ?? "", agent.client.text)
+        self.init(
+            id: agent.processID
+                ?? Self.id(
+                    name: name, isSubject: agent.bearer?.subject != nil, tenant: agent.tenant, address: address,
+                    endpoint: endpoint))
+        (self.name, self.address, tenant, version, nodes) = (name, address, agent.tenant, agent.version, [node])
+        endpoints = [endpoint]
+    }
+}
+
+extension AgentIdentity {
+    var processID: String? { process.map { String($0, radix: 16) } }
+}

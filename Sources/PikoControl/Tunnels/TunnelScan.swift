@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: MIT
+// Visits all tunnels of a node in batches, so that requests are served in between.
+
+import PikoEngine
+
+enum TunnelScan {
+    private static let batchSize = 200
+
+    /// Calls `visit` on each worker loop, once for each batch. `completion` runs on `loop` with the results.
+    static func start<Part: Sendable>(
+        from loops: LoopGroup<ServerLoop>, to loop: EventLoop,
+        visit: @escaping @Sendable ([ServerTunnel]) -> Part, completion: @escaping ([Part]) -> Void
+    ) {
+        LoopQuery<[Part]>.collect(from: loops, to: loop) { (server: ServerLoop, reply) in
+            scan(Array(server.tunnels.keys)[...], on: server, after: [], visit, reply)
+        } completion: {
+            completion($0.flatMap { $0 })
+        }
+    }
+
+    private static func scan<Part: Sendable>(
+        _ ids: ArraySlice<UInt64>, on server: ServerLoop, after earlier: [Part],
+        _ visit: @escaping @Sendable ([ServerTunnel]) -> Part, _ reply: @escaping @Sendable ([Part]) -> Void
+    ) {
+        let parts = earlier + [visit(ids.prefix(batchSize).compactMap { server.tunnels[$0] })]
+        let rest = ids.dropFirst(batchSize)
+        guard !rest.isEmpty else { return reply(parts) }
+        server.node.loops.members[server.index].post { (server: ServerLoop) in
+            scan(rest, on: server, after: parts, visit, reply)
+        }
+    }
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: MIT
+// Turns a line of the log into sentences for the dashboard.
+
+import {age, duration} from './elements.js';
+
+/** Messages that are not sentences themselves. A template gets `take`, which returns a field and marks it as used. */
+const warningTemplates = {
+  'limit reached': (take) => `The limit ${take('limit')} of ${take('value')} is reached: ${take('effect')}`,
+  'node unreachable': (take) => `The node ${take('node_id')} at ${take('addr')} is unreachable`,
+  'gossip not taken': (take) => `A gossip message from ${take('addr') ?? 'an unknown address'} was rejected as ${take('reason')}`,
+  'this process was suspended': (take) => `This process was suspended for ${duration(Number(take('milliseconds', true)))}`,
+  'upstream not accepted': () => 'A tunnel was not accepted',
+  'upstream refused': () => 'An agent was refused',
+  'upstream unreachable': () => 'A service is unreachable',
+  'malformed response': () => 'A service sent a malformed response',
+  'TCP client refused': () => 'A TCP client was refused',
+  'login failed': () => 'A login failed',
+  'refused': (take) => `A request for ${take('tried')} from ${take('peer')} was refused`,
+  'request failed': () => 'A request failed',
+  'node not reached': () => 'A peer was not reached',
+  'key set not read': (take) => `The key set of ${take('section')} was not read`,
+  'certificate expires soon': (take) => `The certificate of ${take('key') ?? take('name')} expires in ${age(take('hours', true) * 3600)}`,
+  'certificates not changed': () => 'The new certificates were not loaded',
+  'configuration not changed': () => 'The new configuration was not applied',
+  'configuration needs a restart': (take) => `The change of ${take('keys')} needs a restart`,
+  'keys without effect': (take) => `These settings have no effect: ${take('keys')}`,
+  'port open to the internet': (take) => `The port ${take('addr')} is open to the internet`,
+};
+
+/** Fields that continue the first sentence. */
+const warningPhrases = {
+  endpoint_id: 'for the endpoint', node_id: 'for the node', name: 'for', user: 'for', host: 'for', port: 'on the port', addr: 'at', peer: 'from',
+  agent: 'through the agent at', path: 'in', key: 'for', section: 'for',
+};
+
+/** Fields with a sentence of their own. */
+const warningDetails = {
+  error: (text) => text, cause: (text) => text, hint: (text) => text, set: (text) => `Set ${text}`, status: (text) => `The status was ${text}`,
+  version: (text) => `The version is ${text}`, times: (text) => `It happened ${text} times`, omitted: (text) => `${text} similar lines were omitted`,
+  retry_in: (text) => `The next try is in ${text}`, next_try_seconds: (text) => `The next try is in ${text} seconds`,
+  cut: () => 'The line was truncated',
+  limit_bytes: (text) => `The limit is ${text} bytes`, got: (text) => `The value was ${text}`, expected: (text) => `Expected ${text}`,
+};
+
+/** A sentence for any other field. A name in the plural holds a count. */
+function describe(name, text) {
+  const words = name.replaceAll('_', ' ');
+  return /[^s]s$/.test(name) && /^[\d,]+$/.test(text) ? `It concerns ${text} ${words}` : `The ${words} is ${text}`;
+}
+
+/** Names such as proxy.auth keep their case. */
+const sentence = (text) => text.replace(/^[a-z]+(?=[ ,']|$)/, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.!?]$/, '$&.');
+
+export function sentences({msg, ts: _ts, level: _level, subsystem: _subsystem, request_id: _id, ...fields}) {
+  const take = (name, isRaw = false) => {
+    const value = fields[name];
+    delete fields[name];
+    if (isRaw || value === undefined) return value;
+    if (typeof value === 'number' && name !== 'port') return value.toLocaleString('en');
+    return typeof value === 'object' ? Object.values(value).flat().join(', ') : String(value);
+  };
+  const known = (table, name) => Object.hasOwn(table, name);
+  const [what, ...consequence] = known(warningTemplates, msg) ? [warningTemplates[msg](take)] : msg.split(': ');
+  const phrases = Object.keys(warningPhrases).filter((name) => name in fields).map((name) => `${warningPhrases[name]} ${take(name)}`);
+  const details = Object.keys(fields).map((name) => known(warningDetails, name) ? warningDetails[name](take(name)) : describe(name, take(name)));
+  return [[what, ...phrases].join(' '), ...consequence, ...details].filter(Boolean).map(sentence);
+}

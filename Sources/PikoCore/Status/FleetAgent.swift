@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: MIT
+// One agent process with all its tunnels, as a row of the fleet table. Loops and nodes each know a part of it, and the
+// parts add up. A plain value.
+
+/// The traffic of some tunnels.
+public struct TunnelLoad: Equatable, Sendable {
+    /// Open requests and connections.
+    public var open: UInt64 = 0
+    /// Bytes in both directions since the tunnels opened, and their recent rate.
+    public var bytes: UInt64 = 0
+    public var bytesPerSecond: UInt64 = 0
+
+    public init() {}
+
+    public mutating func add(_ other: TunnelLoad) {
+        open &+= other.open
+        bytes &+= other.bytes
+        bytesPerSecond &+= other.bytesPerSecond
+    }
+
+    public var fields: [(String, JSONValue)] {
+        [("open", .number(open)), ("bytes", .number(bytes)), ("bytes_per_second", .number(bytesPerSecond))]
+    }
+}
+
+/// The rate of a byte counter over the last 30 to 70 seconds. It is sampled, so traffic costs nothing more.
+public struct RateMeter: Sendable {
+    private static let window = 30.0
+    /// A few bytes in a tunnel's first moments are not a high rate.
+    private static let minWindow = 5.0
+
+    private var older: (time: Double, bytes: UInt64)
+    private var newer: (time: Double, bytes: UInt64)
+
+    /// Times are in seconds.
+    public init(now: Double) { (older, newer) = ((now, 0), (now, 0)) }
+
+    public mutating func sample(_ bytes: UInt64, now: Double) {
+        if now - newer.time >= Self.window { (older, newer) = (newer, (now, bytes)) }
+    }
+
+    public func rate(_ bytes: UInt64, now: Double) -> UInt64 {
+        (bytes - min(older.bytes, bytes)) / UInt64(max(now - older.time, Self.minWindow))
+    }
+}
+
+public struct FleetAgent: Equatable, Sendable {
+    /// The same on all nodes. A restart of the agent changes it.
+    public var id: String
+    /// The subject or the id of its token; empty without a token.
+    public var name = ""
+    public var tenant = ""
+    /// Its IP address.
+    public var address = ""
+    /// Empty for Piko 0.9.
+    public var version = ""
+    public var isOnline = true
+    /// When it connected, or when it was last seen if it is offline. Seconds since 1970.
+    public var since: UInt64 = 0
+    /// In microseconds; nil before the first measurement.
+    public var roundTrip: UInt64?
+    public var endpoints: Set<String> = []
+    public var nodes: Set<String> = []
+    public var load = TunnelLoad()
+
+    public init(id: String) { self.id = id }
+
+    /// The id of an agent that sends none, such as Piko 0.9. Its tunnels belong together if their token has a subject.
+    public static func id(name: String, isSubject: Bool, tenant: String, address: String, endpoint: String) -> String {
+        [tenant, name, address, isSubject ? "" : endpoint].joined(separator: " ")
+    }
+
+    /// Adds another part of the same agent. An agent with a tunnel to any node is online.
+    public mutating func add(_ part: FleetAgent) {
+        guard isOnline == part.isOnline else {
+            if part.isOnline { self = part }
+            return
+        }
+        // Listeners can have tokens of their own. All nodes must choose the same name.
+        if !part.name.isEmpty, name.isEmpty || part.name < name { (name, tenant) = (part.name, part.tenant) }
+        address = max(address, part.address)
+        since = isOnline ? min(since, part.since) : max(since, part.since)
+        if let other = part.roundTrip { roundTrip = min(roundTrip ?? other, other) }
+        endpoints.formUnion(part.endpoints)
+        nodes.formUnion(part.nodes)
+        load.add(part.load)
+    }
+
+    /// - Parameter shown: the endpoints to name.
+    public func fields(endpoints shown: [String]) -> [(String, JSONValue)] {
+        let own: [(String, JSONValue)] = [
+            ("id", .text(id)), ("name", .text(name)), ("tenant_id", .text(tenant)), ("addr", .text(address)),
+            ("version", .text(version)), ("online", .flag(isOnline)), ("since", .number(since)),
+            ("round_trip_us", roundTrip.map { .number($0) } ?? .null),
+            ("endpoints", .list(shown.map { .text($0) })), ("nodes", .list(nodes.sorted().map { .text($0) })),
+        ]
+        return own + load.fields
+    }
+
+    /// The form in which nodes exchange it.
+    public var json: JSONValue { .object(fields(endpoints: Array(endpoints))) }
+
+    public init?(_ json: JSONValue) {
+        func text(_ name: String) -> String { json[name]?.string ?? "" }
+        func number(_ name: String) -> UInt64 { json[name]?.unsigned ?? 0 }
+        func texts(_ name: String) -> Set<String> { Set(json[name]?.elements?.compactMap(\.string) ?? []) }
+        guard let id = json["id"]?.string, case .flag(let isOnline)? = json["online"] else { return nil }
+        (self.id, self.isOnline) = (id, isOnline)
+        (name, tenant, address, version) = (text("name"), text("tenant_id"), text("addr"), text("version"))
+        (since, roundTrip) = (number("since"), json["round_trip_us"]?.unsigned)
+        (endpoints, nodes) = (texts("endpoints"), texts("nodes"))
+        (load.open, load.bytes, load.bytesPerSecond) = (number("open"), number("bytes"), number("bytes_per_second"))
+    }
+}

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: MIT
+// The filter and the page that a request selects from a list of the admin port. A page begins after a cursor, so rows
+// that come and go between two requests do not shift the others. Pure.
+
+/// A query parameter with a value that the list does not accept.
+public struct InvalidParameter: Error, Equatable, Sendable {
+    public let message: String
+
+    public init(_ name: String, expected: String, got value: String) {
+        message = "\(name): expected \(expected), got \"\(ShownText.value(value))\""
+    }
+}
+
+/// The parameters `search`, `after` and `limit`. Without them, a page is the whole list.
+public struct ListQuery: Sendable {
+    /// In lower case.
+    private let search: [UInt8]
+    public var after: String?
+    public var limit: Int?
+
+    public init(_ query: QueryFields) throws(InvalidParameter) {
+        search = Array((query["search"] ?? "").lowercased().utf8)
+        after = query["after"].flatMap { $0.isEmpty ? nil : $0 }
+        guard let text = query["limit"], !text.isEmpty else { return }
+        guard let number = UInt(text) else { throw InvalidParameter("limit", expected: "a number of rows", got: text) }
+        limit = Int(clamping: number)
+    }
+
+    /// Whether one of a row's texts contains the search term, in any case.
+    public func matches(_ texts: @autoclosure () -> [String?]) -> Bool {
+        search.isEmpty || texts().contains { $0.map(isFound) ?? false }
+    }
+
+    private func isFound(in text: String) -> Bool {
+        let bytes = Array(text.lowercased().utf8)
+        var start = 0
+        while start + search.count <= bytes.count {
+            if bytes[start] == search[0], bytes[start...].starts(with: search) { return true }
+            start += 1
+        }
+        return false
+    }
+
+    /// Sorts the rows by their cursors, and returns the selected page. Rows with the same cursor stay on one page,
+    /// because the next page would skip the rest of them.
+    public func page<Row>(of rows: [Row], descending: Bool = false, cursor: (Row) -> String) -> ListPage<Row> {
+        if limit == 0 { return ListPage(rows: [], total: rows.count, next: nil) }
+        let cursors = rows.map(cursor)
+        let precedes: (String, String) -> Bool = descending ? { $0 > $1 } : { $0 < $1 }
+        var order = Array(rows.indices)
+        if let after { order.removeAll { !precedes(after, cursors[$0]) } }
+        let remaining = order.count
+        if let limit, limit < remaining {
+            let last = Self.cursor(atRank: limit, of: order.map { cursors[$0] }, by: precedes)
+            order.removeAll { precedes(last, cursors[$0]) }
+        }
+        order.sort { precedes(cursors[$0], cursors[$1]) }
+        let next = order.count < remaining ? order.last.map { cursors[$0] } : nil
+        return ListPage(rows: order.map { rows[$0] }, total: rows.count, next: next)
+    }
+
+    /// The last of the first `rank` cursors. Sorts small batches only, so a short page of a long list takes one pass.
+    private static func cursor(atRank rank: Int, of cursors: [String], by precedes: (String, String) -> Bool) -> String
+    {
+        var first: [String] = []
+        var bound: String?
+        for cursor in cursors where bound.map({ precedes(cursor, $0) }) ?? true {
+            first.append(cursor)
+            guard first.count == 2 * rank else { continue }
+            first.sort(by: precedes)
+            first.removeLast(rank)
+            bound = first.last
+        }
+        return first.sorted(by: precedes)[rank - 1]
+    }
+
+    /// A number as part of a cursor: texts of the same length sort like their numbers.
+    public static func cursor(_ number: UInt64) -> String {
+        let digits = String(number, radix: 16)
+        return String(repeating: "0", count: 16 - digits.utf8.count) + digits
+    }
+}
+
+public struct ListPage<Row> {
+    public let rows: [Row]
+    /// The number of rows on all pages.
+    public let total: Int
+    /// The value of `after` for the next page; nil on the last page.
+    public let next: String?
+}
