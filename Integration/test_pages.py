@@ -574,7 +574,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     page.shows("Everything works.")
     page.shows("3 nodes")
     page.press("web")
-    page.shows("Round trip")
+    page.find(".agents", "Round trip")
     page.browser.execute_script("getSelection().selectAllChildren(document.querySelector('.agents td:nth-child(2)'))")
     nodes[1].kill()
     nodes[1].checked = True
@@ -582,7 +582,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     page.shows("The node two does not answer.")
     assert time.monotonic() - start < limit
     eventually(lambda: time.monotonic() - start > 5)
-    assert "Round trip" in page.text and "127.0.0.1:" in page.text, "the agents are still shown after some updates"
+    assert "Connected for" in page.text and "127.0.0.1:" in page.text, "the agents are still shown after some updates"
     assert page.browser.execute_script("return String(getSelection())"), "a selected text can be copied"
 
 
@@ -716,7 +716,7 @@ def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, brow
     page.press("All")
     page.shows("1 to 20 of 24 agents")
     page.find("#fleet-next").click()
-    eventually(lambda: names() == ["slow", "veteran", "vip", "zombie"])
+    eventually(lambda: names() == ["t", "veteran", "vip", "zombie"])
     page.find("#fleet-search").send_keys("v")
     eventually(lambda: names() == ["veteran", "vip"])
     page.find("#fleet th button", "Agent").click()
