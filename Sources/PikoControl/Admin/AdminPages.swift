@@ -73,7 +73,9 @@ final class AdminPages {
         case .revocation(let name): order(name, request, answer)
         case .names(let name): swapNames(name, request, answer)
         case .release(let route): release(route, request, answer)
-        case .routes: answer(.json(routes.list))
+        case .routes:
+            let list = try StatusList(query)
+            builder.run({ [routes] in list.routes(routes.entries) }, then: answer)
         case .visitors: orders.traces(request) { answer(.json($0.json)) }
         case .overview: overview.respond(try ListQuery(query), answer)
         case .agents: agents.tunnels(request, try ListQuery(query), answer)

@@ -11,12 +11,7 @@ struct OfflineRoutes {
     /// Seconds for which a release outlives the entry of a node that has missed it.
     private static let releaseMemory: UInt64 = 7 * 86_400
 
-    var list: JSONValue {
-        .list(
-            table.entries(of: TableEntry.parts).filter { !cluster.isServed($0.name) }.map {
-                .object([("route", .text($0.name)), ("reserved_until", .text(AgentRow.text(Double($0.end))))])
-            })
-    }
+    var entries: [TableEntry] { table.entries(of: TableEntry.parts).filter { !cluster.isServed($0.name) } }
 
     /// Gives the paths of a route back to the rest of its endpoint, on all nodes that share the table.
     func release(_ route: String, by admin: AdminOperator) -> AdminAnswer {

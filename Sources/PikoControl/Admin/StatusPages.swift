@@ -45,6 +45,14 @@ struct StatusList: Sendable {
         return .page(page, for: query) { JSONValue(state, entries: $0, clock: clock) }
     }
 
+    /// The path routes without an agent.
+    func routes(_ entries: [TableEntry]) -> AdminAnswer {
+        func row(_ route: TableEntry) -> JSONValue {
+            .object([("route", .text(route.name)), ("reserved_until", .text(AgentRow.text(Double(route.end))))])
+        }
+        return page(entries, by: \.name) { .list($0.map(row)) }
+    }
+
     /// The revoked subjects, since when and by whom.
     func revocations(_ entries: [TableEntry]) -> AdminAnswer {
         page(entries, by: \.name) {
