@@ -6,7 +6,7 @@ import json
 
 import pytest
 from harness.process import PikoProcess
-from harness.usage import cpu_time, eventually
+from harness.usage import cpu, eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -46,7 +46,7 @@ def cost(piko, names):
     agent.checked = True
     eventually(lambda: not any(endpoints(node) for node in nodes), 400)
     counters = [f"piko_gossip_{kind}_bytes_outbound_total" for kind in ("stream", "packet")]
-    figures = sum(cpu_time(node.pid) for node in nodes), sum(node.metric(name) for node in nodes for name in counters)
+    figures = sum(cpu(node.pid) for node in nodes), sum(node.metric(name) for node in nodes for name in counters)
     for node in nodes:
         node.stop()
     return figures
