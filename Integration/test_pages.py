@@ -692,7 +692,7 @@ def test_a_dashboard_without_tokens_says_which_line_would_let_it_lock_somebody_o
 
 @pytest.mark.tokenless("the page would ask for one")
 def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, browser):
-    node = piko.server()
+    node, _ = piko.servers(2)
 
     def start(number, name, version="9.0.0"):
         fields = [("User-Agent", f"piko/{version}"), ("x-piko-agent", str(number)), ("x-piko-lost-timeout", "600000")]
