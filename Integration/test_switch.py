@@ -295,6 +295,8 @@ def test_disable_ends_a_thousand_sessions(piko, node, database, limit):
     eventually(lambda: not database.live)
     print(f"{time.monotonic() - began:.2f} s")
     assert time.monotonic() - began < limit
-    assert len(customer.wait("session ended", 1000)) == 1000
+    # The forward repeats a dial that is answered late, so the agent may have seen more sessions than clients.
+    started = len(customer.wait("session started", 1000))
+    assert len(customer.wait("session ended", started)) == started
     for wire in wires:
         wire.close()
