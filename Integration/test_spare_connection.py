@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: MIT
 # A forward keeps a connection to its server ready for the next client. It grants nothing, and may be dead when used.
 
+import concurrent.futures
+import contextlib
+import signal
 import time
 
 import pytest
@@ -9,8 +12,6 @@ from harness.usage import eventually
 from peer.link import Link
 from peer.service import Service
 from peer.wire import Wire, connect
-
-pytestmark = pytest.mark.plain("the relay does not speak TLS")
 
 
 def echo(conn):
@@ -34,7 +35,7 @@ class Laptop:
 
     def __init__(self, piko, node, link, *flags):
         self.node, self.spares = node, 1
-        self.forward = piko.forward(f"http://{link.addr}", "db", "--grace-period", "1s", *flags)
+        self.forward = piko.forward(f"{piko.scheme}://{link.addr}", "db", "--grace-period", "1s", *flags)
         self.answered()
 
     def answered(self):
@@ -81,6 +82,39 @@ def test_a_dead_spare_is_replaced(piko, database, fate):
         laptop.spare()
         getattr(link, fate)()
         assert query(laptop.forward) == b"?"
+
+
+@pytest.mark.plain("the relay does not speak TLS")
+def test_a_408_on_the_idle_spare_is_not_taken_for_the_response(piko, database):
+    node = database()
+    with Link(node.proxy) as link:
+        laptop = Laptop(piko, node, link)
+        assert query(laptop.forward) == b"?"
+        laptop.spare()
+        for conn in list(link.live):
+            with contextlib.suppress(OSError):
+                conn.send(b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\n\r\n")
+        assert query(laptop.forward) == b"?"
+
+
+@pytest.mark.alone
+def test_a_slow_agent_gets_one_connection_for_each_client(piko):
+    node, accepted = piko.server("--grace-period", "1s"), []
+
+    def count(conn):
+        accepted.append(conn)
+        echo(conn)
+
+    with Service(count, raw=True) as service, Link(node.proxy) as link, concurrent.futures.ThreadPoolExecutor() as pool:
+        agent = piko.agent("tcp", node, "db", service.addr, "--grace-period", "1s")
+        laptop = Laptop(piko, node, link)
+        assert query(laptop.forward) == b"?"
+        time.sleep(1)
+        agent.signal(signal.SIGSTOP)
+        second = pool.submit(query, laptop.forward)
+        time.sleep(1.5)
+        agent.signal(signal.SIGCONT)
+        assert second.result() == b"?" and len(accepted) == 2
 
 
 @pytest.mark.usefixtures("own_tokens")

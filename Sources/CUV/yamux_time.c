@@ -10,7 +10,7 @@ enum {
     LAST_LOOK_MS = 50,         // extra time before the session is lost, to read what has already arrived
     TIDY_MS = 30000,           // time between two tidy-ups
     QUIET_MS = 500,            // extra time for the answer to a ping before the peer counts as quiet
-    LONGEST_LAG_MS = 8000,     // extra time for the answer of a peer that has been answering late
+    MAX_LAG_MS = 8000,         // extra time for the answer of a peer that has been answering late
     PROGRESS_MS = 1000,        // a receiver writes at least this often, ...
     PROGRESS_BYTES = 4096,     // ... once it has received this much
 };
@@ -70,7 +70,10 @@ void yamux_measure(cuv_yamux *session) {
 void yamux_show_progress(cuv_yamux *session, size_t received) {
     session->unanswered = (uint16_t)cuv_smaller(session->unanswered + received, PROGRESS_BYTES);
     if (session->unanswered < PROGRESS_BYTES || session->urgent || session->over) return;
-    if ((uint32_t)cuv_loop_now_ms(session->loop) - session->wrote_ms >= PROGRESS_MS) ping_without_timeout(session);
+    if ((uint32_t)cuv_loop_now_ms(session->loop) - session->wrote_ms < PROGRESS_MS) return;
+    // Another ping would discard the measurement of the last one, which takes longest on just such links.
+    if (session->pinging && session->sink) yamux_put(session, CW_YAMUX_WINDOW, 0, session->sink->id, 0);
+    else ping_without_timeout(session);
 }
 
 static void measured(cuv_yamux *session) {
@@ -78,7 +81,7 @@ static void measured(cuv_yamux *session) {
     uint64_t last_ns = session->round_trip_ns;
     session->round_trip_ns = cuv_now_ns() - session->ping_sent_ns;
     // One late answer is an outage that is over. Two in a row are a slow path.
-    session->lag_ms = (uint16_t)cuv_smaller(cuv_smaller(last_ns, session->round_trip_ns) / 1000000, LONGEST_LAG_MS);
+    session->lag_ms = (uint16_t)cuv_smaller(cuv_smaller(last_ns, session->round_trip_ns) / 1000000, MAX_LAG_MS);
     yamux_growth_learn(&session->growth, session->round_trip_ns);
 }
 
@@ -158,7 +161,7 @@ static bool is_in_doubt(const cuv_yamux *session) { return session->pinging && h
 
 // Streams that carry a session do not count: that session sends its own pings while it has streams.
 static uint64_t interval(const cuv_yamux *session) {
-    if (session->alive > session->carried) return session->ping_interval_ms;
+    if (session->alive > session->carried || session->probing) return session->ping_interval_ms;
     return session->below ? NEVER_MS : session->idle_interval_ms;
 }
 

@@ -47,7 +47,7 @@ public final class EndpointConnector {
     private var isAgentGone = false
     /// Runs when the agent knows that the connection has ended.
     private var farewell: (() -> Void)?
-    /// Whether the server has named itself. Piko 0.9 does not, and connects to the service for any request.
+    /// Whether the server has sent `x-piko-node`. Piko 0.9 does not, and connects to the service for any request.
     private(set) var answersProbes = false
 
     private init(
@@ -78,6 +78,7 @@ public final class EndpointConnector {
         pending.cancel()
         dial?.cancel()
         dial = nil
+        timer = nil
     }
 
     /// - Parameter left: milliseconds for this attempt and all further ones.
@@ -85,7 +86,7 @@ public final class EndpointConnector {
         var request = try settings.request(for: endpoint)
         let isLast = left < 3 * timeout
         let spare = spares?.take()
-        request.timeout = spare.map { min($0.timeout, left / 2) } ?? (isLast ? left : timeout)
+        request.timeout = isLast ? left : timeout
         let (began, deadline) = (loop.now, loop.now &+ request.timeout)
         if settings.resumeTimeout > 0 {
             request.fields.append((String(describing: ResumptionTicket.field), ticket.fieldValue))
@@ -95,8 +96,9 @@ public final class EndpointConnector {
             let node = dial?.node
             dial = nil
             if case .success = result { settings.affinity?.record(node?.mark, of: endpoint) }
-            // The server or a NAT may have dropped the spare while it waited.
-            guard case .failure(let failure) = result, isSpare ? failure.isTransport : !isLast && loop.now >= deadline
+            timer = nil
+            let isLate = loop.now >= deadline
+            guard case .failure(let failure) = result, isLate ? !isLast : isSpare && failure.mayBeOfStaleConnection
             else {
                 answersProbes = node?.id != nil
                 return pending.give(result.flatMap { open($0, node?.listener) })
@@ -104,7 +106,7 @@ public final class EndpointConnector {
             // The agent may have accepted the last attempt.
             ticket = ResumptionTicket(id: ResumptionID(), attempt: 0)
             do throws(DialFailure) {
-                try start(timeout: isSpare ? timeout : 2 * timeout, left: left - min(loop.now &- began, left / 2))
+                try start(timeout: isLate ? 2 * timeout : timeout, left: left - min(loop.now &- began, left / 2))
             } catch {
                 pending.give(.failure(error))
             }
@@ -112,6 +114,10 @@ public final class EndpointConnector {
         dial =
             spare.map { WebSocketDial.dial(request, over: $0.connection, completion: completion) }
             ?? WebSocketDial.dial(request, on: loop, completion: completion)
+        guard let (connection, ackTimeout) = spare else { return }
+        // A NAT or a change of networks drops a connection without a reset. A slow agent only delays the response.
+        timer = Timer(on: loop) { if connection.unheardFor > 0 { connection.abort() } }
+        timer?.arm(ackTimeout)
     }
 
     private func open(_ socket: Connection, _ listener: String?) -> Result<Connection, DialFailure> {
@@ -269,5 +275,12 @@ public final class EndpointConnector {
 }
 
 extension DialFailure {
-    fileprivate var isTransport: Bool { if case .transport = self { true } else { false } }
+    /// Proxies send 408 before they close an idle connection, and one that drains may refuse further requests.
+    fileprivate var mayBeOfStaleConnection: Bool {
+        switch self {
+        case .transport, .malformed: true
+        case .refused(let status, _): [400, 408, 421, 503].contains(status)
+        case .proxy, .unsupported, .token: false
+        }
+    }
 }

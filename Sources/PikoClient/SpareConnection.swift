@@ -11,13 +11,13 @@ public final class SpareConnection: Sendable {
     /// A connection that is ready for a request.
     struct Spare {
         let connection: MovingConnection
-        /// Milliseconds that the handshakes and the first request took.
+        /// Milliseconds that the handshakes took.
         let dialTime: UInt64
     }
 
     private struct State {
         var spare: Spare?
-        var isDialling = false
+        var isDialing = false
     }
 
     private let state = Mutex(State())
@@ -26,15 +26,16 @@ public final class SpareConnection: Sendable {
 
     fileprivate func take() -> Spare? { state.withLock { $0.spare.take() } }
 
-    /// Returns false if another loop is dialling.
-    fileprivate func beginDial() -> Bool { state.withLock { !exchange(&$0.isDialling, with: true) } }
+    /// Returns false if another loop is dialing.
+    fileprivate func beginDial() -> Bool { state.withLock { !exchange(&$0.isDialing, with: true) } }
 
     fileprivate func endDial(_ spare: Spare?) {
         state.withLock { $0 = State(spare: spare ?? $0.spare) }
     }
 
-    fileprivate func expire(_ id: ObjectIdentifier) {
-        state.withLock { if $0.spare.map({ ObjectIdentifier($0.connection) }) == id { $0.spare = nil } }
+    /// Takes the spare only if it is still this one.
+    fileprivate func take(_ id: ObjectIdentifier) -> Spare? {
+        state.withLock { $0.spare.map { ObjectIdentifier($0.connection) } == id ? $0.spare.take() : nil }
     }
 
     fileprivate var isReady: Bool { state.withLock { $0.spare != nil } }
@@ -44,13 +45,16 @@ public final class SpareConnection: Sendable {
 public final class SpareDialer {
     /// Milliseconds for which a spare is kept. Load balancers commonly close idle connections after 60 s.
     private static let lifetime: UInt64 = 50_000
+    /// Milliseconds after which an unused spare makes a request. Servers close a connection without one after
+    /// `read_header_timeout`. A request at once would count against the rate limit of each burst of clients.
+    private static let requestDelay: UInt64 = 3_000
     /// Milliseconds after which the end of a client renews the spare.
     private static let renewal: UInt64 = 5_000
 
     private let shared: SpareConnection
     private let loop: EventLoop
-    private var dial: WebSocketDial?
-    /// Hands the new connection over, and later lets it expire.
+    private var cancelDial: (() -> Void)?
+    /// Hands the new connection over, and later makes its request or lets it expire.
     private var timer: Timer?
     private var arrived: Connection?
     private var isStopped = false
@@ -62,7 +66,7 @@ public final class SpareDialer {
         self.loop = loop
     }
 
-    /// Returns the spare with the milliseconds after which it counts as dead, or nil. The server may have closed it.
+    /// Returns the spare, which may be dead, with the milliseconds within which its peer acknowledges a request.
     func take() -> (connection: Connection, timeout: UInt64)? {
         guard let spare = shared.take(), let connection = try? spare.connection.land(on: loop) else { return nil }
         return (connection, max(1_000, 2 * spare.dialTime))
@@ -74,34 +78,50 @@ public final class SpareDialer {
         guard !isStopped, age >= Self.renewal || !shared.isReady, var request = try? settings.request(for: endpoint),
             shared.beginDial()
         else { return }
-        // Servers close a connection without a request after `read_header_timeout`.
         (request.isUpgrade, request.keepsConnection) = (false, true)
         let start = loop.now
-        dial = WebSocketDial.dial(request, on: loop) { [unowned self] result in
-            dial = nil
-            guard case .success(let connection) = result else { return shared.endDial(nil) }
-            // A connection cannot leave its loop while it reads.
-            arrived = connection
-            timer = Timer(on: loop) { [unowned self] in handOver(dialTime: loop.now &- start) }
-            timer?.arm(0)
+        let dial = ServerDial.dial(request, on: loop) { [unowned self, request] result in
+            keep(result, dialTime: loop.now &- start, for: Self.requestDelay) { [unowned self] in send(request, on: $0)
+            }
         }
+        cancelDial = dial.cancel
     }
 
-    private func handOver(dialTime: UInt64) {
-        guard let connection = arrived.take() else { return }
-        guard let moving = try? connection.detach(extra: UnsafeRawBufferPointer(start: nil, count: 0)) else {
-            connection.abort()
-            return shared.endDial(nil)
+    private func send(_ request: WebSocketRequest, on spare: SpareConnection.Spare) {
+        guard shared.beginDial() else { return }
+        guard let connection = try? spare.connection.land(on: loop) else { return shared.endDial(nil) }
+        let dial = WebSocketDial.dial(request, over: connection) { [unowned self, time = spare.dialTime] result in
+            keep(result, dialTime: time, for: Self.lifetime - Self.requestDelay) { _ in }
         }
-        shared.endDial(SpareConnection.Spare(connection: moving, dialTime: dialTime))
-        timer = Timer(on: loop) { [shared, id = ObjectIdentifier(moving)] in shared.expire(id) }
-        timer?.arm(Self.lifetime)
+        cancelDial = dial.cancel
+    }
+
+    /// Offers the connection to all loops. If no client takes it in time, `ifUnused` gets it.
+    private func keep(
+        _ result: Result<Connection, DialFailure>, dialTime: UInt64, for milliseconds: UInt64,
+        ifUnused: @escaping (SpareConnection.Spare) -> Void
+    ) {
+        cancelDial = nil
+        guard case .success(let connection) = result else { return shared.endDial(nil) }
+        // A connection cannot leave its loop while it reads.
+        arrived = connection
+        timer = Timer(on: loop) { [unowned self] in
+            arrived = nil
+            guard let moving = try? connection.detach(extra: UnsafeRawBufferPointer(start: nil, count: 0)) else {
+                connection.abort()
+                return shared.endDial(nil)
+            }
+            shared.endDial(SpareConnection.Spare(connection: moving, dialTime: dialTime))
+            timer = Timer(on: loop) { [shared, id = ObjectIdentifier(moving)] in shared.take(id).map(ifUnused) }
+            timer?.arm(milliseconds)
+        }
+        timer?.arm(0)
     }
 
     /// Closes the spare, because the server's address or certificates may have changed. Call it on each loop.
     public func discard() {
-        if dial != nil || arrived != nil { shared.endDial(nil) }
-        dial.take()?.cancel()
+        if cancelDial != nil || arrived != nil { shared.endDial(nil) }
+        cancelDial.take()?()
         arrived.take()?.abort()
         timer = nil
         generation += 1

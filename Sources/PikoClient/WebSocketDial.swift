@@ -172,11 +172,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     }
 
     private func start() {
-        let tls = request.url.scheme == .https ? request.tls ?? .systemRoots : nil
-        dialer = ServerDial.dial(
-            request.url.hostPort, through: request.proxy, tls: tls, serverName: request.serverName,
-            timeout: request.timeout, last: request.last, on: loop
-        ) { [self] in
+        dialer = ServerDial.dial(request, on: loop) { [self] in
             switch $0 {
             case .success(let connection): didConnect(connection)
             case .failure(let failure): fail(failure)
@@ -269,5 +265,15 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     private func settle() {
         dialer?.cancel()
         dialer = nil
+    }
+}
+
+extension ServerDial {
+    /// Connects to the server of a request, without sending it.
+    static func dial(_ request: WebSocketRequest, on loop: EventLoop, completion: @escaping Completion) -> ServerDial {
+        dial(
+            request.url.hostPort, through: request.proxy,
+            tls: request.url.scheme == .https ? request.tls ?? .systemRoots : nil, serverName: request.serverName,
+            timeout: request.timeout, last: request.last, on: loop, completion: completion)
     }
 }

@@ -126,8 +126,8 @@ public final class TunnelSession {
         if let raw { cuv_yamux_abort(raw) }
     }
 
-    /// Whether the peer was quiet and has not answered yet. This sends a ping if necessary, so ask again until it is
-    /// false: the peer has then answered, or `session(_:isSilent:)` was called.
+    /// Whether the peer was quiet and has not answered yet. This sends a ping if necessary.
+    /// `session(_:isSilent:)` follows with the result, unless the session closes.
     public var awaitsAnswer: Bool { raw.map { cuv_yamux_awaits_answer($0) } ?? false }
 
     public var streamCount: Int { raw.map { Int(cuv_yamux_stream_count($0)) } ?? 0 }

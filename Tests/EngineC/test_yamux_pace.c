@@ -80,6 +80,10 @@ static void a_slow_receiver_shows_that_it_is_alive(void) {
     feed_zeroes(f, 2, 8000);
     turn(f->loop);
     expect(f, &at, PING, SYN, 0, 1);
+    f->session->wrote_ms -= 1000;
+    feed_zeroes(f, 2, 8000);
+    turn(f->loop);
+    expect(f, &at, WINDOW, 0, 2, 0);
     end(f);
 }
 

@@ -271,6 +271,7 @@ extension ClientConnection {
     private func cancelSelection() {
         guard isSelecting else { return }
         isSelecting = false
+        request.attempts.selected = nil
         if upstream.pool == nil { proxy.provider.cancel(self) }
         upstream.pool?.cancel(self)
         upstream.pool = nil
