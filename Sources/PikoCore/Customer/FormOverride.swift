@@ -8,7 +8,7 @@ public enum FormOverride {
 
     public enum Verdict: Equatable, Sendable {
         case absent
-        /// Also if the form cannot be checked.
+        /// This includes a form that cannot be checked.
         case possible
         case needsMore
     }

@@ -201,7 +201,7 @@ public struct NodeFacts: Codable, Equatable, Sendable {
         (self.id, self.version, self.time, self.started) = (id, version, time, started ?? time)
     }
 
-    /// Whether other nodes should hear of the change at once. Numbers alone can wait.
+    /// Whether to gossip the change at once. Numbers alone can wait.
     public func isNews(after last: NodeFacts) -> Bool {
         var last = last
         (last.time, last.lead, last.requests, last.failed) = (time, lead, requests, failed)
