@@ -3,7 +3,6 @@
 # The player (Integration/player) looks for more such ends at random.
 
 import json
-import os
 import pathlib
 import resource
 import signal
@@ -61,8 +60,8 @@ def test_a_server_without_descriptors_goes_on_when_its_table_changes(piko: Piko,
     with Client(node.admin) as client:
         assert client.request("admin", "/revoked", headers=order).response().status == 200
         before = resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
-        used = len(os.listdir(f"/proc/{node.pid}/fd"))
-        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (used, before[1]))
+        # Below the number in use, because a connection that closes frees its descriptor.
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (3, before[1]))
         client.request("admin", "/revoked/somebody", "PUT", order).response()
         node.wait_line(lambda line: line["msg"].startswith("state_dir cannot be written"))
         resource.prlimit(node.pid, resource.RLIMIT_NOFILE, before)

@@ -164,8 +164,9 @@ def test_requests_beyond_the_queue_limit_fail_at_once_and_the_limit_is_reported(
     line = node.wait_line(lambda line: line["msg"] == "limit reached")
     assert (line["limit"], line["value"]) == ("queued_requests_per_client", 1024)
     assert node.metric('piko_limits_reached_total{limit="queued_requests_per_client"}') == 1
+    # A close within 100 ms of the request is a half-close, after which the client still waits.
     for client in waiting[8:]:
-        client.close()
+        client.wire.reset()
     node.counts("piko_proxy_requests_in_flight", 8)
     with FakeAgent(node.upstream, "shop", echo):
         assert {client.response().status for client in waiting[:8]} == {200}
