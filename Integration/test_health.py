@@ -18,7 +18,7 @@ from harness.piko import Piko
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer import http1
-from peer.client import fetch
+from peer.client import Client, fetch
 from peer.service import Connection, Service
 
 GRPC_CHECK = "/grpc.health.v1.Health/Check"
@@ -138,6 +138,25 @@ def test_a_service_that_restarts_behind_its_agent_gets_requests_only_when_it_is_
                 assert names(node, 2) == {b"other"}
             second.status = 200
             eventually(lambda: names(node) == {b"second", b"other"})
+
+
+def test_a_request_that_meets_its_service_stopping_goes_to_another_agent(piko: Piko) -> None:
+    node = piko.server()
+    with Patient("other") as other, Patient("first") as first:
+        piko.agent("http", node, "shop", other.addr)
+        piko.agent("http", node, "shop", first.addr)
+        served: set[Connection] = set()
+
+        def stop_on_reuse(conn: Connection, head: http1.Head) -> None:
+            if conn in served:
+                return first.close()
+            served.add(conn)
+            first.answer(conn, head)
+
+        first.fresh(stop_on_reuse)
+        with Client(node.proxy) as client:
+            while first.listener.fileno() >= 0:
+                assert client.request("shop").response().body in (b"first", b"other")
 
 
 def test_after_a_reload_the_old_address_serves_until_the_new_one_is_healthy(piko: Piko, tmp_path: Path) -> None:

@@ -135,6 +135,15 @@ import Testing
         #expect(run.on(.dialFailed(final)).contains(.respond(final, closes: false)))
     }
 
+    @Test("retry: a service that closes a pooled connection as it stops counts as refusing the request")
+    func stoppedService() {
+        var run = Run(get())
+        run.on(.upstreamOpened(confirmed: true, isLast: false))
+        run.on(.upstreamClosed)
+        let refused = ProxyError(.unreachable, source: .upstream, cause: .refused)
+        #expect(run.on(.dialFailed(refused)).contains(.respond(refused, closes: false)))
+    }
+
     @Test("retry: failed dials and lost upstreams count towards the same limit")
     func mixedAttempts() {
         var run = Run(get())

@@ -148,7 +148,9 @@ extension HTTPExchange {
     /// A failed dial counts as an attempt, which limits how many dial timeouts a client waits for.
     private mutating func dialFailed(_ error: ProxyError) -> Directives {
         attempts += 1
-        refusal = refusal ?? error
+        // The service has stopped, and closed a pooled connection as it did. Only an idempotent request gets here after
+        // such a loss, so the refusal lets the server try another agent.
+        if refusal == nil || error.cause == .refused { refusal = error }
         guard error.retry == .always, attempts < Self.maxAttempts else { return fail(refusal ?? error) }
         return Directives(.select)
     }
