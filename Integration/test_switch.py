@@ -207,6 +207,26 @@ def test_a_reload_applies_enabled_also_to_a_listener_that_is_being_replaced(piko
     assert customer.wait("session ended")[0]["error"] == DISABLED
 
 
+@pytest.mark.parametrize("key, value", [("enabled", False), ("allow_requests", ["GET /a"])])
+def test_a_truncated_file_opens_no_listener(piko, node, service, key, value):
+    listener = {"endpoint_id": "web", "addr": service.addr}
+    customer = Customer(piko, node.upstream_url, [{**listener, key: value}]).start(node)
+    customer.write([listener])
+    customer.agent.signal(signal.SIGHUP)
+    assert customer.wait("configuration not changed")[0]["error"].startswith(f"listeners[0].{key}: expected")
+    assert fetch(node.proxy, "web", "/b", headers=[BEARER]).status == 403
+    customer.reload([{**listener, "enabled": True, "allow_requests": ["GET /b"]}])
+    eventually(lambda: fetch(node.proxy, "web", "/b", headers=[BEARER]).status == 200)
+
+
+def test_the_agent_warns_if_the_switch_file_overrides_enabled_false(piko, node, database):
+    name = unique("db")
+    customer = Customer(piko, node.upstream_url, [tcp(name, database)]).start(node)
+    customer.set("enable", name)
+    customer.reload([tcp(name, database, enabled=False)])
+    assert f"piko agent disable {name}" in customer.wait("the switch file overrides enabled: false")[0]["hint"]
+
+
 def test_a_file_that_cannot_be_read_disables_everything_and_is_not_overwritten(piko, node, database):
     name = unique("db")
     customer = Customer(piko, node.upstream_url, [tcp(name, database)]).start(node)

@@ -113,6 +113,7 @@ struct AgentLine {
             AgentConfiguration.keys, defaults: AgentConfiguration(), logging: \.log,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
             checkAgain: { (new, current) throws(ConfigurationError) in
+                try new.checkReload(from: current)
                 try NamedFiles.checkTokens(new, insteadOf: current)
             }
         ) {

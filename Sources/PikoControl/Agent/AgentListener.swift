@@ -23,6 +23,8 @@ final class AgentListener: UpstreamTunnelsHandler {
     private let service: AgentService
     private var health: HealthCheck?
     private var publicHosts: [String]?
+    /// Whether `piko agent enable` keeps the listener open, with no end, although the configuration disables it.
+    private var isOverridden = false
     private var hasToldOfSharing = false
     private var hasToldOfCertificate = false
     private var nextLimitWarning: UInt64 = 0
@@ -145,6 +147,13 @@ final class AgentListener: UpstreamTunnelsHandler {
         configuration = new
         configuration.enabled = owner.switches.isEnabled(pattern.endpointID, configured: pattern.enabled)
         windowEnd = owner.switches.windowEnd(of: pattern.endpointID)
+        let wasOverridden = exchange(&isOverridden, with: configuration.enabled && !pattern.enabled && windowEnd == nil)
+        if isOverridden, !wasOverridden {
+            log.warn("the switch file overrides enabled: false") {
+                $0.add("endpoint_id", configuration.endpointID)
+                $0.add("hint", "run 'piko agent disable \(pattern.endpointID)'")
+            }
+        }
         service.configure(configuration)
         service.outages?.isPaused = !configuration.enabled
         // The nodes get this report before the resets, so their clients get the reason.

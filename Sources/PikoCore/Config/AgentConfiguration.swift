@@ -49,7 +49,12 @@ public struct ListenerConfiguration: Equatable, Sendable {
     /// tcp: send the service a PROXY protocol header with the client's address. nil: no header.
     public var proxyProtocol: ProxyProtocol?
     /// If false, the listener keeps its tunnels and refuses all clients. The switch file overrides it.
-    public var enabled = true
+    public var enabled: Bool {
+        get { statedEnabled ?? true }
+        set { statedEnabled = newValue }
+    }
+    /// nil: the file has no such key.
+    var statedEnabled: Bool?
     /// http: the requests that the agent forwards, such as "GET /api/*". Empty: all of them.
     public var allowRequests: [String] = []
     /// Refuse to share the endpoint with other agents.

@@ -24,6 +24,25 @@ extension Array {
     }
 }
 
+extension AgentConfiguration {
+    /// Throws if this configuration, read again from the file, has lost a key that restricts a listener of `old`.
+    public func checkReload(from old: Self) throws(ConfigurationError) {
+        let restricted = Dictionary(grouping: old.listeners.filter { !$0.enabled || !$0.allowRequests.isEmpty }) {
+            $0.endpointID
+        }
+        for (index, new) in listeners.enumerated() {
+            guard let old = restricted[new.endpointID]?.first(where: { $0.protocol == new.protocol }) else { continue }
+            let path = "listeners[\(index)]"
+            if !old.allowRequests.isEmpty, new.allowRequests.isEmpty {
+                throw ConfigurationError("\(path).allow_requests: expected a list; only a restart removes it")
+            }
+            if !old.enabled, new.statedEnabled == nil {
+                throw ConfigurationError("\(path).enabled: expected true or false; only a restart removes it")
+            }
+        }
+    }
+}
+
 extension ServerConfiguration {
     /// Throws if this configuration, read again from the file, has nothing left of a section that protects `old`.
     public func checkReload(from old: Self) throws(ConfigurationError) {
