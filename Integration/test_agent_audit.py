@@ -174,3 +174,9 @@ def test_allow_requests_forwards_the_listed_requests_only(piko):
                 client.send(rest)
                 assert client.response().status == status
         assert service.request().body == b"_meter=1234"
+        with Client(node.proxy) as client:
+            headers = [BEARER, FORM, ("Content-Length", "3"), ("Expect", "100-continue")]
+            client.request("jira", "/rest/api/2/issue", "POST", headers)
+            assert client.wire.read_until(b"\r\n\r\n").startswith(b"HTTP/1.1 100 ")
+            client.send(b"a=1")
+            assert client.response().body == b"a=1"

@@ -56,6 +56,10 @@ extension ClientConnection {
         switch FormOverride.verdict(on: proxy.requestHead, body: body) {
         case .absent: break
         case .needsMore where bytes.copy == nil && count + FormOverride.maxLength <= Self.maxUnread:
+            // The service would ask for the body, but gets the head only after the check.
+            if body.isEmpty, proxy.requestHead.traits.expectsContinue {
+                downstream.write("HTTP/1.1 100 Continue\r\n\r\n")
+            }
             reader.reset()
             return false
         case .needsMore, .possible: destination = .nowhere(.notListed)
