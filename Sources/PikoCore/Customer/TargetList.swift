@@ -29,7 +29,9 @@ public struct TargetList: Sendable {
             guard NetworkTarget.Host(text[..<slash]) != nil, let block = AddressBlock(text), block.length > 0 else {
                 return nil
             }
-            return .block(block)
+            // 10.2.0.7/2 is more likely a typo than a quarter of all addresses.
+            return block.address.value.trailingZeroBitCount >= 8 * block.address.bytes.count - block.length
+                ? .block(block) : nil
         }
 
         func matches(_ host: NetworkTarget.Host) -> Bool {
@@ -43,7 +45,7 @@ public struct TargetList: Sendable {
     }
 
     public static let expected =
-        "targets with ports, such as db.corp:5432,*.kafka.corp:9092,10.2.0.0/24:443, and no bare * or /0"
+        "targets with ports, such as db.corp:5432,*.kafka.corp:9092,10.2.0.0/24:443, and no bare *, /0 or host bits"
 
     private let entries: [Entry]
 

@@ -43,7 +43,7 @@ public struct NumericAddress: Hashable, Sendable, CustomStringConvertible {
         (isIPv4 ? 12..<16 : 0..<16).map { UInt8(truncatingIfNeeded: value >> (120 - 8 * $0)) }
     }
 
-    fileprivate var value: UInt128 { UInt128(high) << 64 | UInt128(low) }
+    var value: UInt128 { UInt128(high) << 64 | UInt128(low) }
 
     /// The address without brackets, in the canonical form (RFC 5952 4), as the system prints it.
     public var description: String {

@@ -70,7 +70,7 @@ struct TargetListTests {
         arguments: [
             "", "*", "*:443", "*.:443", "db.corp", "db.corp:*", "db.corp:0", "db.corp:2-1", "db*.corp:1",
             "0.0.0.0/0:443", "[::/0]:443", "10.0.0.0/-0:1", "[::ffff:0:0/96]:1", "010.0.0.0/8:1", "10.0.0.0/33:1",
-            "*.0.0.1:1",
+            "*.0.0.1:1", "10.2.0.7/2:443", "[fd00::7/64]:443",
         ])
     func mistakes(entry: String) { #expect(TargetList.mistake(in: entry) == entry) }
 
