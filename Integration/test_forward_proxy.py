@@ -3,7 +3,9 @@
 
 import base64
 import json
+import os
 import pathlib
+import signal
 import socket
 import stat
 import struct
@@ -174,8 +176,11 @@ def test_nothing_works_without_the_password(piko, node, database):
 def test_a_unix_socket_needs_no_password(piko, node, database, tmp_path_factory):
     customers(piko, node, [database.addr])
     path = tmp_path_factory.mktemp("unix") / "proxy"
+    mask = os.umask(0)
     proxy = piko.start(Forward, "proxy", ["forward", "proxy", f"unix:{path}", "--connect.url", node.proxy_url, *AS_ANN])
+    os.umask(mask)
     proxy.wait_line(lambda line: line["msg"] == "proxy started")
+    assert stat.S_IMODE(path.stat().st_mode) == 0o770
     with Wire(socket.socket(socket.AF_UNIX)) as wire:
         wire.sock.connect(str(path))
         wire.send(http1.head_bytes(f"CONNECT {database.addr} HTTP/1.0", [("Proxy-Authorization", "Basic YWNtZTo=")]))
@@ -203,6 +208,32 @@ def test_a_port_never_leads_to_another_target(piko, node, database):
     assert proxy.port("globex", database.addr) == ports["globex"] and customer_at(ports["globex"]) == "globex"
     (proxy.state / "forward-ports").write_text("")
     assert proxy.change("PUT", "initech", database.addr)[0] == 503
+
+
+def test_a_reload_changes_the_password_but_not_the_server(piko, node, database, tmp_path):
+    customers(piko, node, [database.addr])
+    addr, file = f"127.0.0.1:{free_port()}", tmp_path / "forward.yaml"
+
+    def write(url, password):
+        file.write_text(json.dumps({"connect": {"url": url}, "proxy": {"password": password}}))
+
+    def status(password):
+        basic = base64.b64encode(f"acme:{password}".encode()).decode()
+        with Wire(connect(addr)) as wire:
+            wire.send(http1.head_bytes(f"CONNECT {database.addr} HTTP/1.0", [("Proxy-Authorization", f"Basic {basic}")]))
+            return int(wire.read_until(b"\r\n\r\n").split()[1])
+
+    write(node.proxy_url, "first")
+    words = "--config.path", file, "--proxy.state-dir", tmp_path / "state", *AS_ANN
+    proxy = piko.start(Forward, "proxy", ["forward", "proxy", addr, *words])
+    proxy.wait_line(lambda line: line["msg"] == "proxy started")
+    write(node.proxy_url, "second")
+    proxy.signal(signal.SIGHUP)
+    eventually(lambda: status("first") == 407)
+    write(f"http://127.0.0.1:{free_port()}", "second")
+    proxy.signal(signal.SIGHUP)
+    assert proxy.wait_line(lambda line: line["msg"] == "configuration not changed")["error"].startswith("connect.url")
+    assert status("second") == 200
 
 
 def test_connections_are_bounded(piko, node, database):

@@ -111,6 +111,14 @@ public final class ForwardProcess {
     private func reload(_ new: ForwardConfiguration, _ ports: ForwardPorts, _ loops: LoopGroup<ForwardLoop>)
         throws(ConfigurationError)
     {
+        var password: ProxyPassword?
+        if new.proxy.listen != nil {
+            // The same endpoint at another server is another customer, and a port never leads to another target.
+            guard new.connect.url == configuration.connect.url else {
+                throw ConfigurationError("connect.url: expected as before; a proxy needs a restart for another server")
+            }
+            password = try ProxyPassword(new.proxy)
+        }
         let changed: [ForwardPorts.Open]
         do throws(BindFailure) {
             changed = try ports.apply(new.ports)
@@ -118,6 +126,7 @@ public final class ForwardProcess {
             throw ConfigurationError("ports: \(error.line)")
         }
         loops.post { $0.configure(new) }
+        if let password { loops.members[0].post { (state: ForwardLoop) in state.proxy?.password = password } }
         announce(changed, new)
         let probed = changed.map(\.port)
         if !probed.isEmpty { loops.members[0].post { (state: ForwardLoop) in state.probe(probed) } }

@@ -2,6 +2,7 @@
 // `piko forward proxy`: one address for the networks of all customers, and the local ports that `PUT /ports` opens.
 // Lives on the first loop of a forward. ProxyHandshake reads what a client wants; PortStore keeps the ports.
 
+import Glibc
 import PikoClient
 import PikoCore
 import PikoEngine
@@ -10,7 +11,7 @@ final class ForwardProxy {
     /// Ids of LocalPort, behind those of the configured ports.
     private static let firstID = 1 << 30
 
-    let password: ProxyPassword
+    var password: ProxyPassword
     let log: Log
     private unowned let owner: ForwardLoop
     private let store: PortStore
@@ -51,6 +52,10 @@ final class ForwardProxy {
         }
         store.restore()
         if address.isSocket {
+            // The permissions may be the only protection, and containers often have the umask 0.
+            let mask = umask(0o077)
+            umask(mask | 0o007)
+            defer { umask(mask) }
             let failure = member.sync { state in
                 EngineError.thrown { () throws(EngineError) in try state.proxy?.listen(atSocket: address.host) }
             }

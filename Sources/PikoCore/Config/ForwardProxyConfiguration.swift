@@ -22,8 +22,9 @@ public struct ForwardProxyConfiguration: Equatable, Sendable {
             .init(
                 "addr", \.addr, .text,
                 "Address of a SOCKS5 and HTTP CONNECT proxy for network listeners: a port, host:port or unix:/path."),
-            .init("password", \.password, .token, "Password of the proxy. Default: a random one in proxy.state_dir."),
-            .init("password_file", \.passwordFile, .path, "File with that password."),
+            .init("password", \.password, .token, "Password of the proxy. Default: a random one in proxy.state_dir.")
+                .live(),
+            .init("password_file", \.passwordFile, .path, "File with that password.").live(),
             .init(
                 "state_dir", \.stateDir, .folder,
                 "Folder that keeps the ports of PUT /ports across restarts. Default: ~/.local/state/piko."),
