@@ -6,6 +6,7 @@ import concurrent.futures
 import contextlib
 import json
 import pathlib
+import select
 import signal
 import socket
 from collections.abc import Iterator
@@ -101,6 +102,32 @@ def test_a_reload_adds_redirects_and_removes_ports_while_sessions_continue(piko:
         assert (ask(session), reaches(first), reaches(second)) == ("orders", "billing", "orders")
         forward.reload((second, "orders"))
         assert not has_listener(first) and not has_listener(chosen) and ask(session) == "orders"
+
+
+def test_a_reload_moves_the_clients_of_a_udp_port_to_its_new_endpoint(piko: Piko) -> None:
+    node, port, path = piko.server(), free_port(), piko.directory / "forward.yaml"
+
+    def lead(name: str) -> None:
+        path.write_text(json.dumps({"ports": [{"addr": f"127.0.0.1:{port}", "protocol": "udp", "endpoint_id": name}]}))
+
+    def arrives(service: socket.socket) -> bool:
+        client.sendto(b"?", ("127.0.0.1", port))
+        return bool(select.select([service], [], [], 0.1)[0]) and service.recv(10) == b"?"
+
+    def udp() -> socket.socket:
+        return socket.socket(type=socket.SOCK_DGRAM)
+
+    with udp() as old, udp() as new, udp() as client:
+        for name, service in (("old", old), ("new", new)):
+            service.bind(("127.0.0.1", 0))
+            piko.agent("udp", node, name, f"127.0.0.1:{service.getsockname()[1]}")
+        lead("old")
+        words = ["forward", "start", "--config.path", path, "--connect.url", node.proxy_url, *piko.dialling]
+        forward = piko.start(PikoProcess, "forward", piko.looped(*words))
+        eventually(lambda: arrives(old))
+        lead("new")
+        forward.signal(signal.SIGHUP)
+        eventually(lambda: arrives(new))
 
 
 def test_a_reload_with_a_port_in_use_changes_nothing(piko: Piko, node: Node, service: Service) -> None:

@@ -19,8 +19,10 @@ public struct PortConfiguration: Equatable, Sendable {
     public var listen: HostPort? { HostPort(socket: addr) ?? HostPort(addr, portAloneOn: "localhost") }
 
     /// Whether both are the same local port, so that a reload keeps it open. Port 0 is one port for each endpoint.
+    /// UDP clients never reconnect, so another endpoint needs a new socket, which ends their sessions.
     public func hasSocket(of other: Self) -> Bool {
-        listen == other.listen && `protocol` == other.protocol && (!isAnyPort || endpointID == other.endpointID)
+        listen == other.listen && `protocol` == other.protocol
+            && (!isAnyPort && `protocol` != .udp || endpointID == other.endpointID)
     }
 
     var isAnyPort: Bool { listen.map { $0.port == 0 && !$0.isSocket } ?? false }
