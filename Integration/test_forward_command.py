@@ -66,6 +66,12 @@ def test_the_command_gets_a_free_port_in_variables_and_arguments(forward: list) 
     assert not listening(f"127.0.0.1:{port}")
 
 
+def test_a_service_file_of_postgresql_gets_a_warning(forward: list) -> None:
+    env = {**os.environ, "PGSERVICE": "production"}
+    assert b"may bypass the forward" in run(*forward, "raw", "--", "true", env=env).stderr
+    assert run(*forward, "raw", "--", "true", "-p", "{port}", env=env).stderr == b""
+
+
 def test_a_given_port_is_used_with_a_numeric_host(forward: list) -> None:
     port = str(free_port())
     seen = json.loads(run(*forward, "tcp", port, "raw", "--", sys.executable, "-c", REPORT).stdout)

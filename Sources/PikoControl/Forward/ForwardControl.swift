@@ -65,6 +65,11 @@ final class ForwardControl: EndingControl {
     /// Starts the command with the terminal and the process group of the forward. The forward ends after it.
     func run(_ command: ClientCommand, at address: HostPort) {
         guard shared.mainThread.signalCount == 0 else { return }
+        if getenv("PGSERVICE") != nil, !command.hasPlaceholder {
+            shared.log.warn("PGSERVICE overrides PGHOST and PGPORT") {
+                $0.add("hint", "a PostgreSQL client may bypass the forward: add -h {host} -p {port}")
+            }
+        }
         do throws(EngineError) {
             let variables = ClientCommand.variables(for: address) { getenv($0) != nil }
             child = try ChildProcess.runInForeground(command.words(for: address), adding: variables)

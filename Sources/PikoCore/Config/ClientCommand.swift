@@ -13,6 +13,9 @@ public struct ClientCommand: Equatable, Sendable {
 
     public var name: String { String(decoding: words[0], as: UTF8.self) }
 
+    /// Whether an argument gives the program the port.
+    public var hasPlaceholder: Bool { words.contains { $0.firstRange(of: Array("{port}".utf8)) != nil } }
+
     /// The words with `{host}` and `{port}` replaced.
     public func words(for address: HostPort) -> [[UInt8]] {
         words.map {
