@@ -259,7 +259,10 @@ import Testing
 
     @Test("a route is added to an address once, and not to one that names the public origin")
     func routeAddresses() {
-        let unchanged = ["/git", "/git/", "/git/a", "/git?a", "https://app.example.com/git/a", "https://app.example.com/a"]
+        let unchanged = [
+            "/git", "/git/", "/git/a", "/git?a", "/git;jsessionid=1", "https://app.example.com/git/a",
+            "https://app.example.com/a", "//app.example.com/a",
+        ]
         let rows =
             unchanged.map { ($0, $0) } + [
                 ("/", "/git/"), ("/github", "/git/github"), ("/a/git", "/git/a/git"),

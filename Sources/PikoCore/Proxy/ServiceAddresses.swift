@@ -65,7 +65,12 @@ struct ServiceAddresses: Equatable, Sendable {
 
     /// Translates an address of the service. Returns nil if it leads to another origin or needs no change.
     func link(_ url: ArraySlice<UInt8>, _ client: Client) -> [UInt8]? {
-        if url.starts(with: "//".utf8) { return link(Array("\(service.scheme.rawValue):".utf8) + url, client) }
+        if url.starts(with: "//".utf8) {
+            // Each side reads an address of its own host with its own scheme.
+            let isPublic = Self.split(Array("http:".utf8) + url).map { Self.areSame($0.authority, client.host) } == true
+            let scheme = !isPublic ? service.scheme.rawValue : client.isSecure ? "https" : "http"
+            return link(Array("\(scheme):".utf8) + url, client)
+        }
         guard let (authority, rest) = Self.split(url) else {
             return url.first == ByteClass.slash ? clientPath(url, client) : nil
         }
@@ -123,7 +128,9 @@ struct ServiceAddresses: Equatable, Sendable {
     /// A service that knows its public path has added the route itself.
     func clientPath(_ target: ArraySlice<UInt8>, _ client: Client) -> [UInt8]? {
         guard let rest = path.isEmpty ? Array(target) : Self.below(path, target) else { return nil }
-        let route = client.usesPart && Self.below(stripped, rest[...]) == nil ? stripped : []
+        // Servlet containers append ;jsessionid= to the last segment.
+        let hasRoute = Self.below(stripped, rest.prefix { $0 != UInt8(ascii: ";") }) != nil
+        let route = client.usesPart && !hasRoute ? stripped : []
         return path.isEmpty && route.isEmpty ? nil : route + rest
     }
 
