@@ -278,9 +278,13 @@ def test_udp_ports_can_have_a_load_balancer_of_their_own_that_is_as_private(helm
     values = """
         service:
           type: LoadBalancer
-          annotations: {a: b}
+          annotations:
+            networking.gke.io/load-balancer-type: Internal
+            service.beta.kubernetes.io/aws-load-balancer-name: piko
+            external-dns.alpha.kubernetes.io/hostname: piko.example.com
+            a: b
           spec: {loadBalancerSourceRanges: [10.0.0.0/8], loadBalancerIP: 10.0.0.1}
-        udpService: {enabled: true}
+        udpService: {enabled: true, annotations: {a: c}}
         config:
           ports: [{addr: ":22", endpoint_id: ssh}, {addr: ":53", protocol: udp, endpoint_id: dns}]
           access: [{endpoints: ["*"], allow: [everyone], networks: [10.0.0.0/8]}]
@@ -289,7 +293,7 @@ def test_udp_ports_can_have_a_load_balancer_of_their_own_that_is_as_private(helm
     items = helm.template(values=[values, "publicPorts: true"])
     tcp, udp = items["Service", "web-piko-lb"], items["Service", "web-piko-udp"]
     assert [port["port"] for port in tcp["spec"]["ports"]] == [8000, 8001, 22]
-    assert udp["metadata"]["annotations"] == {"a": "b"}
+    assert udp["metadata"]["annotations"] == {"a": "c", "networking.gke.io/load-balancer-type": "Internal"}
     assert udp["spec"] == {
         "type": "LoadBalancer", "selector": tcp["spec"]["selector"], "externalTrafficPolicy": "Local",
         "loadBalancerSourceRanges": ["10.0.0.0/8"],

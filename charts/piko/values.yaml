@@ -101,7 +101,7 @@ service:
 # balancer with both TCP and UDP, as the default one of EKS does.
 udpService:
   enabled: false
-  # Default: service.annotations.
+  # Added to service.annotations, of which it inherits all but names and addresses.
   annotations: {}
   # More keys of its spec. It inherits type, class, source ranges, traffic policy and IP families from `service`.
   spec: {}

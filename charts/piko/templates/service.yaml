@@ -101,7 +101,13 @@ metadata:
   name: {{ include "piko.nameOf" (list . "udp") }}
   labels:
     {{- include "piko.labels" . | nindent 4 }}
-  {{- with $udpService.annotations | default .Values.service.annotations }}
+  {{- $annotations := dict }}
+  {{- range $key, $value := .Values.service.annotations }}
+  {{- if not (regexMatch "^external-dns|(?i)(load-?balancer-(name|ips?|ipv[46])|eip-allocations|-addresses|pip-name|dns-label-name)$" $key) }}
+  {{- $_ := set $annotations $key $value }}
+  {{- end }}
+  {{- end }}
+  {{- with mustMergeOverwrite $annotations ($udpService.annotations | default dict) }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
