@@ -301,7 +301,7 @@ static void on_way(void *ctx) {
     channel->events->on_way(channel->ctx);
 }
 
-static const cuv_sealed_events sealed_events = {.on_packet = on_datagram, .on_way = on_way};
+static const cuv_sealed_events sealed_events = {.on_packet = on_datagram, .on_way = on_way, .probes_early = true};
 
 // Whether this is the first copy of the packet. Packets with sequence number 0 are sent only once.
 static bool is_first(channel_client *client, uint32_t sequence) {

@@ -254,6 +254,7 @@ static void hear(cuv_sealed *sealed, const uint8_t *text, size_t count, const cu
     else if (memcmp(text + 1, sealed->random[0], RANDOM) != 0) return;
     sealed->unanswered_ms = 0;
     set_reached(sealed, true);
+    if (sealed->events->probes_early && sealed->mtu.probed_ms == 0) fits(sealed, LARGEST);
 }
 
 static void on_datagram(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t count, const cuv_address *from) {

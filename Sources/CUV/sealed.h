@@ -26,6 +26,9 @@ typedef struct cuv_sealed_events {
     void (*on_packet)(void *ctx, cuv_sealed_client *client, const uint8_t *bytes, size_t count);
     /// Called when cuv_sealed_is_reached changes, also inside the functions below. It must not call them. May be NULL.
     void (*on_way)(void *ctx);
+    /// Probes the path MTU before the first large packet, so that a first burst does not overflow the stream's queue.
+    /// Too expensive for keys that carry one client.
+    bool probes_early;
 } cuv_sealed_events;
 
 /// Returns whether two bytes are the start of an offer. No packet is that long.
