@@ -6,7 +6,6 @@ import concurrent.futures
 import contextlib
 import json
 import pathlib
-import select
 import signal
 import socket
 from collections.abc import Iterator
@@ -17,7 +16,7 @@ from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.service import Connection, Service
-from peer.wire import Wire, connect
+from peer.wire import Wire, connect, readable
 
 
 def named(name: bytes) -> Service:
@@ -112,7 +111,7 @@ def test_a_reload_moves_the_clients_of_a_udp_port_to_its_new_endpoint(piko: Piko
 
     def arrives(service: socket.socket) -> bool:
         client.sendto(b"?", ("127.0.0.1", port))
-        return bool(select.select([service], [], [], 0.1)[0]) and service.recv(10) == b"?"
+        return bool(readable([service], 0.1)) and service.recv(10) == b"?"
 
     def udp() -> socket.socket:
         return socket.socket(type=socket.SOCK_DGRAM)

@@ -4,7 +4,6 @@
 import contextlib
 import os
 import pathlib
-import select
 import signal
 import subprocess
 import time
@@ -15,6 +14,7 @@ from harness.piko import Piko, binary
 from harness.usage import PATIENCE
 from peer import http1
 from peer.service import Connection, Service, reply
+from peer.wire import readable
 
 REQUEST = http1.head_bytes("GET / HTTP/1.0", [])
 # More than a pipe holds, but so little that the connection can end before anything is read.
@@ -37,7 +37,7 @@ def unread(command: list[str]) -> Iterator[subprocess.Popen]:
         try:
             forward.stdin.write(REQUEST)
             forward.stdin.close()
-            assert select.select([forward.stdout], [], [], PATIENCE)[0]
+            assert readable([forward.stdout], PATIENCE)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 forward.wait(1)
             yield forward

@@ -2,7 +2,6 @@
 # UDP services behind an agent: through `piko forward udp`, through a public port, and through another node.
 
 import json
-import select
 import signal
 import socket
 import struct
@@ -21,7 +20,7 @@ from harness.tokens import SECRET, token
 from harness.usage import PATIENCE, allocated, eventually, sockets
 from peer.balancer import FakeBalancer
 from peer.client import fetch
-from peer.wire import address
+from peer.wire import address, readable
 from test_revoke import GUARDS, revoke
 
 
@@ -132,7 +131,7 @@ def test_a_client_that_never_answers_gets_a_few_packets_only(piko: Piko, tmp_pat
     packets = []
 
     def received() -> int:
-        while select.select([client], [], [], 0)[0]:
+        while readable([client], 0):
             packets.append(client.recv(2000))
         return len(packets)
 
@@ -309,7 +308,7 @@ def test_a_session_follows_a_service_whose_name_gets_another_address(piko: Piko,
 
                 def arrives() -> bool:
                     client.sendto(b"hello", ("127.0.0.1", port))
-                    return bool(select.select([moved], [], [], 0.2)[0])
+                    return bool(readable([moved], 0.2))
 
                 eventually(arrives, 60, f"a packet at {host}")
 
@@ -326,7 +325,7 @@ def test_a_service_gets_no_old_packets_when_its_agent_is_back(piko: Piko, tmp_pa
 
         def arrives() -> bool:
             client.sendto(b"new", ("127.0.0.1", port))
-            return bool(select.select([service], [], [], 0.2)[0])
+            return bool(readable([service], 0.2))
 
         eventually(arrives)
         assert service.recv(100) == b"new"
@@ -414,7 +413,7 @@ class Network:
 
     def run(self) -> None:
         while self.is_open:
-            for ready in select.select([self.inside, self.outside], [], [], 0.05)[0]:
+            for ready in readable([self.inside, self.outside], 0.05):
                 packet, source = ready.recvfrom(65536)
                 if self.is_blocked or len(packet) > self.largest:
                     continue

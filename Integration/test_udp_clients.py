@@ -3,7 +3,6 @@
 # the path MTU.
 
 import json
-import select
 import signal
 import socket
 import time
@@ -15,6 +14,7 @@ from harness.piko import Node, Piko
 from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
+from peer.wire import readable
 from test_udp import (
     Game,
     Network,
@@ -95,7 +95,7 @@ def test_a_forward_has_limits_only_where_a_sender_can_be_spoofed(piko: Piko) -> 
             line = logs(forward, LIMIT)
             assert line["addr"] == f"0.0.0.0:{port}" and "--amplification-limits" in line["hint"]
             received(client, 4)
-            assert not select.select([client], [], [], 0.1)[0]
+            assert not readable([client], 0.1)
 
 
 def test_a_public_port_names_the_setting_that_lifts_its_limits(piko: Piko, tmp_path: Path) -> None:
@@ -182,7 +182,7 @@ def test_an_agent_finds_its_service_at_any_address_of_the_name(
 
                 def arrives() -> bool:
                     old.sendto(b"old", ("127.0.0.1", port))
-                    return bool(select.select([service], [], [], 0.2)[0])
+                    return bool(readable([service], 0.2))
 
                 eventually(arrives, what="an open session follows")
                 packet, source = service.recvfrom(100)
@@ -238,7 +238,7 @@ def test_packets_that_are_too_large_for_the_path_take_the_tunnel(piko: Piko, tmp
 
             def returns(size: int) -> bool:
                 client.send(bytes(size))
-                while select.select([client], [], [], 0.1)[0]:
+                while readable([client], 0.1):
                     if len(client.recv(2000)) == size:
                         return True
                 return False

@@ -23,6 +23,7 @@ from harness.piko import Piko
 from harness.ports import free_port
 from harness.process import PikoProcess, Process
 from harness.usage import eventually
+from peer.wire import readable
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(120)]
 
@@ -226,7 +227,7 @@ def test_mosh(reach: Callable[[int], int], tmp_path: Path) -> None:
     def shows(text: bytes) -> bool:
         nonlocal seen
         with suppress(OSError):  # the terminal has ended
-            while select.select([terminal], [], [], 0.05)[0]:
+            while readable([terminal], 0.05):
                 seen += os.read(terminal, 65536)
         return text in seen
 

@@ -3,6 +3,7 @@
 # Keeps every byte that it received, and reports how a stream ended: cleanly, by reset, or before all expected data.
 
 import re
+import select
 import socket
 import struct
 
@@ -12,6 +13,15 @@ from . import tls
 # Header lines to add to each outgoing request head, after X-Piko-Endpoint or else after Host; None to add nothing.
 line_behind_endpoint = None
 LINES = [re.compile(rb"(?i)(?<=\n)%s:[^\r\n]*\r\n" % name) for name in (b"x-piko-endpoint", b"host")]
+
+
+def readable(files, timeout):
+    """Returns those that can be read within `timeout` seconds. select() fails for descriptors above 1,023."""
+    poll = select.poll()
+    for file in files:
+        poll.register(file, select.POLLIN)
+    ready = {number for number, _ in poll.poll(timeout * 1000)}
+    return [file for file in files if (file if isinstance(file, int) else file.fileno()) in ready]
 
 
 def dressed(data):
