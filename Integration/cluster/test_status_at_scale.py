@@ -21,9 +21,14 @@ def endpoints(node):
     return sum(peer["endpoints"] for peer in node.nodes)
 
 
+def traffic(nodes):
+    return sum(node.metric(f"piko_gossip_{kind}_bytes_outbound_total") for node in nodes for kind in ("stream", "packet"))
+
+
 def cost(piko, names):
-    """The CPU seconds and gossip bytes of three nodes while the endpoints come, are listed, and leave."""
-    flags = ["--cluster.gossip.keys", "a5" * 32, "--log.level", "warn"]
+    """The CPU seconds and gossip bytes of three nodes while the endpoints come, are listed, and leave, and the gossip
+    bytes of the last phase."""
+    flags = ["--cluster.gossip.keys", "a5" * 32]
     nodes = [piko.server(*flags, "--cluster.node-id", "home")]
     nodes += [piko.server(*flags, "--cluster.join", nodes[0].gossip) for _ in range(2)]
     path = piko.directory / f"{len(names)}.yaml"
@@ -42,11 +47,11 @@ def cost(piko, names):
         while not listing.done():
             probes += nodes[0].ready
         assert probes > 10, "health checks do not wait for a list"
+    before = traffic(nodes)
     agent.kill()
     agent.checked = True
     eventually(lambda: not any(endpoints(node) for node in nodes), 400)
-    counters = [f"piko_gossip_{kind}_bytes_outbound_total" for kind in ("stream", "packet")]
-    figures = sum(cpu(node.pid) for node in nodes), sum(node.metric(name) for node in nodes for name in counters)
+    figures = sum(cpu(node.pid) for node in nodes), traffic(nodes), traffic(nodes) - before
     for node in nodes:
         node.stop()
     return figures
@@ -56,4 +61,4 @@ def cost(piko, names):
 def test_ten_times_the_endpoints_cost_at_most_twelve_times_as_much(piko, pattern, count):
     small, large = (cost(piko, [pattern.format(number) for number in range(size)]) for size in (count, 10 * count))
     print(f"CPU seconds and gossip bytes: {small} and {large}")
-    assert large[0] <= 12 * small[0] and large[1] <= 12 * small[1]
+    assert all(more <= 12 * less for less, more in zip(small, large, strict=True))

@@ -6,7 +6,7 @@ extension Gossip {
     mutating func tick() {
         forgivePause()
         judge()
-        own.compact(20)
+        own.tick(interval: settings.interval)
         askNodes()
         askUnreachable()
         askForgotten()

@@ -45,6 +45,12 @@ struct OwnState: Sendable {
     /// The number of keys that get new versions at once. A larger state is compacted in steps, because it would fill
     /// packets for seconds.
     static let compactionStep = 100
+    /// The number of deletions in a tick that are published at once. Further ones are held back.
+    static let burst = 100
+    /// About as many keys as a peer pulls in a millisecond. Deletions are held no longer than their pull would take.
+    private static let keysPerMillisecond = 3
+    /// Milliseconds without a deletion after which a burst is over.
+    private static let calm: UInt64 = 300
 
     private(set) var entries: VersionedEntries
     private(set) var hasLeft = false
@@ -55,6 +61,13 @@ struct OwnState: Sendable {
         var cursor: UInt64
     }
     private var compaction: Compaction?
+
+    /// The keys of a burst of deletions, which peers do not know of yet. If most keys leave, one compaction at the end
+    /// replaces all their deletions.
+    private var held: Set<String> = []
+    /// Milliseconds since the ticks that followed the first and the last of them.
+    private var heldFor: (first: UInt64, last: UInt64) = (0, 0)
+    private var deletionsInTick = 0
 
     /// - Parameter base: all versions of this run are higher, and keys of previous runs up to it are discarded. 0 if
     ///   there is none.
@@ -72,38 +85,60 @@ struct OwnState: Sendable {
     /// Sets a key. Returns false if it already has that value.
     @discardableResult
     mutating func set(_ key: String, _ value: String, isInternal: Bool = false) -> Bool {
-        if let old = entries[key], !old.isDeleted, old.value == value { return false }
+        let wasHeld = held.remove(key) != nil
+        if let old = entries[key], !old.isDeleted, old.value == value { return wasHeld }
         put(key, value, isInternal: isInternal)
         return true
     }
 
     /// Deletes a key. Returns false if it does not exist.
     mutating func delete(_ key: String) -> Bool {
-        guard let old = entries[key], !old.isDeleted else { return false }
-        put(key, "", isDeleted: true)
-        compact(2)
+        guard let old = entries[key], !old.isDeleted, !held.contains(key) else { return false }
+        deletionsInTick += 1
+        if deletionsInTick > Self.burst || !held.isEmpty {
+            held.insert(key)
+            heldFor.last = 0
+        } else {
+            put(key, "", isInternal: old.isInternal, isDeleted: true)
+            compact(2)
+        }
         return true
     }
 
     /// Sets or deletes a key without a value that is for gossip's own use. Returns false if nothing changes.
     mutating func mark(_ key: String, _ isSet: Bool) -> Bool {
-        guard isSet != entries[key].map({ !$0.isDeleted }) ?? false else { return false }
-        put(key, "", isInternal: true, isDeleted: !isSet)
-        if !isSet { compact(2) }
-        return true
+        isSet ? set(key, "", isInternal: true) : delete(key)
+    }
+
+    /// - Parameter interval: milliseconds between two ticks.
+    mutating func tick(interval: UInt64) {
+        deletionsInTick = 0
+        if !held.isEmpty {
+            let isDue = heldFor.last >= Self.calm || heldFor.first >= held.count / Self.keysPerMillisecond
+            if isDue { publishHeld() } else { heldFor = (heldFor.first + interval, heldFor.last + interval) }
+        }
+        compact(20)
+    }
+
+    private mutating func publishHeld() {
+        guard 2 * held.count < entries.count - entries.deletedCount else { return rise(above: version) }
+        for key in held.sorted() { put(key, "", isInternal: entries[key]?.isInternal ?? false, isDeleted: true) }
+        (held, heldFor) = ([], (0, 0))
     }
 
     /// Publishes that this node leaves. Returns false if it already did.
     mutating func leave() -> Bool {
         guard !hasLeft else { return false }
         hasLeft = true
+        if !held.isEmpty { publishHeld() }
         put(GossipKey.left, "", isInternal: true)
         return true
     }
 
-    /// Writes all keys again with versions above `heard`, which another node knows from a previous run of this node.
+    /// Writes all keys again with versions above `heard`, which peers may know, and discards all others.
     mutating func rise(above heard: UInt64) {
-        let live = entries.entries().filter { !$0.isDeleted && $0.key != GossipKey.compact }
+        let live = entries.entries().filter { !$0.isDeleted && $0.key != GossipKey.compact && !held.contains($0.key) }
+        (held, heldFor) = ([], (0, 0))
         let first = [GossipKey.proxyAddress, GossipKey.adminAddress]
         entries = VersionedEntries(version: max(heard, version))
         compaction = nil

@@ -49,6 +49,23 @@ import Testing
         #expect(cluster.run(until: 10_000, SimulatedCluster.isConverged) != nil)
     }
 
+    @Test("gossip: endpoints that leave in a burst cost the same traffic, however many they are")
+    func departure() {
+        var cluster = SimulatedCluster(3, seed: 8, network: .init())
+        for index in 0..<4_000 { cluster.nodes[0].truth["service-\(index)"] = 1 }
+        cluster.startAll()
+        cluster.run(5_000)
+        #expect(SimulatedCluster.isConverged(cluster))
+        let before = sent(cluster)
+        for index in 0..<3_995 {
+            cluster.set(0, "service-\(index)", 0)
+            if index % 100 == 99 { cluster.run(10) }
+        }
+        cluster.set(0, "service-3000", 1)
+        #expect(cluster.run(until: 2_000, SimulatedCluster.isConverged) != nil)
+        #expect(sent(cluster) - before < 500)
+    }
+
     @Test("gossip: a peer that answers joins but never pulls gets the state, once")
     func olderPeer() {
         let (own, older) = (GossipPeer(id: "own", address: "a:1"), GossipPeer(id: "older", address: "b:1"))
