@@ -20,7 +20,7 @@ final class ListenerSessions {
 
     private let endpoint: String
     private let speaks: ServiceProtocol
-    private let log: Log
+    let log: Log
     private let lost: Counter
     private(set) var open: Set<Session> = []
     /// Why the agent aborts sessions that have not ended yet.
@@ -40,6 +40,7 @@ final class ListenerSessions {
         var header = header
         // Both lines of a session need an id, even if the server sends none.
         if header.id.isEmpty { header.id = RequestID.new(random.next(), random.next()) }
+        if header.caller.utf8.count >= FixedLimit.callerName.value { log.reached(.callerName) }
         let session = Session(header)
         open.insert(session)
         return (session, write(.info, .sessionStarted) { add(header, to: &$0) })

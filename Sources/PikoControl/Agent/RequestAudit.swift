@@ -4,8 +4,6 @@
 import PikoCore
 
 struct RequestAudit {
-    private static let maxPath = 512
-
     private let sessions: ListenerSessions
     /// With `allow_requests`, every request is a session, so no server can keep one out of the log.
     private let coversAll: Bool
@@ -30,7 +28,9 @@ struct RequestAudit {
     /// Queries can contain secrets.
     private func header(of client: ClientConnection) -> SessionHeader {
         let head = client.head
-        let path = head.pathAndQuery.prefix(Self.maxPath).prefix { $0 != UInt8(ascii: "?") }
+        let whole = head.pathAndQuery.prefix { $0 != UInt8(ascii: "?") }
+        let path = whole.prefix(FixedLimit.auditPath.value)
+        if path.count < whole.count { sessions.log.reached(.auditPath) }
         let target = "\(String(decoding: head.method, as: UTF8.self)) \(String(decoding: path, as: UTF8.self))"
         return SessionHeader(id: client.request.id, caller: client.request.user, target: target)
     }

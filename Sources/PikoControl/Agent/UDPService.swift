@@ -196,6 +196,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         switch result {
         case .success(let addresses):
             let addresses = order.sorted(addresses)
+            if addresses.count > FixedLimit.udpAddresses.value { log.reached(.udpAddresses) }
             for client in waiting.values where !client.connection.isClosing { join(client, to: addresses) }
             waiting = [:]
         case .failure(let error):

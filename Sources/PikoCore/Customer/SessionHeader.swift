@@ -11,7 +11,7 @@ public struct SessionHeader: Equatable, Sendable {
     /// host:port, for a network listener. Otherwise empty.
     public var target: String
 
-    private static let maxCaller = 255
+    private static let maxCaller = FixedLimit.callerName.value
     private static let maxLength = 2048
 
     public init(id: String = "", caller: String = "", target: String = "") {

@@ -15,6 +15,9 @@ public enum FixedLimit: String, CaseIterable, Sendable {
     case keySetKeys = "key_set_keys"
     case signingTenants = "signing_tenants"
     case auditSubjects = "audit_subjects"
+    case auditPath = "audit_path_bytes"
+    case callerName = "caller_name_bytes"
+    case udpAddresses = "udp_service_addresses"
     case loggedHeaders = "logged_headers"
     case lostTimeout = "lost_timeout_seconds"
     case kubernetesEvents = "kubernetes_events"
@@ -32,6 +35,9 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .keySetKeys: 256
         case .signingTenants: 2_000
         case .auditSubjects: 20_000
+        case .auditPath: 512
+        case .callerName: 255
+        case .udpAddresses: 16
         case .lostTimeout: 600
         case .kubernetesEvents: 100
         }
@@ -50,6 +56,9 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .keySetKeys: "tokens of further keys are refused"
         case .signingTenants: "devices of further tenants do not move to a new secret"
         case .auditSubjects: "further uses of endpoints get no audit line"
+        case .auditPath: "the audit log has the beginning of the path"
+        case .callerName: "the audit log has the beginning of the name"
+        case .udpAddresses: "further addresses of the service are not tried"
         case .loggedHeaders: "further headers are not logged"
         case .lostTimeout: "the node closes a silent tunnel before connect.lost_timeout"
         case .kubernetesEvents: "further warnings get no Kubernetes Event"
