@@ -246,7 +246,7 @@ def of_operators(site: Site) -> Iterator[Fault]:
         second.upstream, "none", "/piko/v1/token", "POST",
         [bearer(key, "authorization"), ("x-piko-device", "x" * 40)], body=b"")
     own = json.loads(answer.body)
-    yield "The device key image-7 ends in 2 days.", "New devices get no name"
+    yield "The device key image-7 expires in 2 days.", "New devices cannot enrol"
 
     for machine in "12":
         headers = [bearer(own["token"]), ("User-Agent", "piko/1"), ("x-piko-agent", machine)]

@@ -147,6 +147,18 @@ def test_a_crashed_node_is_no_problem_when_it_is_back_with_another_id_or_dismiss
     assert "no unreachable node" in piko.run(*command, *asking).log
 
 
+@pytest.mark.slow
+def test_a_node_that_joined_after_a_crash_can_dismiss_it(piko):
+    flags = ["--admin.auth.hmac-secret-key", SECRET]
+    first = piko.server(*flags)
+    kill(piko.server(*flags, "--cluster.join", first.gossip, "--cluster.node-id", "gone"))
+    entry_of(first, "node_silent")
+    late = piko.server(*flags, "--cluster.join", first.gossip)
+    assert "admin.auth" in entry_of(late, "node_silent")["advice"]
+    assert fetch(late.admin, "admin", "/dismissed/gone", "PUT", ADMIN).status == 200
+    eventually(lambda: kinds(first) == kinds(late) == ["no_agents"])
+
+
 @pytest.mark.long
 @pytest.mark.timeout(180)
 def test_a_hanging_service_is_a_warning_and_event_streams_are_not(piko):

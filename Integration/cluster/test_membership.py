@@ -384,7 +384,7 @@ def test_a_node_with_rules_names_the_nodes_that_do_not_check_them(piko, tmp_path
                 peer.send(node, message(1, {"node_id": peer.name, "addr": peer.addr, "request": False}, mine))
             found = {one["problem"] for one in json.loads(node.ask("/status/problems").body)["problems"]}
             answers = {name: listed(node, name).get("checks_access") for name in expected}
-            return answers == expected and found >= {f"{name} lets everybody in." for name in ("first", "node-b")}
+            return answers == expected and found >= {f"{name} allows all clients." for name in ("first", "node-b")}
 
         eventually(named)
 

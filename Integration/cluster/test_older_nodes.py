@@ -29,9 +29,9 @@ def test_older_nodes_are_named_until_they_leave_and_the_others_check_their_reque
         summary = piko.run("server", "status", "--server.url", strict.admin_url).out
         listed = {node["id"]: node.get("checks_access") for node in json.loads(strict.ask("/status/cluster/nodes").body)}
         assert listed["strict"] is None
-        return "old lets everybody in." in summary, listed["old"]
+        return "old allows all clients." in summary, listed["old"]
 
-    strict.wait_line(lambda line: line.get("problem") == "old lets everybody in.")
+    strict.wait_line(lambda line: line.get("problem") == "old allows all clients.")
     assert named() == (True, False)
 
     def answers(endpoint):

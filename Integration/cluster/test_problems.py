@@ -9,6 +9,7 @@ import time
 import pytest
 from harness.background import Background
 from harness.durations import timed
+from harness.fleet import reload
 from harness.piko import Node
 from harness.usage import PATIENCE, eventually
 from peer.client import fetch
@@ -53,7 +54,7 @@ def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, auth
     assert entry["level"] == "now" and entry["why"] == "The service answers with errors."
 
     piko.server("--cluster.node-id", "open", *join)
-    names(third, "open lets everybody in.", within)
+    names(third, "open allows all clients.", within)
 
     third.kill()
     third.checked = True
@@ -91,7 +92,7 @@ def test_a_webhook_is_told_what_is_wrong_and_when_it_is_over(piko, service, tmp_
 
 @pytest.mark.long
 @pytest.mark.timeout(180)
-def test_a_rejected_message_is_dropped_and_a_node_without_a_url_is_not_the_sender(piko, tmp_path):
+def test_a_rejected_message_waits_for_another_url_and_a_node_without_one_is_not_the_sender(piko, tmp_path):
     path = tmp_path / "server.yaml"
     with Chat(400) as chat:
         path.write_text(f"notify: {{url: 'http://127.0.0.1:{chat.port}/'}}\n")
@@ -107,6 +108,11 @@ def test_a_rejected_message_is_dropped_and_a_node_without_a_url_is_not_the_sende
             eventually(has_both, 90, "the second message")
         assert "status 400" in names(first, "b cannot deliver messages to notify.url.")["why"]
         assert len(chat.told) == 2
+        chat.status = 200
+        path.write_text(f"notify: {{url: 'http://127.0.0.1:{chat.port}/corrected'}}\n")
+        reload(second)
+        eventually(lambda: "no_agents" in [text.get("kind") for _, text in chat.told[2:]], what="the rejected alert")
+        assert chat.path == "/corrected"
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ final class SigningKeys: Sendable {
     /// Seconds until the next refusal. A device that cannot renew its token stays reachable meanwhile.
     private static let interval: UInt64 = 3_600
 
-    private let published = Mutex(KeyFingerprints(signing: [], all: ""))
+    private let published = Mutex((keys: KeyFingerprints(signing: [], all: "", layout: ""), since: UInt64(0)))
     /// When each token was refused first, in seconds of a monotonic clock.
     private let renewals = Mutex<[String: UInt64]>([:])
     private let log: Log
@@ -28,7 +28,9 @@ final class SigningKeys: Sendable {
         String(TokenID.shortName(of: Array("piko key id \(tenant)".utf8), for: secret).prefix(6))
     }
 
-    var fingerprints: KeyFingerprints { published.withLock { $0 } }
+    var fingerprints: KeyFingerprints { published.withLock { $0.keys } }
+    /// Seconds since the keys have changed.
+    var age: Double { Double(EventLoop.nanoseconds &- published.withLock { $0.since }) / 1e9 }
 
     func configure(_ upstream: UpstreamConfiguration) {
         let tenants = upstream.tenants.map { (tenant: $0.id, auth: $0.auth) }.sorted { $0.tenant < $1.tenant }
@@ -38,7 +40,11 @@ final class SigningKeys: Sendable {
             .prefix(Self.maxPublished).map { Self.id(of: $0.auth.secrets[0], tenant: $0.tenant) }
         if sections.count(where: { !$0.auth.secrets.isEmpty }) > Self.maxPublished { log.reached(.signingTenants) }
         let all = sections.flatMap { [$0.tenant, $0.auth.audience, $0.auth.issuer] + $0.auth.secrets.sorted() }
-        published.withLock { $0 = KeyFingerprints(signing: signing, all: Self.id(of: all.joined(separator: "\n"))) }
+        let layout = sections.flatMap { [$0.tenant, $0.auth.audience, $0.auth.issuer, "\($0.auth.secrets.count)"] }
+        let keys = KeyFingerprints(
+            signing: signing, all: Self.id(of: all.joined(separator: "\n")),
+            layout: Self.id(of: layout.joined(separator: "\n")))
+        published.withLock { $0 = (keys, $0.keys.all == keys.all ? $0.since : EventLoop.nanoseconds) }
     }
 
     /// Whether to refuse a dial with this token now, which makes its device renew it.
@@ -67,7 +73,9 @@ extension ServerNode {
     /// Includes unreachable peers, which return with the keys that they had.
     var agreement: NodeAgreement {
         let peers = cluster.nodes.filter { $0.id != id && $0.status != .left }
-        return NodeAgreement(own: tokens.signing.fingerprints, peers: peers.map { problems.facts(of: [$0.id]).first })
+        return NodeAgreement(
+            own: tokens.signing.fingerprints, age: tokens.signing.age,
+            peers: peers.map { problems.facts(of: [$0.id]).first })
     }
 
     /// The tenant's first secret if all nodes sign with it; otherwise nil.

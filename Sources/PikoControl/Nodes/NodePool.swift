@@ -26,7 +26,8 @@ extension ServerNode {
             agents.search { $0.hear(note, isSet: isSet, from: id, now: EventLoop.nanoseconds / 1_000_000) }
             guard case .misses(let name) = note, name.id.isEmpty, isSet, id != self.id else { return }
             loops.post { $0.askAgents(of: name.endpoint) }
-        case .facts(let id, let part, let text): problems.hear(part, text, from: id)
+        case .facts(let id, let part, let text):
+            problems.hear(part, text, from: id, keys: configuration.cluster.gossip.keys)
         case .endpoint(_, let endpoint, _):
             notePart(endpoint)
             agents.noteTunnels(of: endpoint, on: self)

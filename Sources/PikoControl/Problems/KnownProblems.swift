@@ -65,15 +65,18 @@ final class KnownProblems: Sendable {
     // MARK: Other nodes
 
     /// Another node has sent a part of its facts; nil: it has no such part any more.
-    func hear(_ part: Int, _ text: String?, from node: String) {
+    func hear(_ part: Int, _ text: String?, from node: String, keys: [GossipSecret]) {
         let whole = state.withLock { state in
             state.parts[node, default: [:]][part] = text
             return state.parts[node].flatMap { FactsText.text(of: $0) }
         }
         // Facts of a newer node that cannot be read are left out.
-        guard let whole, let facts = try? JSONDecoder().decode(NodeFacts.self, from: Data(whole.utf8)),
+        guard let whole, var facts = try? JSONDecoder().decode(NodeFacts.self, from: Data(whole.utf8)),
             facts.id == node
         else { return }
+        if let secrets = facts.sealed.flatMap({ SecretFingerprints.open($0, with: keys) }) {
+            facts.secretFingerprints = secrets
+        }
         let received = Known(facts: facts, offset: facts.time - Self.seconds)
         state.withLock { $0.facts[node] = received }
     }

@@ -16,6 +16,8 @@ final class Notifier {
     private static let maxQueued = 100
     /// Seconds for which the table remembers a problem that is no longer listed.
     private static let memory: UInt64 = 7 * 86_400
+    /// Seconds within which the sender's peers learn that a delivery has failed.
+    private static let confirmationTime = 15.0
 
     private let node: ServerNode
     private let loop: EventLoop
@@ -23,6 +25,10 @@ final class Notifier {
     private var hook: Webhook?
     private var plan = NotificationPlan()
     private var queue: [PlannedMessage] = []
+    /// The records of messages that were rejected, or that the sender may not have delivered. They hide those of the
+    /// table, but are not stored, so that a corrected URL gets the messages.
+    private var unconfirmed: [String: String] = [:]
+    private var unconfirmedAt = 0.0
     private var exchange: PageExchange?
     private var nextTry = 0.0
     private var pause = backoff.first
@@ -46,12 +52,15 @@ final class Notifier {
         let hook = Webhook(node.configuration.notify.url)
         if hook != self.hook {
             self.hook = hook
+            unconfirmed = [:]
             end()
             resetFailure()
         }
         guard hook != nil else { return }
         let entries = node.table.entries(of: Self.kind)
-        let sent = Dictionary(entries.map { ($0.name, $0.value) }) { first, _ in first }
+        let stored = Dictionary(entries.map { ($0.name, $0.value) }) { first, _ in first }
+        unconfirmed = unconfirmed.filter { $0.value != stored[$0.key] ?? "" }
+        let sent = stored.merging(unconfirmed) { $1 }.filter { !$0.value.isEmpty }
         let now = now
         plan.record(list, sent: sent, now: now)
         let isSender = isSender(peers, crashing: list.crashingNodes)
@@ -59,14 +68,19 @@ final class Notifier {
             queue = []
             plan.giveUp()
             resetFailure()
-            guard node.configuration.cluster.gossip.keys.isEmpty else { return }
+            guard node.configuration.cluster.gossip.keys.isEmpty else { return unconfirmed = [:] }
+            let hasFailed = list.count(of: .notifyFails, .warning) > 0
+            if !hasFailed, now - unconfirmedAt >= Self.confirmationTime { store(unconfirmed) }
         }
         let listed = Set(list.all.map(\.name))
         let expiring = entries.filter { $0.end < TimeOfDay.seconds + Self.memory / 2 && listed.contains($0.name) }
-        store(expiring.map { (key: $0.name, value: $0.value) })
+        store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.value) })
         let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []
-        // Without keys, the nodes have no shared table, and each stores what the sender must have sent.
-        store(due.filter { !isSender || $0.message == nil }.flatMap(\.records))
+        // Without keys, the nodes have no shared table, and each records what the sender must have sent.
+        for planned in due where !isSender || planned.message == nil {
+            let isConfirmed = planned.message == nil && planned.records.keys.allSatisfy { unconfirmed[$0] == nil }
+            if isConfirmed { store(planned.records) } else { keepUnconfirmed(planned.records) }
+        }
         guard isSender else { return }
         queue += due.filter { $0.message != nil }
         dropOutdated(listed)
@@ -95,8 +109,15 @@ final class Notifier {
         let end = TimeOfDay.seconds + Self.memory
         // If the table is full, the problem stays among the waiting ones, and is not sent again.
         for (name, text) in records where (try? node.table.write(Self.kind, name, value: text, end: end)) != nil {
+            unconfirmed[name] = nil
             plan.finish(name)
         }
+    }
+
+    private func keepUnconfirmed(_ records: [String: String]) {
+        unconfirmed.merge(records) { $1 }
+        unconfirmedAt = now
+        for name in records.keys { plan.finish(name) }
     }
 
     private func send() {
@@ -121,12 +142,14 @@ final class Notifier {
         }
         switch Webhook.outcome(status: reply.status, retryAfter: reply.fields["retry-after"], now: TimeOfDay.seconds) {
         case .retry(let seconds): return retry(after: seconds, "status \(reply.status)")
-        case .delivered: resetFailure()
+        case .delivered:
+            resetFailure()
+            store(planned.records)
         case .rejected:
             log.warn("notify.url has rejected a message") { $0.add("status", reply.status) }
             reportFailure("a message was dropped after status \(reply.status)")
+            keepUnconfirmed(planned.records)
         }
-        store(planned.records)
         // Another node may send by now.
         if queue.first == planned { queue.removeFirst() }
         send()

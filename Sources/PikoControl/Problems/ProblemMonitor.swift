@@ -46,6 +46,7 @@ final class ProblemMonitor {
     /// When the failed requests of an endpoint last had a known cause.
     private var explained: [String: Double] = [:]
     private var settings: (configuration: ServerConfiguration, fingerprints: SettingsFingerprints)?
+    private var sealed: (secrets: SecretFingerprints, text: String?)?
     private var differing: [String: Double] = [:]
 
     /// - Parameter refusedOperators: what the admin port has refused, by status.
@@ -132,7 +133,7 @@ final class ProblemMonitor {
             switch event {
             case .agent(let event): agents.record(event)
             case .nodeLeft(let id): crashes.recordLeave(of: id)
-            case .dismissed(let id): check.links.dismiss(id)
+            case .dismissed(let id): check.links.dismiss(id, now: TokenClock.now)
             }
         }
     }
@@ -143,20 +144,32 @@ final class ProblemMonitor {
         own.certificates = node.endingCertificates(own.time)
         own.reports = node.problems.reports.current
         if configuration.hasOpenUpstreamPort { own.reports.append(.init("open upstream", "", "", since: started)) }
-        own.agentKeys = node.tokens.signing.fingerprints
         own.notifies = !configuration.notify.url.isEmpty
+        addFingerprints(of: configuration, to: &own)
+    }
+
+    private func addFingerprints(of configuration: ServerConfiguration, to own: inout NodeFacts) {
         if settings?.configuration != configuration {
-            let fingerprints = SettingsFingerprints(configuration) { TokenID.shortName(of: Array($0.utf8), for: $1) }
-            settings = (configuration, fingerprints)
+            let fingerprints = SettingsFingerprints(configuration) {
+                TokenID.shortName(of: Array($0.utf8), for: "piko settings")
+            }
+            (settings, sealed) = ((configuration, fingerprints), nil)
         }
-        own.settings = settings?.fingerprints
+        let keys = node.tokens.signing.fingerprints
+        (own.settings, own.keyLayout) = (settings?.fingerprints, keys.layout)
+        guard let secret = configuration.cluster.gossip.keys.first else { return }
+        own.agentKeys = keys
+        let secrets = own.secretFingerprints
+        // A new ciphertext would count as news.
+        if sealed?.secrets != secrets { sealed = (secrets, secrets.sealed(with: secret)) }
+        own.sealed = sealed?.text
     }
 
     private func addPeers(_ peers: [NodeFacts], to own: inout NodeFacts) {
         let now = own.time
         for peer in peers {
             crashes.record(peer, address: node.cluster.node(peer.id)?.proxyAddress ?? peer.id, now: now)
-            for id in peer.dismissed { check.links.dismiss(id) }
+            for id in peer.dismissed { check.links.adoptDismissal(of: id) }
         }
         let times = node.problems.ownCrashes
         own.crashes = crashes.crashes(now: now)
@@ -177,8 +190,8 @@ final class ProblemMonitor {
         for peer in peers { agents.adopt(from: peer, isServed: isServed) }
         agents.publish(to: &own, isServed: isServed) { [node] in node.revocations.isLockedOut($0) }
         own.tokens = tokens.ending
-        own.lost = node.agents.lost.filter { !isServed($0.key) }.sorted { ($1.value, $0.key) < ($0.value, $1.key) }
-            .map { .init($0.key, since: $0.value.rounded()) }
+        own.lost = node.agents.lost.smallest(Self.maxFacts.elements) { ($1.value, $0.key) < ($0.value, $1.key) }
+            .filter { !isServed($0.key) }.map { .init($0.key, since: $0.value.rounded()) }
         own.tunnels = UInt64(node.registry.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })
     }
 

@@ -8,32 +8,50 @@ public struct KeyFingerprints: Codable, Equatable, Sendable {
     public var signing: [String]
     /// Covers all keys and rules of the upstream port.
     public var all: String
+    /// Covers the rules and the number of keys, but no secret. Nodes without gossip keys compare nothing else.
+    public var layout: String
 
-    public init(signing: [String], all: String) { (self.signing, self.all) = (signing, all) }
+    public init(signing: [String], all: String, layout: String) {
+        (self.signing, self.all, self.layout) = (signing, all, layout)
+    }
 }
 
 /// This node compared with its peers.
 public struct NodeAgreement: Sendable {
     /// Seconds by which clocks may differ. Tokens of devices are valid for a year.
     private static let clockTolerance = 3_600.0
+    /// Seconds that an operator has to notice a wrong key that the peers cannot compare.
+    private static let probation = 3_600.0
 
     private let own: KeyFingerprints
+    private let age: Double
     private let peers: [NodeFacts?]
 
-    /// - Parameter peers: the facts of each peer; nil if it has sent none.
-    public init(own: KeyFingerprints, peers: [NodeFacts?]) { (self.own, self.peers) = (own, peers) }
+    /// - Parameters:
+    ///   - age: seconds since this node got its keys.
+    ///   - peers: the facts of each peer; nil if it has sent none.
+    public init(own: KeyFingerprints, age: Double, peers: [NodeFacts?]) {
+        (self.own, self.age, self.peers) = (own, age, peers)
+    }
 
     public var clocksAgree: Bool { peers.allSatisfy { abs($0?.lead ?? 0) < Self.clockTolerance } }
 
     /// Whether each peer would refuse a token that this node refuses.
-    public var isComplete: Bool { clocksAgree && peers.allSatisfy { $0?.agentKeys?.all == own.all } }
+    public var isComplete: Bool {
+        clocksAgree
+            && peers.allSatisfy { peer in
+                peer?.agentKeys.map { $0.all == own.all } ?? (peer?.keyLayout == own.layout && age >= Self.probation)
+            }
+    }
 
     /// Whether a peer runs a version that does not store devices by tenant.
-    public var hasOlderPeer: Bool { peers.contains { $0 != nil && $0?.agentKeys == nil } }
+    public var hasOlderPeer: Bool { peers.contains { $0 != nil && $0?.keyLayout == nil } }
 
     /// Seconds by which the slowest clock is behind that of this node.
     public var lag: UInt64 { clocksAgree ? 0 : UInt64(min(peers.reduce(0) { max($0, -($1?.lead ?? 0)) }, 1e11)) }
 
-    /// Whether all peers sign with the key that has this fingerprint.
-    public func allSign(with key: String) -> Bool { peers.allSatisfy { $0?.agentKeys?.signing.contains(key) == true } }
+    /// Whether all peers sign with the key that has this fingerprint, or have as many keys if that is unknown.
+    public func allSign(with key: String) -> Bool {
+        peers.allSatisfy { $0?.agentKeys?.signing.contains(key) ?? ($0?.keyLayout == own.layout) }
+    }
 }

@@ -70,6 +70,9 @@ public struct AgentLedger: Sendable {
     /// Strangers can cause refusals.
     private static let maxRefusals = 1_000
     private static let maxEndpoints = 100
+    /// One more than the facts have room for, so that they are marked as shortened.
+    private static let maxRows = 101
+    private static let maxTraits = 200_000
 
     private struct Loss {
         var agent: AgentLabel
@@ -79,8 +82,17 @@ public struct AgentLedger: Sendable {
         var isRevoked: Bool
     }
 
+    /// Agents can share a label. An agent is recognized by its process, and after a restart by its endpoints.
+    private enum Trait: Hashable {
+        case process(AgentLabel, String)
+        case endpoint(AgentLabel, String)
+    }
+
     private var losses: [String: Loss] = [:]
-    private var unstable: [AgentLabel: NodeFacts.UnstableAgent] = [:]
+    private var unstable: [Int: NodeFacts.UnstableAgent] = [:]
+    /// The keys of `unstable`.
+    private var rowIDs: [Trait: Int] = [:]
+    private var lastRowID = 0
     /// By process, or by address for Piko 0.9.
     private var refusals: [String: (row: NodeFacts.RefusedAgent, last: Double)] = [:]
 
@@ -107,14 +119,20 @@ public struct AgentLedger: Sendable {
     }
 
     private mutating func recordBreak(_ event: AgentEvent, opened: Double) {
-        guard unstable[event.agent] != nil || unstable.count < Self.maxRecords else { return }
-        var row = unstable[event.agent] ?? NodeFacts.UnstableAgent(agent: event.agent, endpoints: [], breaks: [])
+        // Piko 0.9 names no process, but its tunnels break together.
+        let process = Trait.process(event.agent, event.process.isEmpty ? "\(event.time)" : event.process)
+        let endpoint = Trait.endpoint(event.agent, event.endpoint)
+        let id = rowIDs[process] ?? rowIDs[endpoint] ?? lastRowID + 1
+        guard unstable[id] != nil || unstable.count < Self.maxRecords else { return }
+        if rowIDs.count >= Self.maxTraits { rowIDs = [:] }
+        (rowIDs[process], rowIDs[endpoint], lastRowID) = (id, id, max(id, lastRowID))
+        var row = unstable.removeValue(forKey: id) ?? .init(agent: event.agent, endpoints: [], breaks: [])
         let new = NodeFacts.Break(process: event.process, opened: opened.rounded(), time: event.time.rounded())
         if row.breaks.last.map(new.follows) ?? true {
             row.breaks = (row.breaks + [new]).suffix(Recurrence.maxEvents)
         }
         Self.insert(event.endpoint, into: &row.endpoints)
-        unstable[event.agent] = row
+        unstable[id] = row
     }
 
     private mutating func recordRefusal(_ event: AgentEvent, of dialer: String, reason: String) {
@@ -129,8 +147,11 @@ public struct AgentLedger: Sendable {
         refusals[dialer] = (row, last)
     }
 
+    /// Keeps the first endpoints in sorted order, so that all nodes keep the same ones.
     private static func insert(_ endpoint: String, into endpoints: inout [String]) {
-        guard endpoints.count < maxEndpoints, !endpoints.contains(endpoint) else { return }
+        guard endpoints.count < maxEndpoints || endpoint < endpoints[maxEndpoints - 1], !endpoints.contains(endpoint)
+        else { return }
+        if endpoints.count == maxEndpoints { endpoints.removeLast() }
         endpoints.insert(endpoint, at: endpoints.firstIndex { $0 > endpoint } ?? endpoints.count)
     }
 
@@ -156,16 +177,20 @@ public struct AgentLedger: Sendable {
     ) {
         let now = facts.time
         facts.offline = offline(now: now, isServed: isServed, isRevoked: isRevoked)
-        unstable = unstable.filter { now - $1.lastBreak < Recurrence.memory && !isRevoked([BearerName($0.name)]) }
+        let before = unstable.count
+        unstable = unstable.filter {
+            now - $1.lastBreak < Recurrence.memory && !isRevoked([BearerName($1.agent.name)])
+        }
+        if unstable.count < before { rowIDs = rowIDs.filter { unstable[$0.value] != nil } }
         let recent = unstable.values.filter { $0.breaks.count > 1 || now - $0.lastBreak < Self.singleBreakMemory }
-        facts.unstable = recent.sorted {
-            ($1.breaks.count, $1.lastBreak, $0.agent.text) < ($0.breaks.count, $0.lastBreak, $1.agent.text)
+        facts.unstable = recent.smallest(Self.maxRows) {
+            ($1.breaks.count, $1.lastBreak, $0.endpoints[0]) < ($0.breaks.count, $0.lastBreak, $1.endpoints[0])
         }
         refusals = refusals.filter { abs(now - $0.value.last) < Self.refusalMemory }
         facts.refused = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
     }
 
-    /// Newest first.
+    /// Newest first, and a share for each tenant.
     private mutating func offline(
         now: Double, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
     ) -> [NodeFacts.OfflineAgent] {
@@ -174,7 +199,7 @@ public struct AgentLedger: Sendable {
             let isRevoked: Bool
         }
         var rows: [Key: NodeFacts.OfflineAgent] = [:]
-        for (endpoint, loss) in losses.sorted(by: { $0.key < $1.key }) {
+        for (endpoint, loss) in losses {
             let isBack = isServed(endpoint)
             if now - loss.since >= (isBack ? Self.settling : Self.lossMemory) { losses[endpoint] = nil }
             guard !isBack, losses[endpoint] != nil else { continue }
@@ -185,9 +210,22 @@ public struct AgentLedger: Sendable {
                     agent: loss.agent, process: loss.process, endpoints: [], since: loss.since, isRevoked: key.isRevoked
                 )
             row.endpoints.append(endpoint)
-            row.since = max(row.since, loss.since)
+            if (loss.since, loss.process) > (row.since, row.process) {
+                (row.since, row.process) = (loss.since, loss.process)
+            }
             rows[key] = row
         }
-        return rows.values.sorted { ($1.since, $0.endpoints[0]) < ($0.since, $1.endpoints[0]) }
+        let shortened = rows.values.map { all in
+            var row = all
+            row.endpoints = all.endpoints.smallest(Self.maxEndpoints, by: <)
+            row.more = all.endpoints.count - row.endpoints.count
+            return row
+        }
+        return Dictionary(grouping: shortened, by: \.agent.tenant).values
+            .flatMap { $0.smallest(Self.maxRows, by: Self.isNewer) }.sorted(by: Self.isNewer)
+    }
+
+    private static func isNewer(_ one: NodeFacts.OfflineAgent, _ other: NodeFacts.OfflineAgent) -> Bool {
+        (other.since, one.endpoints[0]) < (one.since, other.endpoints[0])
     }
 }

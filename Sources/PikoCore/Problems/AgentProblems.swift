@@ -166,9 +166,26 @@ extension Problems {
         let lifetime: Double
     }
 
+    private typealias UnstableRow = (lead: Double, row: NodeFacts.UnstableAgent)
+
+    /// The rows of all nodes, by agent. Agents can share a label, so their rows must also share an endpoint.
+    private static func unstableAgents(_ nodes: [NodeFacts]) -> [[UnstableRow]] {
+        var groups: [[UnstableRow]] = []
+        var indices: [AgentLabel: [String: Int]] = [:]
+        for node in nodes {
+            for row in node.unstable {
+                let index = row.endpoints.compactMap { indices[row.agent]?[$0] }.min() ?? groups.count
+                if index == groups.count { groups.append([]) }
+                groups[index].append((node.lead ?? 0, row))
+                for endpoint in row.endpoints { indices[row.agent, default: [:]][endpoint] = index }
+            }
+        }
+        return groups
+    }
+
     private static func loops(_ nodes: [NodeFacts], _ outages: inout [Outage], _ now: Double) -> [Problem] {
-        let all = nodes.flatMap { node in node.unstable.map { (lead: node.lead ?? 0, row: $0) } }
-        let loops = Dictionary(grouping: all, by: \.row.agent).compactMap { agent, rows -> Loop? in
+        let loops = unstableAgents(nodes).compactMap { rows -> Loop? in
+            let (agent, endpoints) = (rows[0].row.agent, Set(rows.flatMap(\.row.endpoints)))
             let breaks = rows.flatMap { lead, row in
                 row.breaks.map { NodeFacts.Break(process: $0.process, opened: $0.opened - lead, time: $0.time - lead) }
             }
@@ -178,11 +195,11 @@ extension Problems {
             }
             guard let recurrence = Recurrence(chain.map(\.time), now: now), let last = chain.last else { return nil }
             let processes = Set(chain.suffix(Recurrence.minEvents).map(\.process))
-            let lost = take(from: &outages) { $0.agent == agent }
+            let lost = take(from: &outages) { $0.agent == agent && !endpoints.isDisjoint(with: $0.endpoints) }
             return Loop(
-                agent: agent, endpoints: Set(rows.flatMap(\.row.endpoints) + lost).sorted(), recurrence: recurrence,
+                agent: agent, endpoints: endpoints.union(lost).sorted(), recurrence: recurrence,
                 isCrash: processes.count == Recurrence.minEvents, lifetime: last.time - last.opened)
-        }.sorted { $0.agent.text < $1.agent.text }
+        }.sorted { ($0.agent.text, $0.endpoints.first ?? "") < ($1.agent.text, $1.endpoints.first ?? "") }
         let (crashes, cuts) = (loops.filter(\.isCrash), loops.filter { !$0.isCrash })
         let groups = crashes.count < groupSize ? crashes.map { [$0] } : [crashes]
         return (groups + (cuts.isEmpty ? [] : [cuts])).map(loop)
@@ -190,7 +207,7 @@ extension Problems {
 
     private static func loop(_ group: [Loop]) -> Problem {
         let endpoints = Set(group.flatMap(\.endpoints)).sorted()
-        let (agents, isOne) = (subject(group.map(\.agent)), group.count == 1)
+        let (agents, isOne) = (subject(group.map(\.agent)), Set(group.map(\.agent)).count == 1)
         let interval = text(seconds: group.map(\.recurrence.interval).sorted()[group.count / 2])
         var problem: Problem
         if group[0].isCrash {

@@ -173,8 +173,12 @@ public struct NodeFacts: Codable, Equatable, Sendable {
     @Listed public var reports: [Report]
     @Listed public var tokens: [Token]
     @Listed public var lost: [Loss]
-    /// nil for older versions.
+    /// nil without gossip keys, and for older versions. It travels in `sealed`.
     public var agentKeys: KeyFingerprints?
+    /// `KeyFingerprints.layout`; nil for older versions.
+    public var keyLayout: String?
+    /// `secretFingerprints`, encrypted with a gossip key.
+    public var sealed: String?
     @Listed public var offline: [OfflineAgent]
     @Listed public var unstable: [UnstableAgent]
     @Listed public var refused: [RefusedAgent]
@@ -193,8 +197,8 @@ public struct NodeFacts: Codable, Equatable, Sendable {
     private enum CodingKeys: String, CodingKey {
         case id, version, time, started, lead, isAway, tunnels, requests, failed, failing, links, open, older
         case reports = "notices"
-        case certificates, tokens, lost, agentKeys, offline, unstable, refused, crashes, dismissed, settings, differing
-        case notifies, shortened
+        case certificates, tokens, lost, keyLayout, offline, unstable, refused, crashes, dismissed, settings, differing
+        case notifies, shortened, sealed
     }
 
     public init(id: String, version: String, time: Double, started: Double? = nil) {
@@ -227,7 +231,7 @@ public struct NodeFacts: Codable, Equatable, Sendable {
         facts.unstable = prefix(unstable, .agentRestarts, .tunnelsCut)
         facts.refused = prefix(refused.interleaved(by: \.reason), .agentsRefused)
         for index in facts.offline.indices {
-            facts.offline[index].more = max(facts.offline[index].endpoints.count - limit, 0)
+            facts.offline[index].more += max(facts.offline[index].endpoints.count - limit, 0)
             facts.offline[index].endpoints = prefix(facts.offline[index].endpoints)
         }
         for index in facts.unstable.indices {

@@ -15,6 +15,8 @@ extension ClusterNode {
 public struct NodeLinks: Sendable {
     /// Seconds for which a lost node is remembered. Then it was probably removed for good.
     static let memory = 86_400.0
+    /// Seconds for which a node publishes the dismissal of a node that it does not know, so that its peers adopt it.
+    private static let relayTime = 60.0
 
     private struct Port: Hashable {
         let node: String
@@ -43,6 +45,7 @@ public struct NodeLinks: Sendable {
     private var lost: [String: Lost] = [:]
     private var silent: [String: Double] = [:]
     private var firstSeen: [String: Double] = [:]
+    private var relayed: [String: Double] = [:]
 
     public init() {}
 
@@ -68,6 +71,7 @@ public struct NodeLinks: Sendable {
         for id in known.keys where firstSeen[id] == nil { firstSeen[id] = now }
         firstSeen = firstSeen.filter { known[$0.key] != nil || lost[$0.key] != nil }
         findReplacements(among: names)
+        relayed = relayed.filter { !names.contains($0.key) && abs(now - $0.value) < Self.relayTime }
         failures = failures.filter { names.contains($0.key.node) }
         self.silent = Dictionary(silent.map { ($0, self.silent[$0] ?? now) }) { first, _ in first }
     }
@@ -83,9 +87,14 @@ public struct NodeLinks: Sendable {
     }
 
     /// An unreachable node was removed for good. If it returns and fails again, that is a new problem.
-    public mutating func dismiss(_ id: String) { lost[id]?.isDismissed = true }
+    /// This node may have joined after the failure.
+    public mutating func dismiss(_ id: String, now: Double) {
+        if lost[id] == nil { relayed[id] = now } else { adoptDismissal(of: id) }
+    }
 
-    public var dismissed: [String] { lost.filter(\.value.isDismissed).keys.sorted() }
+    public mutating func adoptDismissal(of id: String) { lost[id]?.isDismissed = true }
+
+    public var dismissed: [String] { Set(lost.filter(\.value.isDismissed).keys).union(relayed.keys).sorted() }
 
     /// Takes the result of a connection to a port.
     /// - Parameter failure: nil if the port answered.

@@ -42,7 +42,7 @@ extension Problems {
             problem = Problem(.nodeSilent, link.node, .critical, what)
             problem.advice = """
                 Start this node if it has stopped. If it runs, open its port for gossip between the nodes, by default \
-                8003 for TCP and UDP. If it was removed for good, dismiss it:
+                8003 for TCP and UDP. If it was removed for good, dismiss it. That needs admin.auth and a token:
                 """
             problem.command = "piko server status problems --dismiss=\(UntrustedText.escaped(link.node, for: .command))"
         case "udp":

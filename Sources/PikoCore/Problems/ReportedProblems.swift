@@ -59,7 +59,7 @@ extension Problems {
             problem.why = isOne ? sentence(reason) : "The service of \(first.endpoint): \(reason)."
             if isPartial, !isOne { problem.why += " More may be unhealthy than the nodes can list." }
             problem.advice =
-                "Look at the service and its log. Meanwhile, other agents of the endpoint get its requests."
+                "Check the service and its log. Meanwhile, other agents of the endpoint get its requests."
             (problem.endpoints, problem.since) = (endpoints, group.map(\.report.since).min())
             return problem
         }
@@ -72,7 +72,7 @@ extension Problems {
             var problem = Problem(.diskFull, node, .critical, "\(node) cannot write to its disk.")
             problem.why = "\(report.subject): \(report.detail)."
             problem.advice =
-                "Make room, or make this folder writable. Until then, a restart of all nodes forgets who is locked out."
+                "Free disk space, or make this folder writable. Until then, a restart of all nodes loses revocations."
             return problem
         case "limit":
             var problem = Problem(
@@ -84,37 +84,37 @@ extension Problems {
             var problem = Problem(
                 .limitReached, "\(node) \(report.subject)", .warning, "\(node) refuses \(report.detail).")
             problem.why = "They have reached \(report.subject)."
-            problem.advice = "If they are many people behind one address, raise this limit."
+            problem.advice = "If many clients share one IP address, raise this limit."
             return problem
         case "packets":
             var problem = Problem(
                 .limitReached, "\(node) \(report.subject)", .warning,
                 "\(node) drops packets on the UDP port \(report.subject).")
-            problem.why = "They exceed the limit that \(report.detail) controls."
-            problem.advice = "If a firewall keeps this port private, lift the limit."
+            problem.why = "They exceed an amplification limit."
+            problem.advice = "If a firewall keeps this port private, set \(report.detail) to false."
             return problem
         case "notify":
             var problem = Problem(.notifyFails, node, .warning, "\(node) cannot deliver messages to notify.url.")
             problem.why = sentence(report.detail)
-            problem.advice = "Check this URL, and the way to it. Until then, alerts do not arrive."
+            problem.advice = "Check this URL, and the network path to it. Until then, alerts do not arrive."
             problem.delivery = .never
             return problem
         case "files":
             var problem = Problem(.filesRefused, node, .warning, "\(node) cannot use its new certificate files.")
-            problem.why = "They are damaged or do not belong together, so it still uses the old ones."
+            problem.why = "They are damaged, or certificate and key do not match, so it still uses the old ones."
             problem.advice = "See its log, and replace the files."
             return problem
         case "node":
             var problem = Problem(
                 .identityShared, report.subject, .critical, "Two nodes have the id \(report.subject).")
             problem.why = "The other one is at \(report.detail)."
-            problem.advice = "Give each node a cluster.node_id of its own, or leave it out."
+            problem.advice = "Give each node a unique cluster.node_id, or remove this key."
             return problem
         default: return nil
         }
     }
 
-    /// Keys that somebody has to replace or to correct.
+    /// Keys that an operator must replace or correct.
     private static func ofKeys(_ report: NodeFacts.Report, on node: String, _ now: Double) -> Problem? {
         switch report.about {
         case "keys", "old keys":
@@ -123,7 +123,7 @@ extension Problems {
                 .tokenKeysMissing, "\(node) \(report.subject)", hasOld ? .warning : .critical,
                 "\(node) cannot read the keys of tokens.")
             problem.why =
-                "\(report.subject).auth.jwks.endpoint gives none, so "
+                "\(report.subject).auth.jwks.endpoint returns no key set, so "
                 + (hasOld ? "tokens with newer keys are refused." : "all tokens are refused.")
             problem.advice = "Start the issuer, or correct this address. The log of \(node) has the reason."
             return problem
@@ -132,7 +132,7 @@ extension Problems {
             var problem = Problem(
                 .gossipKeysDiffer, report.subject, .warning,
                 "The node at \(report.subject) has other gossip keys than \(node).")
-            problem.why = "They do not understand each other, so they form two clusters."
+            problem.why = "They cannot decrypt each other's gossip, so they form two clusters."
             problem.advice = "Give all nodes the same cluster.gossip.keys. If no node is there, close the port to it."
             return problem
         case "orders":
@@ -143,8 +143,9 @@ extension Problems {
         case "key":
             guard let end = Double(report.detail) else { return nil }
             var problem = Problem(
-                .tokenEnds, report.subject, .warning, "The device key \(report.subject) ends \(text(end, from: now)).")
-            problem.why = "New devices get no name and no token then."
+                .tokenEnds, report.subject, .warning,
+                "The device key \(report.subject) expires \(text(end, from: now)).")
+            problem.why = "New devices cannot enrol after that."
             problem.advice = "Make a new key with the command 'piko token --device' for your image or installer."
             return problem
         default: return nil
@@ -156,7 +157,7 @@ extension Problems {
         switch report.about {
         case "open upstream":
             var problem = Problem(.accessOpen, "upstream.auth", .warning, "Agents need no token.")
-            problem.why = "Everybody who reaches the upstream port can serve any endpoint, and gets its requests."
+            problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
             problem.advice = "Set a key in upstream.auth, other than that of proxy.auth, and give each agent a token."
             return problem
         case "device id":
@@ -170,7 +171,7 @@ extension Problems {
             var problem = Problem(
                 .identityShared, report.subject, .warning, "Two machines use the token of \(report.subject).")
             problem.why = report.detail.isEmpty ? "" : "They connect from \(report.detail)."
-            problem.advice = "One of them is a copy. To lock both out:"
+            problem.advice = "One of them is a copy. To revoke both:"
             problem.command = UntrustedText.revokeCommand(report.subject)
             return problem
         default: return nil

@@ -6,21 +6,18 @@
 /// Digests of a node's configuration, by section. They are only compared, and never shown.
 public struct SettingsFingerprints: Codable, Equatable, Sendable {
     public var sections: [String: String] = [:]
-    /// Keyed with a gossip key. Empty unless all gossip is encrypted.
+    /// Empty without gossip keys. They travel in `SecretFingerprints`.
     public var secrets: [String: String] = [:]
-    /// Identifies that gossip key. During its rotation, only nodes with the same one can compare their secrets.
-    public var keyID = ""
+
+    private enum CodingKeys: String, CodingKey { case sections }
 
     public init() {}
 
-    /// - Parameter digest: a short HMAC of a text.
-    public init(_ configuration: ServerConfiguration, digest: (_ text: String, _ key: String) -> String) {
-        sections = configuration.sharedSections.mapValues { digest(Self.text($0), "piko settings") }
-        let gossip = configuration.cluster.gossip
-        guard !gossip.acceptUnsealed, let secret = gossip.keys.map(\.text).min() else { return }
-        let key = "piko settings \(secret)"
-        keyID = digest("", key)
-        secrets = configuration.sharedSecrets.mapValues { digest(Self.text($0), key) }
+    /// - Parameter digest: a short hash of a text.
+    public init(_ configuration: ServerConfiguration, digest: (String) -> String) {
+        sections = configuration.sharedSections.mapValues { digest(Self.text($0)) }
+        guard !configuration.cluster.gossip.keys.isEmpty else { return }
+        secrets = configuration.sharedSecrets.mapValues { digest(Self.text($0)) }
     }
 
     /// Unambiguous, whatever the parts contain.
@@ -28,6 +25,23 @@ public struct SettingsFingerprints: Codable, Equatable, Sendable {
 
     /// For a list whose order has no effect.
     fileprivate static func set(_ parts: [String]) -> String { text(Set(parts).sorted()) }
+}
+
+/// The part of a node's facts that is derived from secrets. It is encrypted on its own, because older nodes show the
+/// facts of their peers on a status page.
+public struct SecretFingerprints: Codable, Equatable, Sendable {
+    let sections: [String: String]
+    let agentKeys: KeyFingerprints?
+}
+
+extension NodeFacts {
+    public var secretFingerprints: SecretFingerprints {
+        get { SecretFingerprints(sections: settings?.secrets ?? [:], agentKeys: agentKeys) }
+        set {
+            settings?.secrets = newValue.sections
+            agentKeys = newValue.agentKeys
+        }
+    }
 }
 
 extension ServerConfiguration {

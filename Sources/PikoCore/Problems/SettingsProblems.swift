@@ -21,15 +21,11 @@ extension Problems {
     /// By section. Nodes that do not publish a section are not compared in it.
     private static func differences(_ nodes: [NodeFacts]) -> [String: Difference] {
         let all = nodes.compactMap { node in node.settings.map { (node: node.id, settings: $0) } }
-        let byKey = Dictionary(grouping: all, by: \.settings.keyID).sorted { $0.key < $1.key }.map(\.value)
         var differences: [String: Difference] = [:]
         for section in Set(all.flatMap(\.settings.sections.keys)) {
             let open = all.compactMap { one in one.settings.sections[section].map { (node: one.node, print: $0) } }
-            let secret = byKey.compactMap { group in
-                difference(
-                    group.compactMap { one in one.settings.secrets[section].map { (node: one.node, print: $0) } })
-            }
-            differences[section] = difference(open) ?? secret.first
+            let secret = all.compactMap { one in one.settings.secrets[section].map { (node: one.node, print: $0) } }
+            differences[section] = difference(open) ?? difference(secret)
         }
         return differences
     }
@@ -59,13 +55,13 @@ extension Problems {
         let compared = Set(nodes.filter { $0.settings != nil }.map(\.id))
         let open = Set(nodes.flatMap(\.open))
         let openNodes = open.map { name in
-            var problem = Problem(.accessOpen, name, .critical, "\(name) lets everybody in.")
+            var problem = Problem(.accessOpen, name, .critical, "\(name) allows all clients.")
             problem.why = "It has no access rules, or its version is too old for them."
-            problem.advice = "Upgrade this node, and give all nodes the same access."
+            problem.advice = "Upgrade this node, and give all nodes the same access rules."
             return (name: name, problem: compared.contains(name) ? dated(problem, ["access"]) : problem)
         }
         let sections = differences(nodes).filter { $0.key != "access" || open.isDisjoint(with: compared) }
-        let isEncrypted = nodes.allSatisfy { $0.settings?.keyID != "" }
+        let isEncrypted = nodes.allSatisfy { $0.settings?.secrets.isEmpty != true }
         let others = Dictionary(grouping: sections, by: \.value.odd).map { odd, group in
             let group = group.sorted { $0.key < $1.key }
             let (names, majority) = (group.map(\.key), text(group[0].value.majority))

@@ -51,27 +51,12 @@ public struct ListQuery: Sendable {
         if let after { order.removeAll { !precedes(after, cursors[$0]) } }
         let remaining = order.count
         if let limit, limit < remaining {
-            let last = Self.cursor(atRank: limit, of: order.map { cursors[$0] }, by: precedes)
+            let last = order.map { cursors[$0] }.smallest(limit, by: precedes)[limit - 1]
             order.removeAll { precedes(last, cursors[$0]) }
         }
         order.sort { precedes(cursors[$0], cursors[$1]) }
         let next = order.count < remaining ? order.last.map { cursors[$0] } : nil
         return ListPage(rows: order.map { rows[$0] }, total: rows.count, next: next)
-    }
-
-    /// The last of the first `rank` cursors. Sorts small batches only, so a short page of a long list takes one pass.
-    private static func cursor(atRank rank: Int, of cursors: [String], by precedes: (String, String) -> Bool) -> String
-    {
-        var first: [String] = []
-        var bound: String?
-        for cursor in cursors where bound.map({ precedes(cursor, $0) }) ?? true {
-            first.append(cursor)
-            guard first.count == 2 * rank else { continue }
-            first.sort(by: precedes)
-            first.removeLast(rank)
-            bound = first.last
-        }
-        return first.sorted(by: precedes)[rank - 1]
     }
 
     /// A number as part of a cursor: texts of the same length sort like their numbers.

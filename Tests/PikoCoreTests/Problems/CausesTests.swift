@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // One cause is one entry: agents with many endpoints, the requests that fail because of them, and nodes that differ.
 
+import FoundationEssentials
 import Testing
 
 @testable import PikoCore
@@ -89,6 +90,13 @@ import Testing
         #expect(kinds(["1", "1", "1"], lifetime: 900).isEmpty, "the tunnels of one outage time out one by one")
     }
 
+    @Test func differentAgentsAtOneAddressAreNoCrashLoop() {
+        let events = zip(["a", "b", "c"], [25.0, 15, 5]).map {
+            Self.event(.broke(opened: Self.now - $1 - 9), $0, ago: $1, name: "", process: $0)
+        }
+        #expect(Self.list(events, areServed: true).isEmpty)
+    }
+
     @Test func theServiceIsNotBlamedForANode() {
         let cause = "\(ProxyError.Cause.noNode.text)"
         let rows = Self.endpoints.map { NodeFacts.Requests(endpoint: $0, count: 5, failed: 5, cause: cause) }
@@ -136,7 +144,7 @@ import Testing
         configuration.cluster.gossip.keys = [GossipSecret(String(repeating: "a5", count: 32))].compactMap(\.self)
         configuration.proxy.auth.hmacSecretKeys = ["old", "new"]
         change(&configuration)
-        return SettingsFingerprints(configuration) { "\($1) \($0)" }
+        return SettingsFingerprints(configuration) { $0 }
     }
 
     private static func differences(age: Double = 0, _ change: (inout ServerConfiguration) -> Void) -> [Problem] {
@@ -163,16 +171,26 @@ import Testing
         #expect(list.isEmpty)
     }
 
-    @Test func secretsHaveNoFingerprintUnlessAllGossipIsEncrypted() {
-        let changes: [(inout ServerConfiguration) -> Void] = [
-            { $0.cluster.gossip.keys = [] }, { $0.cluster.gossip.acceptUnsealed = true },
-        ]
-        for change in changes {
-            let other = Self.fingerprints {
-                change(&$0)
-                ($0.proxy.auth.hmacSecretKeys, $0.login.clientSecret) = (["x"], "y")
+    @Test func nothingOutsideTheSealedPartOfTheFactsDependsOnASecret() throws {
+        func published(_ secret: String) throws -> NodeFacts {
+            var facts = NodeFacts(id: "a", version: "1", time: 1)
+            facts.settings = Self.fingerprints {
+                ($0.proxy.auth.hmacSecretKeys, $0.login.clientSecret) = ([secret], secret)
             }
-            #expect(other == Self.fingerprints(change))
+            facts.agentKeys = KeyFingerprints(signing: [secret], all: secret, layout: "")
+            return try JSONDecoder().decode(NodeFacts.self, from: JSONEncoder().encode(facts))
         }
+        #expect(try published("x") == published("y"))
+    }
+
+    @Test func withoutGossipKeysNodesCompareTheNumberOfKeysAndRefuseDevicesAfterAnHour() {
+        func agreement(layout: String, age: Double) -> NodeAgreement {
+            var peer = NodeFacts(id: "b", version: "1", time: 1)
+            peer.keyLayout = layout
+            return NodeAgreement(own: .init(signing: ["new"], all: "all", layout: "two"), age: age, peers: [peer])
+        }
+        let (same, other) = (agreement(layout: "two", age: 3_599), agreement(layout: "one", age: 3_600))
+        #expect(same.allSign(with: "new") && !same.isComplete && agreement(layout: "two", age: 3_600).isComplete)
+        #expect(!other.allSign(with: "new") && !other.isComplete && !other.hasOlderPeer)
     }
 }

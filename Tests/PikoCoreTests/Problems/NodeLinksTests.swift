@@ -69,12 +69,22 @@ import Testing
         var links = NodeLinks()
         let lost = view(.status(id: "b", .unreachable))
         links.update(lost, silent: [], now: 1)
-        links.dismiss("b")
+        links.dismiss("b", now: 1)
         links.update(lost, silent: [], now: 2)
         #expect(names(links).isEmpty && links.dismissed == ["b"])
         links.update(view(), silent: [], now: 3)
         links.update(lost, silent: [], now: 4)
         #expect(names(links) == ["b gossip"])
+    }
+
+    @Test func aNodeThatJoinedAfterTheFailurePassesADismissalOn() {
+        var links = NodeLinks()
+        links.dismiss("gone", now: 1)
+        links.adoptDismissal(of: "other")
+        links.update(view(), silent: [], now: 2)
+        #expect(links.dismissed == ["gone"])
+        links.update(view(), silent: [], now: 62)
+        #expect(links.dismissed.isEmpty)
     }
 
     @Test func aNodeThatLeavesIsNoProblem() {

@@ -64,7 +64,7 @@ import Testing
                 .init("key", "device-*", String(Self.now + 3 * 86_400), since: Self.now),
             ]
         }
-        #expect(texts == ["Two nodes have the id berlin.", "The device key device-* ends in 3 days."])
+        #expect(texts == ["Two nodes have the id berlin.", "The device key device-* expires in 3 days."])
     }
 
     @Test func missingAndOtherKeysAreEntries() {
@@ -108,7 +108,7 @@ import Testing
     }
 
     @Test func aNodeWithoutRulesLetsEverybodyIn() {
-        #expect(Self.texts { $0[0].open = ["paris"] } == ["paris lets everybody in."])
+        #expect(Self.texts { $0[0].open = ["paris"] } == ["paris allows all clients."])
     }
 
     @Test func anOldNodeIsNamedIfItMisleadsRequests() {
