@@ -68,7 +68,10 @@ final class Notifier {
             queue = []
             plan.giveUp()
             resetFailure()
-            guard node.configuration.cluster.gossip.keys.isEmpty else { return unconfirmed = [:] }
+            guard node.configuration.cluster.gossip.keys.isEmpty else {
+                unconfirmed = [:]
+                return
+            }
             let hasFailed = list.count(of: .notifyFails, .warning) > 0
             if !hasFailed, now - unconfirmedAt >= Self.confirmationTime { store(unconfirmed) }
         }
