@@ -114,25 +114,29 @@ static void bursts(void) {
     while (take_census().open > 0) continue;
 }
 
-// Returns how many clients of a crowd are left.
-static int crowd(bool is_limited) {
+// Opens a port and sends to it from many clients. On a busy machine, the first ones expire meanwhile.
+static census crowd(bool is_limited) {
     on_loop(loop, open_port, is_limited ? loop : NULL);
     for (int i = 0; i < CROWD; i++) send_burst(1, 1);
-    return take_census().open;
+    return take_census();
 }
 
 int main(void) {
     loop = loop_up("port");
     bursts();
 
-    CHECK(crowd(true) <= 1001);
+    uint64_t began = cuv_now_ns();
+    census limited = crowd(true);
+    bool may_have_expired = cuv_now_ns() - began >= 14000000000u;
+    CHECK((may_have_expired ? limited.sessions : limited.open) <= 1001);
+    on_loop(loop, abort_all, NULL);
     on_loop(loop, close_port, NULL);
     while (take_census().open > 0) continue;
     CHECK(reports[CUV_LIMIT_SESSIONS] <= 1);
 
     // Without limits, only idle clients of a crowd end.
     reports[CUV_LIMIT_SESSIONS] = 0;
-    CHECK_EQUAL(crowd(false), CROWD);
+    CHECK_EQUAL(crowd(false).open, CROWD);
     while (take_census().sessions > 1000) usleep(100000);
     CHECK_EQUAL(reports[CUV_LIMIT_SESSIONS], 0);
     on_loop(loop, abort_all, NULL);

@@ -99,23 +99,31 @@ static void to_node(const uint8_t *bytes, ssize_t count) {
     CHECK_EQUAL(sendto(net.outside, bytes, (size_t)count, 0, (struct sockaddr *)&net.node_at, sizeof net.node_at), count);
 }
 
-// Carries what waits in both directions. Returns the last packet of the agent.
-static ssize_t carry(uint8_t last[2000]) {
-    uint8_t bytes[2000];
-    ssize_t count, from_agent = 0;
+// Carries one packet of the agent. Returns its size, or -1 if none arrives.
+static ssize_t carry_one(uint8_t bytes[2000]) {
     socklen_t length = sizeof net.agent_at;
-    while ((count = recvfrom(net.inside, bytes, sizeof bytes, 0, (struct sockaddr *)&net.agent_at, &length)) > 0) {
-        to_node(bytes, count);
-        if (last) memcpy(last, bytes, (size_t)count);
-        from_agent = count;
-    }
+    ssize_t count = recvfrom(net.inside, bytes, 2000, 0, (struct sockaddr *)&net.agent_at, &length);
+    if (count > 0) to_node(bytes, count);
+    return count;
+}
+
+// Carries what waits in both directions.
+static void carry(void) {
+    uint8_t bytes[2000];
+    ssize_t count;
+    while (carry_one(bytes) > 0) continue;
     while ((count = recv(net.outside, bytes, sizeof bytes, 0)) > 0)
         sendto(net.inside, bytes, (size_t)count, 0, (struct sockaddr *)&net.agent_at, sizeof net.agent_at);
-    return from_agent;
+}
+
+// Waits for a packet of this size. It leaves at the end of the loop's iteration, after send_text has returned.
+static void carry_packet(uint8_t bytes[2000], ssize_t count) {
+    for (int i = 0; carry_one(bytes) != count; i++) CHECK(i < 1500);
+    carry();
 }
 
 static void carry_until(bool (*is_done)(void)) {
-    for (int i = 0; i < 500 && !is_done(); i++) carry(NULL);
+    for (int i = 0; i < 500 && !is_done(); i++) carry();
     CHECK(is_done());
 }
 
@@ -146,9 +154,9 @@ static void both_ways(void) {
     static char full[1453];
     memset(full, 'w', 1452);
     CHECK(!send_text(&agent, full));   // until a probe of this size has arrived
-    for (int i = 0; i < 500 && !send_text(&agent, full); i++) carry(NULL);
+    for (int i = 0; i < 500 && !send_text(&agent, full); i++) carry();
     uint8_t bytes[2000];
-    CHECK_EQUAL(carry(bytes), 1452 + OVERHEAD);
+    carry_packet(bytes, 1452 + OVERHEAD);
     CHECK(memcmp(bytes + 8, full, 100) != 0);
     expected = 1;
     carry_until(node_has_all);
@@ -165,7 +173,8 @@ static void both_ways(void) {
 static void strangers(void) {
     uint8_t bytes[2000];
     CHECK(send_text(&agent, "once"));
-    ssize_t count = carry(bytes);
+    ssize_t count = 4 + OVERHEAD;
+    carry_packet(bytes, count);
     expected = 2;
     carry_until(node_has_all);
     for (int i = 0; i < 3; i++) to_node(bytes, count);
@@ -195,7 +204,7 @@ static void roaming(void) {
     expected = 2;
     for (int i = 0; i < 100 && !agent_has_all(); i++) {
         CHECK(send_text(&node, "found"));
-        carry(NULL);
+        carry();
     }
     CHECK(agent_has_all());
     close(former);
@@ -209,7 +218,7 @@ static void blocked(void) {
     for (int i = 0; i < 200 && !agent_gave_up(); i++)
         while (recv(net.inside, bytes, sizeof bytes, 0) > 0) continue;
     CHECK(agent_gave_up());
-    for (int i = 0; i < 200 && agent_gave_up(); i++) carry(NULL);
+    for (int i = 0; i < 200 && agent_gave_up(); i++) carry();
     CHECK(!agent_gave_up());
 }
 
