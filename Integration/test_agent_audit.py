@@ -23,7 +23,7 @@ from harness.usage import eventually
 from peer.client import Client, fetch
 from peer.server import FakeServer, ask
 from peer.service import Service, echo
-from peer.wire import connect
+from peer.wire import connect, readable
 
 pytestmark = [
     pytest.mark.usefixtures("own_tokens"),
@@ -66,7 +66,8 @@ def test_a_session_has_a_line_before_it_reaches_the_service_and_one_at_its_end(p
 
 def test_after_a_kill_every_session_that_reached_the_service_has_its_line(piko, database):
     """More of them at once than the rate limit of other lines permits."""
-    node = piko.server(*AUTH)
+    # Queued dials would delay the stop of the forward.
+    node = piko.server(*AUTH, "--proxy.queue-timeout", "0")
     listener = {"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}
     customer = Customer(piko, node.upstream_url, [listener], **QUIET).start(node)
     forward = piko.forward(node, "db", *AS_ANN)
@@ -94,12 +95,12 @@ def test_a_udp_client_is_logged_with_its_name(piko):
     node, port = piko.server(*AUTH), free_port()
     with socket.socket(type=socket.SOCK_DGRAM) as service, socket.socket(type=socket.SOCK_DGRAM) as client:
         service.bind(("127.0.0.1", 0))
-        service.settimeout(30)
         listener = {"endpoint_id": "game", "addr": f"127.0.0.1:{service.getsockname()[1]}", "protocol": "udp"}
         customer = Customer(piko, node.upstream_url, [listener]).start(node)
         command = ["forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", node.proxy_url, *AS_ANN]
         piko.start(Forward, "forward", command).wait_line(lambda line: line["msg"] == "forwarding")
-        client.sendto(b"move", ("127.0.0.1", port))
+        # A packet expires if its session opens late.
+        eventually(lambda: client.sendto(b"move", ("127.0.0.1", port)) and readable([service], 1))
         assert service.recv(100) == b"move"
     (started,), joined = customer.lines("session started"), node.wait_line(lambda line: line["msg"] == "connected")
     assert (started["user"], started["request_id"]) == ("ann", joined["request_id"])
@@ -161,7 +162,7 @@ def test_allow_requests_forwards_the_listed_requests_only(piko):
             response = fetch(node.proxy, "jira", path, method, [BEARER, *headers], body)
             assert (response.status, json.loads(response.body)["error"]) == (403, NOT_LISTED), (method, path)
         assert service.count == 0
-        lines = customer.lines("session refused")
+        lines = customer.wait("session refused", len(refused))
         assert [(line["user"], line["error"]) for line in lines] == [("ann", NOT_LISTED)] * len(refused)
         assert fetch(node.proxy, "jira", "/rest/api/2/issue/7?fields=a", headers=[BEARER]).status == 200
         assert service.request().get("authorization") == b"Basic c2VjcmV0"

@@ -106,9 +106,9 @@ def test_metrics_show_each_endpoint(piko):
             fetch(node.proxy, "web")
         fetch(node.proxy, "nobody")
     node.counts('piko_endpoint_requests_total{endpoint="web",status="4xx"}', 3)
-    assert node.metric('piko_endpoint_sent_bytes_total{endpoint="web"}') == 15
+    node.counts('piko_endpoint_sent_bytes_total{endpoint="web"}', 15)
     node.counts('piko_endpoint_requests_total{endpoint="other",status="5xx"}', 1)
-    assert node.metric('piko_endpoint_open{endpoint="web"}') == 0
+    node.counts('piko_endpoint_open{endpoint="web"}', 0)
 
 
 def test_a_service_that_drops_many_requests_at_once_does_not_block_its_agent(piko):

@@ -5,6 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from harness.usage import eventually
 from peer.client import Client
 from peer.service import Service
 
@@ -67,6 +68,7 @@ def test_a_service_that_says_goodbye_keeps_its_connections(piko):
                 for conn in list(service.live):
                     conn.send(b"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
                     conn.close()
+                eventually(lambda: not service.live)
                 time.sleep(0.05)
             before = service.count
             for _ in range(20):

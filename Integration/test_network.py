@@ -3,6 +3,7 @@
 # clients with a token only. Every target here is a listener of the test on loopback. Special addresses are tested in
 # Tests/PikoCoreTests/Customer, where nothing is dialled.
 
+import contextlib
 import json
 import queue
 import signal
@@ -32,7 +33,8 @@ CONNECTED, UNLISTED, DECLINED = b"\0", b"\1", b"\3"
 
 @pytest.fixture
 def listed():
-    with Service(mirror, raw=True, host="127.0.0.2") as service:
+    """On a reserved port, which is free at the other addresses too."""
+    with Service(mirror, raw=True, host="127.0.0.2", port=free_port()) as service:
         yield service
 
 
@@ -80,10 +82,11 @@ def test_a_client_reaches_a_listed_target_through_any_node(piko, listed, unliste
         assert refusal(lambda node=node: dial(node, "acme", unlisted.addr)) == (403, NOT_LISTED)
         assert refusal(lambda node=node: dial(node, "acme", closed)) == (502, "upstream unreachable")
     assert unlisted.count == 0
-    refused = customer.lines("session refused")[0]
+    refused = customer.wait("session refused")[0]
     assert (refused["user"], refused["target"], refused["error"]) == ("ann", unlisted.addr, NOT_LISTED)
-    ended, joined = customer.wait("session ended")[0], holder.wait_line(lambda line: line["msg"] == "connected")
-    assert (ended["request_id"], ended["addr"], ended["sent"]) == (joined["request_id"], joined["target"], 4)
+    joined = holder.wait_line(lambda line: line["msg"] == "connected")
+    (ended,) = (line for line in customer.wait("session ended", 4) if line["request_id"] == joined["request_id"])
+    assert (ended["addr"], ended["sent"]) == (joined["target"], 4)
 
 
 def test_bytes_of_a_service_that_speaks_first_arrive(piko):
@@ -150,7 +153,8 @@ def test_only_clients_with_a_token_and_a_target_reach_it(piko, listed):
     node.wait_line(lambda line: line["msg"] == "configuration read again")
     eventually(lambda: refusal(lambda: dial(node, "acme", listed.addr, ()))[0] == 403)
     assert "needs an access rule" in refusal(lambda: dial(node, "acme", listed.addr))[1]
-    with Wire(connect(public)) as wire:
+    # The reset can arrive before connect returns.
+    with contextlib.suppress(ConnectionResetError), Wire(connect(public)) as wire:
         assert wire.read_to_end() == b""
     assert listed.count == 0 and not customer.lines("session refused")
 

@@ -89,7 +89,7 @@ def test_failed_connections_no_longer_count_towards_the_limit(piko, service, lim
     refusals = f'piko_proxy_connections_refused_total{{limit="{limit.replace("-", "_")}"}}'
     before = node.metric(refusals)
     assert answered(node.proxy, head_bytes("GET / HTTP/1.1", [("Host", "web.x")]), status)
-    assert node.metric(refusals) == before + 1
+    node.counts(refusals, before + 1)
     for client in held:
         client.close()
 

@@ -20,14 +20,12 @@ def echo(conn):
 
 
 def query(forward):
-    client = Wire(connect(forward.addr, 60))
     try:
-        client.send(b"?")
-        return client.read_some()
+        with Wire(connect(forward.addr, 60)) as client:
+            client.send(b"?")
+            return client.read_some()
     except ConnectionResetError:
         return b""
-    finally:
-        client.close()
 
 
 class Laptop:

@@ -7,6 +7,7 @@ import time
 import pytest
 from harness.certificates import Authority
 from harness.piko import Node, Piko
+from harness.ports import free_port
 from harness.usage import eventually
 from peer import http1
 from peer.client import Client, fetch
@@ -55,7 +56,7 @@ def test_a_browser_stays_with_the_service_that_has_answered_first(piko: Piko) ->
 
 def test_after_a_failover_the_newest_choice_wins_for_its_route_alone(piko: Piko) -> None:
     node = piko.server()
-    with Patient("a") as a, Patient("b") as b:
+    with Patient("a", port=free_port()) as a, Patient("b", port=free_port()) as b:
         services = {b"a": a, b"b": b}
         for service in (a, b):
             piko.agent("http", node, "shop", service.addr, *STICKY, "--health", "/healthz")

@@ -2,6 +2,7 @@
 # UDP for legitimate clients: where the amplification limits apply, first bursts, all addresses of a name, failover and
 # the path MTU.
 
+import itertools
 import json
 import signal
 import socket
@@ -172,6 +173,7 @@ def test_an_agent_finds_its_service_at_any_address_of_the_name(
     port, service_port = free_port(), free_port()
     server = piko.server("--config.path", with_port(tmp_path, port, "game"))
     agent = piko.agent("udp", server, "game", f"both.test:{service_port}", prefix=dual_stack)
+    numbers = itertools.count()
     with udp() as old:
         for host in HOSTS * 2:
             with bound(host, service_port) as service, udp() as new:
@@ -180,13 +182,17 @@ def test_an_agent_finds_its_service_at_any_address_of_the_name(
                     new.sendto(packet, ("127.0.0.1", port))
                 assert received(service, 3) == packets, "a new client loses nothing"
 
-                def arrives() -> bool:
-                    old.sendto(b"old", ("127.0.0.1", port))
-                    return bool(readable([service], 0.2))
+                def arrives() -> tuple | None:
+                    """Only the newest packet counts. One that is still in transit would reach the next service."""
+                    newest = b"%d" % next(numbers)
+                    old.sendto(newest, ("127.0.0.1", port))
+                    while readable([service], 0.2):
+                        packet, source = service.recvfrom(100)
+                        if packet == newest:
+                            return source
+                    return None
 
-                eventually(arrives, what="an open session follows")
-                packet, source = service.recvfrom(100)
-                service.sendto(packet, source)
+                service.sendto(b"old", eventually(arrives, what="an open session follows"))
                 assert old.recv(100) == b"old"
         assert not any(line["msg"] == "service not reached" for line in agent.lines())
 
