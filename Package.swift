@@ -3,6 +3,7 @@
 //
 // The targets and who may import whom (docs/development/architecture.md; scripts/check-layers checks it):
 // PikoApp -> PikoTools -> PikoControl -> PikoEngine -> CUV -> CWire; PikoCore and CWire import nothing of ours.
+// PikoTenants is a feature of the server: PikoApp -> PikoTenants -> PikoControl.
 // Piko is the SDK. Only it uses swift-log.
 // No unsafeFlags here: a package that has them cannot be depended on.
 
@@ -47,6 +48,9 @@ let package = Package(
                 .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
                 .embedInCode("Web/elements.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
+        .target(
+            name: "PikoTenants", dependencies: ["PikoControl", "PikoEngine", "PikoCore"],
+            resources: [.embedInCode("openapi.json")]),
         .target(name: "PikoTools", dependencies: ["PikoControl", "PikoClient", "PikoEngine", "PikoCore"]),
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),
         .target(
@@ -62,7 +66,7 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoTools", "PikoControl", "CYAML",
+                "PikoTools", "PikoTenants", "PikoControl", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
@@ -72,6 +76,7 @@ let package = Package(
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoClient"]),
         .testTarget(name: "PikoControlTests", dependencies: ["PikoControl"]),
+        .testTarget(name: "PikoTenantsTests", dependencies: ["PikoTenants"]),
         .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),
         .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoTesting"]),
     ],

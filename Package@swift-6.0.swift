@@ -32,11 +32,14 @@ let package = Package(
                 .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
                 .embedInCode("Web/elements.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
+        .target(
+            name: "PikoTenants", dependencies: ["PikoControl", "PikoEngine", "PikoCore"],
+            resources: [.embedInCode("openapi.json")]),
         .target(name: "PikoTools", dependencies: ["PikoControl", "PikoClient", "PikoEngine", "PikoCore"]),
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoTools", "PikoControl", "CYAML",
+                "PikoTools", "PikoTenants", "PikoControl", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
     ],

@@ -691,6 +691,27 @@ def test_a_dashboard_without_tokens_says_which_line_would_let_it_lock_somebody_o
 
 
 @pytest.mark.tokenless("the page would ask for one")
+def test_the_dashboard_groups_agents_by_tenant(piko, browser, tmp_path):
+    file = tmp_path / "server.yaml"
+    tenants = [{"id": name, "endpoints": [f"{name}-*"], "auth": {"hmac_secret_key": SECRET}} for name in ("acme", "bcme")]
+    file.write_text(json.dumps({"upstream": {"tenants": tenants}}))
+    node = piko.server("--config.path", file)
+
+    def rows():
+        script = "return [...document.querySelectorAll('#fleet .tenant, #fleet .name')].map((cell) => cell.innerText)"
+        return browser.execute_script(script)
+
+    with contextlib.ExitStack() as agents:
+        for name, tenant in (("a", "bcme"), ("b", "acme"), ("c", "bcme"), ("d", "acme")):
+            field = ("authorization", f"Bearer {token({'sub': name, 'piko': {'tenant': tenant}})}")
+            agents.enter_context(FakeAgent(node.upstream, f"{tenant}-{name}", reply(), headers=[field]))
+        browser.get(f"{node.admin_url}/")
+        eventually(lambda: rows() == ["Tenant acme", "b", "d", "Tenant bcme", "a", "c"])
+        Page(browser).press("Busiest")
+        eventually(lambda: sorted(rows()) == ["a bcme", "b acme", "c bcme", "d acme"])
+
+
+@pytest.mark.tokenless("the page would ask for one")
 def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, browser):
     node, _ = piko.servers(2)
 

@@ -8,7 +8,8 @@ rule_files:
 
 scrape_configs:
   - job_name: piko
-    # With admin.auth, put a token into this file: piko token --config.path server.yaml --port admin --expiry 365d
+    # With admin.auth, put a token into this file:
+    # piko token --config.path server.yaml --port admin --scope read --expiry 365d
     # Without admin.auth, the file stays empty.
     authorization:
       credentials_file: admin-token

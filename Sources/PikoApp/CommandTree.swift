@@ -145,6 +145,8 @@ enum CommandTree {
                 next: [
                     "status": status, "revoke": Word(Revoke.self), "install": Word(ServerInstall.self),
                     "routes": Word(Routes.self),
+                    "tenant": Word(
+                        next: words(TenantCommand.commands), valued: { flags(TenantCommandConfiguration.addKeys) }),
                     "uninstall": Word(),
                 ],
                 takesArguments: false, valued: { flags(ServerConfiguration.keys) }),

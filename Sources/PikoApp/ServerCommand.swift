@@ -9,7 +9,9 @@ struct Server: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "server", abstract: "Start a server node, or ask one for its status.",
         version: CommandExit.version,
-        subcommands: [Status.self, Revoke.self, Routes.self, ServerInstall.self, ServerUninstall.self]
+        subcommands: [
+            Status.self, TenantCommand.self, Revoke.self, Routes.self, ServerInstall.self, ServerUninstall.self,
+        ]
     )
 }
 
@@ -23,6 +25,7 @@ struct ServerRun: KeyedCommand {
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "server [flags]\n       piko server status [flags]\n       piko server revoke [NAME] [flags]\n"
+                + "       piko server tenant add|list|remove [flags]\n"
                 + "       piko server routes [flags]\n       piko server install --help",
             about: """
                 Starts a server. It has four ports:
@@ -58,7 +61,8 @@ struct ServerRun: KeyedCommand {
         }
         ParentWatch.start()
         guard let files else { return }
-        throw CommandExit.code(ServerProcess(configuration: configuration, files: files).run())
+        let process = ServerProcess(configuration: configuration, files: files, features: Features.server)
+        throw CommandExit.code(process.run())
     }
 
     static func load(

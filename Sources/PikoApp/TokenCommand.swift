@@ -37,6 +37,12 @@ struct Token: KeyedCommand {
         var content = TokenContent(
             endpoints: configuration.endpoints.isEmpty ? nil : configuration.endpoints, expiry: UInt64(expiry))
         if !configuration.name.isEmpty { content.subject = configuration.name }
+        content.scope = configuration.scope
+        if !configuration.tenant.isEmpty {
+            content.tenant = configuration.tenant
+            // Shows that the token is not from before a removal of the tenant.
+            content.issuedAt = UInt64(Date().timeIntervalSince1970)
+        }
         if !configuration.device.isEmpty {
             content.device = configuration.device
             content.issuedAt = UInt64(Date().timeIntervalSince1970)

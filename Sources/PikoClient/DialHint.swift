@@ -104,7 +104,7 @@ private struct DialHint {
         case .expired: "get a new token, for example with 'piko token'"
         case .notPermitted: "use a token whose piko.endpoints contain this endpoint"
         case .revoked: "ask the operator of the server: 'piko server revoke' has locked this token out"
-        case .unknownTenant: "set \(names["connect.tenant_id"])"
+        case .unknownTenant: "set \(names["connect.tenant_id"]), or ask the operator to add the tenant of the token"
         default: "check that the token was signed with the key of this port"
         }
     }

@@ -14,6 +14,8 @@ final class AdminConnection: ConnectionHandler {
     private static let timeout: UInt64 = 60_000
     /// Milliseconds that a client has to close the connection after its last answer was sent.
     private static let closeTimeout: UInt64 = 1_000
+    /// Maximum size of the body of a PUT request. It is read before the token is checked.
+    private static let maxPutBody = 4_096
 
     private let connection: Connection
     private let port: AdminPort
@@ -35,6 +37,10 @@ final class AdminConnection: ConnectionHandler {
     private var ticket: UInt64?
     /// The memory reservation of an answer that has not been sent completely.
     private var lease: ByteBudget.Lease?
+    /// The route of the current request, if a feature has it.
+    private var route: FeatureRoute?
+    /// The last response, if it is a stream.
+    private var stream: EventStream?
 
     init(_ connection: Connection, at port: AdminPort, isExtra: Bool) {
         self.connection = connection
@@ -90,19 +96,33 @@ final class AdminConnection: ConnectionHandler {
     }
 
     private func didReadHead() {
-        let isPost = head.traits.method == .post && port.longestBody > 0
-        let closes = isExtra || !head.traits.keepAlive || (head.traits.framing != .empty && !isPost)
         let target = String(decoding: head.pathAndQuery, as: UTF8.self)
         let isForwarded = head.fields.value(of: .xPikoForward) != nil
         var request = AdminRequest(target, method: head.traits.method, isForwarded: isForwarded)
-        guard isPost || request.isAllowed else { return refuse(405, "method not allowed", closes: closes) }
+        request.keepEmptySegment(for: port.routes)
+        let routes = port.routes.filter { $0.matches(request.path) }
+        route = routes.first { $0.method == (request.method == .head ? .get : request.method) }
+        if let route { request.action = route.action }
+        let hasBody = route.map { $0.method == .put } ?? (request.method == .post && port.longestBody > 0)
+        let closes = isExtra || !head.traits.keepAlive || (head.traits.framing != .empty && !hasBody)
+        let methods = routes.isEmpty ? request.methods : routes.map(\.method)
+        guard hasBody || route != nil || methods.contains(request.method) else {
+            return refuseMethod(allowing: methods, closes: closes)
+        }
         if isExtra, !request.isForMonitors { return refuse(503, "too many connections") }
         if let hosts = port.hosts, let host = head.host, !hosts.admit(host, request) {
             return refuse(421, "host not served: name it in admin.hosts", closes: closes)
         }
         request.credentials = credentials
         request.host = head.host.map { String(decoding: $0, as: UTF8.self) } ?? ""
-        if isPost { expectBody(of: request, closes: closes) } else { answer(request, closes: closes) }
+        if hasBody { expectBody(of: request, closes: closes) } else { answer(request, closes: closes) }
+    }
+
+    private func refuseMethod(allowing methods: [KnownMethod], closes: Bool) {
+        port.didRefuse(405)
+        var answer = AdminAnswer.error(405, "method not allowed")
+        answer.fields = "allow: \(methods.map { "\($0)".uppercased() }.joined(separator: ", "))\r\n"
+        finish(answer, closes: closes)
     }
 
     private func expectBody(of request: AdminRequest, closes: Bool) {
@@ -112,7 +132,7 @@ final class AdminConnection: ConnectionHandler {
         case .empty: break
         case .chunked, .untilClose: return refuse(400, "expected content-length")
         }
-        if length > port.longestBody { return refuse(413, "body too large") }
+        if length > (route == nil ? port.longestBody : Self.maxPutBody) { return refuse(413, "body too large") }
         var request = request
         request.posted = []
         guard length > 0, port.admitsBody(request) else { return answer(request, closes: closes || length > 0) }
@@ -138,11 +158,31 @@ final class AdminConnection: ConnectionHandler {
         var request = request
         admit(request) { [self] in
             switch $0 {
-            case .success(let bearer):
-                request.by = bearer.map { AdminOperator(bearer: $0, address: client.text) }
-                port.respond(request) { [self] in finish($0, closes: closes) }
+            case .success(let grant):
+                if let grant, let refusal = port.operators?.refusal(of: request, by: grant) {
+                    return refuse(request, refusal, closes: closes)
+                }
+                request.by = grant.map { AdminOperator(bearer: $0.bearer, address: client.text) }
+                respond(to: request, by: grant, closes: closes)
             case .failure(let refusal): refuse(request, refusal, closes: closes)
             }
+        }
+    }
+
+    private func respond(to request: AdminRequest, by grant: TokenGrant?, closes: Bool) {
+        switch route?.handler ?? .page(port.respond) {
+        case .page(let respond): respond(request) { [self] in finish($0, closes: closes) }
+        case .events where request.method == .head:
+            finish(AdminAnswer(contentType: EventStream.contentType, body: []), closes: closes)
+        case .events(let accept):
+            // The client reconnects after a change of keys, and is checked again then.
+            let version = port.gate?.tokens.version
+            let stream = EventStream(connection, request, isChunked: head.traits.version == .http11) { [port] in
+                port.gate?.tokens.version == version && grant.map { port.operators?.isAdmitted($0) ?? false } ?? true
+            }
+            if let refusal = accept(stream) { return finish(refusal, closes: closes) }
+            self.stream = stream
+            stream.start()
         }
     }
 
@@ -158,23 +198,23 @@ final class AdminConnection: ConnectionHandler {
 
     /// Checks the request's token or login. Calls `then` inside this call or in a later loop turn: with the reason if
     /// the request is rejected, and with nil if it is accepted without a token.
-    private func admit(_ request: AdminRequest, _ then: @escaping (Result<TokenBearer?, AdminRefusal>) -> Void) {
+    private func admit(_ request: AdminRequest, _ then: @escaping (Result<TokenGrant?, AdminRefusal>) -> Void) {
         guard let gate = port.gate, gate.tokens.areAsked, request.needsToken else { return then(.success(nil)) }
         if let operators = port.operators, let login = try? head.presentedToken().token, Logins.isLogin(login) {
             return then(operators.admit(login))
         }
         switch gate.admit(head) {
-        case .granted(let token): then(bearer(of: token))
+        case .granted(let token): then(grant(of: token))
         case .refused(let fault): then(.failure(AdminRefusal(fault)))
         case .unverified(let token):
             ticket = gate.ask(token) { [self] verdict in
                 ticket = nil
-                then(verdict.mapError { AdminRefusal($0) }.flatMap(bearer(of:)))
+                then(verdict.mapError { AdminRefusal($0) }.flatMap(grant(of:)))
             }
         }
     }
 
-    private func bearer(of checked: CheckedToken) -> Result<TokenBearer?, AdminRefusal> {
+    private func grant(of checked: CheckedToken) -> Result<TokenGrant?, AdminRefusal> {
         guard let grant = checked.grant else { return .success(nil) }
         return port.operators?.admit(grant) ?? .failure(AdminRefusal(.notPermitted))
     }
@@ -233,12 +273,14 @@ final class AdminConnection: ConnectionHandler {
     /// A client that half-closes after its request still gets the answer.
     func connectionDidEnd(_ connection: Connection) {
         hasClientEnded = true
+        stream?.close()
         if idleSince != nil { connection.close() }
     }
 
     func connectionDidClose(_ connection: Connection, error: EngineError?) {
         timer = nil
         lease = nil
+        stream?.didClose()
         if let ticket { port.gate?.cancel(ticket) }
         port.didClose(self)
     }

@@ -4,13 +4,13 @@
 import PikoCore
 
 /// A request to the admin port.
-struct AdminRequest: Sendable {
+package struct AdminRequest: Sendable {
     let method: KnownMethod
     /// The segments of the path, percent-decoded.
-    let path: [String]
+    package private(set) var path: [String]
     /// The path and query as received.
     let target: String
-    let query: QueryFields
+    package let query: QueryFields
     /// The node that should answer.
     var forward: String? { query["forward"] }
     /// Whether another node has forwarded the request.
@@ -18,13 +18,16 @@ struct AdminRequest: Sendable {
     /// The header fields with the client's token. They are forwarded, because the answering node checks the token too.
     var credentials: [(name: String, value: String)] = []
     var host = ""
-    /// The body of a POST request; nil for GET and HEAD.
-    var posted: [UInt8]?
+    /// The body of a POST request, or of a PUT to a feature; otherwise nil.
+    package var posted: [UInt8]?
     /// Who asks; nil if the port asks for no token.
-    var by: AdminOperator?
+    package var by: AdminOperator?
+    /// What the caller must be allowed to do; nil for a public route of a feature.
+    var action: AdminAction?
 
     init(_ target: String, method: KnownMethod = .get, isForwarded: Bool = false) {
         self.method = method
+        action = method == .put || method == .delete ? .order : .read
         self.target = target
         self.isForwarded = isForwarded
         path = target.prefix { $0 != "?" }.split(separator: "/").map(Self.decoded)
@@ -32,15 +35,14 @@ struct AdminRequest: Sendable {
     }
 
     /// Whether the request gives an order or asks for orders. These always need a token.
-    var isOrder: Bool { ["revoked", "names", "routes", "dismissed"].contains(path.first ?? "") }
+    var isOrder: Bool { isForOrders || action != .read && action != nil }
 
-    /// Whether the page has this method.
-    var isAllowed: Bool {
-        switch method {
-        case .get, .head: path.count < 2 || !isOrder
-        case .put, .delete: path.count == 2 && isOrder
-        default: false
-        }
+    private var isForOrders: Bool { ["revoked", "names", "routes", "dismissed"].contains(path.first ?? "") }
+
+    /// The methods of the page, unless it belongs to a feature.
+    var methods: [KnownMethod] {
+        guard isForOrders, path.count >= 2 else { return [.get, .head] }
+        return path.count == 2 ? [.put, .delete] : []
     }
 
     /// Whether the request is for a page of this node that load balancers and monitoring systems use. Such requests are
@@ -49,7 +51,7 @@ struct AdminRequest: Sendable {
 
     /// Whether the request needs a token if the port requires tokens. Anyone may check the health of this node, but
     /// only operators may query other nodes.
-    var needsToken: Bool { !isForProbes && !isForFile && !isForLogin }
+    var needsToken: Bool { action != nil && !isForProbes && !isForFile && !isForLogin }
 
     /// Whether a browser wants to log in.
     private var isForLogin: Bool { forward == nil && path == ["login"] }
@@ -60,6 +62,13 @@ struct AdminRequest: Sendable {
     /// Whether the request asks for the health of this node.
     var isForProbes: Bool { forward == nil && (path == ["health"] || path == ["ready"]) }
 
+    /// Counts a final slash as an empty segment if a route takes one: `/tenants/` lacks its id, and is not the list.
+    mutating func keepEmptySegment(for routes: [FeatureRoute]) {
+        if target.prefix(while: { $0 != "?" }).hasSuffix("/"), routes.contains(where: { $0.matches(path + [""]) }) {
+            path.append("")
+        }
+    }
+
     /// Decodes percent-encoded text. Invalid text is returned unchanged; it then matches no name.
     private static func decoded(_ text: Substring) -> String {
         PercentEncoding.decode(text.utf8).map { String(decoding: $0, as: UTF8.self) } ?? String(text)
@@ -67,16 +76,16 @@ struct AdminRequest: Sendable {
 }
 
 /// An answer of the admin port.
-struct AdminAnswer: Sendable {
+package struct AdminAnswer: Sendable {
     var status: UInt16
     var contentType: String
     var body: [UInt8]
     /// More header lines, each with its line end.
-    var fields = ""
+    package var fields = ""
     /// The memory reservation of the body, held until the answer has been sent.
     var lease: ByteBudget.Lease?
 
-    init(status: UInt16 = 200, contentType: String, body: [UInt8]) {
+    package init(status: UInt16 = 200, contentType: String, body: [UInt8]) {
         self.status = status
         self.contentType = contentType
         self.body = body
@@ -90,9 +99,9 @@ struct AdminAnswer: Sendable {
         AdminAnswer(status: status, contentType: "application/json; charset=utf-8", body: Array("\(body)\n".utf8))
     }
 
-    static func json(_ value: JSONValue) -> AdminAnswer { json(200, value.text) }
+    package static func json(_ value: JSONValue) -> AdminAnswer { json(200, value.text) }
 
-    static func error(_ status: UInt16, _ text: String) -> AdminAnswer {
+    package static func error(_ status: UInt16, _ text: String) -> AdminAnswer {
         json(status, JSONValue.object([("error", .text(text))]).text)
     }
 }

@@ -6,9 +6,9 @@ import PikoCore
 import PikoEngine
 
 /// Who gives an order, for the log and for the list of those who are locked out.
-struct AdminOperator: Sendable {
-    var bearer: TokenBearer
-    var address: String
+package struct AdminOperator: Sendable {
+    package var bearer: TokenBearer
+    package var address: String
 }
 
 /// Carries out orders. Loop-confined.
@@ -39,13 +39,7 @@ final class AdminOrders {
         let credentials: [(name: String, value: String)]
     }
 
-    /// What became of an order.
-    private struct Outcome: Sendable {
-        var reach = TableReach()
-        var failure: String?
-        /// The versions of the entries.
-        var versions: [UInt64] = []
-    }
+    private typealias Outcome = TableBroadcast.Outcome
 
     /// Calls `answer` once, in a later loop turn.
     func carryOut(_ order: Order, _ answer: @escaping (AdminAnswer) -> Void) {
@@ -68,7 +62,8 @@ final class AdminOrders {
             let keys = Set(here.flatMap { $0 } + before)
             // An answer that somebody is let in again names only those keys that are still locked out.
             let others = keys.subtracting([order.name]).filter { order.revokes || isLockedOut($0) }
-            write(order, keys: others.sorted(), isKnown: !keys.isEmpty || isLockedOut(order.name), answer)
+            let isKnown = !keys.isEmpty || isLockedOut(order.name) || node.tenants.isStored(name.text)
+            write(order, keys: others.sorted(), isKnown: isKnown, answer)
         }
     }
 
@@ -87,26 +82,19 @@ final class AdminOrders {
         _ order: Order, keys: [String], isKnown: Bool, _ answer: @escaping (AdminAnswer) -> Void
     ) {
         let wasLockedOut = isLockedOut(order.name)
-        let waiting = LoopBound<(Result<Outcome, TableFault>?) -> Void>(on: loop)
-        waiting.value = { [self] result in
-            switch result {
-            case nil: answer(.error(409, Self.needsKeys))
-            case .failure(.full)?: answer(.error(503, "too many names are locked out: let some in again"))
-            case .failure(.size)?: answer(.error(400, "name too long or empty"))
-            case .success(let outcome)?:
+        let (names, value) = (entries(order, keys), order.revokes ? text(of: order) : "")
+        TableBroadcast.write(Revocations.kind, names, value: value, to: node.table, gossip: gossip, from: loop) {
+            [self] end in
+            switch end {
+            case .notShared: answer(.error(409, Self.needsKeys))
+            case .failed(.full): answer(.error(503, "too many names are locked out: let some in again"))
+            case .failed(.size): answer(.error(400, "name too long or empty"))
+            case .written(let outcome):
                 record(order, keys)
                 follow(order, outcome) { [self] in
                     answer(report(order, keys, isKnown: isKnown, changes: wasLockedOut != order.revokes, outcome, $0))
                 }
             }
-        }
-        let names = entries(order, keys)
-        let value = order.revokes ? text(of: order) : ""
-        // Once: it holds the client's connection, which must not end on gossip's loop.
-        let finish: @Sendable (Result<Outcome, TableFault>?) -> Void = { result in waiting.postOnce { $0(result) } }
-        gossip.loop.post { [gossip, table = node.table] in
-            guard let shell = gossip.value, shell.sharesTable else { return finish(nil) }
-            Telling(names: names, value: value, table: table, shell: shell) { finish($0) }.start()
         }
     }
 
@@ -179,65 +167,5 @@ final class AdminOrders {
                 ("told", list(outcome.reach.told)), ("silent", list(outcome.reach.silent)),
                 ("too_old", list(outcome.reach.old)),
             ]))
-    }
-
-    /// Writes the entries and waits for the disk and the other members. Gossip's loop only; keeps itself alive.
-    private final class Telling {
-        private let names: [String]
-        private let value: String
-        private let table: NodeTable
-        private let shell: GossipShell
-        private let completion: (Result<Outcome, TableFault>) -> Void
-        private var outcome = Outcome()
-        private var missing = 0
-        /// Keeps this object alive until it is done.
-        private var mail: LoopBound<Telling>?
-
-        init(
-            names: [String], value: String, table: NodeTable, shell: GossipShell,
-            completion: @escaping (Result<Outcome, TableFault>) -> Void
-        ) {
-            self.names = names
-            self.value = value
-            self.table = table
-            self.shell = shell
-            self.completion = completion
-        }
-
-        func start() {
-            let mail = LoopBound<Telling>(on: shell.loop)
-            mail.value = self
-            self.mail = mail
-            missing = 2 * names.count
-            do throws(TableFault) {
-                for name in names {
-                    let entry = try table.write(Revocations.kind, name, value: value) { failure in
-                        mail.post {
-                            $0.outcome.failure = $0.outcome.failure ?? failure
-                            $0.step()
-                        }
-                    }
-                    outcome.versions.append(entry.version)
-                    shell.tell(entry) { [self] in
-                        outcome.reach = $0
-                        step()
-                    }
-                }
-            } catch {
-                finish(.failure(error))
-            }
-        }
-
-        private func step() {
-            missing -= 1
-            if missing == 0 { finish(.success(outcome)) }
-        }
-
-        private func finish(_ result: Result<Outcome, TableFault>) {
-            guard mail != nil else { return }
-            mail?.value = nil
-            mail = nil
-            completion(result)
-        }
     }
 }

@@ -14,7 +14,7 @@ final class AdminPages {
     private let builder: PageBuilder
     /// Scrapes do not wait for lists.
     private let metricsBuilder: PageBuilder
-    private let agents: AgentLists
+    let agents: AgentLists
     let overview: Overview
     private let orders: AdminOrders
     let operators: Operators
@@ -30,7 +30,7 @@ final class AdminPages {
         metricsBuilder = PageBuilder(on: loop)
         agents = AgentLists(
             loops: node.loops, cluster: node.cluster, memory: node.agents, forwards: forwards, builder: builder,
-            loop: loop, markOldKeys: { node.markingOldKeys($0) })
+            loop: loop, registry: node.registry, readiness: node.readiness, markOldKeys: { node.markingOldKeys($0) })
         overview = Overview(node: node, builder: builder, loop: loop)
         orders = AdminOrders(node: node, gossip: gossip, forwards: forwards, loop: loop)
         operators = Operators(node)
@@ -81,7 +81,7 @@ final class AdminPages {
         case .agents: agents.tunnels(request, try ListQuery(query), answer)
         case .allAgents: agents.allTunnels(request, try ListQuery(query), answer)
         case .fleet: agents.fleet(request, try FleetQuery(query), answer)
-        case .fleetParts: agents.fleetParts(answer)
+        case .fleetParts: agents.fleetParts(since: query["since"], answer)
         case .revoked:
             let list = try StatusList(query)
             builder.run({ [node] in list.revocations(node.table.entries(of: Revocations.kind)) }, then: answer)

@@ -30,6 +30,8 @@ final class AdminPort {
     let respond: Respond
     private var listeners: [Listener] = []
     private var clients: [ObjectIdentifier: AdminConnection] = [:]
+    /// They take precedence over `respond`.
+    var routes: [FeatureRoute] = []
     /// Decides who may operate the server; nil on ports without tokens.
     var operators: Operators?
     /// The host names that requests may use; nil for any.

@@ -12,6 +12,8 @@ struct AgentLists {
     let forwards: AdminForwards
     let builder: PageBuilder
     let loop: EventLoop
+    let registry: TunnelRegistry
+    let readiness: Readiness
     let markOldKeys: @Sendable ([AgentRow]) -> [AgentRow]
 
     /// What a peer has answered.
@@ -81,10 +83,14 @@ struct AgentLists {
 
     // MARK: The fleet
 
-    /// This node's part of the fleet, for its peers.
-    func fleetParts(_ answer: @escaping (AdminAnswer) -> Void) {
+    /// This node's part of the fleet, for its peers. With a stamp, they get a report; older nodes ignore it.
+    func fleetParts(since stamp: String?, _ answer: @escaping (AdminAnswer) -> Void) {
+        if let stamp {
+            return ownReport(since: stamp) { report in builder.run({ .json(report.json) }, then: answer) }
+        }
         ownAgents { [memory] parts in
-            builder.run({ .json(.list(Fleet.merged(parts.joined() + memory.offline.all).map(\.json))) }, then: answer)
+            builder.run(
+                { .json(.list(Fleet.mergedByTenant(parts.joined() + memory.offline.all).map(\.json))) }, then: answer)
         }
     }
 
@@ -96,8 +102,28 @@ struct AgentLists {
         }
     }
 
+    /// The agents of each tenant, and those without one.
+    func all(for request: AdminRequest, _ completion: @escaping ([FleetAgent]) -> Void) {
+        askPeers("/status/upstream/fleet", fallback: "/status/upstream/agents", for: request) { replies in
+            ownAgents { [memory] own in
+                builder.run(
+                    {
+                        let parts = Self.parts(of: own, replies, memory).parts
+                        return Dictionary(grouping: parts, by: \.tenant).values.flatMap { Fleet($0).agents }
+                    }, then: completion)
+            }
+        }
+    }
+
     private static func page(of own: [[FleetAgent]], _ replies: [Reply], _ memory: AgentMemory, _ query: FleetQuery)
         -> AdminAnswer
+    {
+        let (parts, silent) = Self.parts(of: own, replies, memory)
+        return .json(.object(Fleet(parts).page(query, version: PikoVersion.text) + [("silent", .list(silent))]))
+    }
+
+    private static func parts(of own: [[FleetAgent]], _ replies: [Reply], _ memory: AgentMemory)
+        -> (parts: [FleetAgent], silent: [JSONValue])
     {
         var parts = own.flatMap { $0 } + memory.offline.all
         var silent: [JSONValue] = []
@@ -106,7 +132,7 @@ struct AgentLists {
         }
         let known = Set(parts.flatMap { part in part.endpoints.map { "\($0)\n\(part.name)" } })
         parts += memory.rows(excluding: known).map(\.fleetPart)
-        return .json(.object(Fleet(parts).page(query, version: PikoVersion.text) + [("silent", .list(silent))]))
+        return (parts, silent)
     }
 
     private static func agents(in reply: Reply) -> [FleetAgent]? {
@@ -118,7 +144,51 @@ struct AgentLists {
     private func ownAgents(_ completion: @escaping ([[FleetAgent]]) -> Void) {
         let id = cluster.localID
         TunnelScan.start(
-            from: loops, to: loop, visit: { Fleet.merged($0.map { $0.fleetPart(node: id) }) }, completion: completion)
+            from: loops, to: loop, visit: { Fleet.mergedByTenant($0.map { $0.fleetPart(node: id) }) },
+            completion: completion)
+    }
+
+    // MARK: Connected agents
+
+    /// Milliseconds for a report. One slow peer delays all events.
+    private static let reportTimeout: UInt64 = 3_000
+
+    /// One report for each active node. A node whose stamp is unchanged lists no agents, so polling is cheap.
+    func reports(
+        for request: AdminRequest, since stamps: [String: String], _ completion: @escaping ([AgentReport]) -> Void
+    ) {
+        let target = { (id: String) in
+            "/status/upstream/fleet?since=\(PercentEncoding.pathSegment(stamps[id] ?? "0"))"
+        }
+        askPeers(target, fallback: "/status/upstream/agents", timeout: Self.reportTimeout, for: request) { replies in
+            ownReport(since: stamps[cluster.localID]) { own in
+                builder.run({ [own] + replies.map(Self.report) }, then: completion)
+            }
+        }
+    }
+
+    private func ownReport(since known: String?, _ completion: @escaping (AgentReport) -> Void) {
+        var report = AgentReport(node: cluster.localID, agents: nil)
+        report.stamp = String(registry.stamp, radix: 16)
+        report.isLeaving = !readiness.isServing.load(ordering: .relaxed)
+        guard report.stamp != known else { return completion(report) }
+        TunnelScan.start(from: loops, to: loop) { [id = report.node] tunnels in
+            Fleet.mergedByTenant(tunnels.filter { !$0.isSilent }.map { FleetAgent(presenceOf: $0, node: id) })
+        } completion: { parts in
+            report.agents = parts.flatMap { $0 }
+            completion(report)
+        }
+    }
+
+    private static func report(in reply: Reply) -> AgentReport {
+        let isReport = reply.answer.status == 200 && reply.answer.body.first == UInt8(ascii: "{")
+        if isReport, let report = JSONValue(parsing: reply.answer.body).flatMap({ AgentReport($0, of: reply.node) }) {
+            return report
+        }
+        let agents = Self.agents(in: reply)
+        var report = AgentReport(node: reply.node, agents: agents?.filter(\.isOnline) ?? [])
+        report.isSilent = agents == nil
+        return report
     }
 
     // MARK: Peers
@@ -127,6 +197,16 @@ struct AgentLists {
     /// - Parameter fallback: the page for a peer that does not have the first one.
     private func askPeers(
         _ target: String, fallback: String? = nil, for request: AdminRequest, _ completion: @escaping ([Reply]) -> Void
+    ) {
+        askPeers({ _ in target }, fallback: fallback, timeout: AdminForwards.timeout, for: request, completion)
+    }
+
+    /// - Parameters:
+    ///   - target: the page, by the peer's id.
+    ///   - timeout: milliseconds for a peer without tunnels.
+    private func askPeers(
+        _ target: (String) -> String, fallback: String?, timeout: UInt64, for request: AdminRequest,
+        _ completion: @escaping ([Reply]) -> Void
     ) {
         let peers = cluster.nodes.filter { $0.id != cluster.localID && $0.status == .active }
         guard !peers.isEmpty else { return completion([]) }
@@ -143,6 +223,9 @@ struct AgentLists {
                 if replies.count == count { completion(replies) }
             }
         }
-        for peer in peers { ask(peer.id, at: peer.adminAddress, timeout: AdminForwards.timeout(of: peer), for: target) }
+        for peer in peers {
+            let timeout = AdminForwards.timeout(of: peer) - AdminForwards.timeout + timeout
+            ask(peer.id, at: peer.adminAddress, timeout: timeout, for: target(peer.id))
+        }
     }
 }

@@ -12,6 +12,8 @@ struct AdminRefusal: Error {
     let text: String
     /// Who it is, if the token or the login is genuine.
     var name: String?
+    /// The caller is an operator, but may not do this.
+    var isForbidden = false
 
     init(_ fault: TokenFault, _ text: String? = nil, name: String? = nil) {
         self.fault = fault
@@ -43,14 +45,14 @@ final class Operators {
 
     /// Where no token can work, the answer says so.
     func answer(to refusal: AdminRefusal) -> AdminAnswer {
-        let status = refusal.fault.status
+        let status = refusal.isForbidden ? 403 : refusal.fault.status
         guard !takesTokens, refusal.fault == .missing else { return .error(status, refusal.text) }
         let fields: [(String, JSONValue)] = [("error", .text(refusal.text)), ("cause", .text(ErrorText.loginOnly))]
         return .json(status, JSONValue.object(fields).text)
     }
 
     /// Returns who has logged in, if this person may operate the server.
-    func admit(_ login: UnsafeRawBufferPointer) -> Result<TokenBearer?, AdminRefusal> {
+    func admit(_ login: UnsafeRawBufferPointer) -> Result<TokenGrant?, AdminRefusal> {
         guard let answers else {
             return .failure(AdminRefusal(.notPermitted, "token required: admin.allow is not set"))
         }
@@ -61,8 +63,8 @@ final class Operators {
     }
 
     /// Returns who has the token or the login, if its owner may operate the server.
-    func admit(_ grant: TokenGrant) -> Result<TokenBearer?, AdminRefusal> {
-        guard let objection = access.objection(to: Asker(grant), .operate) else { return .success(grant.bearer) }
+    func admit(_ grant: TokenGrant) -> Result<TokenGrant?, AdminRefusal> {
+        guard let objection = access.objection(to: Asker(grant), .operate) else { return .success(grant) }
         let text: String? =
             switch objection {
             case .otherToken: "token for endpoints only"
@@ -71,6 +73,22 @@ final class Operators {
             default: nil
             }
         return .failure(AdminRefusal(TokenFault(objection), text, name: grant.bearer.name))
+    }
+
+    func isAdmitted(_ grant: TokenGrant) -> Bool { access.objection(to: Asker(grant), .operate) == nil }
+
+    /// Why an operator's scope does not cover a request; nil if it does.
+    func refusal(of request: AdminRequest, by grant: TokenGrant) -> AdminRefusal? {
+        var action = request.action
+        if action == .order, request.path.first == "revoked", request.query["with_key"] != "true",
+            node.tenants.isStored(request.path.last ?? "")
+        {
+            action = .revokeTenant
+        }
+        guard let denial = action?.denial(for: grant) else { return nil }
+        var refusal = AdminRefusal(.notPermitted, denial, name: grant.bearer.name)
+        refusal.isForbidden = true
+        return refusal
     }
 
     /// Tells the dashboard where the person can agree, or exchanges the code that came back for a login.

@@ -28,7 +28,9 @@ extension AdminAnswer {
     static let pageFields = ["x-total-count", "link"]
 
     /// A page has the body of the whole list, so its total and its successor (RFC 8288) are header fields.
-    static func page<Row>(_ page: ListPage<Row>, for query: QueryFields, body: ([Row]) -> JSONValue) -> AdminAnswer {
+    package static func page<Row>(_ page: ListPage<Row>, for query: QueryFields, body: ([Row]) -> JSONValue)
+        -> AdminAnswer
+    {
         var answer = json(body(page.rows))
         answer.fields = "x-total-count: \(page.total)\r\n"
         guard let next = page.next else { return answer }

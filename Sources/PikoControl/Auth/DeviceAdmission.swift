@@ -26,7 +26,7 @@ extension DeviceNaming {
         var agent = request.agent
         agent.grant = former
         if let former, admitsExpired(present(former.bearer), agent) { return .granted(former) }
-        if fault != .unknownTenant, isRecorded(claims, request),
+        if fault != .unknownTenant, claims.bearer.tenant ?? tenant == tenant, isRecorded(claims, request),
             case .success(let grant) = TokenRules(auth).grant(claims, now: nil)
         {
             return .granted(former ?? grant)

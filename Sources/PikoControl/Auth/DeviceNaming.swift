@@ -214,6 +214,10 @@ extension DeviceNaming {
         tokens.signingSecret = node.agreedSecret(of: tenant) ?? request.agent.bearer.flatMap(auth.secret(of:))
         tokens.usesFormerKey = node.agreement.hasOlderPeer || TokenMaker.hasFormerKey(request.token, of: tokens.secret)
         tokens.lag = node.agreement.lag
+        if let id = request.agent.bearer?.tenant {
+            tokens.tenant = (id, 0)
+            if case .stored(let notBefore, _) = node.tenants.standing(of: id) { tokens.tenant = (id, notBefore) }
+        }
         return tokens
     }
 
@@ -317,6 +321,9 @@ extension DeviceNaming {
     static func swap(_ one: String, _ other: String, on node: ServerNode, by: AdminOperator) -> String? {
         let tenants = node.configuration.upstream.tenants
         let names = TenantNames(tenants)
+        if let owner = node.tenants.owner(of: one) {
+            return DeviceNaming(node: node, tenant: owner).swap(one, other, by: by)
+        }
         let owners = tenants.map(\.id).filter { id in
             [one, other].contains(where: DeviceTable(node: node, tenant: id).owns) && names.permit(one, to: id)
         }

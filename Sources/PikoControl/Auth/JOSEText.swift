@@ -25,16 +25,21 @@ struct JOSEText {
 
     struct Claims: Decodable {
         struct Piko: Decodable {
-            private enum Name: String, CodingKey, CaseIterable { case endpoints }
+            private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
             private enum Label: String, CodingKey { case key, device }
 
             let endpoints: [String]?
             let key: String?
             let device: String?
+            let tenant: String?
+            let scope: String?
 
             init(from decoder: any Decoder) throws {
-                endpoints = try Spelling.container(decoder, Name.self).decodeIfPresent(
-                    [String].self, forKey: .endpoints)
+                let claims = try Spelling.container(decoder, Name.self)
+                endpoints = try claims.decodeIfPresent([String].self, forKey: .endpoints)
+                // Null is an error: an issuer's missing value must not make a token for all endpoints.
+                tenant = claims.contains(.tenant) ? try claims.decode(String.self, forKey: .tenant) : nil
+                scope = claims.contains(.scope) ? try claims.decode(String.self, forKey: .scope) : nil
                 let labels = try decoder.container(keyedBy: Label.self)
                 key = try? labels.decode(String.self, forKey: .key)
                 device = try? labels.decode(String.self, forKey: .device)
@@ -104,6 +109,9 @@ struct JOSEText {
         self.signature = signature
         signed = Array(token[..<parts[1].endIndex])
     }
+
+    /// The claim `piko.tenant` of a token that is not verified yet. It only selects the keys.
+    static func claimedTenant(of token: [UInt8]) -> String? { JOSEText(token)?.claims?.piko?.tenant }
 
     /// Other claims than those of `claims`; nil if they do not have this form.
     func claims<Others: Decodable>(as type: Others.Type) -> Others? {

@@ -55,12 +55,20 @@ final class PortTokens: Sendable {
     var version: UInt64 { changes.number.load(ordering: .acquiring) }
 
     /// Returns the authority that verifies the tokens of a tenant, or of clients without a tenant if `tenant` is empty.
-    /// If tenants are configured, every client must name one.
-    func authority(tenant: String) throws(TokenFault) -> TokenAuthority {
-        let (found, hasTenants) = authorities.withLock {
-            (tenant.isEmpty && $0.tenants.isEmpty ? $0.own : $0.tenants[tenant], !$0.tenants.isEmpty)
+    /// If tenants are configured, every client must name one, in `x-piko-tenant-id` or in its token. Tenants of the
+    /// shared table use the port's own keys.
+    func authority(tenant: String, token: [UInt8] = []) throws(TokenFault) -> TokenAuthority {
+        let current = authorities.withLock { $0 }
+        if tenant.isEmpty, current.tenants.isEmpty {
+            guard let own = current.own else { throw .invalid }
+            return own
         }
-        guard let found else { throw hasTenants || !tenant.isEmpty ? .unknownTenant : .invalid }
+        let claimed = JOSEText.claimedTenant(of: token)
+        // The keys of a configured tenant are valid for its own id only.
+        if let claimed, !tenant.isEmpty, claimed != tenant { throw .invalid }
+        guard let found = current.tenants[claimed ?? tenant] ?? (claimed == nil ? nil : current.own) else {
+            throw .unknownTenant
+        }
         return found
     }
 

@@ -11,6 +11,7 @@ final class Revocations: Exclusions, Sendable {
     /// The value is the time in milliseconds since 1970.
     static let logouts = "logout"
 
+    let tenants = TenantDirectory()
     private let table: NodeTable
     private let changes = Atomic<UInt64>(1)
     /// The names of the entries "revoked" with their versions. Several may mean the same name.
@@ -59,6 +60,15 @@ final class Revocations: Exclusions, Sendable {
     /// The entries that lock out this name, as they are spelled.
     func entries(of name: String) -> [String] {
         lockOuts.withLock { ($0[BearerName(name)] ?? [:]).keys.sorted() }
+    }
+
+    // MARK: Tenants
+
+    func standing(ofTenant id: String) -> TenantStanding { tenants.standing(of: id) }
+
+    /// Whether an operator has ended the access of an agent with these names, which is then not a problem.
+    func isOffboarded(_ names: [BearerName]) -> Bool {
+        isLockedOut(names) || names.contains { tenants.isRemoved($0.text) }
     }
 
     // MARK: Logged out

@@ -80,8 +80,11 @@ extension ServerNode {
 
     /// The tenant's first secret if all nodes sign with it; otherwise nil.
     func agreedSecret(of tenant: String) -> String? {
-        configuration.upstream.auth(of: tenant).secrets.first.flatMap {
-            agreement.allSign(with: SigningKeys.id(of: $0, tenant: tenant)) ? $0 : nil
+        let upstream = configuration.upstream
+        // Tenants of the shared table use `upstream.auth`.
+        let section = upstream.tenants.contains { $0.id == tenant } ? tenant : ""
+        return upstream.auth(of: tenant).secrets.first.flatMap {
+            agreement.allSign(with: SigningKeys.id(of: $0, tenant: section)) ? $0 : nil
         }
     }
 
@@ -108,7 +111,7 @@ extension ServerNode {
         return rows.map { row in
             var row = row
             let tenant = row.tenant ?? ""
-            guard let name = row.name, let keys = ids[tenant], let first = keys.first else { return row }
+            guard let name = row.name, let keys = ids[tenant] ?? ids[""], let first = keys.first else { return row }
             // An older node does not report the key, so it may be any of them.
             let signer = row.signedBy ?? keys[keys.count - 1]
             let isOld = signer != first && signer != AgentRow.otherSigner && agents.renewedSigner(of: row) != first

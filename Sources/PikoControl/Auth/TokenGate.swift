@@ -116,12 +116,11 @@ final class TokenGate {
             if let grant = cache.find(presented.token, tenant: presented.tenant, now: now) {
                 return .granted(CheckedToken(presented.field, Array(presented.value), grant: grant, version: version))
             }
-            let tenant = String(decoding: presented.tenant, as: UTF8.self)
+            let (tenant, token) = (String(decoding: presented.tenant, as: UTF8.self), Array(presented.token))
             return .unverified(
                 UnverifiedToken(
-                    field: presented.field, value: Array(presented.value), token: Array(presented.token),
-                    tenant: tenant,
-                    authority: try tokens.authority(tenant: tenant), version: version))
+                    field: presented.field, value: Array(presented.value), token: token, tenant: tenant,
+                    authority: try tokens.authority(tenant: tenant, token: token), version: version))
         } catch {
             return .refused(error)
         }
@@ -161,7 +160,7 @@ final class TokenGate {
     func formerGrant(_ head: RequestHead) -> TokenGrant? {
         guard let (token, tenant) = head.sentToken else { return nil }
         if let grant = former.find(token, tenant: tenant) { return grant }
-        guard let authority = try? tokens.authority(tenant: String(decoding: tenant, as: UTF8.self)),
+        guard let authority = try? tokens.authority(tenant: String(decoding: tenant, as: UTF8.self), token: token),
             let grant = authority.formerGrant(of: token)
         else { return nil }
         former.keep(token, tenant: tenant, grant)
@@ -200,7 +199,7 @@ final class TokenGate {
         do throws(TokenFault) {
             let unverified = UnverifiedToken(
                 field: old.field, value: old.value, token: old.token, tenant: old.tenant,
-                authority: try tokens.authority(tenant: old.tenant), version: version)
+                authority: try tokens.authority(tenant: old.tenant, token: old.token), version: version)
             pose(Wait(unverified: unverified, answer: wait.answer), ticket)
         } catch {
             wait.answer(.failure(error))

@@ -8,21 +8,24 @@ import PikoEngine
 public struct TokenContent: Sendable {
     /// The endpoints that the token permits. nil: all.
     public var endpoints: [String]?
-    /// Seconds since 1970.
-    public var expiry: UInt64
+    /// Seconds since 1970. nil: the token is valid until it is revoked.
+    public var expiry: UInt64?
     /// As in TokenBearer and TokenClaims.
     public var subject: String?
     public var key: String?
     public var device: String?
     public var issuedAt: UInt64?
+    public var tenant: String?
+    public var scope: AdminScope?
 
-    public init(endpoints: [String]?, expiry: UInt64) {
+    public init(endpoints: [String]?, expiry: UInt64?) {
         self.endpoints = endpoints
         self.expiry = expiry
     }
 
     fileprivate func claims(for auth: AuthConfiguration) -> JSONValue {
-        var claims: [(String, JSONValue)] = [("exp", .number(expiry))]
+        var claims: [(String, JSONValue)] = []
+        if let expiry { claims.append(("exp", .number(expiry))) }
         if let issuedAt { claims.append(("iat", .number(issuedAt))) }
         // Two tokens are never the same, so that each can be revoked alone.
         claims.append(("jti", .text(TokenID.random())))
@@ -30,7 +33,11 @@ public struct TokenContent: Sendable {
         if !auth.audience.isEmpty { claims.append(("aud", .text(auth.audience))) }
         if !auth.issuer.isEmpty { claims.append(("iss", .text(auth.issuer))) }
         var own: [(String, JSONValue)] = []
+        // Older nodes ignore a tenant and a scope. With an empty list, the token opens nothing there.
+        let endpoints = self.endpoints ?? (tenant == nil && scope == nil ? nil : [])
         if let endpoints { own.append(("endpoints", .list(endpoints.map(JSONValue.text)))) }
+        if let tenant { own.append(("tenant", .text(tenant))) }
+        if let scope { own.append(("scope", .text(scope.rawValue))) }
         if let device { own.append(("device", .text(device))) }
         if let key { own.append(("key", .text(key))) }
         if !own.isEmpty { claims.append(("piko", .object(own))) }

@@ -47,6 +47,8 @@ extension TokenClaims {
         bearer.key = claims.piko?.key
         bearer.issuedAt = claims.iat.flatMap { $0.isFinite ? $0 : nil }
         device = claims.piko?.device
+        bearer.tenant = claims.piko?.tenant
+        scope = claims.piko?.scope
     }
 }
 

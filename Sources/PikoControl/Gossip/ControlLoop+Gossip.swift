@@ -60,6 +60,8 @@ extension ControlLoop {
             guard let host = HostPort($0)?.host else { return }
             reports.add("gossip", host, "", for: 25)
         }
+        shell.announce(features: node.features.names)
+        shell.onTableRead = { node.tenants.didReadTable() }
         shell.run {
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
             node.certificates?.start()
@@ -86,6 +88,7 @@ extension ControlLoop {
             node.mainThread.fail()
         } else {
             node.log.named("gossip").warn("no other node found, running alone") { $0.add("error", failure) }
+            if node.table.wasRestored { node.tenants.didReadTable() }
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
             node.certificates?.start()
         }

@@ -73,6 +73,8 @@ final class GossipShell {
         var onLeft: [() -> Void] = []
     }
 
+    /// Called once, when the node is ready and has the table of all peers that it reaches.
+    var onTableRead: (() -> Void)?
     /// Called with the address of another node that has this node's id.
     var onTwin: (_ address: String) -> Void = { _ in }
     /// A node with other keys is at this address, or with none.
@@ -163,7 +165,7 @@ final class GossipShell {
             table?.removeEnded()
         }
         if let tables { handle(.table(tables.tick())) }
-        if joining.onReady != nil { updateProgress() }
+        if joining.onReady != nil { updateProgress() } else { checkTable() }
         if !isEnded { timer?.arm(gossip.nextTick > loop.now ? gossip.nextTick - loop.now : 0) }
     }
 
@@ -219,6 +221,9 @@ final class GossipShell {
 
     /// Tells the other nodes whether this one checks each client with its rules.
     func setChecksAccess(_ isChecked: Bool) { handle(.access(isChecked)) }
+
+    /// Without gossip keys, this node gets no entries of the table that it could enforce.
+    func announce(features: [String]) { if tables != nil, !features.isEmpty { handle(.features(features)) } }
 
     /// Tells the other nodes what this one knows that could be wrong, in the parts of FactsText.
     func tell(_ facts: [String]) { handle(.facts(facts)) }
@@ -289,6 +294,12 @@ final class GossipShell {
         return tables?.isComplete != false || loop.now >= end
     }
 
+    private func checkTable() {
+        guard let done = onTableRead, tables?.isComplete != false else { return }
+        onTableRead = nil
+        done()
+    }
+
     private func updateProgress() {
         if gossip.isJoined { joining.progress.joined() }
         joining.progress.update(loop.now)
@@ -297,6 +308,7 @@ final class GossipShell {
             if joining.progress.outcome == .first, !joining.list.isEmpty {
                 log.info("no other node found, starting as the first node") { $0.add("cluster.join", joining.list) }
             }
+            checkTable()
             ready()
         }
         if joining.progress.outcome == .failed, let failure = joining.onFailure {

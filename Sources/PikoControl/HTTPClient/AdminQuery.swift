@@ -19,10 +19,12 @@ public enum AdminQuery {
 
     /// As `get`, with another method.
     public static func send(
-        _ method: String, _ path: String, to server: StatusConfiguration, timeout: UInt64 = 15_000
+        _ method: String, _ path: String, json: JSONValue? = nil, to server: StatusConfiguration,
+        timeout: UInt64 = 15_000
     ) throws(PageFailure) -> String {
         var request = PageRequest(url: server.url, target: path, timeout: timeout)
         request.method = method
+        request.content = json.map { ("application/json", $0.text) }
         request.longest = maxResponse
         request.tls = try PageQuery.identity(server.tls, "server.tls", towards: server.url)
         let token = try token(server)

@@ -38,7 +38,7 @@ package struct PageRequest: Sendable {
     /// The path and query; begins with a slash.
     var target: String
     var fields: [(name: String, value: String)] = []
-    /// What is sent with POST; nil for a request without a body.
+    /// The body, which turns GET into POST; nil for none.
     var content: (type: String, text: String)?
     /// For an https URL; nil for the system's root certificates.
     var tls: TLSIdentity?
@@ -128,12 +128,13 @@ package final class PageExchange: ConnectionHandler {
         // An answer that is silent for minutes may have lost its sender.
         if onText != nil { connection.setProbeIdle(seconds: Self.probeIdle) }
         var fields = request.fields.map { "\($0.name): \($0.value)\r\n" }.joined()
+        let method = request.content != nil && request.method == "GET" ? "POST" : request.method
         if let (type, text) = request.content {
             fields += "content-type: \(type)\r\ncontent-length: \(text.utf8.count)\r\n"
         }
         connection.write(
             """
-            \(request.content == nil ? request.method : "POST") \(request.url.path)\(request.target) HTTP/1.1\r
+            \(method) \(request.url.path)\(request.target) HTTP/1.1\r
             host: \(request.url.authority)\r
             accept: application/json, application/jwk-set+json, */*;q=0.1\r
             user-agent: piko\r

@@ -58,6 +58,9 @@ struct EndpointListPolicy: Policy {
         if check.revocations.isLockedOut(grant.names) {
             return grant.identity == nil ? .refuse(ProxyError(.revoked)) : .answer(ErrorResponse(403, "locked out"))
         }
+        if let objection = check.revocations.objection(toTenantOf: grant.bearer) {
+            return .refuse(ProxyError(TokenFault(objection)))
+        }
         let list = EndpointList(
             for: grant, from: request.client.verified, online: offers.online, offline: offers.offline,
             rules: check.permissions.access, check.revocations, now: TokenClock.now)

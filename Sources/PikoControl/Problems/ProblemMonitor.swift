@@ -188,7 +188,7 @@ final class ProblemMonitor {
 
     private func addAgents(to own: inout NodeFacts, peers: [NodeFacts], isServed: (String) -> Bool) {
         for peer in peers { agents.adopt(from: peer, isServed: isServed) }
-        agents.publish(to: &own, isServed: isServed) { [node] in node.revocations.isLockedOut($0) }
+        agents.publish(to: &own, isServed: isServed) { [node] in node.revocations.isOffboarded($0) }
         own.tokens = tokens.ending
         own.lost = node.agents.lost.smallest(Self.maxFacts.elements) { ($1.value, $0.key) < ($0.value, $1.key) }
             .filter { !isServed($0.key) }.map { .init($0.key, since: $0.value.rounded()) }

@@ -4,12 +4,12 @@
 import Glibc
 import PikoCore
 
-enum TimeOfDay {
+package enum TimeOfDay {
     /// Seconds since 1970.
-    static var seconds: UInt64 { microseconds / 1_000_000 }
+    package static var seconds: UInt64 { microseconds / 1_000_000 }
 
     /// Microseconds since 1970.
-    static var microseconds: UInt64 {
+    package static var microseconds: UInt64 {
         var now = timespec()
         clock_gettime(CLOCK_REALTIME, &now)
         return UInt64(clamping: now.tv_sec) &* 1_000_000 &+ UInt64(clamping: now.tv_nsec / 1000)

@@ -14,6 +14,7 @@ final class ControlLoop: EndingControl {
     private let problems: ProblemMonitor
     private let pages: AdminPages
     private let loginCheck: ProviderDialogue?
+    private let features: [any ServerFeature]
     let loop: EventLoop
     let node: ServerNode
     /// Gossip has a loop of its own, because health checks must not wait while it handles a large message. No value
@@ -30,6 +31,12 @@ final class ControlLoop: EndingControl {
         let pages = AdminPages(node: node, gossip: gossip, loop: loop)
         self.pages = pages
         port = AdminPort(loop: loop, gate: TokenGate(node.tokens.admin, on: loop)) { pages.respond(to: $0, $1) }
+        let host = NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop)
+        features = node.features.make(on: host)
+        var hooks = ServerHooks()
+        for feature in features { feature.register(in: &hooks) }
+        node.tenants.use(hooks.tenants)
+        port.routes = hooks.routes
         pages.port = port
         port.operators = pages.operators
         port.onRefusedOrder = { [audit = node.audit] in
@@ -72,6 +79,7 @@ final class ControlLoop: EndingControl {
     /// Stops everything on the loop, and gossip.
     func end() {
         signals.end()
+        for feature in features { feature.stop() }
         loginCheck?.cancel()
         _ = gossip.sync { $0.end() }
         gossip.stop()

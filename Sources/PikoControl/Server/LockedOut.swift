@@ -65,5 +65,6 @@ extension ServerLoop {
         node.agents.note(
             AgentRow(tunnel, node: node.id), isDevice: bearer?.isDevice == true, isOpen: isOpen, end: tunnel.expiry)
         if isOpen { DeviceTable(node: node, tenant: tunnel.agent.tenant).recordToken(of: tunnel.agent) }
+        if isOpen, let tenant = bearer?.tenant { node.tenants.didConnect(tenant) }
     }
 }

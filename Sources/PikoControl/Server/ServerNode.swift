@@ -27,6 +27,8 @@ final class ServerNode: Sendable {
     var visitors: Visitors { tokens.visitors }
     /// Who is locked out or has logged out.
     let revocations: Revocations
+    var tenants: TenantDirectory { revocations.tenants }
+    let features: FeatureList
     /// nil if nobody can log in.
     let logins: Logins?
     let tls: ServerTLS
@@ -44,8 +46,10 @@ final class ServerNode: Sendable {
 
     init(
         configuration: ServerConfiguration, tokens: NodeTokens, tls: ServerTLS = ServerTLS(),
-        errorPage: ErrorPage = .standard, table: NodeTable? = nil, log: Log, mainThread: MainThread
+        errorPage: ErrorPage = .standard, table: NodeTable? = nil, features: FeatureList = FeatureList([]), log: Log,
+        mainThread: MainThread
     ) throws(EngineError) {
+        self.features = features
         self.tls = tls
         self.table = table ?? NodeTable(log: log)
         audit = AuditLog(log)
@@ -75,6 +79,7 @@ final class ServerNode: Sendable {
                 }
             } : nil
         sites.change { $0.configure(configuration) }
+        tenants.configure(configuration.upstream.tenants)
         for kind in [Revocations.kind, Revocations.logouts] {
             self.table.watch(kind) { [loops] _ in loops.post { $0.endRefused() } }
         }
@@ -96,6 +101,7 @@ final class ServerNode: Sendable {
     func configure(_ configuration: ServerConfiguration, errorPage: ErrorPage) {
         live.withLock { $0 = (configuration, errorPage) }
         sites.change { $0.configure(configuration) }
+        tenants.configure(configuration.upstream.tenants)
         for host in configuration.hosts where sites.passesTLS(to: host.endpointID) { note(.tls, of: host.endpointID) }
         certificates?.configure(configuration)
         places.configure(configuration.proxy.limits)

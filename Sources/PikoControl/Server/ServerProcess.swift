@@ -10,6 +10,7 @@ public final class ServerProcess {
     /// The configuration at startup.
     private var configuration: ServerConfiguration
     private let files: ServerFiles
+    private let features: FeatureList
     private let log: Log
     private let mainThread = MainThread()
     private var lock: StateLock?
@@ -22,7 +23,8 @@ public final class ServerProcess {
         _ = try NodeTokens(configuration, log: Log(sink: LogSink(configuration: configuration.log)))
     }
 
-    public init(configuration: LiveConfiguration<ServerConfiguration>, files: ServerFiles) {
+    package init(configuration: LiveConfiguration<ServerConfiguration>, files: ServerFiles, features: FeatureList) {
+        self.features = features
         live = configuration
         self.files = files
         self.configuration = configuration.current
@@ -46,7 +48,7 @@ public final class ServerProcess {
             let store = files.store
             let node = try ServerNode(
                 configuration: configuration, tokens: tokens, tls: files.tls, errorPage: files.errorPage, table: table,
-                log: log, mainThread: mainThread)
+                features: features, log: log, mainThread: mainThread)
             if isRestarted { node.agents.expectAll() }
             let mainThread = self.mainThread
             return try frame.serve(on: node.loops, tls: store) { loop throws(EngineError) in

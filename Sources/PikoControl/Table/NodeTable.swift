@@ -6,12 +6,14 @@ import PikoCore
 import Synchronization
 
 /// The shared table on this node.
-final class NodeTable: Sendable {
+package final class NodeTable: Sendable {
     private let state: Mutex<SharedTable>
     private let disk: TableDisk?
     private let unread: UnreadEntries
     private let watchers = Mutex<[(kind: String, body: @Sendable ([String]) -> Void)]>([])
     let log: Log
+    /// Whether the disk had entries of an earlier run.
+    let wasRestored: Bool
 
     /// - Parameters:
     ///   - entries: those of an earlier run.
@@ -20,6 +22,7 @@ final class NodeTable: Sendable {
         self.log = log
         self.unread = unread
         self.disk = disk
+        wasRestored = !entries.isEmpty
         var system = SystemRandomNumberGenerator()
         var table = SharedTable(run: system.next())
         let now = TimeOfDay.seconds
@@ -52,7 +55,7 @@ final class NodeTable: Sendable {
     }
 
     /// Whether the table survives a restart of all nodes.
-    var isKept: Bool { disk != nil }
+    package var isKept: Bool { disk != nil }
     /// Why the disk takes nothing now; nil: it does, or there is none.
     var diskFault: String? { disk?.fault }
     var mark: TableMark { state.withLock { $0.mark } }
@@ -64,7 +67,7 @@ final class NodeTable: Sendable {
     func version(of kind: String, _ name: String) -> UInt64? { state.withLock { $0[kind, name]?.version } }
 
     /// An entry that was not taken back.
-    subscript(kind: String, name: String) -> TableEntry? {
+    package subscript(kind: String, name: String) -> TableEntry? {
         if let entry = unread.entry(kind, name), state.withLock({ $0.stored(kind, name) }) == nil {
             log.warn("a file that cannot be read counts for this name") {
                 $0.add("kind", kind)
@@ -76,21 +79,26 @@ final class NodeTable: Sendable {
     }
 
     /// The entries of a kind that were not taken back, sorted by name.
-    func entries(of kind: String) -> [TableEntry] {
+    package func entries(of kind: String) -> [TableEntry] {
         state.withLock { $0.entries(of: kind) }.sorted { $0.name < $1.name }
+    }
+
+    /// Those of them whose names pass a test, in any order. The test runs under the table's lock.
+    func entries(of kind: String, named isWanted: (String) -> Bool) -> [TableEntry] {
+        state.withLock { $0.entries(of: kind, named: isWanted) }
     }
 
     /// Calls `body` with their names, on any thread, after entries of a kind have changed. It must look up what it
     /// needs.
-    func watch(_ kind: String, _ body: @escaping @Sendable (_ names: [String]) -> Void) {
+    package func watch(_ kind: String, _ body: @escaping @Sendable (_ names: [String]) -> Void) {
         watchers.withLock { $0.append((kind, body)) }
     }
 
     /// Writes an entry for all members. `value`: empty to take it back.
     /// - Parameter onSaved: runs once on any thread when the entry is on the disk, or could not be written.
     @discardableResult
-    func write(
-        _ kind: String, _ name: String, value: String, end: UInt64 = .max, onSaved: TableDisk.Completion? = nil
+    package func write(
+        _ kind: String, _ name: String, value: String, end: UInt64 = .max, onSaved: (@Sendable (String?) -> Void)? = nil
     ) throws(TableFault) -> TableEntry {
         let result = state.withLock { table -> Result<TableEntry, TableFault> in
             do throws(TableFault) {

@@ -6,13 +6,13 @@ import PikoCore
 import PikoEngine
 
 /// Which members know an entry that could not wait.
-struct TableReach: Sendable {
+package struct TableReach: Sendable {
     /// Ids of members that have the entry.
     var told: [String] = []
     /// Those that did not answer. They read the entry when they are back.
-    var silent: [String] = []
+    package var silent: [String] = []
     /// Those without a table: Piko 0.9, older versions, or nodes without gossip keys.
-    var old: [String] = []
+    package var old: [String] = []
 }
 
 /// This node's side of the exchange. Loop-confined.

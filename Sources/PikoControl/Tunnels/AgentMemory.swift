@@ -374,6 +374,12 @@ final class AgentMemory: Sendable {
         table.entries(of: Self.kind).filter { !identities.contains($0.name) }.flatMap { AgentRow.read($0.value) }
     }
 
+    /// The last rows of the agents of some endpoints. Reads no other rows.
+    func rows(ofEndpoints isWanted: (String) -> Bool) -> [AgentRow] {
+        table.entries(of: Self.kind, named: { isWanted(String($0.prefix { $0 != "\n" })) })
+            .flatMap { AgentRow.read($0.value) }
+    }
+
     /// The last rows of agents with this name. Does not read all the others, which can take seconds.
     func rows(of name: String) -> [AgentRow] {
         let name = BearerName(name)

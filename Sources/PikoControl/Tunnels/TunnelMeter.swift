@@ -62,6 +62,12 @@ extension FleetAgent {
         (self.name, self.address, tenant, version, nodes) = (name, address, agent.tenant, agent.version, [node])
         endpoints = [endpoint]
     }
+
+    /// Without load and round trip, whose measurement would cost an idle agent a ping each minute.
+    init(presenceOf tunnel: ServerTunnel, node: String) {
+        self.init(tunnel.agent, endpoint: tunnel.endpoint, node: node)
+        since = UInt64(max(tunnel.connectedAt, 0))
+    }
 }
 
 extension AgentIdentity {

@@ -16,6 +16,8 @@ public final class TunnelRegistry: Sendable {
         /// The sessions of shared connections. They do not count as tunnels, but have the same limit.
         var shared: Set<UInt64> = []
         var lastSession: UInt64 = 0
+        /// Starts at a random value, so that two runs of a node differ.
+        var stamp = UInt64.random(in: 0...UInt64.max)
         /// Endpoints whose number of tunnels has changed since the last `takeChanges`. Only tracked if there is a
         /// watcher.
         var changed: Set<String> = []
@@ -127,6 +129,9 @@ public final class TunnelRegistry: Sendable {
         }
     }
 
+    /// Changes whenever a tunnel opens, closes, or changes its state.
+    var stamp: UInt64 { state.withLock { $0.stamp } }
+
     /// What other nodes have to know about an endpoint.
     func marks(of endpoint: String) -> Set<EndpointMark> { state.withLock { $0.table.marks(of: endpoint) } }
 
@@ -134,6 +139,7 @@ public final class TunnelRegistry: Sendable {
     private func change(_ body: (inout State) -> String?) {
         let watcher = state.withLock { state -> (@Sendable () -> Void)? in
             defer { unfitCount.store(state.table.unfitCount, ordering: .relaxed) }
+            state.stamp &+= 1
             guard let endpoint = body(&state) else { return nil }
             sites.change {
                 $0.set(endpoint, isServedHere: state.table.listenerCount(endpoint) > 0)

@@ -250,9 +250,7 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private var peer: SocketAddress? { shared?.agent.address ?? connection?.peerAddress }
 
-    private var naming: DeviceNaming {
-        DeviceNaming(node: server.node, tenant: String(decoding: tenant, as: UTF8.self))
-    }
+    private var naming: DeviceNaming { DeviceNaming(node: server.node, tenant: tenant) }
 
     /// Why the device cannot have the name in its token; nil if it has it from now on.
     private func objectionToName(at endpoint: String) -> Refusal? {
@@ -296,15 +294,21 @@ final class UpstreamHandshake: ConnectionHandler {
         head.fields.value(named: "x-piko-allow").map { AllowedClients(fieldValue: $0) }
     }
 
-    /// The tenant that the agent names; empty for none.
-    private var tenant: UnsafeRawBufferPointer {
-        head.fields.value(of: .xPikoTenantID) ?? UnsafeRawBufferPointer(start: nil, count: 0)
+    /// The tenant that the agent or its token names; empty for none. A device may come with a token that only its
+    /// tenant's records can vouch for, so the token need not be verified.
+    private var tenant: String {
+        let claimed =
+            grant.map(\.bearer.tenant)
+            ?? (try? head.presentedToken()).flatMap { JOSEText.claimedTenant(of: Array($0.token)) }
+        let named = head.fields.value(of: .xPikoTenantID).map { String(decoding: $0, as: UTF8.self) } ?? ""
+        return named.isEmpty ? claimed ?? "" : named
     }
 
-    /// The tenant whose keys have verified the token; nil if the node has no tenants, or for a login.
+    /// The tenant that the token names, or whose keys have verified it; nil if there is none, or for a login.
     private var tenantID: String? {
+        if let claimed = grant?.bearer.tenant { return claimed }
         guard !server.node.configuration.upstream.tenants.isEmpty, grant?.identity == nil else { return nil }
-        return String(decoding: tenant, as: UTF8.self)
+        return tenant
     }
 
     /// What the agent's service speaks; nil for Piko 0.9, which does not say it.

@@ -67,7 +67,7 @@ function showFleet({agents, found, counts, next, silent}) {
     return button;
   }));
   fill(find('fleet').tHead.rows[0], fleetColumns.map(fleetHeading));
-  fill(find('fleet').tBodies[0], agents.map(fleetRow));
+  fill(find('fleet').tBodies[0], fleetRows(agents));
   const first = fleet.cursors.length * fleet.pageSize;
   const range = found > agents.length && agents.length ? `${(first + 1).toLocaleString('en')} to ${(first + agents.length).toLocaleString('en')} of ` : '';
   const none = find('fleet-search').value ? 'No agent matches.' : fleet.state ? `No agent is ${fleet.state}.` : 'No agent has connected yet.';
@@ -87,11 +87,25 @@ function fleetHeading([title, order, className]) {
   return heading;
 }
 
-function fleetRow(agent) {
+/** Sorted by name, the node lists the agents of each tenant together. Each group gets a heading then. */
+function fleetRows(agents) {
+  const isGrouped = fleet.sort.replace('-', '') === 'name' && agents.some((agent) => agent.tenant_id);
+  return agents.flatMap((agent, index) => {
+    const opensGroup = isGrouped && agent.tenant_id !== agents[index - 1]?.tenant_id;
+    return [...opensGroup ? [tenantRow(agent.tenant_id)] : [], fleetRow(agent, isGrouped)];
+  });
+}
+
+function tenantRow(tenant) {
+  const title = tenant ? `Tenant ${visible(tenant)}` : 'No tenant';
+  return row(`tenant ${tenant}`, make('th', {className: 'tenant', colSpan: fleetColumns.length, scope: 'rowgroup'}, title));
+}
+
+function fleetRow(agent, isGrouped) {
   const version = visible(agent.version || 'Piko 0.9');
   const outdated = agent.outdated ? 'odd' : '';
   const name = make('td', {className: 'name'}, visible(agent.name || agent.endpoints[0] || agent.addr),
-    agent.tenant_id ? make('small', {}, ` ${visible(agent.tenant_id)}`) : '',
+    agent.tenant_id && !isGrouped ? make('small', {}, ` ${visible(agent.tenant_id)}`) : '',
     make('small', {className: 'narrow below'}, `${visible(agent.addr)}, `, make('span', {className: outdated}, version)));
   const time = age(Date.now() / 1000 - agent.since);
   const state = agent.online ? cell('Online', 'state') : make('td', {className: 'state bad'}, make('span', {className: 'wide'}, 'Last seen '), `${time} ago`);

@@ -32,6 +32,7 @@ public struct EndpointList: Sendable {
                 guard let rule = own.rulingWithoutPath(isUDP: offer.service == .udp).rule,
                     Permissions.objection(to: asker, using: endpoint, by: rule, exclusions, now: now) == nil,
                     !rule.admitsEveryone || rule.names(grant) && (grant.identity != nil || grant.permits(endpoint)),
+                    grant.bearer.tenant.map({ exclusions.belongs(endpoint, to: $0) }) ?? true,
                     offer.admits(rule.admitsEveryone ? anonymous : named)
                 else { continue }
                 rows.insert(Row(endpoint: endpoint, service: offer.service, isOnline: online[endpoint] != nil))

@@ -7,7 +7,7 @@ public enum Purpose: Equatable, Sendable {
     /// Connect to an endpoint with TCP, TLS or UDP. The rule for an HTTP request is in its Resolution.
     case use(String, isUDP: Bool = false)
     /// Serve an endpoint. nil: open a connection for tunnels, each of which is checked by itself.
-    /// - tenant: the one whose keys have verified the token; nil if the server has no tenants.
+    /// - tenant: the one that the token names, or whose keys have verified it; nil if the server has no tenants.
     case serve(String?, tenant: String?)
     case operate
 }
@@ -36,6 +36,7 @@ public protocol Exclusions {
     func isLockedOut(_ names: [BearerName]) -> Bool
     /// Whether the person has logged out since the login began.
     func hasLoggedOut(_ identity: Identity) -> Bool
+    func standing(ofTenant id: String) -> TenantStanding
 }
 
 /// Why somebody may not do something.
@@ -53,6 +54,8 @@ public enum Objection: Error, CaseIterable, Sendable {
     case otherToken
     /// The rule does not name the person.
     case otherPerson
+    /// The token names a tenant that does not exist, or that this node does not know yet.
+    case unknownTenant, unreadTenants
 }
 
 extension TokenFault {
@@ -60,6 +63,8 @@ extension TokenFault {
         switch objection {
         case .unidentified: self = .missing
         case .lockedOut: self = .revoked
+        case .unknownTenant: self = .unknownTenant
+        case .unreadTenants: self = .tenantsUnavailable
         case .expired, .loggedOut: self = .expired
         case .closed, .unknownNetwork, .otherNetwork, .otherToken, .otherPerson: self = .notPermitted
         }
@@ -125,16 +130,22 @@ public struct Permissions: Sendable {
         case .serve(let endpoint, let tenant):
             guard asksAgents else { return }
             let grant = try Self.identify(asker, exclusions, now)
+            let owner = endpoint.flatMap { exclusions.owner(of: $0) }
+            guard owner == nil || owner == grant.bearer.tenant else { throw .otherToken }
             if grant.identity != nil {
                 if let endpoint { try Self.check(asker, grant, serve.rule(for: endpoint)) }
                 return
             }
             // Agents that came before there were tenants stay connected.
             let isEarlier = asker.isConnected && tenant == nil
-            let isOfTenant = tenants.isEmpty || isEarlier || tenants.permit(endpoint, to: tenant ?? "")
+            var isOfTenant = tenants.isEmpty || isEarlier || tenants.permit(endpoint, to: tenant ?? "")
+            if let named = grant.bearer.tenant, !tenants.contains(named) {
+                isOfTenant = endpoint == nil || owner != nil
+            }
             guard isOfTenant, endpoint.map(grant.permits) ?? true else { throw .otherToken }
         case .operate:
             guard asksOperators else { return }
+            guard asker.grant?.bearer.tenant == nil else { throw .otherToken }
             let grant = try Self.identify(asker, exclusions, now)
             if grant.identity != nil { return try Self.check(asker, grant, operate.rule(for: "")) }
             guard grant.permitsAdmin else { throw .otherToken }
@@ -150,7 +161,9 @@ public struct Permissions: Sendable {
         let grant = try identify(asker, exclusions, now)
         guard rule.admits(grant) else { throw grant.identity == nil ? .otherToken : .otherPerson }
         // A request that names no endpoint gets an error that says so.
-        guard grant.identity != nil || endpoint.isEmpty || grant.permits(endpoint) else { throw .otherToken }
+        guard grant.identity == nil, !endpoint.isEmpty else { return }
+        guard grant.permits(endpoint) else { throw .otherToken }
+        if let tenant = grant.bearer.tenant, !exclusions.belongs(endpoint, to: tenant) { throw .otherToken }
     }
 
     /// Returns what the asker's token or login says, if that still counts.
@@ -160,6 +173,7 @@ public struct Permissions: Sendable {
         guard let grant = asker.grant else { throw .unidentified }
         // First, because a device may renew an expired token.
         if exclusions.isLockedOut(asker.names ?? grant.names) { throw .lockedOut }
+        if let objection = exclusions.objection(toTenantOf: grant.bearer) { throw objection }
         guard now < (asker.isConnected ? grant.disconnect : grant.end) else { throw .expired }
         if let identity = grant.identity, exclusions.hasLoggedOut(identity) { throw .loggedOut }
         return grant

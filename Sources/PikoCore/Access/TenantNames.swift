@@ -17,6 +17,21 @@ public struct TenantNames: Sendable {
 
     var isEmpty: Bool { patterns.isEmpty }
 
+    public func contains(_ tenant: String) -> Bool { patterns[tenant] != nil }
+
+    func hasPatterns(_ tenant: String) -> Bool { patterns[tenant]?.isEmpty == false }
+
+    /// A tenant with this id, or with one of the names that a tenant of the shared table with this id would own. The
+    /// pattern `*` stands for the names that are left over, so it is no conflict.
+    public func conflict(with id: String) -> String? {
+        let overlapping = owners.filter { text, _ in
+            guard text.hasSuffix("*") else { return TenantID.owning(text) == id }
+            let stem = String(text.dropLast())
+            return !stem.isEmpty && (id.hasPrefix(stem) || TenantID.owning(stem) == id)
+        }
+        return (patterns.keys.filter { $0.lowercased() == id } + overlapping.values.joined()).min()
+    }
+
     /// - Parameter endpoint: nil to ask only whether the tenant exists.
     public func permit(_ endpoint: String?, to tenant: String) -> Bool {
         guard let own = patterns[tenant] else { return false }

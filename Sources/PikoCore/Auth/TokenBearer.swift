@@ -15,6 +15,8 @@ public struct TokenBearer: Equatable, Sendable {
     public var issuedAt: Double?
     /// The id of the configured HMAC secret that has verified the token; nil for all other keys.
     public var signer: String?
+    /// `piko.tenant`: the token is for the endpoints of this tenant only.
+    public var tenant: String?
 
     public init() {}
 
@@ -35,6 +37,6 @@ public struct TokenBearer: Equatable, Sendable {
 
     /// All names under which the bearer can be locked out.
     public var names: [BearerName] {
-        [tokenID, subject, issuedID].compactMap { $0 }.filter { !$0.isEmpty }.map { BearerName($0) }
+        [tokenID, subject, issuedID, tenant].compactMap { $0 }.filter { !$0.isEmpty }.map { BearerName($0) }
     }
 }

@@ -14,6 +14,8 @@ public struct TokenClaims: Sendable, Equatable {
     public var bearer = TokenBearer()
     /// `piko.device`: devices can exchange the token for one of their own, with names that fit this pattern.
     public var device: String?
+    /// `piko.scope`, which may be one of a later version.
+    public var scope: String?
 
     public init() {}
 }
@@ -63,8 +65,9 @@ public final class TokenGrant: Sendable {
     /// When the connections end that were opened with the token. Infinite: never.
     public let disconnect: Double
     /// Whether the token opens the admin port. One that names endpoints is for agents and clients only, even if the
-    /// list is empty.
+    /// list is empty, unless it has a scope.
     public let permitsAdmin: Bool
+    public let scope: AdminScope?
     public let bearer: TokenBearer
     /// Those under which the bearer can be locked out.
     public let names: [BearerName]
@@ -86,6 +89,7 @@ public final class TokenGrant: Sendable {
         end = Double(identity.end) / 1000
         disconnect = end
         permitsAdmin = false
+        scope = nil
         endpoints = []
         patterns = []
         permitsAll = false
@@ -107,14 +111,18 @@ public final class TokenGrant: Sendable {
         identity = nil
         identityLines = ""
         disconnect = rules.disconnectsAtExpiry ? end : .infinity
-        permitsAdmin = endpoints == nil
-        self.endpoints = endpoints ?? []
+        scope = claims.scope.flatMap { AdminScope(rawValue: $0) }
+        // With a tenant or a scope, an empty list only makes older nodes refuse the token.
+        let namesNone = endpoints?.isEmpty ?? true
+        permitsAdmin = bearer.tenant == nil && (claims.scope == nil ? endpoints == nil : scope != nil && namesNone)
+        self.endpoints = claims.scope == nil ? endpoints ?? [] : []
         patterns = self.endpoints.filter { $0.hasSuffix("*") }.compactMap { EndpointPattern($0) }
-        permitsAll = endpoints == nil && !rules.requiresEndpoints
+        permitsAll =
+            claims.scope == nil && (bearer.tenant == nil ? endpoints == nil && !rules.requiresEndpoints : namesNone)
     }
 
     /// Whether the token permits listening on the endpoint or connecting to it. Case-sensitive. A token for shop is
-    /// also one for its parts.
+    /// also one for its parts. Permissions confines the token of a tenant further.
     public func permits(_ endpoint: String) -> Bool {
         if permitsAll || endpoints.contains(endpoint) || patterns.contains(where: { $0.matches(endpoint) }) {
             return true

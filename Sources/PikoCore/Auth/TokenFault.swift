@@ -21,8 +21,12 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     case overloaded
     /// The token, or whom it is for, was locked out.
     case revoked
+    /// The token names a tenant, and the node has not read the shared table yet. The client may succeed later.
+    case tenantsUnavailable
 
-    public var status: UInt16 { self == .keysUnavailable || self == .overloaded ? 503 : 401 }
+    public var status: UInt16 {
+        self == .keysUnavailable || self == .overloaded || self == .tenantsUnavailable ? 503 : 401
+    }
 
     /// The `error` field of the response; plain ASCII without quotes.
     public var text: StaticString {
@@ -37,6 +41,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .keysUnavailable: "token keys unavailable"
         case .overloaded: "too many tokens at once"
         case .revoked: "revoked token"
+        case .tenantsUnavailable: "tenants not read yet"
         }
     }
 
@@ -59,6 +64,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .keysUnavailable: "keys_unavailable"
         case .overloaded: "overloaded"
         case .revoked: "revoked"
+        case .tenantsUnavailable: "tenants_unavailable"
         }
     }
 }

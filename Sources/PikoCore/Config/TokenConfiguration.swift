@@ -13,6 +13,10 @@ public struct TokenConfiguration: Equatable, Sendable {
     public var device = ""
     /// The subject of the token. Empty: none.
     public var name = ""
+    /// The tenant to whose endpoints the token is confined. Empty: none.
+    public var tenant = ""
+    /// nil: an ordinary token.
+    public var scope: AdminScope?
     /// The folder of a server that has made its secret itself. Empty: none.
     public var stateDir = ""
     public var expiry: Duration = .seconds(30 * 86400)
@@ -42,6 +46,12 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "name", \.name, .subject,
                 "Subject of the token, such as acme. Lists and the audit log show it. Default: the token's id."),
+            .init(
+                "tenant", \.tenant, ValueType<String>.nodeID.neverEmpty(),
+                "Tenant of the token, such as acme. The token permits the tenant's endpoints only."),
+            .init(
+                "scope", \.scope, .optionalWord("SCOPE").neverEmpty(),
+                "Rights on the admin port: read for monitoring, or tenants to also add and remove tenants."),
             .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h or 30d."),
             .init(
                 "port", \.port, .optionalWord("PORT"),
@@ -50,6 +60,21 @@ public struct TokenConfiguration: Equatable, Sendable {
     }
 
     public static var fileKeys: [ConfigurationKey<Self>] { ServerConfiguration.keys.under("", \.server) }
+
+    private func checkTenantAndScope() throws(ConfigurationError) {
+        if scope != nil, port ?? .admin != .admin || !tenant.isEmpty || !endpoints.isEmpty || !device.isEmpty {
+            throw ConfigurationError("--scope: expected --port admin, and no --tenant, --endpoint or --device")
+        }
+        guard !tenant.isEmpty else { return }
+        if port == .admin { throw ConfigurationError("--tenant: expected --port proxy or upstream") }
+        if server.upstream.tenants.contains(where: { $0.id == tenant }) { return }
+        guard TenantID.isValid(tenant) else { throw .expected(TenantID.expected, at: "--tenant", got: tenant) }
+        // Older nodes ignore the tenant, and would open other names.
+        let names = endpoints.map { ("--endpoint", $0) } + (device.isEmpty ? [] : [("--device", device)])
+        for (flag, name) in names where TenantID.owning(name) != tenant {
+            throw .expected("names of the tenant, such as \(tenant)-*", at: flag, got: name)
+        }
+    }
 
     /// The section whose secret signs the token. It contains the secret of the flag, or else that of the file, or else
     /// the given one of the environment.
@@ -66,10 +91,11 @@ public struct TokenConfiguration: Equatable, Sendable {
         if port == .admin, !endpoints.isEmpty {
             throw ConfigurationError("--endpoint: expected none with --port admin, which takes no token for endpoints")
         }
+        try checkTenantAndScope()
         var auth = AuthConfiguration()
         switch port {
         case .proxy?: auth = server.proxy.auth
-        case .upstream?: auth = server.upstream.auth
+        case .upstream?: auth = server.upstream.tenants.first { $0.id == tenant }?.auth ?? server.upstream.auth
         case .admin?: auth = server.admin.auth
         case nil:
             if server != ServerConfiguration() {

@@ -20,6 +20,8 @@ public enum ClusterChange: Equatable, Sendable {
     case memberProof(id: String, String)
     /// Whether the node checks each client with its rules.
     case access(id: String, isChecked: Bool)
+    /// The features whose entries of the shared table the node enforces.
+    case features(id: String, [String])
     /// The number of listeners that a node has for an endpoint; 0 if it no longer has any.
     case endpoint(id: String, endpoint: String, listeners: Int)
     /// What else a node says about an endpoint.
@@ -42,6 +44,8 @@ public struct ClusterNode: Equatable, Sendable {
     public internal(set) var memberProof = ""
     /// Whether the node checks each client with its rules. Not known of this node itself.
     public internal(set) var checksAccess = false
+    /// As in ClusterChange. Empty for older versions, and not known of this node itself.
+    public internal(set) var features: [String] = []
     /// The number of listeners of each endpoint, never 0.
     public internal(set) var endpoints: [String: Int] = [:]
     var marks: [String: Set<EndpointMark>] = [:]
@@ -85,6 +89,7 @@ public struct ClusterView: Sendable {
         case .adminAddress(let id, let address): known[id]?.adminAddress = address
         case .memberProof(let id, let proof): known[id]?.memberProof = proof
         case .access(let id, let isChecked): known[id]?.checksAccess = isChecked
+        case .features(let id, let names): known[id]?.features = names
         case .endpoint(let id, let endpoint, let listeners): set(id, endpoint, listeners)
         case .mark(let id, let endpoint, let mark, let isSet): set(id, endpoint, mark, isSet)
         case .note, .table, .facts: break  // for AgentSearch, TableReading and FactsText

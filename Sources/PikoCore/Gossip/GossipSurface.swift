@@ -59,6 +59,8 @@ public enum GossipEvent: Sendable {
     case table(TableMark)
     /// Whether this node checks each client with its rules.
     case access(Bool)
+    /// The features whose entries of the shared table this node enforces.
+    case features([String])
     /// What this node knows that could be wrong, in parts that fit into packets (FactsText).
     case facts([String])
     /// This node leaves the cluster. It still replies to other nodes.

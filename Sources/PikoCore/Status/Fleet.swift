@@ -107,7 +107,7 @@ public struct Fleet: Sendable {
 
     private static func cursor(of agent: FleetAgent, _ query: FleetQuery, rank: String) -> String {
         switch query.column {
-        case .name: ""
+        case .name: agent.tenant
         case .addr: agent.address.contains(":") ? "~\(agent.address)" : cursor(ofDotted: agent.address)
         case .version: rank
         case .endpoints: ListQuery.cursor(UInt64(agent.endpoints.count))

@@ -187,6 +187,12 @@ public struct SharedTable: Sendable {
         stored.values.lazy.map(\.entry).filter { $0.kind == kind && !$0.value.isEmpty }
     }
 
+    /// Those of them whose names pass a test.
+    public func entries(of kind: String, named isWanted: (String) -> Bool) -> [TableEntry] {
+        stored.values.compactMap { $0.entry.kind == kind && isWanted($0.entry.name) ? $0.entry : nil }
+            .filter { !$0.value.isEmpty }
+    }
+
     // MARK: Changes
 
     /// Writes an entry of this node.

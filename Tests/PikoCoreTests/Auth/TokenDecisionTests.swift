@@ -61,7 +61,7 @@ struct TokenDecisionTests {
         for fault in TokenFault.allCases {
             #expect(
                 ProxyError(fault).status == fault.status
-                    && (fault.status == 401 || [.keysUnavailable, .overloaded].contains(fault)))
+                    && (fault.status == 401 || [.keysUnavailable, .overloaded, .tenantsUnavailable].contains(fault)))
             #expect(
                 ProxyError(fault).text.description == fault.text.description && !fault.text.description.contains("\""))
         }

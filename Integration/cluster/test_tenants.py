@@ -1,0 +1,141 @@
+# SPDX-License-Identifier: MIT
+# Tenants in a cluster: 500 of them, a partition, restarts, and the events of their agents.
+
+import contextlib
+import json
+import time
+
+import pytest
+from harness.fleet import Server
+from harness.tenants import Backend
+from harness.tokens import bearer
+from harness.usage import eventually
+from peer.agent import dial_tunnel
+from peer.client import Client
+from peer.websocket import Refused
+
+from .reference.deployment import INGRESS
+from .reference.network import DOMAIN
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+    pytest.mark.plain("the backend of the tests speaks plain HTTP"),
+    pytest.mark.slow,
+    pytest.mark.timeout(400),
+]
+NAMES = [f"customer{number}" for number in range(500)]
+
+
+def dial(node, held, endpoint):
+    try:
+        dial_tunnel(node.upstream, endpoint, [bearer(held)]).close()
+    except Refused as refused:
+        return refused.message.status
+    return 101
+
+
+@pytest.fixture
+def servers(piko):
+    first = Server(piko, "one")
+    servers = [first, Server(piko, "two", first), Server(piko, "three", first)]
+    eventually(lambda: all(len(server.active) == 3 for server in servers))
+    return servers
+
+
+def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_each(servers):
+    backend, begin = Backend(servers[0].node), time.monotonic()
+    tokens = {name: backend.add(name) for name in NAMES}
+    creation = time.monotonic() - begin
+    assert [server.dial(tokens[NAMES[-1]], NAMES[-1]) for server in servers] == [101] * 3
+    eventually(lambda: not any(row["since"] for row in servers[0].page("/status/agents")))
+    with backend.events() as events, contextlib.ExitStack() as agents:
+        for number, name in enumerate(NAMES):
+            for server in servers:
+                agents.enter_context(server.tunnel(tokens[name], name, agent=f"{number + 1:x}"))
+        eventually(lambda: len(events.changes) >= 500)
+        assert backend.states() == dict.fromkeys(NAMES, "online")
+        agents.close()
+        begin = time.monotonic()
+        eventually(lambda: len(events.changes) >= 1000)
+        delay = time.monotonic() - begin
+        time.sleep(3)
+        kinds = "agent_connected", "agent_disconnected"
+        assert sorted(events.changes) == sorted((kind, name) for kind in kinds for name in NAMES)
+    print(f"created in {creation:.1f} s; the last event came after {delay:.1f} s")
+    assert creation < 10 and delay < 5
+
+
+@pytest.mark.namespaces
+def test_a_partition_and_a_restart_of_all_nodes_lose_no_tenant_and_bring_none_back(deployment):
+    deployment = deployment()
+    nodes, held = deployment.nodes, deployment.issue("admin", "--scope", "tenants")
+
+    def backend(number):
+        return Backend(nodes[number].process, held)
+
+    alive = {name: backend(0).add(name) for name in NAMES}
+    dead = []
+    for number in range(2):
+        gone, again, left, right = NAMES[number], NAMES[10 + number], f"left{number}", f"right{number}"
+        deployment.network.cut(2)
+        for name in (gone, again):
+            backend(0).remove(name)
+            dead.append((name, alive.pop(name)))
+        # These writes are later than the removals, and do not know them.
+        dead += [(name, backend(2).add(name, limits={"tunnels": 3})) for name in (gone, again)]
+        alive |= {again: backend(0).add(again), left: backend(1).add(left), right: backend(2).add(right)}
+        deployment.network.heal(2)
+        deployment.settle()
+        eventually(lambda alive=alive: all(backend(each).states().keys() == alive.keys() for each in range(3)))
+        for node in nodes:
+            node.kill()
+        deployment.start_nodes()
+        for each, node in enumerate(nodes):
+            assert backend(each).states().keys() == alive.keys()
+            assert {dial(node.process, one, name) for name, one in dead} == {401}
+            assert {dial(node.process, alive[name], name) for name in (again, left, right, NAMES[-1])} == {101}
+        deployment.settle()
+
+
+@pytest.mark.namespaces
+def test_rolling_restarts_and_a_crash_are_no_event_and_a_removal_ends_the_agent(deployment):
+    deployment = deployment()
+    nodes, office = deployment.nodes, deployment.office
+    operator = deployment.log_in("olga", groups=["operators"]).bearer[1].removeprefix("Bearer ")
+    held = deployment.issue("admin", "--scope", "read")
+    config = {
+        "connect": {"token": Backend(nodes[0].process, operator).add("acme")},
+        "listeners": [{"endpoint_id": "acme-api", "addr": office.service.web}],
+    }
+    deployment.start_daemon(office, "acme", "agent", config, {"HTTPS_PROXY": deployment.proxy.url, "NO_PROXY": ""})
+    deployment.endpoints.append("acme-api")
+    deployment.settle()
+    support = bearer(deployment.issue("proxy", "--tenant", "acme", "--name", "support-ann"))
+
+    def status(endpoint):
+        with deployment.laptop.entered(), Client(INGRESS) as client:
+            client.request(endpoint, headers=[support, ("x-id", "1")], host=f"{endpoint}.{DOMAIN}")
+            return client.response().status
+
+    def agents(events):
+        return sorted(agent["id"] for agent in events.state["agents"])
+
+    with contextlib.ExitStack() as stack:
+        streams = [stack.enter_context(Backend(node.process, held).events()) for node in nodes]
+        known = agents(streams[0])
+        assert len(known) == 3
+        for node, is_crash in [(node, False) for node in nodes * 2] + [(deployment.busiest(), True)]:
+            node.kill() if is_crash else node.stop()
+            node.start()
+            streams.append(stack.enter_context(Backend(node.process, held).events()))
+            deployment.settle()
+            assert (status("acme-api"), status("web")) == (200, 401)
+        time.sleep(16)
+        assert [(agents(events), events.changes) for events in streams] == [(known, [])] * len(streams)
+        Backend(nodes[1].process, operator).remove("acme")
+        eventually(lambda: deployment.tunnels()["acme-api"] == 0, 1)
+        streams[-1].wait("agent_disconnected", "acme")
+        assert streams[-1].changes == [("tenant_removed", "acme"), ("agent_disconnected", "acme")]
+    time.sleep(20)
+    assert "acme" not in json.dumps(nodes[0].status("/status/problems"))

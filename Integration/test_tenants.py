@@ -1,0 +1,288 @@
+# SPDX-License-Identifier: MIT
+# Tenants in the shared table: their commands, names and tokens, their end, and who may change them.
+
+import json
+import time
+
+import pytest
+from harness.fleet import (
+    NEW,
+    OLD,
+    OPERATOR,
+    WRONG,
+    Device,
+    Server,
+    claims,
+    is_signed,
+    signed_with,
+)
+from harness.tenants import Backend, of_tenant, scoped
+from harness.tokens import bearer, ec_key, key_set, token
+from harness.usage import eventually
+from peer.client import fetch
+from peer.service import reply
+from peer.wire import Wire, connect
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+    pytest.mark.plain("the backend of the tests speaks plain HTTP"),
+]
+CLIENTS = "the secret of the clients in the tests of tenants"
+
+
+@pytest.fixture
+def server(piko):
+    return Server(piko, "one", proxy=signed_with(CLIENTS))
+
+
+@pytest.fixture
+def backend(server):
+    return Backend(server.node)
+
+
+def tenant(server, *words):
+    return server.piko.run("server", "tenant", *words, "--server.url", server.node.admin_url, "--server.token",
+                           scoped("tenants"))
+
+
+def issue(server, *flags):
+    made = server.piko.run("token", "--config.path", server.file, *flags)
+    assert made.child.returncode == 0, made.log
+    return made.out.strip()
+
+
+def call(server, endpoint, held):
+    return fetch(server.node.proxy, endpoint, headers=[bearer(held)]).status
+
+
+def test_the_commands_add_list_and_remove_a_tenant(piko, server, backend, service):
+    def row():
+        return tenant(server, "list").out.splitlines()[1].split()
+
+    added = tenant(server, "add", "acme", "--limits.tunnels", "9")
+    held = added.out.strip()
+    assert added.log == "" and "exp" not in claims(held)
+    assert claims(held)["piko"] == {"endpoints": [], "tenant": "acme"}
+    assert row() == ["acme", "never", "connected", "0", "-", "-", "9", "tunnels"]
+    service.fresh(reply(body=b"hello"))
+    agent = piko.agent("http", server.node, "acme-api", service.addr, "--connect.token", held, wait=False)
+    eventually(lambda: backend.states() == {"acme": "online"})
+    version = server.page("/status/agents")[0]["version"]
+    assert row()[:5] == ["acme", "online", "1", version, "acme-api"]
+    assert fetch(server.node.proxy, "acme-api", headers=[bearer(token({}, CLIENTS))]).body == b"hello"
+    agent.stop()
+    eventually(lambda: backend.states() == {"acme": "offline"})
+    assert row()[:5] == ["acme", "offline", "0", version, "acme-api"]
+
+    again = json.loads(tenant(server, "add", "acme", "--expiry", "1h", "--limits.connections", "5", "-o", "json").out)
+    assert claims(again["token"])["exp"] - claims(again["token"])["iat"] == 3600
+    assert (again["created"], again["limits"]) == (False, {"tunnels": 9, "connections": 5})
+    assert server.dial(held, "acme") == 101
+    signature = held.rsplit(".", 1)[1].encode()
+    assert not any(signature in file.read_bytes() for file in server.state.glob("tenants/[0-9a-f]*"))
+    assert tenant(server, "remove", "acme").out == "acme is removed.\n" and tenant(server, "list").out == "none\n"
+    assert "no tenant acme" in tenant(server, "remove", "acme").log
+    assert "expected 1 to 63 lower-case letters and digits" in tenant(server, "add", "acme-corp").log
+    line = server.node.wait_line(lambda line: line["msg"] == "tenant removed")
+    assert (line["subsystem"], line["tenant_id"], line["by"]) == ("audit", "acme", "backend")
+
+
+def test_a_tenant_owns_its_names_and_no_others(server, backend):
+    held, other, plain = backend.add("acme"), backend.add("globex"), token({}, OLD)
+    for name in ("acme", "acme-db", "ACME-Web", "acme/api", "Acme-x/y"):
+        assert [server.dial(one, name) for one in (held, other, plain)] == [101, 401, 401], name
+    for name in ("acmex", "shop", "x-acme"):
+        assert [server.dial(one, name) for one in (held, plain)] == [401, 101], name
+    assert server.dial(token({"piko": {"endpoints": ["acme-db"]}}, OLD), "acme-db") == 401
+    assert server.dial(plain, "acme", tenant_id="acme") == server.dial(other, "acme", tenant_id="acme") == 401
+    assert server.dial(held, "acme", tenant_id="acme") == 101
+    narrow = token({"piko": {"tenant": "acme", "endpoints": ["acme-db", "shop"]}}, OLD)
+    assert [server.dial(narrow, name) for name in ("acme-db", "acme-web", "shop")] == [101, 401, 401]
+    for claim in ("initech", "", None, 7):
+        assert server.dial(token({"piko": {"tenant": claim}}, OLD), "initech") == 401, claim
+
+
+def test_an_id_is_refused_if_a_known_agent_has_one_of_its_names(server, backend):
+    with server.tunnel(token({"sub": "legacy"}, OLD), "Acme-api"):
+        eventually(lambda: server.serves("Acme-api"))
+        assert backend.ask("PUT", "/tenants/acme")[0] == 409
+    server.node.stop()
+    server.start()
+    backend = Backend(server.node)
+    status, answer = backend.ask("PUT", "/tenants/acme")
+    assert status == 409 and "Acme-api belongs to the agent legacy" in answer["error"]
+    assert backend.add("acm")
+    server.command("revoke", "legacy")
+    assert backend.add("acme")
+    assert [backend.ask("PUT", f"/tenants/{name}")[0] for name in ("Acme", "a-b", "a%20b", "x" * 64)] == [400] * 4
+
+
+def test_tenants_in_files_keep_their_keys_and_their_names(piko):
+    files = [
+        {"id": "red", "endpoints": ["shop-eu", "db*"], **signed_with(WRONG)},
+        {"id": "rest", "endpoints": ["*"], **signed_with(NEW)},
+    ]
+    server = Server(piko, "one", upstream={**signed_with(OLD), "tenants": files}, proxy=signed_with(CLIENTS))
+    backend = Backend(server.node)
+    assert [backend.ask("PUT", f"/tenants/{name}")[0] for name in ("red", "shop", "db1")] == [409] * 3
+    assert server.dial(backend.add("acme"), "acme-db") == 101
+    assert server.dial(token({}, WRONG), "shop-eu", tenant_id="red") == 101
+    assert server.dial(issue(server, "--port", "upstream", "--tenant", "red"), "shop-eu") == 101
+    assert server.dial(of_tenant("acme", WRONG), "acme", tenant_id="red") == 401
+    assert server.dial(of_tenant("acme", WRONG), "acme") == server.dial(of_tenant("red", OLD), "shop-eu") == 401
+    assert [server.dial(token({}, NEW), name, tenant_id="rest") for name in ("web", "acme-db")] == [101, 401]
+    with server.tunnel(of_tenant("red", WRONG), "shop-eu"), server.tunnel(of_tenant("rest", NEW), "web"):
+        assert [call(server, name, of_tenant("red", CLIENTS)) for name in ("shop-eu", "web", "acme")] == [200, 401, 401]
+
+
+def test_a_client_token_reaches_its_tenant_only_and_never_the_admin_port(server, backend):
+    support = issue(server, "--tenant", "acme", "--port", "proxy", "--name", "support-ann", "--expiry", "1h")
+    assert claims(support)["piko"] == {"endpoints": [], "tenant": "acme"} and call(server, "acme", support) == 401
+    with (
+        server.tunnel(backend.add("acme"), "acme-api"),
+        server.tunnel(backend.add("globex"), "globex"),
+        server.tunnel(token({}, OLD), "shop"),
+    ):
+        for held in (support, token({"piko": {"tenant": "acme"}}, CLIENTS)):
+            assert [call(server, name, held) for name in ("acme-api", "globex", "shop")] == [200, 401, 401]
+    for own in ({"tenant": "acme"}, {"tenant": "acme", "endpoints": [], "scope": "tenants"}):
+        assert Backend(server.node, token({"piko": own}, OPERATOR)).ask("GET", "/tenants")[0] == 401
+
+
+@pytest.mark.parametrize("path, method", [("/tenants/acme", "DELETE"), ("/revoked/acme", "PUT")])
+def test_the_end_of_a_tenant_ends_its_tunnels_devices_and_clients(piko, server, backend, service, path, method):
+    service.raw, service.handler = True, lambda conn: [conn.send(data) for data in iter(conn.read_some, b"")]
+    held = backend.add("acme")
+    agent = piko.agent("tcp", server.node, "acme-db", service.addr, "--connect.token", held, wait=False)
+    key = issue(server, "--port", "upstream", "--tenant", "acme", "--device", "acme-*")
+    status, device = server.ask(key, device="d" * 40)
+    assert status == 200 and claims(device["token"])["piko"]["tenant"] == "acme"
+    client = of_tenant("acme", CLIENTS, sub="ann")
+    forward = piko.forward(server.node, "acme-db", "--connect.token", client)
+    eventually(lambda: server.serves("acme-db"))
+    with (
+        server.tunnel(device["token"]) as enrolled,
+        server.tunnel(backend.add("globex"), "globex") as other,
+        Wire(connect(forward.addr), keep=False) as session,
+    ):
+        session.send(b"ping")
+        assert session.read_exact(4) == b"ping"
+        assert backend.ask(method, path)[0] == 200
+        enrolled.session.wait_over(30)
+        assert session.ends() in ("end", "reset")
+        agent.wait_line(lambda line: "revoked token" in line.get("error", ""))
+        assert call(server, "acme-db", client) == server.dial(device["token"]) == 401
+        assert server.ask(device["token"])[0] == server.ask(key, device="e" * 40)[0] == 401
+        other.session.ping()
+    assert backend.states().get("acme") == ("revoked" if method == "PUT" else None)
+
+
+def test_tokens_from_before_a_removal_never_work_again(server, backend):
+    old = [backend.add("acme"), of_tenant("acme"), of_tenant("acme", iat=int(time.time()))]
+    assert [server.dial(held, "acme") for held in old] == [101] * 3
+    backend.remove("acme")
+    new = [backend.add("acme"), issue(server, "--port", "upstream", "--tenant", "acme")]
+    assert backend.states() == {"acme": "never_connected"}
+    for _ in range(2):
+        assert [server.dial(held, "acme") for held in old + new] == [401, 401, 401, 101, 101]
+        server.node.stop()
+        server.start()
+
+
+def test_a_lost_tenant_that_is_added_again_accepts_its_old_tokens(piko):
+    server = Server(piko, "one", has_state=False)
+    added = tenant(server, "add", "acme")
+    assert "a restart of all nodes forgets this: set state_dir" in added.log
+    server.node.stop()
+    server.start()
+    assert server.dial(added.out.strip(), "acme") == 401
+    Backend(server.node).add("acme")
+    assert server.dial(added.out.strip(), "acme") == 101
+
+
+def test_a_device_of_a_tenant_enrols_and_follows_a_key_rotation(piko, server, backend, service):
+    backend.add("device")
+    key = issue(server, "--port", "upstream", "--tenant", "device", "--device", "device-*")
+    device = Device(piko, "first", key, service.addr).start(server.node.upstream_url)
+    name = device.connected()
+    assert backend.ask("GET", "/tenants/device")[1]["endpoints"] == [name]
+    device.stop()
+    server.configure(upstream=signed_with(NEW, OLD))
+    eventually(lambda: is_signed(backend.add("device"), NEW) and name in server.old_keys)
+    assert device.start(server.node.upstream_url).connected() == name
+    eventually(lambda: is_signed(device.token, NEW))
+    assert claims(device.token)["piko"]["tenant"] == "device"
+
+
+def test_with_only_a_key_set_the_issuer_makes_the_tokens(piko, tmp_path):
+    key, file = ec_key(), tmp_path / "keys.json"
+    file.write_bytes(key_set(one=key))
+    server = Server(piko, "one", upstream={"auth": {"jwks": {"endpoint": f"file://{file}"}}})
+    assert Backend(server.node).add("acme") is None
+    assert server.dial(token({"piko": {"tenant": "acme", "endpoints": []}}, key, "ES256", "one"), "acme-db") == 101
+
+
+def test_each_admin_token_has_the_rights_of_its_scope_only(server, backend):
+    def statuses(held):
+        requests = "GET /tenants", "GET /revoked", "PUT /revoked/bob", "PUT /revoked/acme", "PUT /tenants/globex"
+        return [Backend(server.node, held).ask(*request.split())[0] for request in requests]
+
+    backend.add("acme")
+    read, tenants = (issue(server, "--port", "admin", "--scope", scope) for scope in ("read", "tenants"))
+    assert claims(read)["piko"] == {"endpoints": [], "scope": "read"}, "older nodes refuse a token with endpoints"
+    assert statuses(issue(server, "--port", "admin")) == [200, 200, 200, 200, 403]
+    assert statuses(read) == [200, 200, 403, 403, 403]
+    assert statuses(tenants) == [200, 200, 403, 200, 200]
+    assert statuses(scoped("everything")) == [401] * 5
+    assert server.node.ask("/metrics", [bearer(read)]).status == 200
+    for path in ("/tenants/acme", "/revoked/acme", "/routes/a%2Fb"):
+        assert Backend(server.node, read).ask("DELETE", path)[0] == 403
+    assert server.dial(token({"piko": {"scope": "tenants"}}, OLD), "shop") == 401
+
+
+@pytest.mark.parametrize("flags, error", [
+    ("--tenant acme --port admin", "--tenant: expected --port proxy or upstream"),
+    ("--tenant Acme", "--tenant: expected 1 to 63 lower-case letters and digits"),
+    ("--tenant=", "--tenant: expected"),
+    ("--tenant acme --endpoint acme*", "--endpoint: expected names of the tenant"),
+    ("--tenant acme --device device-*", "--device: expected names of the tenant"),
+    ("--scope read --port proxy", "--scope: expected --port admin"),
+    ("--scope=", "--scope: expected"),
+])
+def test_a_token_that_would_not_do_what_its_flags_say_is_not_made(piko, flags, error):
+    made = piko.run("token", "--hmac-secret-key", OLD, *flags.split())
+    assert (made.child.returncode, made.out) == (1, "") and error in made.log
+
+
+def test_add_needs_keys_for_operators_and_for_agents(piko):
+    assert Backend(Server(piko, "one", admin={}).node).ask("PUT", "/tenants/acme")[0] == 403
+    status, answer = Backend(Server(piko, "two", upstream={}).node).ask("PUT", "/tenants/acme")
+    assert status == 409 and "upstream.auth" in answer["error"]
+
+
+def test_add_is_refused_while_a_node_would_not_enforce_tenants(piko):
+    first = Server(piko, "one", cluster={"gossip": {"keys": ["0b" * 32], "accept_unsealed": True}})
+    second = Server(piko, "two", first, cluster={"node_id": "plain"})
+    status, answer = Backend(first.node).ask("PUT", "/tenants/acme")
+    assert status == 409 and answer["error"].startswith("plain would not enforce tenants")
+    assert "set cluster.gossip.keys" in Backend(second.node).ask("PUT", "/tenants/acme")[1]["error"]
+    second.node.stop()
+    eventually(lambda: Backend(first.node).ask("PUT", "/tenants/acme")[0] == 200)
+
+
+def test_a_node_answers_503_until_it_has_read_the_table(piko):
+    first = Server(piko, "one", proxy=signed_with(CLIENTS))
+    Backend(first.node).add("acme")
+    first.node.stop()
+    second = piko.server("--config.path", first.file, "--cluster.join", first.node.gossip, "--cluster.join-timeout",
+                         "10m", wait=False)
+    eventually(lambda: any(line["msg"] == "server started" for line in second.lines()))
+
+    def status(name):
+        return fetch(second.proxy, name, headers=[bearer(of_tenant(name, CLIENTS))]).status
+
+    assert status("acme") == status("globex") == Backend(second).ask("GET", "/tenants")[0] == 503
+    piko.server("--config.path", first.file, "--state-dir", first.state, "--cluster.gossip.bind-addr",
+                first.node.gossip)
+    eventually(lambda: status("globex") == 401 and Backend(second).states() == {"acme": "never_connected"})

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: MIT
+// The commands `piko server tenant add`, `list` and `remove`. Main thread; they block until the server responds.
+
+import ArgumentParser
+import Glibc
+import PikoControl
+import PikoCore
+
+struct TenantCommand: ParsableCommand {
+    static var commands: [any KeyedCommand.Type] { [Add.self, List.self, Remove.self] }
+
+    static let configuration = CommandConfiguration(
+        commandName: "tenant", abstract: "Add, list or remove tenants.", version: CommandExit.version,
+        subcommands: [Add.self, List.self, Remove.self])
+
+    struct Add: KeyedCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "add", abstract: "Add a tenant, and print a token for its agents.")
+
+        func run(_ arguments: [String]) throws {
+            let help = CommandHelp(
+                usage: "server tenant add ID [flags]",
+                about: """
+                    Adds a tenant on all nodes, and prints a token for its agents. The tenant owns
+                    the endpoints ID and ID-*. For an existing tenant, it prints another token and
+                    changes the given limits. It needs a login in admin.allow, or a token of
+                    'piko token --port admin --scope tenants'.
+                    """)
+            let query = try TenantQuery(arguments, TenantCommandConfiguration.addKeys, help, takesID: true)
+            let answer = try query.send("PUT", json: body(query.flags))
+            if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
+            query.printWarnings(in: answer)
+            if answer["token"]?.isNull == false { throw CommandExit.text(answer.shown("token")) }
+            throw CommandExit.text(
+                "\(query.id) is added. upstream.auth has no HMAC key, so its agents need tokens of your issuer with "
+                    + "the claim piko.tenant.")
+        }
+
+        private func body(_ flags: TenantCommandConfiguration) -> JSONValue {
+            var limits: [(String, JSONValue)] = []
+            if let tunnels = flags.tunnels { limits.append(("tunnels", .number(UInt64(tunnels)))) }
+            if let connections = flags.connections { limits.append(("connections", .number(UInt64(connections)))) }
+            var fields = [("limits", JSONValue.object(limits))]
+            if let expiry = flags.expiry {
+                fields.append(("expiry", .text("\(max(expiry.wholeMilliseconds / 1_000, 1))s")))
+            }
+            return .object(fields)
+        }
+    }
+
+    struct List: KeyedCommand {
+        static let configuration = CommandConfiguration(commandName: "list", abstract: "List the tenants.")
+
+        func run(_ arguments: [String]) throws {
+            let help = CommandHelp(
+                usage: "server tenant list [flags]",
+                about: """
+                    Lists the tenants: never connected, online, offline or revoked, with the number
+                    of connected agents, their versions and their endpoints. Tenants of
+                    upstream.tenants are not listed.
+                    """)
+            let query = try TenantQuery(arguments, TenantCommandConfiguration.keys, help, takesID: false)
+            let answer = try query.send("GET")
+            if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
+            throw CommandExit.text(YAMLNode(content: .sequence(answer.items.map(row))).printed(as: .table))
+        }
+
+        private func row(_ tenant: YAMLNode) -> YAMLNode {
+            let versions = tenant["versions"]?.items.map { $0.text.flatMap { $0.isEmpty ? nil : $0 } ?? "0.9" } ?? []
+            let endpoints = tenant["endpoints"]?.items.compactMap(\.text) ?? []
+            let more = endpoints.count > 3 ? " and \(endpoints.count - 3) more" : ""
+            let limits = ["tunnels", "connections"].compactMap { name in
+                tenant["limits"]?[name]?.text.flatMap { $0 == "0" ? nil : "\($0) \(name)" }
+            }
+            let cells: [(String, String)] = [
+                ("id", tenant.shown("id")), ("state", String(tenant.shown("state").map { $0 == "_" ? " " : $0 })),
+                ("agents", tenant.shown("agents")), ("versions", versions.joined(separator: ", ")),
+                ("endpoints", endpoints.prefix(3).joined(separator: ", ") + more),
+                ("limits", limits.joined(separator: ", ")),
+            ]
+            return YAMLNode(
+                content: .mapping(cells.map { (.text($0), YAMLNode(content: .scalar($1, isQuoted: true))) }))
+        }
+    }
+
+    struct Remove: KeyedCommand {
+        static let configuration = CommandConfiguration(commandName: "remove", abstract: "Remove a tenant for good.")
+
+        func run(_ arguments: [String]) throws {
+            let help = CommandHelp(
+                usage: "server tenant remove ID [flags]",
+                about: """
+                    Removes a tenant on all nodes, and ends its tunnels, devices and clients. Its
+                    tokens stay invalid even if the ID is added again. To suspend a tenant instead,
+                    use 'piko server revoke ID'.
+                    """)
+            let query = try TenantQuery(arguments, TenantCommandConfiguration.keys, help, takesID: true)
+            let answer = try query.send("DELETE")
+            if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
+            query.printWarnings(in: answer)
+            throw CommandExit.text("\(query.id) is removed.")
+        }
+    }
+}
+
+/// The command line of one of these commands, and its request.
+private struct TenantQuery {
+    private(set) var flags = TenantCommandConfiguration()
+    /// Empty for the list.
+    let id: String
+
+    init(
+        _ arguments: [String], _ keys: [ConfigurationKey<TenantCommandConfiguration>], _ help: CommandHelp,
+        takesID: Bool
+    ) throws {
+        let reader = FlagReader(keys)
+        let given = try reader.split(arguments)
+        id = takesID ? given.rest.first ?? "" : ""
+        if given.wantsHelp { throw help.page(keys, defaults: flags) }
+        if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
+        try reader.apply(given, to: &flags)
+        if let extra = given.rest.dropFirst(takesID ? 1 : 0).first {
+            throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))")
+        }
+        if takesID, given.rest.isEmpty { throw CommandExit.failure("missing argument: ID") }
+        if takesID, !TenantID.isValid(id) {
+            throw CommandExit.failure(InvalidParameter("ID", expected: TenantID.expected, got: id).message)
+        }
+        try flags.server.check()
+        flags.server.useLogin()
+    }
+
+    /// nil: the command's own text.
+    var format: StatusFormat? { flags.server.output == .table ? nil : flags.server.output }
+
+    func send(_ method: String, json: JSONValue? = nil) throws -> YAMLNode {
+        let text: String
+        do throws(PageFailure) {
+            text = try AdminQuery.send(method, id.isEmpty ? "/tenants" : "/tenants/\(id)", json: json, to: flags.server)
+        } catch {
+            throw StatusQuery.failure(error, flags.server)
+        }
+        return try StatusAnswer.read(text)
+    }
+
+    /// On standard error, because standard output has the token.
+    func printWarnings(in answer: YAMLNode) {
+        for warning in answer["warnings"]?.items.compactMap(\.text) ?? [] {
+            let line = "piko: warning: \(UntrustedText.escaped(warning, for: .terminal))\n"
+            _ = write(STDERR_FILENO, line, line.utf8.count)
+        }
+    }
+}
+
+extension YAMLNode {
+    fileprivate var items: [YAMLNode] { if case .sequence(let nodes) = content { nodes } else { [] } }
+}

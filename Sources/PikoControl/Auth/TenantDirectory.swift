@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: MIT
+// The tenants that this node knows: those of `upstream.tenants`, and those that a feature supplies. Any thread; a lock
+// is held for one lookup.
+
+import PikoCore
+import Synchronization
+
+/// The hook for tenants that are not in the configuration. Any thread.
+package protocol TenantSource: AnyObject, Sendable {
+    /// One of `unknown`, `removed` and `stored`.
+    func standing(of id: String) -> TenantStanding
+    /// An agent with a token of this tenant has opened a tunnel.
+    func didConnect(_ id: String)
+}
+
+final class TenantDirectory: Sendable {
+    private struct State {
+        var configured = TenantNames([])
+        var source: (any TenantSource)?
+    }
+
+    private let state = Mutex(State())
+    private let isTableRead = Atomic(false)
+
+    func configure(_ tenants: [TenantConfiguration]) {
+        let names = TenantNames(tenants)
+        state.withLock { $0.configured = names }
+    }
+
+    func use(_ source: (any TenantSource)?) { state.withLock { $0.source = source } }
+
+    /// Whether a tenant that the node does not know does not exist.
+    var hasReadTable: Bool { isTableRead.load(ordering: .acquiring) }
+    func didReadTable() { isTableRead.store(true, ordering: .releasing) }
+
+    func standing(of id: String) -> TenantStanding {
+        // First, so that a tenant that arrives meanwhile is not taken for unknown.
+        let hasReadTable = hasReadTable
+        let current = state.withLock { $0 }
+        if current.configured.contains(id) { return .configured(current.configured) }
+        let standing = current.source?.standing(of: id) ?? .unknown
+        if case .unknown = standing, !hasReadTable, current.source != nil { return .unread }
+        return standing
+    }
+
+    func isStored(_ id: String) -> Bool { if case .stored = standing(of: id) { true } else { false } }
+    func isRemoved(_ id: String) -> Bool { if case .removed = standing(of: id) { true } else { false } }
+
+    /// The tenant of the shared table that owns an endpoint.
+    func owner(of endpoint: String) -> String? {
+        let id = TenantID.owning(endpoint)
+        return isStored(id) ? id : nil
+    }
+
+    /// Tenants of the configuration have none.
+    func limits(of id: String) -> TenantLimits {
+        if case .stored(_, let limits) = standing(of: id) { limits } else { TenantLimits() }
+    }
+
+    func didConnect(_ id: String) { state.withLock { $0.source }?.didConnect(id) }
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: MIT
+// The server's side of the seam for features. Control loop only.
+
+import PikoCore
+import PikoEngine
+
+struct NodeHost: ServerHost {
+    let node: ServerNode
+    let agents: AgentLists
+    let gossip: LoopBound<GossipShell>
+    let loop: EventLoop
+
+    var configuration: ServerConfiguration { node.configuration }
+    var audit: Log { node.audit.log }
+    var isServing: Bool { node.readiness.isServing.load(ordering: .relaxed) }
+    var table: NodeTable { node.table }
+    var hasReadTable: Bool { node.tenants.hasReadTable }
+
+    private var peers: [ClusterNode] { node.cluster.nodes.filter { $0.id != node.id && $0.status != .left } }
+
+    var tableObstacle: String? {
+        configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? AdminOrders.needsKeys : nil
+    }
+
+    func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void) {
+        TableBroadcast.write(kind, [name], value: value, to: node.table, gossip: gossip, from: loop, completion)
+    }
+
+    func peers(without feature: String) -> [String] { peers.filter { !$0.features.contains(feature) }.map(\.id) }
+
+    func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
+
+    var recheckAccess: @Sendable () -> Void { { [loops = node.loops] in loops.post { $0.endRefused() } } }
+
+    func servedEndpoints(where isWanted: (String) -> Bool) -> [String] {
+        node.cluster.nodes.filter { $0.status == .active }.flatMap { $0.endpoints.keys.filter(isWanted) }
+    }
+
+    func formerAgents(where isWanted: (String) -> Bool) -> [FleetAgent] {
+        node.agents.rows(ofEndpoints: isWanted).filter { !isRevoked($0.name ?? "") }.map(\.fleetPart)
+    }
+
+    func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent]) -> Void) {
+        agents.all(for: request, completion)
+    }
+
+    func onlineAgents(
+        for request: AdminRequest, since stamps: [String: String], _ completion: @escaping ([AgentReport]) -> Void
+    ) {
+        agents.reports(for: request, since: stamps, completion)
+    }
+}

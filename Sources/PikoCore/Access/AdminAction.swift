@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: MIT
+// What requests to the admin port do, and which tokens may do it. Pure.
+
+/// The claim `piko.scope`. A token with it is for the admin port only.
+public enum AdminScope: String, CaseIterable, Sendable { case read, tenants }
+
+public enum AdminAction: Sendable {
+    case read
+    /// Revoke or restore a name, swap two devices, release a route, or dismiss a node.
+    case order
+    /// Revoke or restore a tenant.
+    case revokeTenant
+    /// Add, change or remove a tenant.
+    case changeTenants
+
+    /// Why an operator may not do this; nil if it is allowed. A token without a scope has the rights that it had
+    /// before there were scopes.
+    public func denial(for grant: TokenGrant) -> String? {
+        if grant.identity != nil { return nil }
+        switch (self, grant.scope) {
+        case (.read, _), (.order, nil), (.revokeTenant, nil), (.revokeTenant, .tenants), (.changeTenants, .tenants):
+            return nil
+        case (.changeTenants, _):
+            return "changing tenants needs a login in admin.allow, or 'piko token --port admin --scope tenants'"
+        case (_, let scope?): return "not permitted for a token with the scope \(scope.rawValue)"
+        }
+    }
+}

@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: MIT
+// The connected agents of one node, as peers poll them for the event stream. A plain value.
+
+public struct AgentReport: Sendable {
+    public let node: String
+    /// Changes with the node's tunnels. Empty for older nodes.
+    public var stamp = ""
+    /// nil if they are those of the stamp in the query.
+    public var agents: [FleetAgent]?
+    /// The node drains, so its agents move to other nodes.
+    public var isLeaving = false
+    /// The node has not answered.
+    public var isSilent = false
+
+    public init(node: String, agents: [FleetAgent]?) { (self.node, self.agents) = (node, agents) }
+
+    public var json: JSONValue {
+        .object([
+            ("stamp", .text(stamp)), ("leaving", .flag(isLeaving)),
+            ("agents", agents.map { .list($0.map(\.json)) } ?? .null),
+        ])
+    }
+
+    public init?(_ json: JSONValue, of node: String) {
+        guard let stamp = json["stamp"]?.string, case .flag(let isLeaving)? = json["leaving"] else { return nil }
+        self.init(node: node, agents: json["agents"]?.elements?.compactMap { FleetAgent($0) })
+        (self.stamp, self.isLeaving) = (stamp, isLeaving)
+    }
+}
+
+extension Fleet {
+    /// One value for each id and tenant: the listeners of one process can have tokens of different tenants.
+    public static func mergedByTenant(_ parts: some Sequence<FleetAgent>) -> [FleetAgent] {
+        Dictionary(grouping: parts, by: \.tenant).values.flatMap { merged($0) }
+    }
+}

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: MIT
+// Serves `GET /events`. While a client listens, it polls all nodes for their agents. Control loop only.
+
+import PikoControl
+import PikoCore
+import PikoEngine
+
+final class EventHub {
+    /// Milliseconds between two polls.
+    private static let interval: UInt64 = 500
+    /// A quarter of the admin port's connections.
+    private static let maxStreams = 64
+
+    private let host: any ServerHost
+    private var tenants: Set<String> = []
+    private var presence = AgentPresence()
+    private var streams: [EventStream] = []
+    /// They get the state after the next poll.
+    private var newcomers: [EventStream] = []
+    /// nil while no client listens.
+    private var timer: Timer?
+
+    init(host: any ServerHost) { self.host = host }
+
+    /// Returns why the client gets no stream.
+    func accept(_ stream: EventStream) -> AdminAnswer? {
+        guard host.hasReadTable else { return TenantRoutes.unread }
+        guard host.isServing else { return .error(503, "node is shutting down") }
+        removeClosed()
+        guard streams.count + newcomers.count < Self.maxStreams else { return .error(503, "too many event streams") }
+        newcomers.append(stream)
+        if timer == nil {
+            timer = Timer(on: host.loop) { [unowned self] in poll() }
+            timer?.arm(0)
+        }
+        return nil
+    }
+
+    func publish(_ events: [ClusterEvent]) {
+        for event in events {
+            if case .tenantAdded(let id) = event { tenants.insert(id) }
+            if case .tenantRemoved(let id) = event { tenants.remove(id) }
+        }
+        guard !streams.isEmpty else { return }
+        let text = events.map(\.text).joined()
+        for stream in streams { stream.send(text) }
+    }
+
+    func stop() {
+        for stream in streams + newcomers { stream.close() }
+        (streams, newcomers, presence, timer) = ([], [], AgentPresence(), nil)
+    }
+
+    private func removeClosed() {
+        streams.removeAll { !$0.isOpen }
+        newcomers.removeAll { !$0.isOpen }
+    }
+
+    private func poll() {
+        removeClosed()
+        // A node that drains sends its clients to the others.
+        guard host.isServing, let newest = newcomers.last ?? streams.last else { return stop() }
+        // The state must not be older than the request.
+        let waiting = newcomers
+        host.onlineAgents(for: newest.request, since: presence.stamps) { [weak self] in self?.update($0, for: waiting) }
+    }
+
+    private func update(_ reports: [AgentReport], for waiting: [EventStream]) {
+        guard let timer else { return }
+        publish(presence.update(reports, now: host.loop.now))
+        if !waiting.isEmpty {
+            let state = ClusterEvent.state(
+                tenants: Array(tenants), agents: presence.agents, silent: presence.silentNodes
+            ).text
+            for stream in waiting { stream.send(state) }
+            newcomers.removeAll { stream in waiting.contains { $0 === stream } }
+            streams += waiting
+        }
+        timer.arm(newcomers.isEmpty ? Self.interval : 0)
+    }
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: MIT
+// The events of `GET /events`, and their text. Pure.
+
+import PikoCore
+
+enum ClusterEvent: Equatable, Sendable {
+    /// - silent: the nodes that have not reported their agents.
+    case state(tenants: [String], agents: [FleetAgent], silent: [String])
+    case agentConnected(FleetAgent)
+    case agentDisconnected(FleetAgent)
+    case tenantAdded(String)
+    case tenantRemoved(String)
+
+    /// The data repeats the type, so that a client can read the `data` lines alone.
+    var text: String {
+        let (type, fields) = content
+        return "event: \(type)\ndata: \(JSONValue.object([("type", .text(type))] + fields).text)\n\n"
+    }
+
+    private var content: (String, [(String, JSONValue)]) {
+        switch self {
+        case .state(let tenants, let agents, let silent):
+            let rows = JSONValue.list(agents.map(Self.json))
+            return ("state", [("tenants", Self.list(tenants)), ("agents", rows), ("silent", Self.list(silent))])
+        case .agentConnected(let agent): return ("agent_connected", [("agent", Self.json(agent))])
+        case .agentDisconnected(let agent): return ("agent_disconnected", [("agent", Self.json(agent))])
+        case .tenantAdded(let id): return ("tenant_added", [("tenant_id", .text(id))])
+        case .tenantRemoved(let id): return ("tenant_removed", [("tenant_id", .text(id))])
+        }
+    }
+
+    private static func list(_ texts: some Sequence<String>) -> JSONValue { .list(texts.sorted().map { .text($0) }) }
+
+    private static func json(_ agent: FleetAgent) -> JSONValue {
+        .object([
+            ("id", .text(agent.id)), ("name", .text(agent.name)), ("tenant_id", .text(agent.tenant)),
+            ("addr", .text(agent.address)), ("version", .text(agent.version)), ("since", .number(agent.since)),
+            ("endpoints", list(agent.endpoints)),
+        ])
+    }
+}

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: MIT
+// The body of `PUT /tenants/ID`. Pure.
+
+import PikoCore
+
+struct TenantChange: Equatable {
+    /// nil: the tenant keeps the limit that it has.
+    var tunnels: Int?
+    var connections: Int?
+    /// Seconds for which the token is valid; nil: until it is revoked.
+    var expiry: UInt64?
+}
+
+extension TenantChange {
+    private static let units: [Character: UInt64] = ["s": 1, "m": 60, "h": 3_600, "d": 86_400]
+
+    /// An unknown field is an error, because a misspelt limit would be no limit.
+    init(body: [UInt8]) throws(InvalidParameter) {
+        self.init()
+        guard !body.isEmpty else { return }
+        guard case .object(let fields)? = JSONValue(parsing: body) else {
+            throw InvalidParameter("body", expected: "a JSON object", got: String(decoding: body, as: UTF8.self))
+        }
+        for (name, value) in fields {
+            switch name {
+            case "expiry": expiry = try Self.seconds(value)
+            case "limits": try readLimits(value)
+            default: throw InvalidParameter("body", expected: "the fields limits and expiry", got: name)
+            }
+        }
+    }
+
+    private mutating func readLimits(_ value: JSONValue) throws(InvalidParameter) {
+        guard case .object(let fields) = value else {
+            throw InvalidParameter("limits", expected: "an object", got: value.text)
+        }
+        for (name, value) in fields {
+            switch name {
+            case "tunnels": tunnels = try Self.limit(name, value)
+            case "connections": connections = try Self.limit(name, value)
+            default: throw InvalidParameter("limits", expected: "the fields tunnels and connections", got: name)
+            }
+        }
+    }
+
+    private static func limit(_ name: String, _ value: JSONValue) throws(InvalidParameter) -> Int {
+        // For JSON Schema, 1.0 is an integer.
+        guard case .literal(let text) = value, let number = Double(text).flatMap({ Int(exactly: $0) }),
+            (0...TenantLimits.maxValue).contains(number)
+        else {
+            let expected = "a whole number from 0 to \(TenantLimits.maxValue)"
+            throw InvalidParameter("limits.\(name)", expected: expected, got: value.text)
+        }
+        return number
+    }
+
+    private static func seconds(_ value: JSONValue) throws(InvalidParameter) -> UInt64 {
+        let text = value.string ?? ""
+        let digits = text.dropLast()
+        guard let unit = text.last.flatMap({ units[$0] }), digits.count <= 10, let first = digits.first,
+            ("1"..."9").contains(first), let number = UInt64(digits)
+        else {
+            let expected = "a number and one of s, m, h and d, such as 365d"
+            throw InvalidParameter("expiry", expected: expected, got: value.string ?? value.text)
+        }
+        return number * unit
+    }
+}

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: MIT
+// Answers `/tenants` on the admin port. Control loop only.
+
+import PikoControl
+import PikoCore
+import PikoEngine
+
+final class TenantRoutes {
+    typealias Answer = (AdminAnswer) -> Void
+
+    static var unread: AdminAnswer { .error(503, "this node has not read the shared table yet") }
+    /// Seconds for which gossip may still list the endpoints of a removed tenant.
+    private static let timeToSpread: UInt64 = 10
+
+    private let host: any ServerHost
+    private let store: TenantStore
+    /// Responses that wait for the next second.
+    private var delayed: [UInt64: Timer] = [:]
+    private var lastDelayed: UInt64 = 0
+
+    init(host: any ServerHost, store: TenantStore) {
+        self.host = host
+        self.store = store
+    }
+
+    func stop() { delayed = [:] }
+
+    /// Why a request about a tenant gets no further.
+    private func refusal(of id: String) -> AdminAnswer? {
+        guard !id.isEmpty else { return .error(404, "missing id") }
+        guard TenantID.isValid(id) else {
+            return .error(400, InvalidParameter("id", expected: TenantID.expected, got: id).message)
+        }
+        return host.hasReadTable ? nil : Self.unread
+    }
+
+    // MARK: Reading
+
+    func list(_ request: AdminRequest, _ answer: @escaping Answer) {
+        guard host.hasReadTable else { return answer(Self.unread) }
+        do throws(InvalidParameter) {
+            let query = try ListQuery(request.query)
+            let page = query.page(of: store.withLedger(\.tenants).filter { query.matches([$0.id]) }, cursor: \.id)
+            host.fleet(for: request) { [self] fleet in
+                let agents = Dictionary(grouping: fleet, by: \.tenant)
+                answer(.page(page, for: request.query) { .list($0.map { row($0, agents[$0.id] ?? []) }) })
+            }
+        } catch {
+            answer(.error(400, error.message))
+        }
+    }
+
+    func get(_ request: AdminRequest, _ answer: @escaping Answer) {
+        let id = request.path[1]
+        if let refusal = refusal(of: id) { return answer(refusal) }
+        guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }
+        host.fleet(for: request) { [self] in answer(.json(row(tenant, $0.filter { $0.tenant == id }))) }
+    }
+
+    private func row(_ tenant: Tenant, _ agents: [FleetAgent]) -> JSONValue {
+        let hasConnected = store.withLedger { $0.hasConnected(tenant) }
+        return TenantRow(tenant, agents: agents, hasConnected: hasConnected, isRevoked: host.isRevoked(tenant.id)).json
+    }
+
+    // MARK: Adding
+
+    func put(_ request: AdminRequest, _ answer: @escaping Answer) {
+        let (id, now) = (request.path[1], TimeOfDay.seconds)
+        if let refusal = refusal(of: id) { return answer(refusal) }
+        let change: TenantChange
+        do throws(InvalidParameter) {
+            change = try TenantChange(body: request.posted ?? [])
+        } catch {
+            return answer(.error(400, error.message))
+        }
+        let (isNew, tenant) = store.withLedger { ($0[id] == nil, $0.putting(id, change, now: now)) }
+        if let reason = obstacle(to: id) ?? (isNew ? conflict(of: id, now: now) : nil) {
+            return answer(.error(409, reason))
+        }
+        publish(.tenant, tenant.entryName, value: tenant.entryValue, otherwise: answer) { [self] outcome in
+            record(isNew ? "tenant added" : "tenant changed", id, request)
+            var warnings = warnings(outcome)
+            if host.isRevoked(id) { warnings.append("\(id) is revoked: 'piko server revoke \(id) --undo' restores it") }
+            let token = token(of: tenant, issuedAt: max(now, tenant.notBefore), expiry: change.expiry)
+            var response = AdminAnswer.json(
+                .object([
+                    ("id", .text(id)), ("created", .flag(isNew)), ("token", token.map { .text($0) } ?? .null),
+                    ("limits", tenant.limits.json), ("warnings", .list(warnings.map { .text($0) })),
+                ]))
+            response.fields = "cache-control: no-store\r\n"
+            after(tenant.notBefore) { answer(response) }
+        }
+    }
+
+    /// Why this cluster cannot have the tenant, even if it exists.
+    private func obstacle(to id: String) -> String? {
+        if let reason = host.tableObstacle { return reason }
+        let older = host.peers(without: TenantsFeature.name)
+        guard older.isEmpty else {
+            return "\(older.joined(separator: ", ")) would not enforce tenants: too old, or without cluster.gossip.keys"
+        }
+        let upstream = host.configuration.upstream
+        guard upstream.auth.isEnabled else { return "tenants use the keys of upstream.auth: give it a key" }
+        return TenantNames(upstream.tenants).conflict(with: id).map {
+            "names of \(id) belong to the tenant \($0) in upstream.tenants"
+        }
+    }
+
+    /// Why a new tenant cannot have its names.
+    private func conflict(of id: String, now: UInt64) -> String? {
+        let isOwned = { (endpoint: String) in TenantID.owning(endpoint) == id }
+        if let agent = host.formerAgents(where: isOwned).first(where: { $0.tenant != id }) {
+            return "\(agent.endpoints.min() ?? id) belongs to the agent \(agent.name): choose another id, or revoke it"
+        }
+        if let removal = store.withLedger({ $0.lastRemoval(of: id) }), now < removal + Self.timeToSpread { return nil }
+        return host.servedEndpoints(where: isOwned).min().map { "\($0) belongs to a connected agent" }
+    }
+
+    /// nil if `upstream.auth` has no HMAC key.
+    private func token(of tenant: Tenant, issuedAt: UInt64, expiry: UInt64?) -> String? {
+        let auth = host.configuration.upstream.auth
+        guard !auth.secrets.isEmpty else { return nil }
+        var content = TokenContent(endpoints: nil, expiry: expiry.map { issuedAt + $0 })
+        (content.tenant, content.subject, content.issuedAt) = (tenant.id, tenant.id, issuedAt)
+        return TokenMaker.token(content, for: auth)
+    }
+
+    /// Tokens are dated in whole seconds. One that the caller makes after the response must not count as one from
+    /// before a removal in the same second. Waits for a second at most.
+    private func after(_ time: UInt64, _ body: @escaping () -> Void) {
+        let now = TimeOfDay.microseconds
+        guard now / 1_000_000 < time else { return body() }
+        lastDelayed += 1
+        let timer = Timer(on: host.loop) { [unowned self, number = lastDelayed] in
+            body()
+            delayed[number] = nil
+        }
+        delayed[lastDelayed] = timer
+        timer.arm(1_020 - now % 1_000_000 / 1_000)
+    }
+
+    // MARK: Removing
+
+    func delete(_ request: AdminRequest, _ answer: @escaping Answer) {
+        let id = request.path[1]
+        if let refusal = refusal(of: id) { return answer(refusal) }
+        guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }
+        let name = "\(id) \(String(UInt64.random(in: 0...UInt64.max), radix: 16))"
+        publish(.removal, name, value: String(max(TimeOfDay.seconds, tenant.issued)), otherwise: answer) {
+            [self] outcome in
+            record("tenant removed", id, request)
+            // They no longer count, and only take room.
+            for kind in [TenantEntry.tenant, .connected] where host.table[kind.rawValue, tenant.entryName] != nil {
+                _ = try? host.table.write(kind.rawValue, tenant.entryName, value: "")
+            }
+            let older = host.peers(without: TenantsFeature.name).map { "\($0) does not enforce tenants" }
+            let warnings = warnings(outcome) + older
+            answer(.json(.object([("id", .text(id)), ("warnings", .list(warnings.map { .text($0) }))])))
+        }
+    }
+
+    // MARK: Both
+
+    private func publish(
+        _ kind: TenantEntry, _ name: String, value: String, otherwise answer: @escaping Answer,
+        then: @escaping (TableBroadcast.Outcome) -> Void
+    ) {
+        host.publish(kind.rawValue, name, value: value) { [host] end in
+            switch end {
+            case .written(let outcome): then(outcome)
+            case .failed: answer(.error(503, "the shared table is full"))
+            case .notShared: answer(.error(409, host.tableObstacle ?? "the other nodes would not know"))
+            }
+        }
+    }
+
+    private func warnings(_ outcome: TableBroadcast.Outcome) -> [String] {
+        let reason = host.table.isKept ? outcome.failure : "set state_dir"
+        return (reason.map { ["a restart of all nodes forgets this: \($0)"] } ?? [])
+            + outcome.reach.silent.map { "no answer from \($0), which gets the change when it is reachable again" }
+    }
+
+    private func record(_ message: StaticString, _ id: String, _ request: AdminRequest) {
+        host.audit.info(message) {
+            $0.add("tenant_id", id)
+            $0.add("by", request.by?.bearer.name ?? "")
+            $0.add("peer", request.by?.address ?? "")
+        }
+    }
+}

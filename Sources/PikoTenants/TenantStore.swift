@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: MIT
+// Keeps a ledger of the tenants in step with the shared table, and answers the server's questions about them. Any
+// thread; a lock is held for one lookup or change.
+
+import PikoControl
+import PikoCore
+import Synchronization
+
+final class TenantStore: TenantSource {
+    private let table: NodeTable
+    private let state = Mutex(TenantLedger())
+    private let onEvents: @Sendable ([ClusterEvent]) -> Void
+    private let recheckAccess: @Sendable () -> Void
+
+    /// - Parameter onEvents: called under the lock, so that events keep their order. It must only post them.
+    init(
+        _ table: NodeTable, recheckAccess: @escaping @Sendable () -> Void,
+        onEvents: @escaping @Sendable ([ClusterEvent]) -> Void
+    ) {
+        self.table = table
+        self.onEvents = onEvents
+        self.recheckAccess = recheckAccess
+        // Removals come first, so that no removed tenant exists for a moment.
+        for kind in [TenantEntry.removal, .tenant, .connected] {
+            table.watch(kind.rawValue) { [weak self] names in
+                if self?.read(kind, names) == true { self?.recheckAccess() }
+            }
+            _ = read(kind, table.entries(of: kind.rawValue).map(\.name))
+        }
+    }
+
+    func withLedger<Value: Sendable>(_ body: (TenantLedger) -> Value) -> Value { state.withLock { body($0) } }
+
+    /// Returns whether a token or an endpoint may have changed its standing.
+    private func read(_ kind: TenantEntry, _ names: [String]) -> Bool {
+        state.withLock { ledger in
+            var events: [ClusterEvent] = []
+            var concernsAccess = false
+            for name in names {
+                let id = TenantLedger.id(inEntry: name)
+                let old = ledger[id]
+                ledger.apply(kind, name: name, value: table[kind.rawValue, name]?.value)
+                let new = ledger[id]
+                concernsAccess = concernsAccess || old?.notBefore != new?.notBefore
+                guard old?.generation != new?.generation else { continue }
+                if old != nil { events.append(.tenantRemoved(id)) }
+                if new != nil { events.append(.tenantAdded(id)) }
+            }
+            if !events.isEmpty { onEvents(events) }
+            return concernsAccess
+        }
+    }
+
+    func standing(of id: String) -> TenantStanding { state.withLock { $0.standing(of: id) } }
+
+    func didConnect(_ id: String) {
+        guard let tenant = withLedger({ ledger in ledger[id].flatMap { ledger.hasConnected($0) ? nil : $0 } }) else {
+            return
+        }
+        _ = try? table.write(TenantEntry.connected.rawValue, tenant.entryName, value: "1")
+    }
+}

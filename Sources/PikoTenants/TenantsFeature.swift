@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: MIT
+// Tenants in the shared table, and the admin API for a vendor's backend: `/tenants`, `/events` and `/openapi.json`.
+// Control loop only.
+
+import PikoControl
+import PikoCore
+import PikoEngine
+
+package final class TenantsFeature: ServerFeature {
+    /// A tenant can be added only while all peers announce this name.
+    package static let name = "tenants"
+
+    private let store: TenantStore
+    private let routes: TenantRoutes
+    private let hub: EventHub
+    private let mail: LoopBound<EventHub>
+
+    package init(host: any ServerHost) {
+        let mail = LoopBound<EventHub>(on: host.loop)
+        self.mail = mail
+        hub = EventHub(host: host)
+        mail.value = hub
+        store = TenantStore(host.table, recheckAccess: host.recheckAccess) { events in
+            mail.post { $0.publish(events) }
+        }
+        routes = TenantRoutes(host: host, store: store)
+    }
+
+    package func register(in hooks: inout ServerHooks) {
+        hooks.tenants = store
+        let description = AdminAnswer(contentType: "application/json", body: PackageResources.openapi_json)
+        hooks.routes += [
+            FeatureRoute(.get, ["tenants"], needs: .read, .page(routes.list)),
+            FeatureRoute(.get, ["tenants", "*"], needs: .read, .page(routes.get)),
+            FeatureRoute(.put, ["tenants", "*"], needs: .changeTenants, .page(routes.put)),
+            FeatureRoute(.delete, ["tenants", "*"], needs: .changeTenants, .page(routes.delete)),
+            FeatureRoute(.get, ["events"], needs: .read, .events(hub.accept)),
+            FeatureRoute(.get, ["openapi.json"], needs: nil, .page { _, answer in answer(description) }),
+        ]
+    }
+
+    package func stop() {
+        routes.stop()
+        hub.stop()
+        mail.value = nil
+    }
+}
