@@ -127,7 +127,7 @@ public struct Fleet: Sendable {
     }
 
     private static func cursor(ofDotted text: some StringProtocol) -> String {
-        let numbers = text.split(separator: ".").map { UInt64($0) ?? 0 } + [0, 0, 0, 0]
+        let numbers: [UInt64] = text.split(separator: ".").map { UInt64($0) ?? 0 } + [0, 0, 0, 0]
         return numbers.prefix(4).map(ListQuery.cursor).joined()
     }
 }
