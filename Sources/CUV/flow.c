@@ -8,6 +8,7 @@
 
 #include "cuv_timer.h"
 #include "cw_chunked.h"
+#include "cw_resume.h"
 #include "stream_core.h"
 
 struct cuv_flow {
@@ -15,11 +16,14 @@ struct cuv_flow {
     cuv_stream *source;      // NULL after the flow has detached
     cuv_stream *sink;        // NULL after the flow has detached
     cuv_framing framing;
+    cuv_envelope envelope;
+    uint32_t head;           // with an envelope: the head of the current frame, or its first bytes
+    uint8_t head_count;      // bytes of that head so far
     bool keep_open;
     bool repaired;           // the sink got other bytes than the source sent
     bool paused;             // the source's reading is off because the sink's queue is full
     bool had_manual_grant;   // the source's value before the flow started
-    uint64_t remaining;      // LENGTH: bytes still to copy
+    uint64_t remaining;      // LENGTH: bytes still to copy; with an envelope: those of the current frame
     uint64_t bytes;          // bytes written to the sink
     uint64_t ungranted;      // bytes consumed from the source whose window credit was not returned yet
     uint64_t timeout_ms;     // idle timeout; 0: none
@@ -160,6 +164,26 @@ static flow_step pass_payload(cuv_flow *flow, const uint8_t *bytes, size_t count
     return step;
 }
 
+// Returns how many of the bytes belong to the envelope.
+static size_t overhead(cuv_flow *flow, const uint8_t *bytes, size_t count) {
+    bool is_resume = flow->envelope == CUV_ENVELOPE_RESUME;
+    size_t payload = 0, head_size = is_resume ? CW_RESUME_HEAD : 2;
+    for (size_t at = 0; at < count;) {
+        if (flow->remaining > 0) {
+            size_t part = count - at < flow->remaining ? count - at : (size_t)flow->remaining;
+            if (!is_resume || flow->head >> 24 == CW_RESUME_DATA) payload += part;
+            flow->remaining -= part;
+            at += part;
+            continue;
+        }
+        flow->head = (flow->head_count ? flow->head << 8 : 0) | bytes[at++];
+        if (++flow->head_count < head_size) continue;
+        flow->head_count = 0;
+        flow->remaining = flow->head & CW_RESUME_LONGEST;
+    }
+    return count - payload;
+}
+
 // Writes the part of the bytes that belongs to the message to the sink. Sets *taken to the number of bytes that were
 // consumed, and *error for the last two steps.
 static flow_step pass(cuv_flow *flow, const uint8_t *bytes, size_t count, size_t *taken, int *error) {
@@ -173,7 +197,9 @@ static flow_step pass(cuv_flow *flow, const uint8_t *bytes, size_t count, size_t
     case CUV_FLOW_RAW: break;
     }
     flow_step step = put_one(flow, bytes, count, error);
-    if (step == STEP_ON) *taken = count;
+    if (step != STEP_ON) return step;
+    *taken = count;
+    if (flow->envelope) flow->bytes -= overhead(flow, bytes, count);
     return step;
 }
 
@@ -364,6 +390,7 @@ static void fill(cuv_flow *flow, const cuv_flow_config *config) {
     flow->source = config->source;
     flow->sink = config->sink;
     flow->framing = config->framing;
+    flow->envelope = config->envelope;
     flow->remaining = config->length;
     flow->chunked.lenient = config->lenient;
     flow->keep_open = config->keep_open;

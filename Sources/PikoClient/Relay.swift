@@ -67,21 +67,30 @@ public final class Relay: ConnectionHandler, FlowHandler {
     /// buffered are copied first.
     @discardableResult
     public static func join(
-        _ first: Connection, _ second: Connection, onEnd: @escaping (RelayEnd) -> Void
+        _ first: Connection, _ second: Connection, envelope: FlowEnvelope = .none, onEnd: @escaping (RelayEnd) -> Void
     ) -> Relay {
         let relay = Relay(first, second, onEnd: onEnd)
         first.handler = relay
         second.handler = relay
-        relay.start()
+        relay.start(envelope)
         return relay
     }
 
-    private func start() {
+    private func start(_ envelope: FlowEnvelope) {
         first.resetIfKilled()
         second.resetIfKilled()
-        flows[Self.forth] = Flow.start(from: first, to: second, framing: .untilEnd, tag: Self.forth, handler: self)
-        flows[Self.back] = Flow.start(from: second, to: first, framing: .untilEnd, tag: Self.back, handler: self)
+        flows[Self.forth] = Flow.start(
+            from: first, to: second, framing: .untilEnd, envelope: envelope, tag: Self.forth, handler: self)
+        flows[Self.back] = Flow.start(
+            from: second, to: first, framing: .untilEnd, envelope: envelope, tag: Self.back, handler: self)
         if flows[Self.forth] == nil || flows[Self.back] == nil { abort() }
+    }
+
+    /// The bytes so far, as in `RelayEnd`.
+    public var bytes: (sent: UInt64, received: UInt64) {
+        let (one, other) = (first.datagramBytes, second.datagramBytes)
+        let (forth, back) = (flows[Self.forth]?.bytes ?? moved[Self.forth], flows[Self.back]?.bytes ?? moved[Self.back])
+        return (forth + one.sent + other.received, back + other.sent + one.received)
     }
 
     /// Whether the first connection has ended its direction, all of it was passed on, and the other is still open.
@@ -192,12 +201,10 @@ public final class Relay: ConnectionHandler, FlowHandler {
         open -= 1
         if !isEnding { fail(error ?? .closed) } else if let error { note(error) }
         guard open == 0 else { return }
-        let (one, other) = (first.datagramBytes, second.datagramBytes)
-        moved[Self.forth] += one.sent + other.received
-        moved[Self.back] += other.sent + one.received
+        let bytes = bytes
         onEnd(
             RelayEnd(
-                error: leftUnread ? nil : failure, leftUnread: leftUnread, sent: moved[Self.forth],
-                received: moved[Self.back], nanoseconds: EventLoop.nanoseconds &- startedAt))
+                error: leftUnread ? nil : failure, leftUnread: leftUnread, sent: bytes.sent,
+                received: bytes.received, nanoseconds: EventLoop.nanoseconds &- startedAt))
     }
 }

@@ -71,7 +71,7 @@ public final class Flow {
     ///   - editTrailer: called once with the trailer section of a chunked body; nil: it is copied unchanged.
     /// - Returns: nil if a connection has already closed.
     public static func start(
-        from source: Connection, to sink: Connection, framing: FlowFraming,
+        from source: Connection, to sink: Connection, framing: FlowFraming, envelope: FlowEnvelope = .none,
         isLenient: Bool = false, keepOpen: Bool = false, timeout: UInt64 = 0, editTrailer: EditTrailer? = nil,
         tag: Int, handler: any FlowHandler
     ) -> Flow? {
@@ -81,6 +81,7 @@ public final class Flow {
         config.source = from
         config.sink = to
         (config.framing, config.length) = framing.raw
+        config.envelope = cuv_envelope(envelope.rawValue)
         config.lenient = isLenient
         config.keep_open = keepOpen
         config.timeout_ms = timeout
@@ -128,6 +129,11 @@ public final class Flow {
         handler = nil
         last?.flowDidEnd(tag: tag, end: FlowEnd(result), bytes: result.bytes)
     }
+}
+
+/// The frames in which an `untilEnd` flow's bytes travel. The flow copies them whole, but counts their payload only.
+public enum FlowEnvelope: UInt32, Sendable {
+    case none, resumable, packets
 }
 
 extension FlowFraming {

@@ -119,6 +119,21 @@ public final class PacketChannel {
         }
     }
 
+    /// The sum over the joined clients, as in `ChannelClientEnd`.
+    public var joinedBytes: (sent: UInt64, received: UInt64) {
+        var sum = cuv_channel_client()
+        guard let raw else { return (0, 0) }
+        cuv_channel_abort_clients(
+            raw,
+            { sum, client in
+                let sum = sum!.assumingMemoryBound(to: cuv_channel_client.self)
+                sum.pointee.sent &+= client!.pointee.sent
+                sum.pointee.received &+= client!.pointee.received
+                return false
+            }, &sum)
+        return (sum.sent, sum.received)
+    }
+
     /// Takes over another connection to the same peer, or aborts it if there are enough.
     public func add(lane: Connection) {
         guard let raw, let stream = lane.stream, !lane.isClosing, cuv_channel_add_lane(raw, stream) else {

@@ -41,7 +41,7 @@ final class TenantStore: TenantSource {
                 let old = ledger[id]
                 ledger.apply(kind, name: name, value: table[kind.rawValue, name]?.value)
                 let new = ledger[id]
-                concernsAccess = concernsAccess || old?.notBefore != new?.notBefore
+                concernsAccess = concernsAccess || old?.notBefore != new?.notBefore || old?.limits != new?.limits
                 guard old?.generation != new?.generation else { continue }
                 if old != nil { events.append(.tenantRemoved(id)) }
                 if new != nil { events.append(.tenantAdded(id)) }

@@ -164,7 +164,7 @@ final class Corner {
 }
 
 extension Corner: ProxyOwner {
-    func streamWillCount() -> Bool { true }
+    func streamWillCount(for endpoint: String) -> Bool { true }
 
     func clientDidEnd() {}
 

@@ -19,6 +19,13 @@ typedef enum cuv_framing {
     CUV_FLOW_DECHUNK,   ///< decodes a chunked body and copies only its payload (for an HTTP/1.0 peer)
 } cuv_framing;
 
+/// The frames in which a RAW flow's bytes travel. The flow copies them whole, but counts their payload only.
+typedef enum cuv_envelope {
+    CUV_ENVELOPE_NONE,
+    CUV_ENVELOPE_RESUME,   ///< those of cw_resume.h
+    CUV_ENVELOPE_PACKETS,  ///< packets, each behind two bytes with its length
+} cuv_envelope;
+
 /// Why a flow ended.
 typedef enum cuv_flow_end {
     CUV_FLOW_MESSAGE_END,   ///< the message is complete and the sink has accepted all of it
@@ -42,6 +49,7 @@ typedef struct cuv_flow_config {
     cuv_stream *source;
     cuv_stream *sink;
     cuv_framing framing;
+    cuv_envelope envelope;
     uint64_t length;         ///< LENGTH: bytes to copy
     bool lenient;            ///< CHUNKED, DECHUNK: repair malformed chunks if possible (cw_chunked.h); responses only
     bool keep_open;          ///< RAW: do not half-close the sink when the source ends

@@ -175,7 +175,7 @@ final class AdminPages {
 
     private func metrics(with gossip: GossipReport?, _ answer: @escaping (AdminAnswer) -> Void) {
         LoopQuery.start(from: node.loops, to: loop) {
-            ($0.metrics.snapshot, $0.otherNodes.requests, $0.otherNodes.sharedRequests, $0.exhausted)
+            ($0.takeSnapshot(), $0.otherNodes.requests, $0.otherNodes.sharedRequests, $0.exhausted)
         } completion: { [self] parts in
             let (node, refused, exhausted) = (node, port?.refused, port?.exhausted ?? 0)
             metricsBuilder.run({ Self.metrics(of: node, parts, gossip, refused, exhausted: exhausted) }, then: answer)
@@ -204,6 +204,7 @@ final class AdminPages {
         page.add([(labels: [], snapshot: proxy)], prefix: "piko_proxy")
         page.add(http2Faults: proxy)
         page.add(proxy.endpoints)
+        page.add(tenants: proxy.tenants)
         page.add(upstreams)
         page.add(clusterNodes: node.cluster.nodes.map(\.status))
         page.add(node.problems.list)

@@ -47,8 +47,8 @@ final class Overview {
     }
 
     private func sample(forgetting former: Set<String>) {
+        node.loops.post { $0.metrics.endpoints?.forget(former) }
         if !former.isEmpty {
-            node.loops.post { $0.metrics.endpoints?.forget(former) }
             lastMinute.forget(former)
             hour.forget(former)
         }

@@ -169,7 +169,7 @@ final class HTTPService: AgentService {
 }
 
 extension HTTPService: ProxyOwner {
-    func streamWillCount() -> Bool { true }
+    func streamWillCount(for endpoint: String) -> Bool { true }
     func clientDidEnd() { owner.streamDidEnd() }
 
     /// Streams of a tunnel stay on its loop.

@@ -41,9 +41,14 @@ struct DeviceTable: Sendable {
     }
 
     private func write(_ kind: String, _ name: String, _ value: String, end: UInt64) throws(TableFault) {
+        try reserve(kind, name)
         // During a rolling upgrade, an older node would take a rebooted device for a copy.
         if !tenant.isEmpty, node.agreement.hasOlderPeer { try node.table.write(kind, name, value: value, end: end) }
         try node.table.write(kind, scoped(name), value: value, end: end)
+    }
+
+    private func reserve(_ kind: String, _ name: String) throws(TableFault) {
+        if node.agents.owners.areSeveral { try node.table.reserve(kind, scoped(name), for: ShareOwner(tenant: tenant)) }
     }
 
     /// Seconds between the last change of an entry and now, in either direction: the writer's clock may be wrong.
@@ -136,6 +141,7 @@ struct DeviceTable: Sendable {
 
     func write(_ record: DeviceRecord, _ key: RecordKey) throws(TableFault) {
         guard record != self.record(key) else { return }
+        try reserve(Self.records, key.digest)
         try node.table.write(Self.records, scoped(key.digest), value: record.text)
     }
 
@@ -157,6 +163,7 @@ struct DeviceTable: Sendable {
     func setUnprovenPlace(_ place: String?, of name: String) {
         guard place != unprovenPlace(of: name) else { return }
         let end = place == nil ? TimeOfDay.seconds + Self.memory : .max
+        guard (try? reserve(Self.unproven, name)) != nil else { return }
         _ = try? node.table.write(Self.unproven, scoped(name), value: place ?? "", end: end)
     }
 
@@ -173,6 +180,7 @@ struct DeviceTable: Sendable {
     /// - Parameter name: nil when the device has returned.
     func expect(_ name: NameChange?, at place: String) throws(TableFault) {
         let end = TimeOfDay.seconds + Self.timeToReturn
+        try reserve(Self.returns, place)
         try node.table.write(Self.returns, scoped(place), value: name?.text ?? "", end: end)
     }
 }

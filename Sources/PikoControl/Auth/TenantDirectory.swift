@@ -16,6 +16,7 @@ package protocol TenantSource: AnyObject, Sendable {
 final class TenantDirectory: Sendable {
     private struct State {
         var configured = TenantNames([])
+        var limits: [String: TenantLimits] = [:]
         var source: (any TenantSource)?
     }
 
@@ -24,7 +25,8 @@ final class TenantDirectory: Sendable {
 
     func configure(_ tenants: [TenantConfiguration]) {
         let names = TenantNames(tenants)
-        state.withLock { $0.configured = names }
+        let limits = Dictionary(tenants.map { ($0.id, $0.limits) }) { first, _ in first }
+        state.withLock { ($0.configured, $0.limits) = (names, limits) }
     }
 
     func use(_ source: (any TenantSource)?) { state.withLock { $0.source = source } }
@@ -52,9 +54,9 @@ final class TenantDirectory: Sendable {
         return isStored(id) ? id : nil
     }
 
-    /// Tenants of the configuration have none.
     func limits(of id: String) -> TenantLimits {
-        if case .stored(_, let limits) = standing(of: id) { limits } else { TenantLimits() }
+        if case .stored(_, let limits) = standing(of: id) { return limits }
+        return state.withLock { $0.limits[id] } ?? TenantLimits()
     }
 
     func didConnect(_ id: String) { state.withLock { $0.source }?.didConnect(id) }

@@ -30,7 +30,14 @@ struct NodeHost: ServerHost {
 
     func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
 
-    var recheckAccess: @Sendable () -> Void { { [loops = node.loops] in loops.post { $0.endRefused() } } }
+    var recheckAccess: @Sendable () -> Void {
+        { [loops = node.loops] in
+            loops.post {
+                $0.endRefused()
+                $0.usage.updateLimits()
+            }
+        }
+    }
 
     func servedEndpoints(where isWanted: (String) -> Bool) -> [String] {
         node.cluster.nodes.filter { $0.status == .active }.flatMap { $0.endpoints.keys.filter(isWanted) }

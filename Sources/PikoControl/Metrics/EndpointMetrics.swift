@@ -15,6 +15,8 @@ final class EndpointCounters {
     fileprivate var requests = [UInt64](repeating: 0, count: 6)
     /// Those among them that another node has passed on, and counts, too.
     fileprivate var passedOn = [UInt64](repeating: 0, count: 6)
+    /// Those among them that a peer has in its metrics, because it has the tunnel or has tried another one.
+    private var countedByPeer = [UInt64](repeating: 0, count: 6)
     /// Responses of the others that broke off, although their status said that all is well.
     private var broken: UInt64 = 0
     fileprivate let duration = HistogramCells(.latency)
@@ -22,7 +24,7 @@ final class EndpointCounters {
     fileprivate var outcomes = RequestOutcomes()
 
     func ended(
-        status: UInt16, nanoseconds: UInt64, received: UInt64, sent: UInt64, isPassedOn: Bool = false,
+        status: UInt16, nanoseconds: UInt64, isPassedOn: Bool = false, isCountedByPeer: Bool = false,
         isBroken: Bool = false, cause: StaticString? = nil
     ) {
         let kind = min(Int(status) / 100, 5)
@@ -35,9 +37,8 @@ final class EndpointCounters {
         if isBroken, kind != 5, !isPassedOn { broken &+= 1 }
         requests[kind] &+= 1
         if isPassedOn { passedOn[kind] &+= 1 }
+        if isCountedByPeer { countedByPeer[kind] &+= 1 }
         duration.observe(nanoseconds)
-        receivedBytes &+= received
-        sentBytes &+= sent
     }
 
     private static let timeout: StaticString = "a timeout (504) of the service or of its listener"
@@ -60,17 +61,10 @@ final class EndpointCounters {
         outcomes.longestWait = max(outcomes.longestWait, nanoseconds)
     }
 
-    /// Counts the end of a TCP connection.
-    func connectionEnded(received: UInt64, sent: UInt64) {
-        open -= 1
-        receivedBytes &+= received
-        sentBytes &+= sent
-    }
-
     fileprivate var snapshot: EndpointSnapshot {
         EndpointSnapshot(
             open: open, receivedBytes: receivedBytes, sentBytes: sentBytes, requests: requests,
-            passedOn: passedOn, broken: broken, duration: duration.histogram)
+            passedOn: passedOn, countedByPeer: countedByPeer, broken: broken, duration: duration.histogram)
     }
 }
 
@@ -80,6 +74,8 @@ final class EndpointMetrics {
     private var counters: [String: EndpointCounters] = [:]
     /// For endpoints with an agent that came after the limit.
     private let late = EndpointCounters()
+    /// These endpoints, until the next `forget`, so that their requests take no lock.
+    private var refused: Set<String> = []
     /// For names that no agent serves.
     private let other = EndpointCounters()
 
@@ -91,7 +87,10 @@ final class EndpointMetrics {
     func counters(of endpoint: String, exists: Bool) -> EndpointCounters {
         if let known = counters[endpoint] { return known }
         guard exists else { return other }
-        guard names.admit(endpoint) else { return late }
+        guard !refused.contains(endpoint), names.admit(endpoint) else {
+            refused.insert(endpoint)
+            return late
+        }
         let new = EndpointCounters()
         counters[endpoint] = new
         return new
@@ -111,7 +110,10 @@ final class EndpointMetrics {
     }
 
     /// Forgets endpoints that are gone.
-    func forget(_ names: Set<String>) { for name in names { counters[name] = nil } }
+    func forget(_ names: Set<String>) {
+        for name in names { counters[name] = nil }
+        refused = []
+    }
 
     var snapshot: [String: EndpointSnapshot] {
         var all = parts
@@ -128,25 +130,33 @@ final class EndpointMetrics {
     }
 }
 
-/// The endpoints with counters of their own. Any thread.
+/// The endpoints with counters of their own. Their owners share the limit. Any thread.
 final class EndpointNames: Sendable {
     private let limit: Int
-    private let names = Mutex<Set<String>>([])
+    private let owners: EndpointOwners
+    private let state = Mutex((names: ShareLedger<String>(), displaced: Set<String>()))
 
-    init(limit: Int) { self.limit = limit }
+    init(limit: Int, owners: EndpointOwners = EndpointOwners()) { (self.limit, self.owners) = (limit, owners) }
 
     /// If the limit is reached, makes room for new endpoints. Returns the names that have no counters any more.
     /// - Parameter isServed: whether an endpoint has an agent now. Only those keep their counters.
     func makeRoom(keeping isServed: (String) -> Bool) -> Set<String> {
-        let all = names.withLock { $0 }
-        guard all.count >= limit else { return [] }
-        let former = all.filter { !isServed($0) }
-        names.withLock { $0.subtract(former) }
-        return former
+        let former = state.withLock { $0.names.count >= limit ? $0.names.all : [] }.filter { !isServed($0) }
+        return state.withLock { state in
+            for name in former { state.names.remove(name) }
+            defer { state.displaced = [] }
+            return state.displaced.union(former)
+        }
     }
 
     fileprivate func admit(_ name: String) -> Bool {
-        names.withLock { $0.contains(name) || ($0.count < limit && $0.insert(name).inserted) }
+        let owner = owners.owner(of: name)
+        return state.withLock { state in
+            let slot = state.names.admit(name, of: owner, limit: limit)
+            if case .displaced(let other) = slot { state.displaced.insert(other) }
+            if slot != .refused { state.displaced.remove(name) }
+            return slot != .refused
+        }
     }
 }
 
@@ -157,6 +167,7 @@ struct EndpointSnapshot: Equatable, Sendable {
     var sentBytes: UInt64 = 0
     var requests = [UInt64](repeating: 0, count: 6)
     var passedOn = [UInt64](repeating: 0, count: 6)
+    var countedByPeer = [UInt64](repeating: 0, count: 6)
     var broken: UInt64 = 0
     var duration = Histogram(.latency)
 
@@ -167,6 +178,7 @@ struct EndpointSnapshot: Equatable, Sendable {
         for index in requests.indices {
             requests[index] &+= more.requests[index]
             passedOn[index] &+= more.passedOn[index]
+            countedByPeer[index] &+= more.countedByPeer[index]
         }
         broken &+= more.broken
         duration.add(more.duration)
@@ -179,7 +191,7 @@ extension PrometheusText {
         let all = endpoints.sorted { $0.key < $1.key }.map { (labels: [("endpoint", $0.key)], snapshot: $0.value) }
         begin("piko_endpoint_requests_total", .counter, "Completed requests, by endpoint and class of status code.")
         for (labels, snapshot) in all {
-            for (index, count) in snapshot.requests.enumerated() where count > 0 {
+            for (index, count) in zip(snapshot.requests, snapshot.countedByPeer).map(-).enumerated() where count > 0 {
                 sample(labels + [("status", index == 0 ? "none" : "\(index)xx")], count)
             }
         }
@@ -187,11 +199,11 @@ extension PrometheusText {
             "piko_endpoint_request_duration_seconds", .histogram,
             "Time from the request head to the end of the response.")
         for (labels, snapshot) in all { sample(labels, snapshot.duration, .latency) }
-        begin("piko_endpoint_received_bytes_total", .counter, "Bytes received from clients, by endpoint.")
+        begin("piko_endpoint_received_bytes_total", .counter, "Bytes from clients to the tunnels of an endpoint.")
         for (labels, snapshot) in all { sample(labels, snapshot.receivedBytes) }
-        begin("piko_endpoint_sent_bytes_total", .counter, "Bytes sent to clients, by endpoint.")
+        begin("piko_endpoint_sent_bytes_total", .counter, "Bytes from the tunnels of an endpoint to clients.")
         for (labels, snapshot) in all { sample(labels, snapshot.sentBytes) }
-        begin("piko_endpoint_open", .gauge, "Open requests and TCP connections, by endpoint.")
+        begin("piko_endpoint_open", .gauge, "Open requests and connections in the tunnels of an endpoint.")
         for (labels, snapshot) in all { sample(labels, snapshot.open) }
     }
 }

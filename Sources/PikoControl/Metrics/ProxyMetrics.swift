@@ -120,6 +120,7 @@ struct ProxySnapshot: Equatable, Sendable {
     /// The number of faults, indexed by ProxyFault.
     var faults = [UInt64](repeating: 0, count: ProxyFault.allCases.count)
     var endpoints: [String: EndpointSnapshot] = [:]
+    var tenants: [String: TenantSnapshot] = [:]
 
     init() {}
 
@@ -129,6 +130,7 @@ struct ProxySnapshot: Equatable, Sendable {
         responseSize.add(other.responseSize)
         for fault in faults.indices { faults[fault] &+= other.faults[fault] }
         for (name, more) in other.endpoints { endpoints[name, default: EndpointSnapshot()].add(more) }
+        for (name, more) in other.tenants { tenants[name, default: TenantSnapshot()].add(more) }
         for (key, latency) in other.series { series[key, default: Histogram(.latency)].add(latency) }
     }
 }

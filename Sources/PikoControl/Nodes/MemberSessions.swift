@@ -114,8 +114,8 @@ private final class MemberSession: TunnelSessionHandler {
     func session(_ session: TunnelSession, didAccept stream: Connection) {
         let server = owner.server
         guard isStillMember(of: server) else { return refusals.nodeFaults.count(.stranger) }
-        guard server.node.places.enter() else {
-            refusals.connections.add("connections")
+        guard server.node.share.enter(stream) else {
+            server.node.recordRefusedConnection()
             return
         }
         server.proxy.serveStream(ofMember: stream)

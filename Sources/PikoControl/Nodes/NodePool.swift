@@ -9,7 +9,7 @@ extension ServerNode {
     /// Passes a node's status change to all loops, for their connections to that node. Call after the cluster view was
     /// updated. Any thread.
     func clusterDidChange(_ change: ClusterChange) {
-        KnownOffers(cluster: cluster, table: table).record(change)
+        KnownOffers(cluster: cluster, table: table).record(change) { agents.hasRoom($0, $1, for: $1) }
         switch change {
         // Clients of a cluster node are better refused than kept waiting, also after a crash.
         case .added(let id) where id != self.id: SocketStore.disable()
@@ -28,6 +28,7 @@ extension ServerNode {
             loops.post { $0.askAgents(of: name.endpoint) }
         case .facts(let id, let part, let text):
             problems.hear(part, text, from: id, keys: configuration.cluster.gossip.keys)
+        case .mark(_, let endpoint, .owner(let owner), isSet: true): agents.owners.record(owner, of: endpoint)
         case .endpoint(_, let endpoint, _):
             notePart(endpoint)
             agents.noteTunnels(of: endpoint, on: self)

@@ -16,6 +16,7 @@ extension KnownProblems {
         var event = AgentEvent(kind, endpoint: endpoint, time: TokenClock.now.rounded())
         event.agent = AgentLabel(agent, owner: owner)
         event.process = agent.process.map { String($0, radix: 16) } ?? ""
+        event.owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
         event.names = agent.grant?.names ?? []
         record(.agent(event))
     }

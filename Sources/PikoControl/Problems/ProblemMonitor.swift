@@ -105,20 +105,22 @@ final class ProblemMonitor {
         guard timer != nil else { return }
         let now = TokenClock.now
         let isServed = { [cluster = node.cluster] (endpoint: String) in cluster.isServed(endpoint) }
+        let owners = node.agents.owners.all
         let peers = node.problems.facts(of: node.otherNodes.map(\.id))
         for (endpoint, outcomes) in outcomes { requests.add(outcomes, of: endpoint, now: now) }
         takeEvents()
         var own = NodeFacts(id: node.id, version: PikoVersion.text, time: now, started: started)
         addMachine(to: &own)
         addPeers(peers, to: &own)
-        addAgents(to: &own, peers: peers, isServed: isServed)
+        addAgents(to: &own, peers: peers, owners: owners, isServed: isServed)
         addRequests(to: &own, peers: peers)
-        own = publish(own)
+        own = publish(own, owners: owners)
         own.lead = 0
         node.problems.keep(own)
 
         explained = explained.filter { abs(now - $0.value) < Self.recoveryTime }
-        var list = Problems(of: [own] + peers, now: now, recovering: Set(explained.keys), isServed: isServed)
+        var list = Problems(
+            of: [own] + peers, now: now, recovering: Set(explained.keys), owners: owners, isServed: isServed)
         for endpoint in explained.keys where !list.explained.contains(endpoint) { requests.clearFailures(of: endpoint) }
         for endpoint in list.explained { explained[endpoint] = now }
         let changes = history.update(&list, now: now, isServed: isServed)
@@ -157,6 +159,7 @@ final class ProblemMonitor {
         }
         let keys = node.tokens.signing.fingerprints
         (own.settings, own.keyLayout) = (settings?.fingerprints, keys.layout)
+        own.hasNewKeys = node.tokens.signing.age < NodeAgreement.probation ? true : nil
         guard let secret = configuration.cluster.gossip.keys.first else { return }
         own.agentKeys = keys
         let secrets = own.secretFingerprints
@@ -186,9 +189,11 @@ final class ProblemMonitor {
         own.differing = differing.isEmpty ? nil : differing
     }
 
-    private func addAgents(to own: inout NodeFacts, peers: [NodeFacts], isServed: (String) -> Bool) {
-        for peer in peers { agents.adopt(from: peer, isServed: isServed) }
-        agents.publish(to: &own, isServed: isServed) { [node] in node.revocations.isOffboarded($0) }
+    private func addAgents(
+        to own: inout NodeFacts, peers: [NodeFacts], owners: [String: ShareOwner], isServed: (String) -> Bool
+    ) {
+        for peer in peers { agents.adopt(from: peer, owners: owners, isServed: isServed) }
+        agents.publish(to: &own, owners: owners, isServed: isServed) { [node] in node.revocations.isOffboarded($0) }
         own.tokens = tokens.ending
         own.lost = node.agents.lost.smallest(Self.maxFacts.elements) { ($1.value, $0.key) < ($0.value, $1.key) }
             .filter { !isServed($0.key) }.map { .init($0.key, since: $0.value.rounded()) }
@@ -209,10 +214,10 @@ final class ProblemMonitor {
     }
 
     /// Returns the facts as the peers get them, so that all nodes have the same list.
-    private func publish(_ all: NodeFacts) -> NodeFacts {
+    private func publish(_ all: NodeFacts, owners: [String: ShareOwner]) -> NodeFacts {
         var limit = Self.maxFacts.elements
         while true {
-            let facts = all.limited(to: limit)
+            let facts = all.limited(to: limit, owners: owners)
             guard let text = try? JSONEncoder().encode(facts) else { return facts }
             if text.count > Self.maxFacts.bytes, limit > 1 {
                 limit = limit * 2 / 3

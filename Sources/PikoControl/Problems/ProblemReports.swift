@@ -17,37 +17,54 @@ final class ProblemReports: Sendable {
         var end: Double
     }
 
-    /// By kind and key.
-    private let entries = Mutex<[String: [String: Entry]]>([:])
+    private struct Kind {
+        var entries: [String: Entry] = [:]
+        /// The keys of the expiring ones.
+        var slots = ShareLedger<String>()
+
+        mutating func remove(_ key: String) {
+            entries[key] = nil
+            slots.remove(key)
+        }
+    }
+
+    private let kinds = Mutex<[String: Kind]>([:])
 
     /// - Parameters:
     ///   - about: the kind, such as "disk"; ReportedProblems.swift has the text of each.
     ///   - key: tells it apart from others with the same subject.
     ///   - duration: seconds for which it lasts; infinite: until `remove`.
-    func add(_ about: String, _ subject: String, _ detail: String, key: String? = nil, for duration: Double) {
+    func add(
+        _ about: String, _ subject: String, _ detail: String, key: String? = nil, owner: ShareOwner = .unknown,
+        for duration: Double
+    ) {
         let (now, key) = (Self.now, key ?? subject)
-        entries.withLock { entries in
-            let old = entries[about]?[key]
-            guard old != nil || duration.isInfinite || entries[about]?.count ?? 0 < Self.maxPerKind else { return }
+        kinds.withLock { kinds in
+            let slot =
+                duration.isInfinite
+                ? .added : kinds[about, default: Kind()].slots.admit(key, of: owner, limit: Self.maxPerKind)
+            guard slot != .refused else { return }
+            if case .displaced(let other) = slot { kinds[about]?.entries[other] = nil }
+            let old = kinds[about]?.entries[key]
             let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? TokenClock.now.rounded(.down)
-            entries[about, default: [:]][key] = Entry(
+            kinds[about, default: Kind()].entries[key] = Entry(
                 report: .init(about, subject, detail, since: since), end: now + duration)
         }
     }
 
-    func remove(_ about: String, _ key: String) {
-        entries.withLock { $0[about]?[key] = nil }
-    }
+    func remove(_ about: String, _ key: String) { kinds.withLock { $0[about]?.remove(key) } }
 
     private static var now: Double { Double(EventLoop.nanoseconds) / 1e9 }
 
     /// Those that have not expired.
     var current: [NodeFacts.Report] {
         let now = Self.now
-        let current = entries.withLock { entries in
-            entries = entries.mapValues { $0.filter { $0.value.end > now } }
-            return entries
+        let current = kinds.withLock { kinds in
+            for (about, kind) in kinds {
+                for (key, entry) in kind.entries where entry.end <= now { kinds[about]?.remove(key) }
+            }
+            return kinds.values.map(\.entries)
         }
-        return current.values.flatMap(\.values).map(\.report).sorted { ($0.about, $0.subject) < ($1.about, $1.subject) }
+        return current.flatMap(\.values).map(\.report).sorted { ($0.about, $0.subject) < ($1.about, $1.subject) }
     }
 }

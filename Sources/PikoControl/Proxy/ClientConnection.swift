@@ -43,6 +43,8 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     var isMember = false
     /// On an agent: the node removes a client's `x-piko-caller`, and writes its own.
     var namesCaller = false
+    /// The connection ends because of the node's limit, so it gets little time for that.
+    var isShed = false
     /// nil only until the connection has arrived from another loop.
     var downstream: Connection!
     var state = State.idle
@@ -304,7 +306,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         state = .over
         deadline = .max
         downstream.close()
-        if proxy.isDraining { limitClose() }
+        if proxy.isDraining || isShed { limitClose() }
     }
 
     /// Sends what is queued, and then shows that the response is incomplete. A node sees that from its framing, if

@@ -10,9 +10,17 @@ final class HTTP2Client: HTTP2SessionHandler {
     struct Origin: Sendable {
         var address: SocketAddress?
         var isSecure: Bool
+        /// A key of `HTTPProxy.http2Clients` on the loop of the connection.
+        var client: ObjectIdentifier
     }
 
-    let origin: Origin
+    var origin: Origin { Origin(address: address, isSecure: isSecure, client: ObjectIdentifier(self)) }
+    /// nil unless the connection came beyond the limit.
+    let overdraft: Overdraft?
+    /// By the loop's clock.
+    let beganAt: UInt64
+    private let address: SocketAddress?
+    private let isSecure: Bool
     private let proxy: HTTPProxy
     private var session: HTTP2Session?
     private var idleTimer: Timer?
@@ -27,7 +35,8 @@ final class HTTP2Client: HTTP2SessionHandler {
 
     init(_ connection: Connection, proxy: HTTPProxy) {
         self.proxy = proxy
-        origin = Origin(address: connection.peerAddress, isSecure: connection.isSecure)
+        (address, isSecure) = (connection.peerAddress, connection.isSecure)
+        (overdraft, beganAt) = (connection.attachment as? Overdraft, proxy.loop.now)
     }
 
     /// Takes over a connection whose first bytes are the preface of HTTP/2 (RFC 9113 3.4), still unread.
@@ -42,7 +51,7 @@ final class HTTP2Client: HTTP2SessionHandler {
 
     /// Tells the client to open no new streams; the open ones finish. The second call does not wait for the client's
     /// answer, and the third aborts the connection, unless the client is still reading its end.
-    private func leave() {
+    func leave() {
         requestsToLeave += 1
         guard requestsToLeave < 3 else {
             if session?.isClosing == false { abort() }
@@ -54,7 +63,7 @@ final class HTTP2Client: HTTP2SessionHandler {
 
     private func awaitRequest() {
         let settings = proxy.settings
-        let timeout = proxy.isDraining ? settings.drainIdleTimeout : settings.idleTimeout(of: origin.address)
+        let timeout = proxy.isDraining ? settings.drainIdleTimeout : settings.idleTimeout(of: address)
         if timeout > 0 { idleTimer?.arm(timeout) }
     }
 
@@ -87,6 +96,9 @@ final class HTTP2Client: HTTP2SessionHandler {
     func drain() {
         if isFresh { awaitRequest() } else if requestsToLeave == 0 { leave() }
     }
+
+    var streamCount: Int { session?.streamCount ?? 0 }
+    var isLeaving: Bool { requestsToLeave > 0 }
 
     func abort() { session?.abort() }
 }

@@ -9,7 +9,7 @@ import PikoEngine
 protocol ProxyOwner: AnyObject {
     /// A stream of an HTTP/2 connection begins to need sockets of its own, so it counts as another connection until
     /// `clientDidEnd`. Returns false if the limit is reached.
-    func streamWillCount() -> Bool
+    func streamWillCount(for endpoint: String) -> Bool
     /// A connection that was passed to `serve` has ended, on the loop where it ended.
     func clientDidEnd()
     /// Sends a connection to the proxy of another loop, which passes it to `land`. Returns false if that loop has
@@ -46,7 +46,7 @@ final class HTTPProxy {
     private var stage = Stage.serving
     var isDraining: Bool { stage != .serving }
     private var connections: [ClientConnection] = []
-    private var http2Clients: [ObjectIdentifier: HTTP2Client] = [:]
+    private(set) var http2Clients: [ObjectIdentifier: HTTP2Client] = [:]
     /// Members' idle connections that stay open for their next request while this node drains (ClientConnection.drain).
     var waitingMembers = 0
     /// Checks the connections of waiting requests (VanishedPeers.swift).

@@ -46,6 +46,7 @@ extension ClientConnection {
         countClosed()
         var request = request
         request.record.isOpen = false
+        request.record.tenant = nil
         request.counters = nil
         let arrival = ClientArrival(request: request, isRead: isRead, client: known)
         self.request = ProxyRequest()
@@ -58,9 +59,9 @@ extension ClientConnection {
     /// that of its port: the other loop gets one end of a socket pair, and a relay copies bytes to and from the other.
     private func detach(_ unread: UnsafeRawBufferPointer) -> MovingConnection? {
         if let moving = try? downstream.detach(extra: unread) { return moving }
-        guard origin != nil || request.carries == .udp, let owner = proxy.owner, owner.streamWillCount() else {
-            return nil
-        }
+        guard origin != nil || request.carries == .udp, let owner = proxy.owner,
+            owner.streamWillCount(for: request.endpoint)
+        else { return nil }
         guard let (near, far) = try? Connection.pair(on: proxy.loop) else {
             owner.clientDidEnd()
             return nil

@@ -72,7 +72,13 @@ extension ClientConnection {
     }
 
     /// Asks the policies whether the request may go on. Returns nil if it has to wait, with its head unread.
-    func admit(to destination: Destination, canWait: Bool) -> Destination? {
+    func admit(to wanted: Destination, canWait: Bool) -> Destination? {
+        guard let destination = askPolicies(wanted, canWait: canWait) else { return nil }
+        return known.requests == 0 ? proxy.phases.share(self, to: destination) : destination
+    }
+
+    @inline(__always)
+    private func askPolicies(_ destination: Destination, canWait: Bool) -> Destination? {
         if case .session = destination { return destination }
         if proxy.edits != nil { proxy.edits = nil }
         let decision = proxy.policies.decide(about: self, canWait: canWait)
@@ -104,7 +110,8 @@ extension ClientConnection {
         // The peer of a stream has announced that it ends with this request, so the response need not repeat it.
         let knowsEnd = isStream && traits.version == .http11 && !traits.keepAlive
         request.exchange = HTTPExchange(
-            traits, body: body, mayKeepClient: !proxy.isDraining && request.hasHead, clientKnowsEnd: knowsEnd)
+            traits, body: body, mayKeepClient: !proxy.isDraining && request.hasHead && !isShed,
+            clientKnowsEnd: knowsEnd)
         request.record.requestHeadBytes = UInt64(count)
         request.record.requestBytes = UInt64(buffered)
         if behind == 0, body != .whole { downstream.askForMore() }
@@ -208,6 +215,8 @@ extension ClientConnection {
 
     private func selectUpstream() {
         if let upstream = takeLogin() { return adopt(upstream) }
+        // An earlier attempt must not count against the tenant's limit.
+        if request.record.tenant != nil { count(for: nil) }
         let wanted = UpstreamRequest(
             endpoint: request.endpoint, requestID: request.id, localOnly: request.localOnly,
             preferredLoop: known.requests > 0 || isStream || silent != nil ? proxy.index : nil,
@@ -242,7 +251,9 @@ extension ClientConnection {
         if upstream.isPooled { proxy.watchReusedConnections() }
         // What a TCP service says first is for the client.
         if !isTCPStream { opened.connection.startReading() }
+        request.record.isMetered = opened.tunnel != nil
         countOpen()
+        if let tenant = opened.isPrivate ? proxy.phases.tunnel(of: self)?.usage : opened.tenant { count(for: tenant) }
         request.record.agent = opened.agent
         request.record.openedAt = EventLoop.nanoseconds
         let isLast = opened.pool.map { !$0.isOfNode && !opened.isReused } ?? false
@@ -700,6 +711,7 @@ extension ClientConnection {
             // The session may have sent the request to the wrong loop.
             response.loops = proxy.phases.loops(of: request.endpoint).filter { $0 != proxy.index }
         }
+        request.record.isRefusal = response.isRefusal
         request.record.status = response.status
         request.record.failure = response.status >= 400 ? response.text : nil
         if !request.hasHead { return refusePlainly(response.status) }

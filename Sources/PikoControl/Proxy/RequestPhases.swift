@@ -29,6 +29,10 @@ protocol RequestPhases: AnyObject {
     /// again.
     func destination(of head: RequestHead, from client: ClientConnection) -> Destination
 
+    /// The first request of a connection has passed the policies, or not. Refuses it if the connection came beyond the
+    /// limit and cannot stay.
+    func share(_ client: ClientConnection, to destination: Destination) -> Destination
+
     /// Takes over the connection of a member that opens a session.
     func openSession(on connection: Connection, _ head: RequestHead) -> SessionOpening
 
@@ -106,6 +110,7 @@ final class AgentPhases: RequestPhases {
     }
 
     func openSession(on connection: Connection, _ head: RequestHead) -> SessionOpening { .refused(.notFound) }
+    func share(_ client: ClientConnection, to destination: Destination) -> Destination { destination }
     func openTunnel(on connection: Connection) {}
     func join(_ client: ClientConnection) {}
     func reason(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }

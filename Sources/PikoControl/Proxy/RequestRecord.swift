@@ -12,6 +12,13 @@ struct ExchangeRecord: Sendable {
     var started: UInt64 = 0
     /// Counted as open in the endpoint's counters.
     var isOpen = false
+    /// The upstream is a tunnel of this node, so this node counts the bytes.
+    var isMetered = false
+    /// The proxy has told the node before it to try elsewhere.
+    var isRefusal = false
+    var meter = UsageMeter()
+    /// The tenant of that tunnel, for which the request counts as open. Only one loop uses it at a time.
+    nonisolated(unsafe) var tenant: TenantCounters?
     var requestBytes: UInt64 = 0
     var requestHeadBytes: UInt64 = 0
     var responseBytes: UInt64 = 0
@@ -87,16 +94,18 @@ extension ClientConnection {
         return true
     }
 
-    /// Counts the request as one of its endpoint, which has an agent.
+    /// Counts the request as one of its endpoint, which has an agent. It is open at the node with the tunnel.
     func countOpen() {
         guard !request.record.isOpen, let endpoints = proxy.metrics?.endpoints else { return }
         let counters = request.counters ?? endpoints.counters(of: request.endpoint, exists: true)
         request.counters = counters
+        guard request.record.isMetered else { return }
         request.record.isOpen = true
         counters.open += 1
     }
 
     func countClosed() {
+        if request.record.tenant != nil { count(for: nil) }
         guard request.record.isOpen else { return }
         request.record.isOpen = false
         request.counters?.open -= 1
@@ -104,6 +113,7 @@ extension ClientConnection {
 
     func recordResponse(_ response: ResponseTraits) {
         request.counters?.answered(status: response.status)
+        request.record.tenant?.requests &+= 1
         if case .length = response.framing { request.record.hasLength = true }
         if let entry = request.record.line { proxy.accessLog?.respond(entry) { visit(proxy.responseHead.fields, $0) } }
     }
@@ -131,11 +141,14 @@ extension ClientConnection {
             ?? proxy.metrics?.endpoints?.counters(
                 of: request.endpoint, exists: proxy.phases.wasServed(request.endpoint))
         {
+            let isCountedByPeer =
+                request.record.isRefusal || request.record.node != nil && request.record.failure == nil
             // A stream of events has no length, and ends with its service.
             let isBroken = outcome == .badResponseBody || outcome == .truncated && request.record.hasLength
+            meterBytes(into: counters)
             counters.ended(
-                status: request.record.status, nanoseconds: nanoseconds, received: request.record.requestBytes,
-                sent: request.record.responseBytes, isPassedOn: request.isForwarded,
+                status: request.record.status, nanoseconds: nanoseconds, isPassedOn: request.isForwarded,
+                isCountedByPeer: isCountedByPeer,
                 isBroken: isBroken, cause: request.record.cause ?? request.record.failure ?? outcome.text)
             if outcome == .clientGone, request.record.status == 0, request.record.openedAt > 0, !request.isForwarded {
                 counters.abandoned(after: nanoseconds)
@@ -156,6 +169,24 @@ extension ClientConnection {
     }
 }
 
+extension ClientConnection {
+    /// Counts the request as an open one of this tenant, instead of the one before.
+    func count(for tenant: TenantCounters?) {
+        request.record.tenant?.end()
+        request.record.tenant = tenant
+        tenant?.begin()
+    }
+
+    @inline(__always)
+    func meterBytes(into counters: EndpointCounters?) {
+        guard request.record.isMetered, !request.record.isRefusal else { return }
+        let received = request.record.requestBytes &+ (upload?.bytes ?? 0)
+        let sent = request.record.responseBytes &+ (download?.bytes ?? 0)
+        let tenant = request.record.tenant
+        request.record.meter.advance(received: received, sent: sent, endpoint: counters, tenant: tenant)
+    }
+}
+
 extension ExchangeOutcome {
     /// The error text for the access log; nil if the exchange ended normally.
     fileprivate var text: StaticString? {
@@ -167,13 +198,14 @@ extension ExchangeOutcome {
         case .badResponseBody: "malformed response body"
         case .overdue: "time limit passed"
         case .expired: "token expired"
+        case .shed: "too many connections"
         }
     }
 
     /// The fault to count; nil if there is none, or if the response status already shows it.
     fileprivate var fault: ProxyFault? {
         switch self {
-        case .complete, .failed, .clientGone, .upstreamGone, .expired: nil
+        case .complete, .failed, .clientGone, .upstreamGone, .expired, .shed: nil
         case .cutShort: .requestTruncated
         case .badBody: .requestMalformed
         case .truncated: .responseTruncated

@@ -12,6 +12,7 @@ final class ServerPhases: RequestPhases {
     unowned let server: ServerLoop?
     /// A strong reference, because each use of an unowned one would cost two atomic operations.
     private let node: ServerNode?
+    let places: ClientPlaces?
     /// The last sites of this loop, because streams of HTTP/2 and requests of nodes often have one that another
     /// connection has asked for.
     private var recent: [Site] = []
@@ -30,6 +31,7 @@ final class ServerPhases: RequestPhases {
     init(of server: ServerLoop? = nil) {
         self.server = server
         node = server?.node
+        places = server?.node.places
     }
 
     var servesNodes: Bool { false }

@@ -30,6 +30,8 @@ extension ClientConnection {
         guard let silent else { return }
         upstream = silent.leg
         self.silent = nil
+        request.record.isMetered = upstream.tunnel != nil
+        count(for: proxy.phases.tunnel(of: self)?.usage)
     }
 
     func reportSilence() {

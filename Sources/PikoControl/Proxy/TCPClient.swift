@@ -48,6 +48,9 @@ final class TCPClient: Sendable {
         localAddress = client.downstream.localAddress
     }
 
+    /// Whether it continues a connection that is open at the agent.
+    var isResuming: Bool { holder != nil && ticket != nil }
+
     /// What an agent's tunnel expects before the bytes of the client.
     func firstBytes(for tunnel: ServerTunnel) -> [UInt8] {
         let header = header(for: tunnel)
@@ -100,7 +103,7 @@ extension ServerPhases {
     func join(_ client: ClientConnection) {
         guard let server, let tcp = client.request.tcp, let stream = client.upstream.connection else { return }
         // A stream of an HTTP/2 connection counts as a connection of its own from now on.
-        guard client.origin == nil || server.streamWillCount() else {
+        guard client.origin == nil || server.streamWillCount(for: client.endpoint) else {
             return client.handle(.upstreamDeclined(.overloaded))
         }
         let tunnel = client.upstream.tunnel.flatMap { server.tunnels[$0.session] }

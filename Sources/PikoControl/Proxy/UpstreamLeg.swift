@@ -172,6 +172,8 @@ struct UpstreamLeg {
     /// responses.
     private func refusal(_ cause: ProxyError.Cause?) -> ProxyError? {
         guard isNode || (tunnel != nil && mayRefuse) else { return nil }
+        if cause == .fairShare { return .fairShare }
+        if cause == .tenantLimit { return .tenantLimit }
         // A node names a cause if it has an agent, but the agent or its service could not be reached.
         var error = isNode && (cause == nil || cause == .noAgent) ? ProxyError.declined : .unreachable
         error.cause = cause

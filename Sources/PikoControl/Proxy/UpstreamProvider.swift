@@ -66,6 +66,8 @@ struct OpenedUpstream {
     var home: AgentMark?
     /// The address of the agent behind the tunnel.
     var agent: String?
+    /// The counters of that agent's tenant.
+    var tenant: TenantCounters?
     /// The pool to return the connection to after the exchange; nil if it carries one request and is then closed.
     var pool: ConnectionPool?
     /// The client has logged in on this connection, so no other client may use it.
@@ -82,6 +84,7 @@ struct OpenedUpstream {
         isRaw = tunnel.service.speaks?.isTCP ?? false
         proxyProtocol = tunnel.service.proxyProtocol
         agent = tunnel.address
+        tenant = tunnel.usage
         home = tunnel.service.mark
     }
 

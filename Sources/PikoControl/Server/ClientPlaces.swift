@@ -10,14 +10,29 @@ final class ClientPlaces: Sendable {
     /// By client (SocketAddress.network).
     private let counts = Mutex<[UInt64: Int]>([:])
     private let total = Atomic<Int>(0)
-    /// The limits of all connections and of those per client; 0: no limit. Read for each new connection.
+    /// Those of them that came beyond the limit, and have not named their endpoint yet.
+    private let overdrafts = Atomic<Int>(0)
+    /// The limits of all connections and of those per client (0: none). Read for each new connection.
     private let limit = Atomic<Int>(0)
     private let limitPerClient = Atomic<Int>(0)
 
-    init(_ limits: ProxyLimits) { configure(limits) }
+    let budget: DescriptorBudget
+    private let owners: EndpointOwners
+    /// The sockets of agents, which use the same descriptors.
+    let agentSockets = Atomic<Int>(0)
+    /// Set when descriptors have run out within the budget, as when each client needs a connection to a peer.
+    private let learnedLimit = Atomic<Int>(.max)
+
+    init(
+        _ limits: ProxyLimits, budget: DescriptorBudget = DescriptorBudget(descriptors: 1 << 30, loops: 1),
+        owners: EndpointOwners = EndpointOwners()
+    ) {
+        (self.budget, self.owners) = (budget, owners)
+        configure(limits)
+    }
 
     func configure(_ limits: ProxyLimits) {
-        limit.store(limits.connections, ordering: .relaxed)
+        limit.store(limits.connections > 0 ? limits.connections : .max, ordering: .relaxed)
         limitPerClient.store(limits.connectionsPerIP, ordering: .relaxed)
     }
 
@@ -26,12 +41,46 @@ final class ClientPlaces: Sendable {
 
     /// Counts a connection until `leave`. Returns false if the limit is reached.
     func enter() -> Bool {
-        let limit = limit.load(ordering: .relaxed)
         let count = total.add(1, ordering: .relaxed).newValue
-        if limit == 0 || count <= limit { return true }
+        if count - overdraftCount <= effectiveLimit { return true }
         leave()
         return false
     }
+
+    private var effectiveLimit: Int {
+        let limit = limit.load(ordering: .relaxed)
+        guard owners.areSeveral else { return limit }
+        let learned = learnedLimit.load(ordering: .relaxed)
+        if learned < .max, count < learned / 2 { learnedLimit.store(.max, ordering: .relaxed) }
+        return min(limit, learned, max(budget.connections - agentSockets.load(ordering: .relaxed), 1))
+    }
+
+    /// Whether descriptors allow fewer connections than `proxy.limits.connections`.
+    var isBoundByDescriptors: Bool { effectiveLimit < limit.load(ordering: .relaxed) }
+
+    /// Descriptors have run out. Lowers the limit to make room for overdrafts, and returns by how much.
+    func lowerLimit() -> Int {
+        // The connections of the last call are still being shed.
+        guard excess <= 0 else { return 0 }
+        let step = min(budget.overdraft, (count - overdraftCount) / 8)
+        if step > 0 { learnedLimit.store(count - overdraftCount - step, ordering: .relaxed) }
+        return step
+    }
+
+    var overdraftCount: Int { overdrafts.load(ordering: .relaxed) }
+
+    /// By how many connections the limit is exceeded, without the overdrafts. Negative: there is room.
+    var excess: Int { max(count - overdraftCount, 0) - effectiveLimit }
+
+    /// Counts a connection that `enter` has refused, until `leave`. Returns nil if there are too many of these, too.
+    func overdraw() -> Overdraft? {
+        guard overdraftCount + max(excess, 0) < budget.overdraft else { return nil }
+        overdrafts.add(1, ordering: .relaxed)
+        total.add(1, ordering: .relaxed)
+        return Overdraft(of: self)
+    }
+
+    fileprivate func settle() { overdrafts.subtract(1, ordering: .relaxed) }
 
     func leave() { total.subtract(1, ordering: .relaxed) }
 
@@ -60,6 +109,23 @@ final class ClientPlaces: Sendable {
             counts[client] = count > 1 ? count - 1 : nil
         }
     }
+}
+
+/// Marks a connection that came beyond the limit. Its first request shows whether it stays. The connection retains it.
+final class Overdraft: Sendable {
+    private let places: ClientPlaces
+    private let isSettled = Atomic(false)
+    /// A connection has room for one attachment.
+    let slot = Mutex<ClientSlot?>(nil)
+
+    fileprivate init(of places: ClientPlaces) { self.places = places }
+
+    var isOpen: Bool { !isSettled.load(ordering: .relaxed) }
+
+    /// The connection counts like any other from now on.
+    func settle() { if !isSettled.exchange(true, ordering: .relaxed) { places.settle() } }
+
+    deinit { settle() }
 }
 
 /// The slot of one connection. The connection retains it.

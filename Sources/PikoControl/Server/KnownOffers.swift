@@ -24,7 +24,7 @@ struct KnownOffers: Sendable {
     }
 
     /// Call it after the cluster's view has the change.
-    func record(_ change: ClusterChange) {
+    func record(_ change: ClusterChange, hasRoom: (_ kind: String, _ endpoint: String) -> Bool) {
         guard case .mark(let id, let endpoint, .offer(let changed), _) = change, !EndpointName.isRandom(endpoint),
             // Nodes without gossip keys share no table, so each writes what it sees.
             id == cluster.localID || cluster.proofs.secrets.isEmpty
@@ -35,6 +35,7 @@ struct KnownOffers: Sendable {
             current.isEmpty ? entry?.value ?? changed.text : Set(current.map(\.text)).sorted().joined(separator: " ")
         if let entry, entry.value == value, entry.end > now + Self.lifetime - Self.renewal { return }
         // If the table is full, the endpoint is listed while it is online.
+        guard hasRoom(Self.kind, endpoint) else { return }
         _ = try? table.write(Self.kind, endpoint, value: value, end: now + Self.lifetime)
     }
 }

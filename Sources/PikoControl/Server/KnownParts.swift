@@ -39,6 +39,7 @@ extension ServerNode {
         let lived = now > first ? now - first : 0
         let memory = isServed ? Self.partMemory.upperBound : min(max(lived, 60), Self.partMemory.upperBound)
         if isServed, let entry, entry.end > now + memory - Self.renewal { return }
+        guard agents.hasRoom(TableEntry.parts, endpoint, for: endpoint) else { return }
         do throws(TableFault) {
             try table.write(TableEntry.parts, endpoint, value: String(first), end: now + memory)
         } catch {

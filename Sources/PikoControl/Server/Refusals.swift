@@ -6,7 +6,7 @@ import Synchronization
 
 /// A node's counters of refused connections, streams and upstreams. Any thread.
 final class Refusals: Sendable {
-    /// By the limit that was reached: `connections` or `connections_per_ip`.
+    /// By the limit that was reached: `connections`, `connections_per_ip` or `descriptors`.
     let connections = Counter(
         "piko_proxy_connections_refused_total", "Client connections that were refused because a limit was reached.",
         by: ["limit"], known: [["connections"], ["connections_per_ip"]])
@@ -22,6 +22,9 @@ final class Refusals: Sendable {
         "piko_upstreams_refused_total", "Agents that were refused a tunnel, by status code.", by: ["status"])
     /// Those of them that were refused because of `upstream.limits.sessions`.
     let sessions = Atomic<UInt64>(0)
+    let tenants = Counter(
+        "piko_tenant_refused_total", "Tunnels, requests and connections that were refused at a limit of their tenant.",
+        by: ["tenant", "limit"])
     let streams = Counter(
         "piko_upstreams_streams_refused_total", "Requests that found a tunnel at its limit of open streams.")
     /// Connections to the ports for clients and agents that found no file descriptor. The metrics have those of all
@@ -46,6 +49,6 @@ final class Refusals: Sendable {
             known: SessionFault.allCases.map { [$0.label] }))
 
     var all: [Counter] {
-        [connections, requests, tcp, brokenClients, upstreams, streams] + agentFaults.all + nodeFaults.all
+        [connections, requests, tcp, brokenClients, upstreams, streams, tenants] + agentFaults.all + nodeFaults.all
     }
 }

@@ -34,6 +34,8 @@ final class ServerLoop: EndingLoop {
     let publicPorts = PublicPorts()
     private(set) lazy var membership = Membership(of: node.cluster, log: node.log.named("proxy"), on: loop)
     private(set) lazy var closingTunnels = ClosingTunnels(on: loop)
+    private(set) lazy var shedder = ConnectionShedder(node.share, loops: node.loops, on: loop)
+    private(set) lazy var usage = TenantUsage(node.tenantLoads, limits: node.tenants.limits(of:))
     /// Runs while names of devices have changed.
     var nameCheck: Timer?
     /// Checks the tokens of agents.
@@ -82,6 +84,7 @@ final class ServerLoop: EndingLoop {
         proxy.configure(HTTPProxySettings(configuration, node), policies: policies(configuration))
         proxy.accessLog?.configure(configuration.proxy.accessLog)
         upstreams.configure(configuration.proxy)
+        usage.updateLimits()
         endRefused()
     }
 
@@ -174,8 +177,8 @@ final class ServerLoop: EndingLoop {
 
     /// Counts a client's connection until `clientDidEnd`. If a limit is reached, returns the answer instead.
     func refusal(of connection: Connection) -> (status: UInt16, text: StaticString)? {
-        guard node.places.enter() else {
-            node.refusals.connections.add("connections")
+        guard node.share.enter(connection) else {
+            node.recordRefusedConnection()
             return (503, "too many connections")
         }
         guard takePlace(connection) else {
@@ -203,6 +206,7 @@ final class ServerLoop: EndingLoop {
 
     func noteSurplus() {
         surplus += 1
+        node.share.descriptorsDidRunOut()
         node.refusals.descriptors.add(1, ordering: .relaxed)
         if node.refusals.descriptorShortage.begins(at: loop.now) {
             node.log.warn("no file descriptors left: refused new connections") {
@@ -220,7 +224,11 @@ final class ServerLoop: EndingLoop {
         }
         if proxy.settings.trustedProxies.contains(address) { return true }
         guard let slot = node.places.take(for: address.network) else { return false }
-        connection.attachment = slot
+        if let overdraft = connection.attachment as? Overdraft {
+            overdraft.slot.withLock { $0 = slot }
+        } else {
+            connection.attachment = slot
+        }
         return true
     }
 
@@ -243,15 +251,18 @@ final class ServerLoop: EndingLoop {
         resumables: OpenConnections?, tunnel: ServerTunnel?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
-        counters?.open += 1
         counters?.connected(isPassedOn: isForwarded)
+        let meter = tunnel.map { ConnectionMeter(endpoint: counters, tenant: $0.usage) }
+        meter?.begin()
+        let envelope: FlowEnvelope = tunnel == nil ? .none : isUDP ? .packets : resumables == nil ? .none : .resumable
         var relay: Relay?
         var expiryWatch: TokenExpiry?
-        relay = Relay.join(downstream, upstream) { [self] in
+        relay = Relay.join(downstream, upstream, envelope: envelope) { [self] in
             var end = $0
             // Both ends of a resumable connection know when it is over, and close at the same time.
             if resumables != nil, end.error == .closed { end.error = nil }
-            counters?.connectionEnded(received: end.sent, sent: end.received)
+            meter?.end()
+            meter?.advance(received: end.sent, sent: end.received)
             if end.error == .protocolViolation { node.refusals.brokenClients.add() }
             if end.error == .noMemory { proxy.noteShortage() }
             proxy.accessLog?.end(connectionTo: endpoint, by: user, from: host, isUDP: isUDP, end)
@@ -267,7 +278,8 @@ final class ServerLoop: EndingLoop {
         guard let relay else { return }
         relays[ObjectIdentifier(relay)] = OpenRelay(
             relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer,
-            isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt, tunnel: tunnel?.id)
+            isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt, tunnel: tunnel?.id,
+            meter: meter)
         let end = client.grant?.disconnect ?? .infinity
         expiryWatch = TokenExpiry(at: end, on: loop) { [weak relay, log = proxy.log] in
             log.peer(.info, "client token expired") { $0.add("endpoint_id", endpoint) }
@@ -324,6 +336,9 @@ final class ServerLoop: EndingLoop {
 
     func didOpen(_ tunnel: ServerTunnel) {
         tunnels[tunnel.id.session] = tunnel
+        node.agents.owners.record(tunnel.owner, of: tunnel.endpoint)
+        tunnel.usage = tunnel.permit.tenant.flatMap(usage.counters(of:))
+        tunnel.usage?.tunnels += 1
         tunnel.condition.onChange = { [unowned self, unowned tunnel] in
             node.registry.set(tunnel.id, isIll: tunnel.condition.isIll)
             if tunnel.condition.isStopping { agentWillStop(tunnel) }
@@ -377,6 +392,7 @@ final class ServerLoop: EndingLoop {
     func didClose(_ tunnel: ServerTunnel, _ error: EngineError?) {
         node.refusals.agentFaults.count(endedBy: error)
         tunnels[tunnel.id.session] = nil
+        tunnel.usage?.tunnels -= 1
         node.problems.recordLoss(of: tunnel, isClosed: true)
         upstreams.probeDidEnd(of: tunnel.id)
         node.agents.offline.tunnelClosed(of: tunnel.agent, endpoint: tunnel.endpoint, node: node.id)
@@ -482,6 +498,7 @@ final class ServerLoop: EndingLoop {
         proxy.abortAll()
         otherNodes.end()
         silentPeers.stop()
+        shedder.stop()
         memberSessions.close()
         for tunnel in Array(tunnels.values) { tunnel.end() }
         for connection in Array(sharedConnections.values) { connection.end() }
@@ -506,9 +523,9 @@ final class ServerLoop: EndingLoop {
 }
 
 extension ServerLoop: ProxyOwner {
-    func streamWillCount() -> Bool {
-        if node.places.enter() { return true }
-        node.refusals.connections.add("connections")
+    func streamWillCount(for endpoint: String) -> Bool {
+        if node.share.enter(for: endpoint) { return true }
+        node.recordRefusedConnection()
         return false
     }
 
@@ -536,6 +553,8 @@ struct OpenRelay {
     let halfCloses: Bool
     let beganAt: UInt64
     let tunnel: TunnelID?
+    /// nil if another node has the tunnel, and counts the bytes.
+    let meter: ConnectionMeter?
 
     /// Resets the stream once a client without half-close has ended, because its agent cannot know that nothing reaches
     /// the client any more. Only for agents that report a stop: older ones discard undelivered bytes on a reset.

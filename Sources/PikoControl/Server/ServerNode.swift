@@ -11,6 +11,8 @@ final class ServerNode: Sendable {
     let id: String
     private let live: Mutex<(configuration: ServerConfiguration, errorPage: ErrorPage)>
     let places: ClientPlaces
+    let share: ConnectionShare
+    let tenantLoads = TenantLoads()
     let rates = ClientRates()
     let refusals = Refusals()
     let endpointNames: EndpointNames
@@ -53,9 +55,7 @@ final class ServerNode: Sendable {
         self.tls = tls
         self.table = table ?? NodeTable(log: log)
         audit = AuditLog(log)
-        endpointNames = EndpointNames(limit: configuration.metrics.endpoints)
         live = Mutex((configuration, errorPage))
-        places = ClientPlaces(configuration.proxy.limits)
         self.log = log
         self.mainThread = mainThread
         self.tokens = tokens
@@ -66,7 +66,15 @@ final class ServerNode: Sendable {
         cluster = Cluster(localID: id, sites: sites)
         agents = AgentMemory(localID: id, table: self.table)
         loops = try LoopGroup(count: configuration.engine.loops, name: "piko")
-        registry = TunnelRegistry(loops: loops.count, limit: configuration.upstream.limits.sessions, sites: sites)
+        endpointNames = EndpointNames(limit: configuration.metrics.endpoints, owners: agents.owners)
+        let budget = DescriptorBudget(descriptors: Int(min(SystemLimits.descriptors, 1 << 30)), loops: loops.count)
+        places = ClientPlaces(configuration.proxy.limits, budget: budget, owners: agents.owners)
+        share = ConnectionShare(places, owners: agents.owners) { [loops] in
+            loops.members[0].post { (server: ServerLoop) in server.shedder.start() }
+        }
+        registry = TunnelRegistry(loops: loops.count, limit: configuration.upstream.limits.sessions, sites: sites) {
+            [places] in places.agentSockets.store($0, ordering: .relaxed)
+        }
         certificates =
             configuration.ordersCertificates
             ? Certificates(

@@ -13,7 +13,12 @@ final class ServerChannel: PacketChannelHandler {
     private let endpoint: String
     private var channel: PacketChannel?
     private var failover: PacketFailover?
-    private lazy var counters = server.metrics.endpoints?.counters(of: endpoint, exists: true)
+    private lazy var meter = ConnectionMeter(
+        endpoint: server.metrics.endpoints?.counters(of: endpoint, exists: true), tenant: tunnel?.usage)
+    /// The bytes of the joined clients that have ended.
+    private var endedBytes: (received: UInt64, sent: UInt64) = (0, 0)
+    /// The clients of public ports, which have no relay.
+    private(set) var joinedCount = 0
 
     init(of tunnel: ServerTunnel, on server: ServerLoop) {
         self.tunnel = tunnel
@@ -74,8 +79,23 @@ final class ServerChannel: PacketChannelHandler {
     /// Leaves a client of a public port to the engine. Returns false for other clients, which need a relay.
     func join(_ client: Connection, _ accepted: Connection) -> Bool {
         guard PacketChannel.join(accepted, client) else { return false }
-        counters?.open += 1
+        joinedCount += 1
+        meter.begin()
         return true
+    }
+
+    func meterOpenClients() {
+        guard joinedCount > 0, let open = channel?.joinedBytes else { return }
+        meter.advance(received: endedBytes.received &+ open.sent, sent: endedBytes.sent &+ open.received)
+    }
+
+    /// Ends so many of the joined clients.
+    func shed(_ count: Int) {
+        var left = count
+        channel?.abortClients { _, _ in
+            left -= 1
+            return left >= 0
+        }
     }
 
     /// Ends the clients of public ports that may no longer use the endpoint.
@@ -110,7 +130,10 @@ final class ServerChannel: PacketChannelHandler {
 
     func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
         let end = RelayEnd(client, isFromChannel: false)
-        counters?.connectionEnded(received: end.sent, sent: end.received)
+        joinedCount -= 1
+        endedBytes = (endedBytes.received &+ end.sent, endedBytes.sent &+ end.received)
+        meter.end()
+        meter.advance(received: endedBytes.received, sent: endedBytes.sent)
         server.proxy.accessLog?.end(
             connectionTo: endpoint, by: "", from: NumericAddress(client.address), isUDP: true, end)
         server.clientDidEnd()

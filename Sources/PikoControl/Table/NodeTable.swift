@@ -8,6 +8,7 @@ import Synchronization
 /// The shared table on this node.
 package final class NodeTable: Sendable {
     private let state: Mutex<SharedTable>
+    private let reserves = Mutex(TableReserve())
     private let disk: TableDisk?
     private let unread: UnreadEntries
     private let watchers = Mutex<[(kind: String, body: @Sendable ([String]) -> Void)]>([])
@@ -112,6 +113,15 @@ package final class NodeTable: Sendable {
         didChange([entry], onSaved: onSaved)
         if disk == nil { onSaved?(nil) }
         return entry
+    }
+
+    /// Throws if the entry is new, and the room that is left is for other owners.
+    func reserve(_ kind: String, _ name: String, for owner: ShareOwner) throws(TableFault) {
+        guard let fill = state.withLock({ $0[kind, name] == nil ? $0.fill(of: kind) : nil }),
+            !reserves.withLock({ $0.admits(owner, to: kind, fill: fill) })
+        else { return }
+        log.reached(.tableReserve) { $0.add("kind", kind) }
+        throw .full
     }
 
     /// Takes over entries of another member.

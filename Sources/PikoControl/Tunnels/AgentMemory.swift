@@ -38,6 +38,7 @@ final class AgentMemory: Sendable {
         /// The endpoints that have agents, and when the others lost theirs, in seconds since 1970.
         var served: Set<String> = []
         var gone: [String: Double] = [:]
+        var goneSlots = ShareLedger<String>()
         var cuts = ConnectionCuts()
         /// Whose agent was the last one on this node.
         var last: [String: String] = [:]
@@ -47,12 +48,18 @@ final class AgentMemory: Sendable {
 
     let table: NodeTable
     let offline: OfflineAgents
+    let owners = EndpointOwners()
     private let state: Mutex<State>
 
     init(localID: String, table: NodeTable) {
         self.table = table
         offline = OfflineAgents(log: table.log)
         state = Mutex(State(search: AgentSearch(localID: localID)))
+    }
+
+    /// Whether the owner of an endpoint may write this entry of the shared table.
+    func hasRoom(_ kind: String, _ name: String, for endpoint: String) -> Bool {
+        !owners.areSeveral || (try? table.reserve(kind, name, for: owners.owner(of: endpoint))) != nil
     }
 
     // MARK: Who is here
@@ -232,6 +239,7 @@ final class AgentMemory: Sendable {
     /// Tells all nodes that the agent's TCP connections cannot continue, so that their clients need not wait.
     func noteGone(_ listener: ListenerName) {
         let end = TimeOfDay.seconds + Self.timeToSearch
+        guard hasRoom(Self.gone, listener.text, for: listener.endpoint) else { return }
         _ = try? table.write(Self.gone, listener.text, value: "1", end: end)
     }
 
@@ -274,8 +282,10 @@ final class AgentMemory: Sendable {
         state.withLock { state in
             for (name, since) in state.gone where now - since >= Self.endpointMemory {
                 state.gone[name] = nil
+                state.goneSlots.remove(name)
                 state.last[name] = nil
             }
+            owners.keep(state.served.count + state.gone.count) { state.served.contains($0) || state.gone[$0] != nil }
             // An endpoint can close before gossip has recorded it.
             guard state.last.count > state.served.count + state.gone.count else { return }
             state.last = state.last.filter { state.served.contains($0.key) || state.gone[$0.key] != nil }
@@ -294,10 +304,13 @@ final class AgentMemory: Sendable {
                 // Another agent has served it since.
                 if state.tunnels[ListenerName(endpoint: endpoint)] == nil { state.last[endpoint] = nil }
                 state.gone[endpoint] = nil
+                state.goneSlots.remove(endpoint)
                 state.served.insert(endpoint)
             } else if state.served.remove(endpoint) != nil {
-                guard state.gone.count < Self.mostEndpoints else { return false }
-                state.gone[endpoint] = now
+                let slot = state.goneSlots.admit(endpoint, of: owners.owner(of: endpoint), limit: Self.mostEndpoints)
+                if case .displaced(let other) = slot { state.gone[other] = nil }
+                if slot != .refused { state.gone[endpoint] = now }
+                return slot == .added
             }
             return true
         }
@@ -358,6 +371,7 @@ final class AgentMemory: Sendable {
         let isNamed = row.name != row.key
         let longest = now + (isDevice ? Self.memory : Self.shortMemory)
         let expiry = isNamed || end >= Double(longest) ? longest : UInt64(max(end, 0))
+        guard hasRoom(Self.kind, row.identity, for: row.endpoint) else { return }
         // A full table forgets nobody who is in it.
         _ = try? table.write(Self.kind, row.identity, value: row.storedJSON.text, end: expiry)
     }

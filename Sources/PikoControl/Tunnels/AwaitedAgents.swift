@@ -21,10 +21,16 @@ final class AwaitedAgents {
         let nodes: [String]
     }
 
+    /// A backend calls all tenants from one address, so it has a limit for each of them.
+    private struct Client: Hashable {
+        let address: NumericAddress?
+        let owner: ShareOwner
+    }
+
     private struct Waiting {
         let receiver: any UpstreamReceiver
         let endpoint: String
-        let client: NumericAddress?
+        let client: Client
         /// Requests continue in the order of their arrival.
         let ticket: UInt64
         let end: UInt64
@@ -36,6 +42,7 @@ final class AwaitedAgents {
 
     private let isBack: (_ endpoint: String, _ nodes: [String]) -> Bool
     private let loop: EventLoop
+    private let owners: EndpointOwners
     private let log: Log
     private var timer: Timer?
     private var lastTicket: UInt64 = 0
@@ -43,10 +50,14 @@ final class AwaitedAgents {
     private var byCondition: [Condition: Set<ObjectIdentifier>] = [:]
     private var bySlot: [UInt64: Set<ObjectIdentifier>] = [:]
     private var counts: [String: Int] = [:]
-    private var clientCounts: [NumericAddress?: Int] = [:]
+    private var clientCounts: [Client: Int] = [:]
 
     /// - Parameter isBack: whether there is an upstream besides these nodes, or no hope any more.
-    init(on loop: EventLoop, log: Log, isBack: @escaping (_ endpoint: String, _ nodes: [String]) -> Bool) {
+    init(
+        on loop: EventLoop, owners: EndpointOwners, log: Log,
+        isBack: @escaping (_ endpoint: String, _ nodes: [String]) -> Bool
+    ) {
+        self.owners = owners
         self.loop = loop
         self.log = log
         self.isBack = isBack
@@ -55,7 +66,8 @@ final class AwaitedAgents {
     /// Makes the receiver select again when an agent is back, or when that takes too long. Returns false if it is too
     /// late, or if too many requests wait.
     func add(_ receiver: any UpstreamReceiver, for request: UpstreamRequest, _ wait: UpstreamWait) -> Bool {
-        let (client, endpoint) = (receiver.sender, request.endpoint)
+        let endpoint = request.endpoint
+        let client = Client(address: receiver.sender, owner: owners.owner(of: endpoint))
         guard loop.now < wait.end, hasRoom(endpoint, client) else { return false }
         lastTicket += 1
         var one = Waiting(receiver: receiver, endpoint: endpoint, client: client, ticket: lastTicket, end: wait.end)
@@ -72,7 +84,7 @@ final class AwaitedAgents {
 
     func cancel(_ receiver: any UpstreamReceiver) { _ = remove(ObjectIdentifier(receiver)) }
 
-    private func hasRoom(_ endpoint: String, _ client: NumericAddress?) -> Bool {
+    private func hasRoom(_ endpoint: String, _ client: Client) -> Bool {
         let isEndpointFull = counts[endpoint, default: 0] >= FixedLimit.queuedPerEndpoint.value
         guard isEndpointFull || clientCounts[client, default: 0] >= FixedLimit.queuedPerClient.value else {
             return true

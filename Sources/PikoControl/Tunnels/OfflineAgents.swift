@@ -9,14 +9,21 @@ final class OfflineAgents: Sendable {
     /// In seconds.
     private static let memory: UInt64 = 3_600
 
+    private struct Key: Hashable {
+        let endpoint: String
+        let name: String
+    }
+
     private struct State {
         var agents: [String: FleetAgent] = [:]
         /// The id of the last agent of each endpoint and name, so that an agent that restarts is kept once.
-        var owners: [String: String] = [:]
+        var owners: [Key: String] = [:]
+        var slots = ShareLedger<Key>()
 
-        mutating func release(_ endpoint: String, of name: String) {
-            guard let id = owners.removeValue(forKey: "\(endpoint)\n\(name)") else { return }
-            agents[id]?.endpoints.remove(endpoint)
+        mutating func release(_ key: Key) {
+            slots.remove(key)
+            guard let id = owners.removeValue(forKey: key) else { return }
+            agents[id]?.endpoints.remove(key.endpoint)
             if agents[id]?.endpoints.isEmpty == true { agents[id] = nil }
         }
     }
@@ -31,12 +38,16 @@ final class OfflineAgents: Sendable {
     func tunnelClosed(of agent: AgentIdentity, endpoint: String, node: String) {
         var part = FleetAgent(agent, endpoint: endpoint, node: node)
         (part.isOnline, part.since) = (false, TimeOfDay.seconds)
+        let key = Key(endpoint: endpoint, name: part.name)
+        let owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
         let isKept = state.withLock { state in
-            state.release(endpoint, of: part.name)
-            guard state.owners.count < FixedLimit.offlineAgents.value else { return false }
-            state.owners["\(endpoint)\n\(part.name)"] = part.id
+            state.release(key)
+            let slot = state.slots.admit(key, of: owner, limit: FixedLimit.offlineAgents.value)
+            guard slot != .refused else { return false }
+            if case .displaced(let other) = slot { state.release(other) }
+            state.owners[key] = part.id
             if state.agents[part.id]?.add(part) == nil { state.agents[part.id] = part }
-            return true
+            return slot == .added
         }
         if !isKept { log.reached(.offlineAgents) }
     }
@@ -46,7 +57,8 @@ final class OfflineAgents: Sendable {
         state.withLock { state in
             let agents = state.agents.filter { $0.value.since + Self.memory > now }
             guard agents.count < state.agents.count else { return }
-            state = State(agents: agents, owners: state.owners.filter { agents[$0.value] != nil })
+            state.agents = agents
+            for (key, id) in state.owners where agents[id] == nil { state.release(key) }
         }
     }
 }

@@ -70,6 +70,9 @@ final class ServerTunnel: TunnelSessionHandler {
     /// The TCP connections that continue on another path if they are aborted here.
     let resumables = OpenConnections()
     var permit = TunnelPermit()
+    var owner: ShareOwner { ShareOwner(tenant: permit.tenant ?? "", bearer: agent.bearer) }
+    /// nil without a tenant.
+    var usage: TenantCounters?
     /// For logs and the status page.
     var agent = AgentIdentity()
     /// The agent's address as text, which each request needs.
@@ -221,7 +224,8 @@ final class ServerTunnel: TunnelSessionHandler {
     private func open() {
         registry.open(
             id, endpoint: endpoint, service: service.speaks, agent: service.mark, claim: agent.claim(to: endpoint),
-            offers: ServiceOffer.all(of: service.speaks, allowed: permit.allowed), isIll: condition.isIll)
+            offers: ServiceOffer.all(of: service.speaks, allowed: permit.allowed), owner: owner,
+            isIll: condition.isIll)
         if condition.isStopping { registry.setStopping(id) }
     }
 

@@ -12,9 +12,11 @@ public final class TunnelRegistry: Sendable {
         var limit: Int
         var table = UpstreamTable()
         var perLoop: [Int]
-        var total = 0
-        /// The sessions of shared connections. They do not count as tunnels, but have the same limit.
-        var shared: Set<UInt64> = []
+        var tunnels = ShareLedger<TunnelID>()
+        /// Shared connections do not count as tunnels, but have the same limit.
+        var shared = ShareLedger<TunnelID>()
+        /// Those of both that have a file descriptor.
+        var sockets = ShareLedger<TunnelID>()
         var lastSession: UInt64 = 0
         /// Starts at a random value, so that two runs of a node differ.
         var stamp = UInt64.random(in: 0...UInt64.max)
@@ -22,6 +24,12 @@ public final class TunnelRegistry: Sendable {
         /// watcher.
         var changed: Set<String> = []
         var watcher: (@Sendable () -> Void)?
+
+        mutating func release(_ id: TunnelID) {
+            tunnels.remove(id)
+            shared.remove(id)
+            sockets.remove(id)
+        }
 
         /// Removes a tunnel from selection. Returns its endpoint, or nil if it was not listed.
         mutating func remove(_ id: TunnelID) -> String? {
@@ -35,11 +43,16 @@ public final class TunnelRegistry: Sendable {
     /// UpstreamTable.unfitCount
     private let unfitCount = Atomic(0)
     private let sites: Sites
+    private let onSockets: @Sendable (Int) -> Void
 
     /// - Parameters:
     ///   - limit: maximum number of tunnels; 0: no limit.
     ///   - sites: learns which endpoints have tunnels.
-    public init(loops: Int, limit: Int, sites: Sites = Sites()) {
+    ///   - onSockets: gets the number of slots with a socket, under the lock.
+    public init(
+        loops: Int, limit: Int, sites: Sites = Sites(), onSockets: @escaping @Sendable (Int) -> Void = { _ in }
+    ) {
+        self.onSockets = onSockets
         self.sites = sites
         state = Mutex(State(limit: limit, perLoop: Array(repeating: 0, count: loops)))
     }
@@ -47,26 +60,59 @@ public final class TunnelRegistry: Sendable {
     /// Sets the limit for new tunnels.
     public func setLimit(_ limit: Int) { state.withLock { $0.limit = limit } }
 
-    /// Takes a slot for a new tunnel, on this loop or on the one with the fewest tunnels. Returns nil if the limit is
-    /// reached. Release the slot with `leave`.
-    /// - Parameter isShared: whether it is a shared connection for tunnels.
-    public func reserve(on loop: Int? = nil, isShared: Bool = false) -> TunnelID? {
+    public enum Reservation: Equatable {
+        /// - Parameter displaced: tunnels of other owners that have lost their slots. The caller must close them.
+        case reserved(TunnelID, displaced: [TunnelID])
+        case nodeIsFull
+        case ownerIsFull
+    }
+
+    /// Takes a slot for a new tunnel, on this loop or on the one with the fewest tunnels. Release it with `leave`.
+    /// - Parameters:
+    ///   - isShared: whether it is a shared connection for tunnels.
+    ///   - ownerLimit: maximum number of the owner's slots; 0: no limit.
+    ///   - socketLimit: maximum number of slots with a socket; nil if this one has none.
+    public func reserve(
+        on loop: Int? = nil, isShared: Bool = false, for owner: ShareOwner = .unknown, ownerLimit: Int = 0,
+        socketLimit: Int? = nil
+    ) -> Reservation {
         state.withLock { state in
-            let count = isShared ? state.shared.count : state.total
-            guard state.limit == 0 || count < state.limit else { return nil }
+            let limit = state.limit > 0 ? state.limit : .max
+            let count = isShared ? state.shared.count(of: owner) : state.tunnels.count(of: owner)
+            guard ownerLimit == 0 || count < ownerLimit else { return .ownerIsFull }
+            guard (isShared ? state.shared : state.tunnels).admits(owner, limit: limit),
+                state.sockets.admits(owner, limit: socketLimit ?? .max)
+            else { return .nodeIsFull }
             let loop = loop ?? state.perLoop.indices.min { state.perLoop[$0] < state.perLoop[$1] } ?? 0
             state.perLoop[loop] += 1
             state.lastSession += 1
-            if isShared { state.shared.insert(state.lastSession) } else { state.total += 1 }
-            return TunnelID(loop: loop, session: state.lastSession)
+            let id = TunnelID(loop: loop, session: state.lastSession)
+            var displaced: [TunnelID] = []
+            let slot =
+                isShared
+                ? state.shared.admit(id, of: owner, limit: limit) : state.tunnels.admit(id, of: owner, limit: limit)
+            if case .displaced(let other) = slot {
+                state.release(other)
+                displaced.append(other)
+            }
+            if let socketLimit, case .displaced(let other) = state.sockets.admit(id, of: owner, limit: socketLimit) {
+                state.release(other)
+                displaced.append(other)
+            }
+            onSockets(state.sockets.count)
+            return .reserved(id, displaced: displaced)
         }
     }
+
+    /// Whether the slot was neither displaced nor released.
+    func isReserved(_ id: TunnelID) -> Bool { state.withLock { $0.tunnels.contains(id) || $0.shared.contains(id) } }
 
     /// Releases the slot of a tunnel that has closed or was never opened.
     public func leave(_ id: TunnelID) {
         change { state in
             state.perLoop[id.loop] -= 1
-            if state.shared.remove(id.session) == nil { state.total -= 1 }
+            state.release(id)
+            onSockets(state.sockets.count)
             return state.remove(id)
         }
     }
@@ -74,10 +120,11 @@ public final class TunnelRegistry: Sendable {
     /// Lists the tunnel, so that it can be selected.
     public func open(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil,
-        claim: EndpointMark? = nil, offers: [ServiceOffer] = [], isIll: Bool = false
+        claim: EndpointMark? = nil, offers: [ServiceOffer] = [], owner: ShareOwner = .unknown, isIll: Bool = false
     ) {
         change { state in
-            state.table.add(id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers)
+            state.table.add(
+                id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers, owner: owner)
             if isIll { _ = state.table.set(id, isIll: true) }
             return endpoint
         }

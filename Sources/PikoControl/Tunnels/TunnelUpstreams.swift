@@ -34,7 +34,8 @@ final class TunnelUpstreams: UpstreamProvider {
         queueTimeout = proxy.queueTimeout.wholeMilliseconds
     }
 
-    private lazy var awaited = AwaitedAgents(on: server.loop, log: node.log) { [unowned self] endpoint, nodes in
+    private lazy var awaited = AwaitedAgents(on: server.loop, owners: node.agents.owners, log: node.log) {
+        [unowned self] endpoint, nodes in
         node.registry.count(endpoint: endpoint) > 0
             || node.cluster.remoteListeners(endpoint, excluding: nodes) > 0
             || !node.agents.mayReturn(endpoint, within: queueTimeout, on: node)
@@ -115,6 +116,10 @@ final class TunnelUpstreams: UpstreamProvider {
             failure = error
             // Such tunnels come last, so no better one is left.
             if failure == .restarting { break }
+            if failure == .tenantLimit, let tenant = server.tunnels[choice.session]?.usage {
+                node.recordRefusal(ofTenant: tenant.id, at: "connections")
+                break
+            }
             tried.append(choice)
         }
         return .none(failure)
@@ -175,6 +180,7 @@ final class TunnelUpstreams: UpstreamProvider {
         if tunnel.condition.isDisabled { return .none(.disabled) }
         if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .none(.restarting) }
         if request.attempts.wait?.reason == .agent, !node.agents.isBack(tunnel) { return .none(.noUpstreams) }
+        if let tenant = tunnel.usage, tenant.isFull, request.tcp?.isResuming != true { return .none(.tenantLimit) }
         if tunnel.awaitsAnswer { return .probing(id) }
         do throws(EngineError) {
             let stream = try tunnel.open(for: request.tcp, header: request.sessionHeader, handler: request.handler)

@@ -346,9 +346,18 @@ final class UpstreamHandshake: ConnectionHandler {
         // Public UDP ports are on the first loop. Their packets need no copy to reach a tunnel there.
         let ports = wantsChannel ? server.node.configuration.ports : []
         if loop == nil, ports.contains(where: { $0.protocol == .udp && $0.endpointID == endpoint }) { loop = 0 }
-        tunnelID = tunnelID ?? server.node.registry.reserve(on: loop, isShared: endpoint == nil)
-        guard let tunnelID else {
-            server.node.refusals.sessions.add(1, ordering: .relaxed)
+        if tunnelID == nil {
+            let isReplacing = listener(endpoint).flatMap(server.node.agents.tunnel(of:)) != nil
+            switch server.node.reserveTunnel(
+                on: loop, isShared: endpoint == nil, hasSocket: shared == nil, tenant: tenantID ?? "",
+                bearer: grant?.bearer, isReplacing: isReplacing)
+            {
+            case .reserved(let id, _): tunnelID = id
+            case .nodeIsFull: return refuse(connection, 503, "too many upstreams", bytes.count)
+            case .ownerIsFull: return refuse(connection, 503, "too many upstreams of this tenant", bytes.count)
+            }
+        }
+        guard let tunnelID, server.node.registry.isReserved(tunnelID) else {
             return refuse(connection, 503, "too many upstreams", bytes.count)
         }
         guard tunnelID.loop == server.index else {

@@ -21,7 +21,7 @@ public struct NodeAgreement: Sendable {
     /// Seconds by which clocks may differ. Tokens of devices are valid for a year.
     private static let clockTolerance = 3_600.0
     /// Seconds that an operator has to notice a wrong key that the peers cannot compare.
-    private static let probation = 3_600.0
+    public static let probation = 3_600.0
 
     private let own: KeyFingerprints
     private let age: Double
@@ -40,7 +40,8 @@ public struct NodeAgreement: Sendable {
     public var isComplete: Bool {
         clocksAgree
             && peers.allSatisfy { peer in
-                peer?.agentKeys.map { $0.all == own.all } ?? (peer?.keyLayout == own.layout && age >= Self.probation)
+                if let keys = peer?.agentKeys { return keys.all == own.all }
+                return peer?.keyLayout == own.layout && age >= Self.probation && peer?.hasNewKeys != true
             }
     }
 

@@ -106,6 +106,7 @@ public struct TenantConfiguration: Equatable, Sendable {
     /// The endpoints that the tenant's agents may serve: names or prefixes (EndpointPattern). Empty: all, as in Piko
     /// 0.9.
     public var endpoints: [String] = []
+    public var limits = TenantLimits()
 
     public init() {}
 }

@@ -134,7 +134,17 @@ extension ServerConfiguration {
                 "endpoints", \.endpoints, .texts.neverEmpty("names of endpoints, or [\"*\"] for all"),
                 "Endpoints that agents of the tenant can serve, such as acme-*. * means all."
             ).unset(by: "[]"),
-        ] + SharedKeys.auth.under("auth", \.auth)
+        ] + tenantLimits.under("limits", \.limits) + SharedKeys.auth.under("auth", \.auth)
+    }
+
+    private static var tenantLimits: [ConfigurationKey<TenantLimits>] {
+        [
+            SharedKeys.limit(
+                "tunnels", \.tunnels, "Maximum number of the tenant's tunnels on each node. 0 disables the limit."),
+            SharedKeys.limit(
+                "connections", \.connections,
+                "Maximum number of open requests and connections in them, on each node. 0 disables the limit."),
+        ]
     }
 
     private static var admin: [ConfigurationKey<AdminConfiguration>] {

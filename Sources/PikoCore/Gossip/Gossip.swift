@@ -162,7 +162,7 @@ public struct Gossip: Sendable {
         for mark in changed {
             let (key, isSet) = (GossipKey.key(of: mark, endpoint), new.contains(mark))
             let entry = GossipEntry(key: key, value: "", version: own.version + 1)
-            guard fits(entry), own.mark(key, isSet) else { continue }
+            guard fits(entry), own.mark(key, isSet, of: GossipKey.endpointPrefix + endpoint) else { continue }
             out.append(.change(.mark(id: settings.peer.id, endpoint: endpoint, mark, isSet: isSet)))
         }
     }

@@ -51,7 +51,7 @@ struct OwnState: Sendable {
     static let burst = 100
     /// About as many keys as a peer pulls in a millisecond. Deletions are held no longer than their pull would take.
     private static let keysPerMillisecond = 3
-    /// Milliseconds without a deletion after which a burst is over.
+    /// Milliseconds with few deletions after which a burst is over.
     private static let calm: UInt64 = 300
 
     private(set) var entries: VersionedEntries
@@ -95,11 +95,14 @@ struct OwnState: Sendable {
 
     /// Deletes a key. Returns false if it does not exist.
     mutating func delete(_ key: String) -> Bool {
-        guard let old = entries[key], !old.isDeleted, !held.contains(key) else { return false }
         deletionsInTick += 1
-        if deletionsInTick > Self.burst || !held.isEmpty {
+        return remove(key, holds: deletionsInTick > Self.burst || !held.isEmpty)
+    }
+
+    private mutating func remove(_ key: String, holds: Bool) -> Bool {
+        guard let old = entries[key], !old.isDeleted, !held.contains(key) else { return false }
+        if holds {
             held.insert(key)
-            heldFor.last = 0
         } else {
             put(key, "", isInternal: old.isInternal, isDeleted: true)
             compact(2)
@@ -108,12 +111,14 @@ struct OwnState: Sendable {
     }
 
     /// Sets or deletes a key without a value that is for gossip's own use. Returns false if nothing changes.
-    mutating func mark(_ key: String, _ isSet: Bool) -> Bool {
-        isSet ? set(key, "", isInternal: true) : delete(key)
+    /// - Parameter parent: the key that it describes. Its deletion is held back together with that one's.
+    mutating func mark(_ key: String, _ isSet: Bool, of parent: String = "") -> Bool {
+        isSet ? set(key, "", isInternal: true) : remove(key, holds: held.contains(parent))
     }
 
     /// - Parameter interval: milliseconds between two ticks.
     mutating func tick(interval: UInt64) {
+        if deletionsInTick > Self.burst / 10 { heldFor.last = 0 }
         deletionsInTick = 0
         if !held.isEmpty {
             let isDue = heldFor.last >= Self.calm || heldFor.first >= held.count / Self.keysPerMillisecond

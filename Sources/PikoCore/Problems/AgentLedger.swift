@@ -50,6 +50,7 @@ public struct AgentEvent: Sendable {
     public var process = ""
     /// The names under which the agent can be revoked.
     public var names: [BearerName] = []
+    public var owner = ShareOwner.unknown
 
     public init(_ kind: Kind, endpoint: String, time: Double) {
         (self.kind, self.endpoint, self.time) = (kind, endpoint, time)
@@ -89,10 +90,13 @@ public struct AgentLedger: Sendable {
     }
 
     private var losses: [String: Loss] = [:]
+    private var lossSlots = ShareLedger<String>()
     private var unstable: [Int: NodeFacts.UnstableAgent] = [:]
     /// The keys of `unstable`.
     private var rowIDs: [Trait: Int] = [:]
     private var lastRowID = 0
+    private var unstableSlots = ShareLedger<Int>()
+    private var refusalSlots = ShareLedger<String>()
     /// By process, or by address for Piko 0.9.
     private var refusals: [String: (row: NodeFacts.RefusedAgent, last: Double)] = [:]
 
@@ -113,9 +117,15 @@ public struct AgentLedger: Sendable {
     }
 
     private mutating func recordLoss(_ event: AgentEvent) {
-        guard losses[event.endpoint] != nil || losses.count < Self.maxRecords else { return }
+        guard admitLoss(of: event.endpoint, owner: event.owner) else { return }
         losses[event.endpoint] = Loss(
             agent: event.agent, process: event.process, names: event.names, since: event.time, isRevoked: false)
+    }
+
+    private mutating func admitLoss(of endpoint: String, owner: ShareOwner) -> Bool {
+        let slot = lossSlots.admit(endpoint, of: owner, limit: Self.maxRecords)
+        if case .displaced(let other) = slot { losses[other] = nil }
+        return slot != .refused
     }
 
     private mutating func recordBreak(_ event: AgentEvent, opened: Double) {
@@ -123,7 +133,9 @@ public struct AgentLedger: Sendable {
         let process = Trait.process(event.agent, event.process.isEmpty ? "\(event.time)" : event.process)
         let endpoint = Trait.endpoint(event.agent, event.endpoint)
         let id = rowIDs[process] ?? rowIDs[endpoint] ?? lastRowID + 1
-        guard unstable[id] != nil || unstable.count < Self.maxRecords else { return }
+        let slot = unstableSlots.admit(id, of: event.owner, limit: Self.maxRecords)
+        guard slot != .refused else { return }
+        if case .displaced(let other) = slot { unstable[other] = nil }
         if rowIDs.count >= Self.maxTraits { rowIDs = [:] }
         (rowIDs[process], rowIDs[endpoint], lastRowID) = (id, id, max(id, lastRowID))
         var row = unstable.removeValue(forKey: id) ?? .init(agent: event.agent, endpoints: [], breaks: [])
@@ -136,7 +148,9 @@ public struct AgentLedger: Sendable {
     }
 
     private mutating func recordRefusal(_ event: AgentEvent, of dialer: String, reason: String) {
-        guard refusals[dialer] != nil || refusals.count < Self.maxRefusals else { return }
+        let slot = refusalSlots.admit(dialer, of: event.owner, limit: Self.maxRefusals)
+        guard slot != .refused else { return }
+        if case .displaced(let other) = slot { refusals[other] = nil }
         let new = NodeFacts.RefusedAgent(
             agent: event.agent, process: event.process, reason: reason, endpoints: [], attempts: 1, since: event.time)
         var (row, last) = refusals[dialer] ?? (row: new, last: event.time)
@@ -156,14 +170,16 @@ public struct AgentLedger: Sendable {
     }
 
     /// Takes over the offline agents of a peer, so that they outlive a rolling restart.
-    public mutating func adopt(from peer: NodeFacts, isServed: (String) -> Bool) {
+    public mutating func adopt(from peer: NodeFacts, owners: [String: ShareOwner] = [:], isServed: (String) -> Bool) {
         for row in peer.offline {
             let since = row.since - (peer.lead ?? 0)
             for endpoint in row.endpoints {
                 if row.isRevoked, since > (losses[endpoint]?.since ?? .infinity) - Self.settling {
                     losses[endpoint]?.isRevoked = true
                 }
-                guard losses[endpoint] == nil, losses.count < Self.maxRecords, !isServed(endpoint) else { continue }
+                guard losses[endpoint] == nil, !isServed(endpoint),
+                    admitLoss(of: endpoint, owner: owners[endpoint] ?? .unknown)
+                else { continue }
                 losses[endpoint] = Loss(
                     agent: row.agent, process: row.process, names: [BearerName(row.agent.name)], since: since,
                     isRevoked: row.isRevoked)
@@ -173,24 +189,39 @@ public struct AgentLedger: Sendable {
 
     /// Removes what is over, and adds the rest to the facts.
     public mutating func publish(
-        to facts: inout NodeFacts, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
+        to facts: inout NodeFacts, owners: [String: ShareOwner] = [:], isServed: (String) -> Bool,
+        isRevoked: ([BearerName]) -> Bool
     ) {
         let now = facts.time
-        facts.offline = offline(now: now, isServed: isServed, isRevoked: isRevoked)
+        /// The first rows of each owner.
+        func first<Row>(_ rows: [Row], endpoint: (Row) -> String, by precedes: (Row, Row) -> Bool) -> [Row] {
+            Dictionary(grouping: rows) { owners[endpoint($0)] }.values
+                .flatMap { $0.smallest(Self.maxRows, by: precedes) }.sorted(by: precedes)
+        }
+        facts.offline = first(offline(now: now, isServed: isServed, isRevoked: isRevoked)) {
+            $0.endpoints[0]
+        } by: {
+            ($1.since, $0.endpoints[0]) < ($0.since, $1.endpoints[0])
+        }
         let before = unstable.count
         unstable = unstable.filter {
             now - $1.lastBreak < Recurrence.memory && !isRevoked([BearerName($1.agent.name)])
         }
-        if unstable.count < before { rowIDs = rowIDs.filter { unstable[$0.value] != nil } }
+        if unstable.count < before {
+            rowIDs = rowIDs.filter { unstable[$0.value] != nil }
+            for id in unstableSlots.all where unstable[id] == nil { unstableSlots.remove(id) }
+        }
         let recent = unstable.values.filter { $0.breaks.count > 1 || now - $0.lastBreak < Self.singleBreakMemory }
-        facts.unstable = recent.smallest(Self.maxRows) {
+        facts.unstable = first(recent) {
+            $0.endpoints[0]
+        } by: {
             ($1.breaks.count, $1.lastBreak, $0.endpoints[0]) < ($0.breaks.count, $0.lastBreak, $1.endpoints[0])
         }
         refusals = refusals.filter { abs(now - $0.value.last) < Self.refusalMemory }
+        for dialer in refusalSlots.all where refusals[dialer] == nil { refusalSlots.remove(dialer) }
         facts.refused = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
     }
 
-    /// Newest first, and a share for each tenant.
     private mutating func offline(
         now: Double, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
     ) -> [NodeFacts.OfflineAgent] {
@@ -201,7 +232,10 @@ public struct AgentLedger: Sendable {
         var rows: [Key: NodeFacts.OfflineAgent] = [:]
         for (endpoint, loss) in losses {
             let isBack = isServed(endpoint)
-            if now - loss.since >= (isBack ? Self.settling : Self.lossMemory) { losses[endpoint] = nil }
+            if now - loss.since >= (isBack ? Self.settling : Self.lossMemory) {
+                losses[endpoint] = nil
+                lossSlots.remove(endpoint)
+            }
             guard !isBack, losses[endpoint] != nil else { continue }
             let key = Key(agent: loss.agent, isRevoked: loss.isRevoked || isRevoked(loss.names))
             var row =
@@ -215,17 +249,11 @@ public struct AgentLedger: Sendable {
             }
             rows[key] = row
         }
-        let shortened = rows.values.map { all in
+        return rows.values.map { all in
             var row = all
             row.endpoints = all.endpoints.smallest(Self.maxEndpoints, by: <)
             row.more = all.endpoints.count - row.endpoints.count
             return row
         }
-        return Dictionary(grouping: shortened, by: \.agent.tenant).values
-            .flatMap { $0.smallest(Self.maxRows, by: Self.isNewer) }.sorted(by: Self.isNewer)
-    }
-
-    private static func isNewer(_ one: NodeFacts.OfflineAgent, _ other: NodeFacts.OfflineAgent) -> Bool {
-        (other.since, one.endpoints[0]) < (one.since, other.endpoints[0])
     }
 }

@@ -177,6 +177,8 @@ public struct NodeFacts: Codable, Equatable, Sendable {
     public var agentKeys: KeyFingerprints?
     /// `KeyFingerprints.layout`; nil for older versions.
     public var keyLayout: String?
+    /// Those keys are in `NodeAgreement.probation`.
+    public var hasNewKeys: Bool?
     /// `secretFingerprints`, encrypted with a gossip key.
     public var sealed: String?
     @Listed public var offline: [OfflineAgent]
@@ -198,7 +200,7 @@ public struct NodeFacts: Codable, Equatable, Sendable {
         case id, version, time, started, lead, isAway, tunnels, requests, failed, failing, links, open, older
         case reports = "notices"
         case certificates, tokens, lost, keyLayout, offline, unstable, refused, crashes, dismissed, settings, differing
-        case notifies, shortened, sealed
+        case notifies, shortened, sealed, hasNewKeys
     }
 
     public init(id: String, version: String, time: Double, started: Double? = nil) {
@@ -215,21 +217,24 @@ public struct NodeFacts: Codable, Equatable, Sendable {
     }
 
     /// The facts with at most `limit` elements of each kind, so that they fit into gossip.
-    public func limited(to limit: Int) -> NodeFacts {
+    /// - Parameter owners: those of the endpoints. Each gets its share.
+    public func limited(to limit: Int, owners: [String: ShareOwner] = [:]) -> NodeFacts {
+        func owner(_ endpoint: String?) -> ShareOwner? { endpoint.flatMap { owners[$0] } }
         var kinds: Set<Problem.Kind> = []
         func prefix<Element>(_ list: [Element], _ affected: Problem.Kind...) -> [Element] {
             if list.count > limit { kinds.formUnion(affected) }
             return Array(list.prefix(limit))
         }
         var facts = self
-        facts.failing = prefix(failing.interleaved { [$0.cause, $0.agent?.text] }, .requestsFail, .requestsUnanswered)
+        let rows = failing.interleaved { [$0.cause, $0.agent?.text] }.interleaved { owner($0.endpoint) }
+        facts.failing = prefix(rows, .requestsFail, .requestsUnanswered)
         facts.links = prefix(links.interleaved(by: \.port), .nodeSilent, .portClosed)
         facts.certificates = prefix(certificates.interleaved { $0.host == nil }, .certificateEnds)
         facts.tokens = prefix(tokens)
         facts.lost = prefix(lost)
-        facts.offline = prefix(offline.interleaved(by: \.agent.tenant), .agentGone)
-        facts.unstable = prefix(unstable, .agentRestarts, .tunnelsCut)
-        facts.refused = prefix(refused.interleaved(by: \.reason), .agentsRefused)
+        facts.offline = prefix(offline.interleaved { owner($0.endpoints.first) }, .agentGone)
+        facts.unstable = prefix(unstable.interleaved { owner($0.endpoints.first) }, .agentRestarts, .tunnelsCut)
+        facts.refused = prefix(refused.interleaved(by: \.agent.tenant).interleaved(by: \.reason), .agentsRefused)
         for index in facts.offline.indices {
             facts.offline[index].more += max(facts.offline[index].endpoints.count - limit, 0)
             facts.offline[index].endpoints = prefix(facts.offline[index].endpoints)
@@ -241,7 +246,8 @@ public struct NodeFacts: Codable, Equatable, Sendable {
         facts.reports = []
         for (_, group) in Dictionary(grouping: reports, by: \.about).sorted(by: { $0.key < $1.key }) {
             if group.count > limit, let kind = Problems.kind(of: group[0]) { kinds.insert(kind) }
-            facts.reports += prefix(group.interleaved { $0.service?.process })
+            let byAgent = group.interleaved { $0.service?.process }
+            facts.reports += prefix(byAgent.interleaved { owner($0.service?.endpoint) })
         }
         facts.shortened = kinds.map(\.rawValue).sorted()
         return facts

@@ -90,7 +90,7 @@ public struct NotificationPlan: Sendable {
         var due: [PlannedMessage] = []
         if count <= Self.maxMessages {
             let begun = candidates.filter { renamed[$0.name] == nil && isDue($0, sent[$0.name], now: now) }
-            due = begun.interleaved(by: \.kind).map {
+            due = begun.shared.map {
                 let record = $0.what + ($0.level == .warning ? Self.warningMark : "")
                 return PlannedMessage(message: .found($0), records: [$0.name: record])
             }

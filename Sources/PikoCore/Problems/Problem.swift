@@ -65,6 +65,8 @@ public struct Problem: Equatable, Sendable {
     /// The names of the entries that this one stands for.
     var covered: [String] = []
     var delivery = Delivery.afterDelay
+    /// Whose share of a full list it uses.
+    var owner = ShareOwner.unknown
 
     public init(_ kind: Kind, _ subject: String, _ level: Level, _ what: String) {
         self.kind = kind

@@ -30,7 +30,8 @@ public struct Problems: Sendable {
     ///   - now: seconds since 1970.
     ///   - recovering: endpoints whose cause has just ended, so that their earlier failures no longer count.
     public init(
-        of nodes: [NodeFacts], now: Double, recovering: Set<String> = [], isServed: (String) -> Bool = { _ in false }
+        of nodes: [NodeFacts], now: Double, recovering: Set<String> = [], owners: [String: ShareOwner] = [:],
+        isServed: (String) -> Bool = { _ in false }
     ) {
         let links = Self.links(nodes)
         // A new node may also have joined during a partition.
@@ -49,6 +50,9 @@ public struct Problems: Sendable {
         let open = rest.filter { !ignored.contains($0.endpoint) }
         causes += Self.requests(open, nodes, isAllTraffic: open.count == traffic.count, now)
 
+        for index in causes.indices {
+            if let owner = causes[index].endpoints.first.flatMap({ owners[$0] }) { causes[index].owner = owner }
+        }
         // Several nodes may report the same.
         let all = Self.sorted(Array(Dictionary(causes.map { ($0.name, $0) }) { first, _ in first }.values))
         self.all = all
@@ -62,9 +66,9 @@ public struct Problems: Sendable {
         endpoints = Set(all.flatMap(\.endpoints))
     }
 
-    /// The entries that are shown. If there are too many, each kind gets its share.
+    /// The entries that are shown. If there are too many, each kind and owner gets its share.
     public var entries: [Problem] {
-        all.count <= Self.maxEntries ? all : Self.sorted(Array(all.interleaved(by: \.kind).prefix(Self.maxEntries)))
+        all.count <= Self.maxEntries ? all : Self.sorted(Array(all.shared.prefix(Self.maxEntries)))
     }
 
     /// The number of entries that are not shown.
@@ -113,6 +117,11 @@ public struct Problems: Sendable {
     static func mergeMany(_ group: [(name: String, problem: Problem)], _ preposition: String = "for") -> [Problem] {
         group.count < groupSize ? group.map(\.problem) : [merge(group, preposition)]
     }
+}
+
+extension [Problem] {
+    /// A prefix is fair to all kinds, and within a kind to all owners.
+    var shared: [Problem] { interleaved(by: \.owner).interleaved(by: \.kind) }
 }
 
 extension Array {

@@ -33,6 +33,7 @@ extension Problems {
     /// Returns nil for the reports of a newer version, and for unhealthy services.
     private static func problem(_ report: NodeFacts.Report, on node: String, _ now: Double) -> Problem? {
         var problem = ofMachine(report, on: node) ?? ofKeys(report, on: node, now) ?? ofAgents(report)
+        problem = problem ?? ofTenant(report, on: node)
         problem?.since = report.since
         return problem
     }
@@ -150,6 +151,18 @@ extension Problems {
             return problem
         default: return nil
         }
+    }
+
+    private static func ofTenant(_ report: NodeFacts.Report, on node: String) -> Problem? {
+        let words = report.subject.split(separator: " ", maxSplits: 1)
+        guard report.about == "tenant", words.count == 2 else { return nil }
+        var problem = Problem(
+            .limitReached, "\(node) \(report.subject)", .warning,
+            "\(node) refuses \(words[0]) of the tenant \(words[1]).")
+        problem.why = "The tenant has reached its limits.\(words[0])."
+        problem.advice = "Check its agents and services, or raise this limit."
+        problem.owner = ShareOwner(tenant: String(words[1]))
+        return problem
     }
 
     /// Agents and their tokens.

@@ -55,7 +55,7 @@ struct EndpointTraffic {
         case .noAgent: return .noAgent
         case .noNode, .nodesApart: return .peer
         case .closed: return .path
-        case .sharesLogins: return .node
+        case .sharesLogins, .fairShare, .tenantLimit: return .node
         case .some: return .service
         case nil: break
         }

@@ -83,6 +83,8 @@ public enum ExchangeOutcome: UInt8, Sendable {
     case overdue
     /// The client's token expired.
     case expired
+    /// The node needed the connection's slot for another owner.
+    case shed
 }
 
 /// A list of up to five directives in order, stored inline.

@@ -46,6 +46,8 @@ public enum ExchangeEvent: Equatable, Sendable {
     case overdue
     /// The client's token has expired since the request began.
     case tokenExpired
+    /// The node needs the connection's slot for another owner.
+    case shed
 }
 
 /// How forwarding a body ended, in either direction.

@@ -127,6 +127,7 @@ public struct HTTPExchange: Sendable {
         case .uploadWatched(let moving): return uploadWatched(moving)
         case .overdue: return overdue()
         case .tokenExpired: return tokenExpired()
+        case .shed: return phase == .selecting || phase == .waiting ? respond(.shed) : breakOff(.shed, .abort)
         }
     }
 }
@@ -175,7 +176,7 @@ extension HTTPExchange {
 
     /// The error to show if no further upstream is left: the first one, unless the others are busy or restart.
     private func last(_ error: ProxyError) -> ProxyError {
-        let isTemporary = error == .overloaded || error == .restarting
+        let isTemporary = error == .overloaded || error == .restarting || error.kind == .tooManyConnections
         guard let refusal, refusal.retry == .idempotent || !isTemporary else { return error }
         return refusal
     }

@@ -19,6 +19,8 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case badResponse
         /// A limit of this process was reached.
         case overloaded
+        /// The endpoint's owner has used up its share of the node's connections, or its own limit.
+        case tooManyConnections
         /// The node drains, and another node asked it for a session.
         case draining
         /// There is nothing at this path below the reserved prefix.
@@ -91,6 +93,7 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case sharesLogins
         /// The service has stopped accepting connections a moment ago.
         case restarting
+        case fairShare, tenantLimit
 
         /// Lower case ASCII without quotes. Travels in `x-piko-cause`.
         public var text: StaticString {
@@ -110,6 +113,8 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
             case .nodesApart: "the servers cannot reach each other"
             case .noAgent: "no agent is connected for this endpoint"
             case .sharesLogins: "ntlm and negotiate need a newer version of piko on all nodes and agents"
+            case .fairShare: "the node is at its limit, and this tenant has the most connections"
+            case .tenantLimit: "the tenant has reached its limit of connections"
             case .noEndpoint: "neither the host name nor x-piko-endpoint names an endpoint"
             }
         }
@@ -168,6 +173,10 @@ extension ProxyError {
     public static let timeout = ProxyError(.timeout, source: .upstream)
     public static let badResponse = ProxyError(.badResponse, source: .upstream, cause: .notHTTP)
     public static let overloaded = ProxyError(.overloaded, source: .node)
+    public static let fairShare = ProxyError(.tooManyConnections, source: .node, retry: .always, cause: .fairShare)
+    public static let tenantLimit = ProxyError(.tooManyConnections, source: .node, retry: .always, cause: .tenantLimit)
+    /// The service may have seen the request.
+    public static let shed = ProxyError(.tooManyConnections, source: .node, cause: .fairShare)
     public static let draining = ProxyError(.draining, source: .node)
     public static let notFound = ProxyError(.notFound, source: .client)
     public static let unsupportedMethod = ProxyError(.unsupportedMethod, source: .client)
@@ -204,6 +213,7 @@ extension ProxyError {
         switch kind {
         case .noUpstreams, .overloaded, .draining: true
         case .unreachable: retry != .idempotent
+        case .tooManyConnections: retry == .always
         default: false
         }
     }
@@ -222,7 +232,8 @@ extension ProxyError {
         case .unreachable, .badResponse:
             ErrorNotice("\(name) does not answer", "Start the service, or try again later.")
         case .timeout: ErrorNotice("\(name) takes too long to answer", "Try again later.")
-        case .overloaded, .tooManyRequests: ErrorNotice("Too many requests", "Try again in a moment.")
+        case .overloaded, .tooManyConnections, .tooManyRequests:
+            ErrorNotice("Too many requests", "Try again in a moment.")
         case .unauthorized: ErrorNotice("This address needs a token", "Ask its owner for one.")
         case .missingEndpoint:
             ErrorNotice("This address names no service", "Put a name in front of it, such as my-app.localhost.")
@@ -249,7 +260,7 @@ extension ProxyError {
         case .tooManyRequests: 429
         case .unsupportedMethod: 501
         case .noUpstreams, .unreachable, .badResponse: 502
-        case .overloaded, .draining: 503
+        case .overloaded, .tooManyConnections, .draining: 503
         case .timeout: 504
         }
     }
@@ -269,6 +280,7 @@ extension ProxyError {
         case .unreachable, .badResponse: "upstream unreachable"
         case .timeout: "upstream timeout: no response within proxy.timeout"
         case .overloaded: "overloaded"
+        case .tooManyConnections: "too many connections"
         case .draining: "node is shutting down"
         case .notFound: "not found"
         case .unsupportedMethod: "method not supported"

@@ -19,6 +19,8 @@ public enum EndpointMark: Hashable, Sendable {
     case route(AgentOwner)
     /// Forwards can use it (`piko forward list`).
     case offer(ServiceOffer)
+    /// Its connections count for this owner's share, also on nodes that only forward them.
+    case owner(ShareOwner)
 
     /// - Parameter text: as in gossip.
     init?(text: some StringProtocol) {
@@ -36,6 +38,8 @@ public enum EndpointMark: Hashable, Sendable {
             self = .route(owner)
         } else if text.hasPrefix("offer-"), let offer = ServiceOffer(text: text.dropFirst(6)) {
             self = .offer(offer)
+        } else if text.hasPrefix("owner-"), let owner = ShareOwner(text: text.dropFirst(6)) {
+            self = .owner(owner)
         } else if let service = ServiceProtocol(rawValue: String(text)), ServiceProtocol.announced.contains(service) {
             self = .speaks(service)
         } else {
@@ -53,6 +57,7 @@ public enum EndpointMark: Hashable, Sendable {
         case .exclusive(let owner): "exclusive-\(owner)"
         case .route(let owner): "route-\(owner)"
         case .offer(let offer): "offer-\(offer.text)"
+        case .owner(let owner): "owner-\(owner.text)"
         }
     }
 }

@@ -28,6 +28,7 @@ public struct UpstreamTable: Sendable {
         /// What it says about the routes of an exclusive agent.
         var claim: EndpointMark?
         let offers: [ServiceOffer]
+        let owner: ShareOwner
         var isIll = false
         var isStopping = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
@@ -53,13 +54,13 @@ public struct UpstreamTable: Sendable {
     /// Adds a tunnel for an endpoint. The tunnel must not be in the table yet.
     public mutating func add(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil,
-        claim: EndpointMark? = nil, offers: [ServiceOffer] = []
+        claim: EndpointMark? = nil, offers: [ServiceOffer] = [], owner: ShareOwner = .unknown
     ) {
         precondition(owners[id] == nil, "a tunnel is added once")
         owners[id] = endpoint
         let level = endpoints[endpoint]?.map(\.served).min() ?? 0
         endpoints[endpoint, default: []].append(
-            Tunnel(id: id, service: service, agent: agent, claim: claim, offers: offers, served: level))
+            Tunnel(id: id, service: service, agent: agent, claim: claim, offers: offers, owner: owner, served: level))
     }
 
     /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
@@ -191,6 +192,7 @@ public struct UpstreamTable: Sendable {
         return Set(spoken.map(EndpointMark.speaks) + agents.map(EndpointMark.agent) + tunnels.compactMap(\.claim))
             .union(best == .healthy ? [] : best == .stopping ? [.ill, .draining] : [.ill])
             .union(tunnels.flatMap(\.offers).map(EndpointMark.offer))
+            .union(tunnels.map(\.owner).filter { $0 != .unknown }.map(EndpointMark.owner))
             .union(tunnels.allSatisfy(\.isStopping) ? [.stopping] : [])
     }
     /// The number of tunnels of each endpoint.

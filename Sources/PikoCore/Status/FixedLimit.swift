@@ -10,6 +10,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
     case offlineAgents = "offline_agents"
     case agentSearches = "agent_searches"
     case tableEntries = "table_entries"
+    case tableReserve = "table_reserve"
     case gossipKeys = "gossip_keys"
     case gossipSeeds = "gossip_seeds"
     case keySetKeys = "key_set_keys"
@@ -26,10 +27,10 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         switch self {
         case .queuedPerEndpoint: 2_048
         case .queuedPerClient: 1_024
-        case .offlineEndpoints: 10_000
+        case .offlineEndpoints, .tableReserve: 10_000
         case .offlineAgents, .tableEntries: 100_000
         case .agentSearches: 1_000
-        // 100,000 tunnels with three marks each, and as many deleted keys before a compaction.
+        // 100,000 tunnels with four marks each, and as many deleted keys before a compaction.
         case .gossipKeys: 1_000_000
         case .gossipSeeds, .loggedHeaders: 64
         case .keySetKeys: 256
@@ -51,6 +52,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .offlineAgents: "further offline agents are listed only if they have a token"
         case .agentSearches: "further forwards wait for their own timeout if their agent has exited"
         case .tableEntries: "further entries of this kind are not stored"
+        case .tableReserve: "further entries of this tenant are not stored, to leave room for the others"
         case .gossipKeys: "further changes of that peer are ignored"
         case .gossipSeeds: "further addresses of cluster.join are not contacted"
         case .keySetKeys: "tokens of further keys are refused"

@@ -249,6 +249,12 @@ public struct SharedTable: Sendable {
         return ended
     }
 
+    /// How full a kind is, from 0 to 1.
+    public func fill(of kind: String) -> Double {
+        guard let size = sizes[kind] else { return 0 }
+        return max(Double(size.entries) / Double(Self.maxEntries), Double(size.weight) / Double(Self.maxWeight))
+    }
+
     private func hasRoom(for entry: TableEntry, insteadOf old: TableEntry?, times: Int) -> Bool {
         guard let size = sizes[entry.kind] else { return sizes.count < Self.maxKinds }
         return size.entries + entry.place - (old?.place ?? 0) <= times * Self.maxEntries

@@ -10,7 +10,7 @@ import Testing
 
 @Suite struct TunnelRegistryChangesTests {
     private func opened(_ registry: TunnelRegistry, _ endpoint: String) throws -> TunnelID {
-        let id = try #require(registry.reserve())
+        let id = try #require(registry.reserve().id)
         registry.open(id, endpoint: endpoint)
         return id
     }
@@ -40,7 +40,7 @@ import Testing
     func before() throws {
         let registry = TunnelRegistry(loops: 1, limit: 0)
         _ = try opened(registry, "a")
-        registry.leave(try #require(registry.reserve()))
+        registry.leave(try #require(registry.reserve().id))
         let calls = Atomic<Int>(0)
         registry.watch { calls.add(1, ordering: .relaxed) }
         #expect(calls.load(ordering: .relaxed) == 1)
@@ -57,7 +57,7 @@ import Testing
         }
         DispatchQueue.concurrentPerform(iterations: 4) { thread in
             for number in 0..<500 {
-                guard let id = registry.reserve() else { continue }
+                guard let id = registry.reserve().id else { continue }
                 registry.open(id, endpoint: "e\(number % 50)")
                 if thread % 2 == 0 { registry.leave(id) }
             }
@@ -66,4 +66,8 @@ import Testing
         // Batches of several threads may be merged in any order, so only the keys can be compared, not the counts.
         #expect(seen.withLock { Set($0.keys) } == Set(registry.listeners.keys))
     }
+}
+
+extension TunnelRegistry.Reservation {
+    fileprivate var id: TunnelID? { if case .reserved(let id, _) = self { id } else { nil } }
 }

@@ -45,7 +45,7 @@ import Testing
     func broken() {
         let counters = EndpointMetrics(EndpointNames(limit: 1))
         counters.counters(of: "a", exists: true).ended(
-            status: 200, nanoseconds: 1, received: 0, sent: 3, isBroken: true, cause: "upstream closed early")
+            status: 200, nanoseconds: 1, isBroken: true, cause: "upstream closed early")
         let traffic = counters.parts["a"].map(Traffic.init)
         #expect(traffic?.requests == 1 && traffic?.errors == 1)
         #expect(counters.takeOutcomes().map { "\($0.outcomes.cause ?? "")" } == ["upstream closed early"])

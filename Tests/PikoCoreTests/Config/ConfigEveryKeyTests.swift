@@ -251,6 +251,7 @@ struct ConfigEveryKeyTests {
         for key in ServerConfiguration.keys + ServerConfiguration.tenant.under("", \.upstream.tenants[0])
         where key.placeholder == "NUMBER" {
             var root = ServerConfiguration()
+            root.upstream.tenants = [TenantConfiguration()]
             #expect(message { () throws(ConfigurationError) in try key.access().assign(&root, ["-1"], "") } != nil)
         }
     }

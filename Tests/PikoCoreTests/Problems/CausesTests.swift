@@ -184,13 +184,14 @@ import Testing
     }
 
     @Test func withoutGossipKeysNodesCompareTheNumberOfKeysAndRefuseDevicesAfterAnHour() {
-        func agreement(layout: String, age: Double) -> NodeAgreement {
+        func agreement(layout: String, age: Double, isPeerNew: Bool? = nil) -> NodeAgreement {
             var peer = NodeFacts(id: "b", version: "1", time: 1)
-            peer.keyLayout = layout
+            (peer.keyLayout, peer.hasNewKeys) = (layout, isPeerNew)
             return NodeAgreement(own: .init(signing: ["new"], all: "all", layout: "two"), age: age, peers: [peer])
         }
         let (same, other) = (agreement(layout: "two", age: 3_599), agreement(layout: "one", age: 3_600))
         #expect(same.allSign(with: "new") && !same.isComplete && agreement(layout: "two", age: 3_600).isComplete)
         #expect(!other.allSign(with: "new") && !other.isComplete && !other.hasOlderPeer)
+        #expect(!agreement(layout: "two", age: 3_600, isPeerNew: true).isComplete)
     }
 }

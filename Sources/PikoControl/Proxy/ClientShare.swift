@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: MIT
+// A client's connection while the node is at its limit of connections: admits its first request, or sheds it.
+// ConnectionShare has the rules. Loop-confined.
+
+import PikoCore
+import PikoEngine
+
+extension ClientConnection {
+    /// A stream of an HTTP/2 connection of this loop. It does not count as a connection.
+    var isLocalStream: Bool { origin.map { proxy.http2Clients[$0.client] != nil } ?? false }
+
+    /// nil unless the connection came beyond the limit.
+    var overdraft: Overdraft? {
+        guard let origin else { return downstream?.attachment as? Overdraft }
+        return proxy.http2Clients[origin.client]?.overdraft
+    }
+
+    /// Sends a 503 if the response has not begun, and closes the connection.
+    func shed() {
+        guard state == .exchange, !isShed else { return cut() }
+        isShed = true
+        request.exchange.stopKeepingClient()
+        handle(.shed)
+    }
+}
+
+extension ServerPhases {
+    func share(_ client: ClientConnection, to destination: Destination) -> Destination {
+        guard places?.overdraftCount ?? 0 > 0, let overdraft = client.overdraft, overdraft.isOpen,
+            let node = server?.node
+        else { return destination }
+        switch destination {
+        case .site:
+            if node.share.admit(overdraft, to: client.endpoint) { return destination }
+            node.recordRefusedConnection()
+            client.isShed = true
+            return .nowhere(.fairShare)
+        case .session: _ = node.share.admit(overdraft, to: nil)
+        case .nowhere: client.isShed = true
+        case .tunnel: break
+        }
+        return destination
+    }
+}

@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: MIT
+// Takes a census of the connections of all loops while the node is at its limit, and closes those that ShedPlan
+// selects. One round at a time. Lives on the first loop.
+
+import PikoCore
+import PikoEngine
+
+final class ConnectionShedder {
+    /// Minimum milliseconds between two rounds. A slow census gets a longer pause.
+    private static let minPause: UInt64 = 10
+
+    private let share: ConnectionShare
+    private let loops: LoopGroup<ServerLoop>
+    private let loop: EventLoop
+    private var timer: Timer?
+    private var isStopped = false
+
+    init(_ share: ConnectionShare, loops: LoopGroup<ServerLoop>, on loop: EventLoop) {
+        (self.share, self.loops, self.loop) = (share, loops, loop)
+    }
+
+    func stop() { (timer, isStopped) = (nil, true) }
+
+    func start() {
+        guard !isStopped else { return }
+        let (debt, beganAt) = (share.takeDebt(), loop.now)
+        LoopQuery.start(from: loops, to: loop) {
+            $0.census()
+        } completion: { [self] parts in
+            guard !isStopped else { return }
+            shed(debt, of: parts)
+            timer = Timer(on: loop) { [share] in share.didShed() }
+            timer?.arm(min(max(Self.minPause, 2 * (loop.now &- beganAt)), 200))
+        }
+    }
+
+    private func shed(_ debt: Int, of parts: [Census]) {
+        let plan = ShedPlan(parts.flatMap(\.counted), excess: max(min(debt, share.places.excess), 0))
+        if !plan.victims.isEmpty { share.record(largest: plan.largest) }
+        let overdrafts = parts.flatMap(\.overdrafts)
+        let oldest = overdrafts.smallest(overdrafts.count - share.keptOverdrafts) { $0.beganAt < $1.beganAt }
+        let victims = plan.victims + oldest
+        if !victims.isEmpty { loops.post { $0.shed(victims) } }
+    }
+}
+
+/// The connections of one loop.
+private struct Census: Sendable {
+    var counted: [ShedCandidate] = []
+    var overdrafts: [ShedCandidate] = []
+}
+
+extension ServerLoop {
+    fileprivate func census() -> Census {
+        let owners = node.share.owners.all
+        var census = Census()
+        func add(_ object: AnyObject, _ endpoint: String, isIdle: Bool, _ beganAt: UInt64, _ overdraft: Overdraft?) {
+            let candidate = ShedCandidate(
+                id: ObjectIdentifier(object), owner: owners[endpoint] ?? .unknown, isIdle: isIdle, beganAt: beganAt)
+            guard overdraft?.isOpen != true else { return census.overdrafts.append(candidate) }
+            census.counted.append(candidate)
+        }
+        proxy.forEachConnection { client in
+            guard !client.hasMoved, !client.isLocalStream, !client.isShed || client.overdraft?.isOpen == true else {
+                return
+            }
+            // One that was refused goes before those that have not sent their request.
+            let beganAt = client.isShed ? 0 : client.known.beganAt
+            add(client, client.endpoint, isIdle: client.state == .idle, beganAt, client.overdraft)
+        }
+        for (client, endpoint) in http2Clients(ofOneOf: owners) {
+            add(client, endpoint, isIdle: client.streamCount == 0, client.beganAt, client.overdraft)
+        }
+        for open in relays.values { add(open.relay, open.endpoint, isIdle: false, open.beganAt, nil) }
+        for tunnel in tunnels.values {
+            guard let channel = tunnel.channel else { continue }
+            for _ in 0..<channel.joinedCount { add(channel, tunnel.endpoint, isIdle: false, 0, nil) }
+        }
+        return census
+    }
+
+    /// The HTTP/2 connections that carry the requests of one owner, each with one of its endpoints, and the idle ones.
+    /// Streams that have left for another loop or a relay have an unknown owner here, and count on their own.
+    private func http2Clients(ofOneOf owners: [String: ShareOwner]) -> [(client: HTTP2Client, endpoint: String)] {
+        var streams: [ObjectIdentifier: (endpoint: String, count: Int)] = [:]
+        proxy.forEachConnection { stream in
+            guard !stream.hasMoved, let id = stream.origin?.client else { return }
+            let (endpoint, count) = streams[id] ?? (stream.endpoint, 0)
+            streams[id] = (endpoint, count + (owners[endpoint] == owners[stream.endpoint] ? 1 : 0))
+        }
+        return proxy.http2Clients.compactMap { id, client in
+            let (endpoint, count) = streams[id] ?? ("", 0)
+            return count == client.streamCount && !client.isLeaving ? (client, endpoint) : nil
+        }
+    }
+
+    /// - Parameter victims: with the time in their census. A later connection may have the address of one.
+    fileprivate func shed(_ victims: [ShedCandidate]) {
+        let chosen = Dictionary(grouping: victims, by: \.id)
+        func isChosen(_ object: AnyObject, _ beganAt: UInt64) -> Bool {
+            chosen[ObjectIdentifier(object)]?.first?.beganAt == beganAt
+        }
+        proxy.forEachConnection { client in
+            guard !client.hasMoved, isChosen(client, client.isShed ? 0 : client.known.beganAt) else { return }
+            if !client.isShed { recordShed(of: client.endpoint) }
+            client.shed()
+        }
+        let owners = node.share.owners.all
+        for (client, endpoint) in http2Clients(ofOneOf: owners) where isChosen(client, client.beganAt) {
+            // Other streams may have begun since the census.
+            guard chosen[ObjectIdentifier(client)]?.first?.owner == owners[endpoint] ?? .unknown else { continue }
+            recordShed(of: endpoint)
+            if client.streamCount == 0 { client.leave() } else { client.abort() }
+        }
+        for open in Array(relays.values) where isChosen(open.relay, open.beganAt) {
+            recordShed(of: open.endpoint)
+            open.relay.abort()
+        }
+        for tunnel in Array(tunnels.values) {
+            guard let channel = tunnel.channel, let clients = chosen[ObjectIdentifier(channel)] else { continue }
+            for _ in clients { recordShed(of: tunnel.endpoint) }
+            channel.shed(clients.count)
+        }
+    }
+
+    private func recordShed(of endpoint: String) {
+        node.recordRefusedConnection()
+        proxy.log.peer(.warn, "connection shed") {
+            if !endpoint.isEmpty { $0.add("endpoint_id", endpoint) }
+            $0.add("error", "the node is at its limit, and this tenant or subject has the most connections")
+        }
+    }
+}

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: MIT
+// Applies the limits of tunnels: the node's, which owners share, and that of a tenant. Any thread.
+
+import PikoCore
+
+extension ServerNode {
+    /// Takes a slot in the registry, and closes the tunnels that it displaces.
+    /// - Parameters:
+    ///   - hasSocket: false within a shared connection.
+    ///   - isReplacing: the agent has given up a tunnel that this node still has.
+    func reserveTunnel(
+        on loop: Int?, isShared: Bool, hasSocket: Bool, tenant: String, bearer: TokenBearer?, isReplacing: Bool
+    ) -> TunnelRegistry.Reservation {
+        let limit = tenant.isEmpty ? 0 : tenants.limits(of: tenant).tunnels
+        let socketLimit = agents.owners.areSeveral ? places.budget.agents : .max
+        let reservation = registry.reserve(
+            on: loop, isShared: isShared, for: ShareOwner(tenant: tenant, bearer: bearer),
+            ownerLimit: limit > 0 && isReplacing ? limit + 1 : limit, socketLimit: hasSocket ? socketLimit : nil)
+        func recordFullNode() {
+            guard hasSocket, places.agentSockets.load(ordering: .relaxed) >= socketLimit else {
+                refusals.sessions.add(1, ordering: .relaxed)
+                return
+            }
+            refusals.descriptors.add(1, ordering: .relaxed)
+        }
+        switch reservation {
+        case .reserved(_, let displaced):
+            if !displaced.isEmpty { recordFullNode() } else if hasSocket { share.agentDidConnect() }
+            for id in displaced { loops.members[id.loop].post { (server: ServerLoop) in server.displace(id) } }
+        case .nodeIsFull: recordFullNode()
+        case .ownerIsFull: recordRefusal(ofTenant: tenant, at: "tunnels")
+        }
+        return reservation
+    }
+
+    /// - Parameter limit: a key of the tenant's `limits`.
+    func recordRefusal(ofTenant id: String, at limit: String) {
+        refusals.tenants.add(id, limit)
+        problems.reports.add("tenant", "\(limit) \(id)", "", owner: ShareOwner(tenant: id), for: 60)
+    }
+}
+
+extension ServerLoop {
+    /// A handshake that is still on its way to this loop finds its slot gone by itself.
+    fileprivate func displace(_ id: TunnelID) {
+        sharedConnections[id.session]?.abort()
+        guard let tunnel = tunnels[id.session] else { return }
+        upstreamLog.peer(.warn, "upstream shed") {
+            tunnel.agent.add(to: &$0, tunnel.endpoint)
+            $0.add("error", "the node is at its limit, and this tenant or subject has the most tunnels")
+        }
+        tunnel.end()
+    }
+}

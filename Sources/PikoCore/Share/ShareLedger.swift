@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: MIT
+// The slots of a limit, by owner. Any owner can take all free slots. When none is free, an owner takes one from the
+// owner with the most (max-min fairness). A plain value; each operation takes constant time.
+
+public struct ShareLedger<Item: Hashable & Sendable>: Sendable {
+    public enum Admission: Equatable {
+        case added
+        /// This item has lost its slot to the new one.
+        case displaced(Item)
+        case refused
+    }
+
+    /// Roughly in the order of their arrival.
+    private var items: [ShareOwner: [Item]] = [:]
+    private var slots: [Item: (owner: ShareOwner, index: Int)] = [:]
+    /// By their number of items.
+    private var owners: [Int: Set<ShareOwner>] = [:]
+    private var maxCount = 0
+
+    public init() {}
+
+    public var count: Int { slots.count }
+    public var all: [Item] { Array(slots.keys) }
+    public func count(of owner: ShareOwner) -> Int { items[owner]?.count ?? 0 }
+    public func contains(_ item: Item) -> Bool { slots[item] != nil }
+
+    public func admits(_ owner: ShareOwner, limit: Int) -> Bool {
+        // With a difference of one, two owners would take the slot from each other forever.
+        count < limit || maxCount > count(of: owner) + 1
+    }
+
+    /// An item that has a slot keeps it.
+    public mutating func admit(_ item: Item, of owner: ShareOwner, limit: Int) -> Admission {
+        guard slots[item] == nil else { return .added }
+        var admission = Admission.added
+        if count >= limit {
+            guard admits(owner, limit: limit), let victim = owners[maxCount]?.first.flatMap({ items[$0]?.last })
+            else { return .refused }
+            remove(victim)
+            admission = .displaced(victim)
+        }
+        let index = count(of: owner)
+        slots[item] = (owner, index)
+        items[owner, default: []].append(item)
+        move(owner, from: index, to: index + 1)
+        return admission
+    }
+
+    public mutating func remove(_ item: Item) {
+        guard let (owner, index) = slots.removeValue(forKey: item), let last = items[owner]?.popLast() else { return }
+        if last != item {
+            items[owner]?[index] = last
+            slots[last]?.index = index
+        }
+        let left = count(of: owner)
+        if left == 0 { items[owner] = nil }
+        move(owner, from: left + 1, to: left)
+    }
+
+    private mutating func move(_ owner: ShareOwner, from old: Int, to new: Int) {
+        owners[old]?.remove(owner)
+        if owners[old]?.isEmpty == true { owners[old] = nil }
+        if new > 0 { owners[new, default: []].insert(owner) }
+        if new > maxCount || owners[maxCount] == nil { maxCount = new }
+    }
+}

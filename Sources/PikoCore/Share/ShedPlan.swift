@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: MIT
+// Decides which connections a node closes after it has admitted others beyond its limit. Pure.
+
+/// A connection that counts for `proxy.limits.connections`.
+public struct ShedCandidate: Hashable, Sendable {
+    /// Identifies it within the process.
+    public let id: ObjectIdentifier
+    public let owner: ShareOwner
+    /// It carries no request.
+    public let isIdle: Bool
+    /// When it, or its last request, began.
+    public let beganAt: UInt64
+
+    public init(id: ObjectIdentifier, owner: ShareOwner, isIdle: Bool, beganAt: UInt64) {
+        (self.id, self.owner, self.isIdle, self.beganAt) = (id, owner, isIdle, beganAt)
+    }
+
+    /// The oldest idle connections go first. Then the newest others, so that long sessions stay.
+    fileprivate func goes(before other: ShedCandidate) -> Bool {
+        guard isIdle == other.isIdle else { return isIdle }
+        return isIdle ? beganAt < other.beganAt : beganAt > other.beganAt
+    }
+}
+
+public struct ShedPlan: Sendable {
+    public private(set) var victims: [ShedCandidate] = []
+    /// The owners with the most connections afterwards. Their next one would be shed, so it is better refused.
+    public let largest: Set<ShareOwner>
+
+    /// - Parameter excess: the number of connections to close.
+    public init(_ candidates: [ShedCandidate], excess: Int) {
+        let groups = Dictionary(grouping: candidates, by: \.owner)
+        var counts = groups.mapValues(\.count)
+        // The next victim of each owner is last.
+        var queues = groups.values.map { all in
+            (count: all.count, next: Array(all.smallest(excess) { $0.goes(before: $1) }.reversed()))
+        }
+        func precedes(_ one: (count: Int, next: [ShedCandidate]), _ other: (count: Int, next: [ShedCandidate])) -> Bool
+        {
+            guard one.count == other.count, let own = one.next.last, let others = other.next.last else {
+                return one.count > other.count
+            }
+            return own.goes(before: others)
+        }
+        queues = queues.smallest(excess, by: precedes)
+        while victims.count < excess, let index = queues.indices.min(by: { precedes(queues[$0], queues[$1]) }),
+            let victim = queues[index].next.popLast()
+        {
+            queues[index].count -= 1
+            counts[victim.owner] = queues[index].count
+            victims.append(victim)
+        }
+        let maxCount = counts.values.max() ?? 0
+        largest = maxCount == 0 ? [] : Set(counts.filter { $0.value == maxCount }.keys)
+    }
+}

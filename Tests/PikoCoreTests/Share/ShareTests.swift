@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: MIT
+// Owners share a limit: the one with the most gives way.
+
+import Testing
+
+@testable import PikoCore
+
+@Suite struct ShareTests {
+    private static let owners = ["a", "b", "c", "d"].map { ShareOwner(tenant: $0) }
+
+    @Test func theOwnerIsTheTenantOrTheSubjectOrTheKeyOfADevice() {
+        func owner(_ subject: String, key: String? = nil, tenant: String = "") -> ShareOwner {
+            var bearer = TokenBearer()
+            (bearer.subject, bearer.key) = (subject, key)
+            return ShareOwner(tenant: tenant, bearer: bearer)
+        }
+        #expect(owner("x", tenant: "a") == owner("y", key: "k", tenant: "a") && owner("a") != Self.owners[0])
+        #expect(owner("x", key: "k") == owner("y", key: "k") && owner("x") != owner("y"))
+        #expect(ShareOwner(tenant: "") == .unknown)
+        #expect(EndpointMark(text: EndpointMark.owner(owner("x")).text) == .owner(owner("x")))
+    }
+
+    @Test func aLedgerDisplacesTheOwnerWithTheMostAndOnlyIfThatIsFairer() {
+        var (ledger, model) = (ShareLedger<Int>(), [Int: ShareOwner]())
+        var random = GossipRandom(seed: 1)
+        for item in 0..<3_000 {
+            if item % 3 == 0, let old = model.keys.sorted().randomElement(using: &random) {
+                ledger.remove(old)
+                model[old] = nil
+            }
+            let owner = Self.owners[item % 5 == 0 ? Int.random(in: 0..<4, using: &random) : item / 300 % 4]
+            let counts = Dictionary(grouping: model.values, by: \.self).mapValues(\.count)
+            let (own, most) = (counts[owner] ?? 0, counts.values.max() ?? 0)
+            let admission = ledger.admit(item, of: owner, limit: 20)
+            switch admission {
+            case .added: #expect(model.count < 20)
+            case .refused: #expect(model.count == 20 && most <= own + 1)
+            case .displaced(let other):
+                #expect(model.count == 20 && most > own + 1)
+                #expect(model.removeValue(forKey: other).flatMap { counts[$0] } == most)
+            }
+            if admission != .refused { model[item] = owner }
+            #expect(Set(ledger.all) == Set(model.keys))
+        }
+    }
+
+    @Test func idleConnectionsOfTheLargestOwnerAreShedFirstAndThenItsNewest() {
+        func plan(_ rows: [(owner: Int, isIdle: Bool)], excess: Int) -> ShedPlan {
+            let candidates = rows.enumerated().map {
+                ShedCandidate(
+                    id: ObjectIdentifier(Self.self), owner: Self.owners[$1.owner], isIdle: $1.isIdle,
+                    beganAt: UInt64($0))
+            }
+            return ShedPlan(candidates, excess: excess)
+        }
+        let noisy = plan([(0, false), (0, true), (0, true), (0, false), (0, false), (1, true)], excess: 3)
+        #expect(noisy.victims.map(\.beganAt) == [1, 2, 4] && noisy.largest == [Self.owners[0]])
+        #expect(plan([(0, false), (1, false), (2, false)], excess: 1).victims.map(\.beganAt) == [2])
+        #expect(plan([(0, false)], excess: 5).victims.count == 1 && plan([(0, false)], excess: 0).victims.isEmpty)
+    }
+
+    @Test func theOwnerThatFillsTheTableLeavesItsReserveToOthers() {
+        var (reserve, count) = (TableReserve(), 0)
+        let added = (0..<3).map { owner in
+            let before = count
+            while reserve.admits(Self.owners[owner], to: "agents", fill: Double(count) / 100_000) { count += 1 }
+            return (count - before + 50) / 100 * 100
+        }
+        #expect(added == [90_000, 5_000, 2_500])
+    }
+
+    @Test func oneOwnerCannotCrowdAnotherOutOfTheProblems() {
+        var facts = NodeFacts(id: "node", version: "1", time: 100_000)
+        var owners = ["quiet": Self.owners[1]]
+        for index in 0..<300 {
+            let name = "noisy-\(index)"
+            owners[name] = Self.owners[0]
+            facts.offline.append(.init(agent: .init(name: name), process: name, endpoints: [name], since: 99_000))
+            facts.offline[index].since -= 100 * Double(index)
+        }
+        facts.offline.append(.init(agent: .init(name: "quiet"), process: "q", endpoints: ["quiet"], since: 1))
+        #expect(facts.limited(to: 10, owners: owners).offline.contains { $0.endpoints == ["quiet"] })
+        let list = Problems(of: [facts], now: facts.time, owners: owners)
+        #expect(list.omitted > 0 && list.entries.contains { $0.endpoints == ["quiet"] })
+    }
+}
