@@ -67,6 +67,16 @@ def test_the_echo_example_sends_everything_back(piko, node, run):
         assert client.recv(5) == b"hello"
 
 
+@pytest.mark.parametrize("name, program", [("Echo", "Echo"), ("PostgreSQL", "Query")])
+def test_an_example_without_a_server_fails_with_one_line(tmp_path, name, program):
+    url = f"http://127.0.0.1:{free_port()}"
+    example = Example(tmp_path, build(name, program), url, url)
+    try:
+        assert example.wait(60) == 1 and len(example.out.splitlines()) == 1, (example.out, example.log)
+    finally:
+        example.kill()
+
+
 def test_a_program_elsewhere_names_the_library_by_a_git_address(tmp_path, piko, node):
     """SwiftPM gets what is committed, and forbids some build settings."""
     library, package = tmp_path / "piko.git", tmp_path / "program"

@@ -11,6 +11,11 @@ let piko = Piko(
     upstream: environment["PIKO_UPSTREAM"] ?? "http://localhost:8001",
     proxy: environment["PIKO_PROXY"] ?? "http://localhost:8000")
 
-try await piko.listen("my-echo") { connection in
-    for try await bytes in connection { try await connection.write(bytes) }
+do {
+    try await piko.listen("my-echo") { connection in
+        for try await bytes in connection { try await connection.write(bytes) }
+    }
+} catch {
+    print(error)
+    exit(1)
 }

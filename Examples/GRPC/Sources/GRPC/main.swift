@@ -110,8 +110,13 @@ func call(port: Int) async throws {
 }
 
 let arguments = CommandLine.arguments.dropFirst()
-switch (arguments.first, arguments.last.flatMap(Int.init)) {
-case ("serve", let port?): try await serve(port: port)
-case ("call", let port?): try await call(port: port)
-default: print("usage: GRPC serve PORT | GRPC call PORT")
+do {
+    switch (arguments.first, arguments.last.flatMap(Int.init)) {
+    case ("serve", let port?): try await serve(port: port)
+    case ("call", let port?): try await call(port: port)
+    default: print("usage: GRPC serve PORT | GRPC call PORT")
+    }
+} catch {
+    print(error)
+    exit(1)
 }

@@ -7,7 +7,7 @@ import CPostgreSQL
 import Foundation
 import Piko
 
-struct QueryError: Error { let message: String }
+struct QueryError: Error, CustomStringConvertible { let description: String }
 
 /// Waits for the answer.
 func rows(of query: String, at url: String) throws(QueryError) -> [String] {
@@ -16,7 +16,7 @@ func rows(of query: String, at url: String) throws(QueryError) -> [String] {
     let result = PQexec(database, query)
     defer { PQclear(result) }
     guard PQresultStatus(result) == PGRES_TUPLES_OK else {
-        throw QueryError(message: String(cString: PQerrorMessage(database)))
+        throw QueryError(description: String(cString: PQerrorMessage(database)).trimmingCharacters(in: .newlines))
     }
     return (0..<PQntuples(result)).map { row in
         (0..<PQnfields(result)).map { String(cString: PQgetvalue(result, row, $0)) }.joined(separator: "\t")
@@ -29,6 +29,11 @@ let piko = Piko(
     proxy: environment["PIKO_PROXY"] ?? "http://localhost:8000")
 let query = CommandLine.arguments.dropFirst().first ?? "select version()"
 
-try await piko.forward("my-postgres") { port in
-    for row in try rows(of: query, at: "postgresql://postgres@127.0.0.1:\(port)/postgres") { print(row) }
+do {
+    try await piko.forward("my-postgres") { port in
+        for row in try rows(of: query, at: "postgresql://postgres@127.0.0.1:\(port)/postgres") { print(row) }
+    }
+} catch {
+    print(error)
+    exit(1)
 }

@@ -39,4 +39,9 @@ let website = PikoService(piko, endpoint: "my-website") { connection in
     await http.handle(value: channel, logger: logger)
 }
 
-try await ServiceGroup(services: [website], gracefulShutdownSignals: [.sigterm, .sigint], logger: logger).run()
+do {
+    try await ServiceGroup(services: [website], gracefulShutdownSignals: [.sigterm, .sigint], logger: logger).run()
+} catch {
+    print(error)
+    exit(1)
+}
