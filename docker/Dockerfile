@@ -12,7 +12,7 @@ RUN make dist-program && docker/rootfs /files ".build/$(dpkg --print-architectur
 FROM scratch
 ARG VERSION=dev
 LABEL org.opencontainers.image.title="piko" \
-    org.opencontainers.image.description="Tunnels to services that have no public address" \
+    org.opencontainers.image.description="Self-hosted reverse proxy for services behind NAT and firewalls" \
     org.opencontainers.image.licenses="MIT AND Apache-2.0 AND Apache-2.0 WITH Swift-exception AND BSD-2-Clause AND \
 BSD-3-Clause AND GPL-3.0-or-later WITH GCC-exception-3.1 AND LGPL-2.1-or-later AND Unicode-3.0 AND Zlib AND MPL-2.0" \
     org.opencontainers.image.version="${VERSION}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Piko to look at: a cluster of three nodes behind a balancer, a web service behind an agent, and monitoring.
+# A demo: a cluster of three nodes behind a load balancer, a web service behind an agent, and monitoring.
 #   docker compose -f docker/compose.yaml up
 # Then open http://demo.localhost:8000, and http://localhost:3000 for Grafana. There are no tokens and no TLS.
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Alert rules for Prometheus. They expect that the servers are scraped as job "piko", as in prometheus.yaml. Piko itself
-# knows what is wrong: `piko server status problems` says it in words. Only a node that is down cannot.
+# detects problems, and `piko server status problems` explains them. Only a node that is down cannot report itself.
 groups:
   - name: piko
     rules:
@@ -18,8 +18,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Piko has a problem that needs somebody now: {{ $labels.kind }}"
-          description: "This command says who is affected, why, and what to do: piko server status problems"
+          summary: "Piko has a critical problem: {{ $labels.kind }}"
+          description: "For the affected endpoints, the cause and the remedy, run: piko server status problems"
 
       - alert: PikoProblemSoon
         expr: max by (kind) (piko_problems{level="soon"}) > 0
@@ -27,8 +27,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Piko has a problem that can wait until tomorrow: {{ $labels.kind }}"
-          description: "This command says who is affected, why, and what to do: piko server status problems"
+          summary: "Piko has a warning: {{ $labels.kind }}"
+          description: "For the affected endpoints, the cause and the remedy, run: piko server status problems"
 
       # Routes in Alertmanager match these names. Some fire together with PikoProblem.
       - alert: PikoNoTunnels
@@ -59,7 +59,7 @@ groups:
           severity: warning
         annotations:
           summary: The nodes report different numbers of active nodes.
-          description: Some nodes cannot reach others on the gossip port, or have other gossip keys.
+          description: Some nodes cannot reach others on the gossip port, or have different gossip keys.
 
       - alert: PikoCertificateRefused
         expr: increase(piko_tls_reload_failures_total[15m]) > 0

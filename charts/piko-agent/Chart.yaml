@@ -2,7 +2,7 @@
 # A published chart has the version and the image of its release (scripts/package/charts).
 apiVersion: v2
 name: piko-agent
-description: Agents, which make services of a Kubernetes cluster reachable through piko servers elsewhere
+description: Agents that expose the services of a Kubernetes cluster through remote piko servers
 version: 0.1.1
 # The version of the program, and the default tag of the image.
 appVersion: 0.2.0

@@ -8,7 +8,7 @@ url: ""
 token: {existingSecret: "", value: ""}
 
 # Each Service of the release's namespace with the label piko/expose=true becomes an endpoint. For this, the agents get
-# the right to list and watch Services there, and to write Events about them.
+# permission to list and watch Services there, and to write Events about them.
 findServices: true
 
 # Other services and their endpoints, such as {endpoint_id: my-app, addr: "http://my-app:80"}.
@@ -21,7 +21,7 @@ listeners: []
 # $NAME stands for an environment variable, see extraEnv.
 config: {}
 
-# Number of agents. Each serves all endpoints, so with two, clients notice no restart.
+# Number of agents. Each serves all endpoints, so with two, restarts have zero downtime.
 replicaCount: 2
 
 image:

@@ -3,7 +3,7 @@
 # A published chart has the version and the image of its release (scripts/package/charts).
 apiVersion: v2
 name: piko
-description: A cluster of piko servers, which make services reachable that have no public address
+description: A cluster of piko servers, a self-hosted reverse proxy for services behind NAT and firewalls
 version: 0.4.0
 # The version of the program, and the default tag of the image.
 appVersion: 0.2.0

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Default values of the chart, with all names of the chart of Piko 0.9. See docs/use-cases/kubernetes.md.
 
-# Number of nodes. With two or more, restarts and upgrades lose no request.
+# Number of nodes. With two or more, restarts and rolling upgrades have zero downtime.
 replicaCount: 3
 
 image:
@@ -61,7 +61,7 @@ initContainers: []
 # More objects, such as a certificate for cert-manager.
 extraObjects: []
 
-# Encryption of what the nodes tell each other. `helm install` creates a key if you name none. `helm upgrade` keeps it.
+# Encryption of gossip between the nodes. `helm install` creates a key if you set none. `helm upgrade` keeps it.
 # `helm template` and tools that use it, such as Argo CD, never create one: set existingSecret there.
 gossip:
   # A secret with the data key `keys`: 32 bytes in base64 or hex, or several of them with commas in between.
@@ -71,7 +71,7 @@ gossip:
   # Also accept nodes without keys. Needed for one upgrade if you turn keys on in a running cluster.
   acceptUnsealed: false
 
-# Secrets that verify tokens signed with HS256, HS384 or HS512. A port asks for tokens as soon as it has a secret.
+# Secrets that verify JSON Web Tokens (JWT) signed with HS256, HS384 or HS512. A port with a secret requires tokens.
 # Set existingSecret, a secret with the data key `hmac_secret_key`, or hmacSecretKey. For public keys and key sets,
 # use config.
 tokens:
@@ -80,15 +80,15 @@ tokens:
   admin: {existingSecret: "", hmacSecretKey: ""}
 
 # Certificates. A port speaks TLS as soon as it has one. Set existingSecret, a secret of the type kubernetes.io/tls, or
-# cert and key, both PEM. You do not need this if an ingress ends TLS.
+# cert and key, both PEM. You do not need this if an ingress terminates TLS.
 # Nodes connect to each other by address, so they must know a name that is in the certificate: serverName.
-# With ownAuthority, they trust the authority in the data key ca.crt of existingSecret, where cert-manager writes it.
+# With ownAuthority, they trust the CA in the data key ca.crt of existingSecret, where cert-manager writes it.
 tls:
   proxy: {existingSecret: "", cert: "", key: "", serverName: "", ownAuthority: false}
   upstream: {existingSecret: "", cert: "", key: ""}
   admin: {existingSecret: "", cert: "", key: "", serverName: "", ownAuthority: false}
 
-# The service for clients and agents, RELEASE-lb. It leads to nodes that are ready.
+# The service for clients and agents, RELEASE-lb. It routes to nodes that are ready.
 service:
   # ClusterIP, NodePort or LoadBalancer.
   type: ClusterIP
@@ -97,7 +97,7 @@ service:
   # chart, also `ports`.
   spec: {}
 
-# Moves the UDP ports of config.ports to a service of their own, RELEASE-udp. Use it if your controller refuses a load
+# Moves the UDP ports of config.ports to a separate service, RELEASE-udp. Use it if your controller refuses a load
 # balancer with both TCP and UDP, as the default one of EKS does.
 udpService:
   enabled: false
@@ -111,14 +111,14 @@ udpService:
 # connect there, too, and the nodes get their certificates from Let's Encrypt unless you set tls.proxy. The load balancer
 # keeps the ports of `server` beside 80 and 443.
 domain: ""
-# Other names of endpoints, such as {host: shop.example.com, endpoint: my-shop, tlsSecret: shop-tls}. The secret has the
+# Custom domains of endpoints, such as {host: shop.example.com, endpoint: my-shop, tlsSecret: shop-tls}. The secret has the
 # certificate for the name. You do not need it if the nodes get their certificates themselves.
 hosts: []
 # Agents outside the Kubernetes cluster can connect to https://DOMAIN. Set tokens.upstream first: without tokens,
-# everybody can serve endpoints.
+# any host can serve endpoints.
 publicAgents: false
 # Publishes the ports of config.ports on a LoadBalancer or NodePort service, and opens them in the network policy. They
-# ask for no token: restrict them with `networks` in config.access.
+# require no token: restrict them with an IP allowlist (`networks` in config.access).
 publicPorts: false
 
 ingress:
@@ -137,9 +137,9 @@ gateway:
   # field. Default: false if the cluster has the gateway APIs of GKE or AWS and no Envoy Gateway, otherwise true.
   timeouts: null
 
-# A volume for each node, with what must survive a restart of all nodes at once: certificates, and who is locked out.
+# A volume for each node, for state that must survive a restart of the whole cluster: certificates and revocations.
 persistence:
-  # Only a new release can have this. Kubernetes does not allow to change it later.
+  # Only a new release can have this. Kubernetes does not allow changing it later.
   enabled: false
   # Instead, also for an old release: a claim for one volume that all nodes can write (ReadWriteMany).
   existingClaim: ""
@@ -150,7 +150,7 @@ persistence:
 # Time that a pod has to stop. Running requests get 10 seconds less (grace_period in server.yaml).
 terminationGracePeriodSeconds: 70
 
-# Kubernetes does not allow to change this later, so a release keeps what it has. New ones get Parallel: with
+# Kubernetes does not allow changing this later, so a release keeps what it has. New ones get Parallel: with
 # OrderedReady, an update that cannot start also blocks the next one. Updates replace one node after the other in both.
 # `helm template` cannot know whether a release is new, and prints OrderedReady unless you set this.
 podManagementPolicy: ""
@@ -204,9 +204,9 @@ autoscaling:
 # Who may connect to the nodes, each a list of `from` of a NetworkPolicy. The nodes always reach each other.
 networkPolicy:
   enabled: false
-  # Default: everybody.
+  # Default: all sources.
   clients: []
-  # Default: everybody.
+  # Default: all sources.
   agents: []
   # Your monitoring. Default: only the nodes.
   admin: []

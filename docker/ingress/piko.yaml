@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # The server behind any of the proxies in this folder. Start it with
 #   piko server --config.path piko.yaml --config.expand-env
-# Make each secret with `openssl rand -hex 32`. If both were the same, a client's token could serve endpoints.
+# Generate each secret with `openssl rand -hex 32`. If both were the same, a client's token could serve endpoints.
 
 proxy:
   public_url: https://*.piko.example.com

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # A web service with an agent beside it: clients reach it as the endpoint `hello`. Replace the container `web` by yours.
-# The agent's token is in a secret. Until the servers ask for tokens, any text will do:
+# The agent's token is in a secret. Until the servers require tokens, any text will do:
 #   kubectl create secret generic hello-agent --from-literal=token=TOKEN
 apiVersion: apps/v1
 kind: Deployment

@@ -9,7 +9,7 @@ license: >-
   MIT AND Apache-2.0 AND Apache-2.0 WITH Swift-exception AND BSD-2-Clause AND BSD-3-Clause AND
   GPL-3.0-or-later WITH GCC-exception-3.1 AND LGPL-2.1-or-later AND Unicode-3.0 AND Zlib
 description: |
-  Reach services that have no public address.
+  Self-hosted reverse proxy for services behind NAT and firewalls.
   An agent next to a service opens a tunnel to a server, and clients reach the service through that server.
 recommends:
   - ca-certificates

@@ -64,7 +64,7 @@ gossip.existingSecret: expected a secret, since the nodes get certificates for d
 {{- $isPublic := and (eq .Values.service.type "LoadBalancer") (not (include "piko.isPrivate" .)) }}
 {{- $isNew := and .Release.IsInstall (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piko.fullname" .))) }}
 {{- if and $isPublic $isNew (not (include "piko.knowsAgents" .)) }}
-{{- fail "tokens.upstream: expected a secret, since the load balancer lets everybody serve endpoints; or say who may connect in service.spec.loadBalancerSourceRanges" }}
+{{- fail "tokens.upstream: expected a secret, since the load balancer lets any host serve endpoints; or set an IP allowlist in service.spec.loadBalancerSourceRanges" }}
 {{- end }}
 {{- if and (include "piko.domainError" .) (not (include "piko.mayIgnoreDomain" .)) }}
 {{- fail (include "piko.domainError" .) }}
