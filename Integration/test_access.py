@@ -265,7 +265,7 @@ def test_a_refusal_names_the_account_and_the_endpoint_to_the_person_only(site, a
 def test_an_unverified_address_opens_nothing(site):
     site.provider.person = {"sub": "2", "email": "ann@example.com"}
     page = site.browser().open(f"https://web.{DOMAIN}/")
-    assert page.status == 403 and b"not confirmed" in page.body
+    assert page.status == 403 and b"not verified" in page.body
     site.provider.person = {"sub": "3"}
     site.provider.userinfo = {"email": "eve@example.com", "email_verified": "true", "groups": ["dba"]}
     browser = site.browser()
@@ -315,7 +315,7 @@ def test_a_logout_ends_all_logins_and_the_next_one_asks_who_it_is(site, ann):
     foreign = ann.send(link, headers=[*Browser.PAGE, ("Sec-Fetch-Site", "same-site")])
     assert b"prompt=login" in foreign.get("location"), "a link on another page logs nobody in"
     site.provider.person["auth_time"] = time.time() - 3600
-    assert b"has not asked who you are" in ann.open(f"https://web.{DOMAIN}/x").body
+    assert b"did not ask you to log in again" in ann.open(f"https://web.{DOMAIN}/x").body
     assert ann.open(link).body == b"hello"
     site.provider.person["auth_time"] = time.time()
     assert elsewhere.open(f"https://web.{DOMAIN}/").body == b"hello"
@@ -403,7 +403,7 @@ def test_groups_have_another_name_at_some_providers_and_none_if_there_are_too_ma
     assert site.browser().open(f"https://vault.{DOMAIN}/").body == b"hello"
     site.provider.person = {"sub": "4", "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {}}}
     page = site.browser().open(f"https://vault.{DOMAIN}/")
-    assert page.status == 403 and b"so many groups" in page.body and b"not confirmed" not in page.body
+    assert page.status == 403 and b"so many groups" in page.body and b"not verified" not in page.body
     eventually(lambda: "restrict the groups claim" in site.node.log)
 
 

@@ -156,7 +156,7 @@ def test_an_expired_certificate_is_shown_until_there_is_a_new_one_but_no_agent_f
         for process in (node, agent, forward):
             process.wait_line(lambda line: "has expired" in line.get("error", ""))
         for each in (site.node, node):
-            eventually(lambda each=each: f"certificate of {DOMAIN} ended" in each.ask("/status/problems").body.decode())
+            eventually(lambda each=each: f"certificate of {DOMAIN} expired" in each.ask("/status/problems").body.decode())
         assert service.requests.empty()
         assert site.node.wait_line(lambda line: line["msg"] == "certificate has expired", 70)["name"] == DOMAIN
     finally:

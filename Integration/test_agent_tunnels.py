@@ -279,7 +279,7 @@ def test_an_agent_that_dials_the_port_for_clients_is_told_the_right_one(piko):
     node = piko.server()
     ended = piko.run("agent", "http", "web", "1", "--connect.url", node.proxy_url, *piko.dialling)
     line = next(line for line in ended.lines() if line["msg"] == "server not reached")
-    assert line["hint"] == "--connect.url must lead to the server's port for agents, by default 8001"
+    assert line["hint"] == "--connect.url must point to the server's upstream port, by default 8001"
 
 
 @pytest.mark.parametrize("status, final", [(401, True), (404, True), (429, False), (503, False)])

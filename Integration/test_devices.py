@@ -90,7 +90,7 @@ def test_a_device_gets_a_name_and_a_token_of_its_own_and_keeps_both(piko, node, 
     assert len([line for line in node.lines() if line["msg"] == "device enrolled"]) == 1
 
     ended = revoke(piko, node, "--token-file", file)
-    assert ended.out.startswith(f"{name} is locked out.") and f"{row['key']} let it in." in ended.out
+    assert ended.out.startswith(f"{name} is revoked.") and f"It authenticated with {row['key']}." in ended.out
     eventually(lambda: not connected(node, name))
     assert ask(node, own)[0] == 401
 
@@ -332,7 +332,7 @@ def test_a_lock_out_after_a_swap_is_for_the_device_that_has_the_name_now(piko, n
 
     for own, place in ((first, "a"), (second, "b")):
         serve(own, place)
-    assert "have each other's name now" in revoke(piko, node, first["name"], "--swap", second["name"]).out
+    assert "have swapped names" in revoke(piko, node, first["name"], "--swap", second["name"]).out
     revoke(piko, node, first["name"])
     # Both were away and return with their old tokens.
     assert refusal(first, "a") == 410 and refusal(second, "b") == 401
@@ -369,7 +369,7 @@ def test_a_copied_disk_gets_a_name_of_its_own_and_both_can_be_swapped(piko, node
 
         eventually(lambda: bodies() == [b"first"] * 5 + [b"second"] * 5)
         ended = revoke(piko, node, name, "--swap", copy)
-        assert ended.out == f"{name} and {copy} have each other's name now.\n", ended.log
+        assert ended.out == f"{name} and {copy} have swapped names.\n", ended.log
         eventually(lambda: bodies() == [b"second"] * 5 + [b"first"] * 5)
         # Both stay what they are.
         for agent in agents_of:

@@ -63,7 +63,7 @@ def test_an_ill_service_gets_no_requests_until_it_is_well_again(piko: Piko) -> N
         both = eventually(lambda: len(ill(two)) == 2 and ill(two), what="each of them is named")
         assert len({problem["problem"] for problem in both}) == 2, "a person can tell them apart"
         for problem in both:
-            assert "shop" in problem["problem"] and "It answers with status 50" in problem["why"]
+            assert "shop" in problem["problem"] and "It responds with status 50" in problem["why"]
         assert names(one) | names(two) == {b"first", b"second"}, "if all are ill, all get requests"
         second.status = 302
         for node in (one, two):
@@ -236,7 +236,7 @@ def test_a_check_can_use_another_port_or_only_a_connection(piko: Piko) -> None:
         url = f"http://{manager.addr}/healthz"
         agents = [piko.agent(kind, node, "shop" if kind == "tcp" else "web", replica.addr, "--health", url)
                   for kind in ("tcp", "http")]
-        assert [reason(agent) for agent in agents] == ["it answers with status 503"] * 2
+        assert [reason(agent) for agent in agents] == ["it responds with status 503"] * 2
         forward = piko.forward(node, "shop")
 
         def reached() -> set[bytes]:

@@ -230,7 +230,7 @@ def test_what_cannot_be_sent_again_says_why(scene):
     row = scene.row("/too-long")
     details = scene.get(f"/requests/{row['id']}")
     assert details["request"]["state"] == "cut" and details["request"]["size"] == 2 * MEBI
-    assert details["request"]["kept"] >= MEBI and "too long" in details["refusal"]
+    assert details["request"]["kept"] >= MEBI and "too large" in details["refusal"]
     status, _, answer = scene.ask(f"/requests/{row['id']}/again", b"")
     assert status == 409 and json.loads(answer)["error"] == details["refusal"]
     for edited in (b"GET /\r\n\r\n", b"GET / HTTP/1.1\r\nHost: a b\r\n\r\n", b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n"):

@@ -69,7 +69,7 @@ def test_a_person_logs_in_with_the_browser_and_connects_by_name(office, service)
     office.piko.agent("tcp", office.node, "db-orders", service.addr, "--connect.token", token(key=AGENTS))
     ann = Person(office, "ann", groups=["dba"])
     endpoint = f"http://db-orders.{office.domain}"
-    assert "You are ann@example.com for the next 12 hours." in ann.log_in(endpoint), "each URL of the server will do"
+    assert "Logged in as ann@example.com for the next 12 hours." in ann.log_in(endpoint), "each URL of the server will do"
     assert stat.S_IMODE(ann.file.stat().st_mode) == 0o600
     port = forward(office, ann, "db-orders")
     assert fetch(port.addr, "any").body == b"hello"
@@ -145,7 +145,7 @@ def test_a_person_without_a_browser_here_pastes_the_code(office):
         # The terminal stays open.
         command.stdin.write(f"wrong\n{code}\n")
         command.stdin.flush()
-        assert command.wait(20) == 0 and "You are ann@example.com" in command.stdout.read()
+        assert command.wait(20) == 0 and "Logged in as ann@example.com" in command.stdout.read()
     finally:
         command.kill()
     assert ann.file.exists() and command.returncode == 0
@@ -157,14 +157,14 @@ def test_a_refusal_names_the_account_the_endpoint_and_whom_to_ask(office, servic
     ben.log_in()
     line = forward(office, ben, "db-orders").wait_line(lambda line: line["msg"] == "endpoint not reached")
     assert line["error"].endswith(
-        "ben@example.com cannot open db-orders: ask the people who run localhost for access"), line
+        "ben@example.com cannot open db-orders: ask the operator of localhost for access"), line
 
 
 def test_a_server_without_logins_says_so(office):
     node = office.piko.server()
     done = subprocess.run([binary(), "login", node.proxy_url], check=False, capture_output=True, text=True,
                           timeout=20, env={**os.environ, "HOME": str(office.piko.directory), "XDG_CONFIG_HOME": ""})
-    assert done.returncode == 1 and "nobody can log in here" in done.stderr
+    assert done.returncode == 1 and "this server has no SSO" in done.stderr
 
 
 @pytest.mark.slow
@@ -210,7 +210,7 @@ def test_a_developer_shares_a_link_that_only_ann_can_open(office, service):
     assert fetch(forward(office, ann, "dev-db").addr, "any").body == b"hello"
     port = forward(office, ben, "dev-db")
     knock(port.addr)
-    port.wait_line(lambda line: line.get("hint") == "ask the person who runs the agent of this endpoint")
+    port.wait_line(lambda line: line.get("hint") == "ask the owner of this endpoint's agent")
 
 
 def test_an_agent_that_narrows_gets_questions_of_browsers_only_where_a_rule_says_preflight(office, service):

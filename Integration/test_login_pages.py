@@ -113,7 +113,7 @@ def test_a_form_that_is_sent_after_the_login_has_ended_is_not_lost(office):
     office.page.find("textarea").send_keys("long work")
     browser.execute_cdp_cmd("Network.clearBrowserCookies", {})
     office.page.press("Send")
-    office.page.shows("Your login has ended, and nothing was sent")
+    office.page.shows("Your login has expired, and nothing was sent")
     form = browser.current_window_handle
     office.page.find("a").click()
     eventually(lambda: len(browser.window_handles) == 2)

@@ -43,15 +43,15 @@ def test_an_operator_locks_a_device_out_with_a_login(office):
     assert "missing authorization" in refusal and "run 'piko login" in refusal and "token" not in refusal
     for person in (ann, ben, eve):
         person.log_in()
-    assert run(ann, "revoke", "laptop").startswith("laptop is locked out.")
+    assert run(ann, "revoke", "laptop").startswith("laptop is revoked.")
     assert "ann@example.com" in run(eve, "revoke").splitlines()[1]
-    assert run(eve, "revoke", "laptop", "--undo").startswith("laptop is let in again.")
+    assert run(eve, "revoke", "laptop", "--undo").startswith("laptop is restored.")
     assert "is ready" in run(ann, "status")
     assert "admin.allow does not name ben@example.com" in run(ben, "revoke", "laptop")
     line = office.node.wait_line(lambda line: line["msg"] == "refused" and "ben@" in line["error"])
     assert line["subsystem"] == "audit"
     login = eve.bearer
-    assert run(ann, "revoke", "eve@example.com").startswith("eve@example.com is locked out.")
+    assert run(ann, "revoke", "eve@example.com").startswith("eve@example.com is revoked.")
     assert order(office.node, login) == (401, "locked out")
     login = ann.bearer
     ann.run("logout").communicate(timeout=20)

@@ -105,7 +105,7 @@ def test_a_webhook_is_found_edited_and_sent_again(inspected, service):
     inspected.press("Send")
     assert service.request().body == b'{"event":"refunded"}'
     inspected.shows("thank you")
-    inspected.press("Send again")
+    inspected.press("Replay")
     assert service.request().body == b'{"event":"refunded"}'
     eventually(lambda: len(inspected.rows()) == 3)
 
@@ -145,7 +145,7 @@ def test_order_4711_is_found_and_sent_again(inspected, service):
     marked = "return [...CSS.highlights.get('found') ?? []].map(String)"
     eventually(lambda: inspected.browser.execute_script(marked), what="the number is marked")
     service.fresh(reply(200, b'{"state":"yes"}'))
-    inspected.press("Send again")
+    inspected.press("Replay")
     assert inspected.find(".compare .old.changed mark").text == "no"
     assert inspected.find(".compare .changed:not(.old) mark").text == "yes"
 
@@ -155,8 +155,8 @@ def test_old_and_new_response_stand_side_by_side(inspected, service):
     fetch(inspected.node.proxy, "web", "/webhook", "POST", body=b"x")
     inspected.find("#list tbody tr", "/webhook")
     service.fresh(reply(200, b'{"stored":"yes","order":1}', [("Content-Type", "application/json")]))
-    inspected.press("Send again")
-    inspected.shows("sent again from")
+    inspected.press("Replay")
+    inspected.shows("replay of")
     old, new = inspected.find(".compare .old.changed").text, inspected.find(".compare .changed:not(.old)").text
     assert '"error": "no"' in old and '"stored": "yes"' in new
     inspected.shows("The same as before.")
@@ -169,7 +169,7 @@ def test_an_open_page_goes_on_when_its_agent_starts_again(piko, service, browser
     fetch(page.node.proxy, "web", "/before")
     page.shows("first answer")
     page.agent.stop()
-    page.shows("The agent does not answer.")
+    page.shows("The agent does not respond.")
     piko.agent("http", page.node, "web", service.addr, *page.flags, env=state)
     service.fresh(reply(200, b"second answer"))
     fetch(page.node.proxy, "web", "/after")
@@ -217,7 +217,7 @@ def test_failures_look_like_failures(inspected, service):
     with Client(inspected.node.proxy) as client:
         client.request("web", "/half").head()
         inspected.find("#list tbody tr .bad", "broken")
-    inspected.shows("then the response broke off")
+    inspected.shows("then the response was truncated")
     service.fresh(reply(200, b'{"a": 1,\n "b": [2,]}', [("Content-Type", "application/json")]))
     fetch(inspected.node.proxy, "web", "/invalid")
     inspected.find("#list tbody tr", "/invalid").click()
@@ -226,9 +226,9 @@ def test_failures_look_like_failures(inspected, service):
     with Client(inspected.node.proxy) as client:
         client.request("web", "/waits")
         inspected.find("#list tbody tr", "/waits").click()
-        inspected.shows("No answer yet")
+        inspected.shows("No response yet")
     inspected.find("#list tbody tr .odd", "left")
-    inspected.shows("The client left before there was an answer")
+    inspected.shows("The client disconnected before the response")
 
 
 def test_a_time_has_its_date_where_it_is_not_today(inspected):
@@ -337,11 +337,11 @@ def test_a_webhook_is_signed_anew(inspected, service, name, sign):
     service.request()
     inspected.shows(f"This {name} signature is 12 minutes old.")
     inspected.find("#exchange input").send_keys(secret)
-    inspected.press("Sign anew and send")
+    inspected.press("Re-sign and send")
     message = service.request()
     new = {field: message.get(field).decode() for field in old}
     assert message.body == body and any(new == sign(secret, int(time.time()) - age, body) for age in range(60))
-    inspected.shows("sent again from")
+    inspected.shows("replay of")
     inspected.press("Edit and send")
     path, _, text = inspected.browser.find_elements(inspected.css, "[aria-label=Path], textarea")
     for box, value in ((path, "/menü/a%20b c?q=ö"), (text, '{"order":4712}')):
@@ -579,7 +579,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     nodes[1].kill()
     nodes[1].checked = True
     start = time.monotonic()
-    page.shows("The node two does not answer.")
+    page.shows("The node two is unreachable.")
     assert time.monotonic() - start < limit
     eventually(lambda: time.monotonic() - start > 5)
     assert "Connected for" in page.text and "127.0.0.1:" in page.text, "the agents are still shown after some updates"
@@ -599,7 +599,7 @@ def test_what_is_wrong_is_first_readable_and_can_be_copied(piko, service, browse
     browser.get(f"{node.admin_url}/")
     page, run = Page(browser), browser.execute_script
     red = page.find("#problems .bad", "b-shop failed")
-    amber = page.find("#problems .odd", "z-shop has no agent any more.")
+    amber = page.find("#problems .odd", "z-shop has no agent left.")
     color = "return getComputedStyle(arguments[0].querySelector('strong')).color"
     assert run(color, red) == "rgb(194, 43, 43)" and run(color, amber) == "rgb(152, 96, 11)"
     sizes = "return [...document.querySelectorAll('table, code')].map((one) => getComputedStyle(one).fontSize)"
@@ -639,16 +639,16 @@ def test_the_dashboard_locks_a_device_out_and_lets_it_in_again(piko, service, br
     page.find("#token").send_keys(token({"sub": "olga"}, OPERATOR))
     page.press("Open")
     page.press("web")
-    page.find(".agents button", "Lock out").click()
-    page.find("dialog button", "Lock out").click()
-    page.shows("device-1 is locked out.")
+    page.find(".agents button", "Revoke").click()
+    page.find("dialog button", "Revoke").click()
+    page.shows("device-1 is revoked.")
     eventually(lambda: not connected(node, "web"))
     page.find("dialog button", "Close").click()
     page.find("#revoked tr", "by olga")
-    page.press("Let in again")
-    page.shows("device-1 is let in again.")
+    page.press("Restore")
+    page.shows("device-1 is restored.")
     eventually(lambda: connected(node, "web"), 60)
-    page.shows("Nobody.")
+    page.shows("None.")
 
 
 @pytest.mark.tokenless("people log in")
@@ -673,10 +673,10 @@ def test_an_operator_opens_the_dashboard_with_an_account(piko, browser, host):
             page.press("Open")
         page.find("#name").send_keys("laptop")
         page.find("#revoke button").click()
-        page.find("dialog button", "Lock out").click()
-        page.shows("laptop is locked out.")
+        page.find("dialog button", "Revoke").click()
+        page.shows("laptop is revoked.")
         page.press("Undo")
-        page.shows("laptop is let in again.")
+        page.shows("laptop is restored.")
         assert browser.current_url == url, "the code has left the address"
     finally:
         office.close()
@@ -687,7 +687,7 @@ def test_a_dashboard_without_tokens_says_which_line_would_let_it_lock_somebody_o
     browser.get(f"{piko.server().admin_url}/")
     page = Page(browser)
     page.shows("admin: {auth: {hmac_secret_key: SECRET}}")
-    assert "Lock out" not in page.text
+    assert "Revoke" not in page.text
 
 
 @pytest.mark.tokenless("the page would ask for one")
@@ -745,7 +745,7 @@ def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, brow
 
     gaps = """return [...document.querySelectorAll('.top')].map(
         ({children: [title, box]}) => box.getBoundingClientRect().left - title.getBoundingClientRect().right)"""
-    page.find("#warnings td", "Gossip is open. Everybody who reaches its port can join")
+    page.find("#warnings td", "Gossip is unauthenticated: any host that reaches its port can join")
     page.find("#warnings td", "Set cluster.gossip.keys.")
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": 360, "height": 700, "deviceScaleFactor": 1, "mobile": False})
     assert min(browser.execute_script(gaps)) >= 8

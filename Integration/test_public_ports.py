@@ -125,7 +125,7 @@ def test_the_port_belongs_to_the_endpoint_and_not_to_its_agent(shared):
 
 def test_nobody_can_log_in_at_a_port_so_it_needs_a_rule_for_everyone(shared):
     agent = shared.piko.agent("tcp", shared.near, "closed", shared.service.addr)
-    assert "ports[2]: nobody can log in there" in shared.near.log
+    assert "ports[2]: clients cannot log in on a public port" in shared.near.log
     assert refusal(shared.near.ports["closed"]) == "reset"
     assert "ports" not in agent.wait_line(lambda line: line["msg"] == "connected to server")
     agent.stop()

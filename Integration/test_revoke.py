@@ -63,9 +63,9 @@ def test_who_is_locked_out_loses_what_is_open_until_it_is_let_in_again(piko, nod
         wire.send(b"ping")
         assert wire.read_exact(4) == b"ping"
         ended = revoke(piko, node, "Ann ")
-        assert ended.child.returncode == 0 and ended.out.startswith("Ann is locked out.\n"), (ended.out, ended.log)
-        assert "Ended: 1 tunnel." in ended.out
-        assert f"{key} let it in. With --with-key" in ended.out and "restart" not in ended.out
+        assert ended.child.returncode == 0 and ended.out.startswith("Ann is revoked.\n"), (ended.out, ended.log)
+        assert "Closed: 1 tunnel." in ended.out
+        assert f"It authenticated with {key}. Add --with-key" in ended.out and "restart" not in ended.out
         assert wire.ends() in ("end", "reset")
     agent.wait_line(lambda line: "revoked token" in line.get("error", ""))
     assert agents(node)["db"]["last_seen"] and not connected(node, "db")
@@ -77,7 +77,7 @@ def test_who_is_locked_out_loses_what_is_open_until_it_is_let_in_again(piko, nod
     listed = revoke(piko, node).out.splitlines()
     assert listed[0].split()[0] == "NAME" and listed[1].split()[0] == "ann" and "olga" in listed[1]
 
-    assert revoke(piko, node, "ann", "--undo").out == "ann is let in again.\n"
+    assert revoke(piko, node, "ann", "--undo").out == "ann is restored.\n"
     eventually(lambda: connected(node, "db"))
     assert audit(node, "let in again")["name"] == "ann"
     assert revoke(piko, node).out == "none\n"
@@ -94,7 +94,7 @@ def test_a_client_that_is_locked_out_cannot_resume_its_connection(piko, service,
     with Wire(connect(forward.addr)) as wire:
         wire.send(b"ping")
         assert wire.read_exact(4) == b"ping"
-        assert "Ended: 1 connection." in revoke(piko, node, "bob").out
+        assert "Closed: 1 connection." in revoke(piko, node, "bob").out
         assert wire.ends() in ("end", "reset")
     assert connected(node, "db")
 
@@ -106,14 +106,14 @@ def test_a_token_is_locked_out_by_its_file_or_its_id_and_others_are_not(piko, no
     with FakeAgent(node.upstream, "web", reply(), headers=[bearer(leaked)]):
         eventually(lambda: connected(node, "web"))
         name = agents(node)["web"]["name"]
-        assert revoke(piko, node, "--token-file", file).out.startswith(f"{name} is locked out.")
+        assert revoke(piko, node, "--token-file", file).out.startswith(f"{name} is revoked.")
         eventually(lambda: not connected(node, "web"))
     with pytest.raises(Refused):
         FakeAgent(node.upstream, "web", reply(), headers=[bearer(leaked)])
     with FakeAgent(node.upstream, "web", reply(), headers=[bearer(other)]):
         eventually(lambda: connected(node, "web"))
     ended = revoke(piko, node, name.swapcase()[:-1] + "!")
-    assert f"Nobody of this name was here since the servers started: did you mean {name}?" in ended.out
+    assert f"This name has not connected since the servers started: did you mean {name}?" in ended.out
     for pattern in ("*@example.com", "device-*"):
         assert "expected the name of one agent, person or token, got a pattern" in revoke(piko, node, pattern).log
     file.write_text("no-token\n")
@@ -124,7 +124,7 @@ def test_with_its_key_a_device_leaves_no_way_in(piko, node, service):
     claims = {"sub": "device-1", "piko": {"endpoints": ["device-1"], "key": "token-abc"}}
     serve(piko, node, "http", "device-1", service, claims)
     eventually(lambda: connected(node, "device-1"))
-    assert "So is token-abc, which let it in." in revoke(piko, node, "device-1", "--with-key").out
+    assert "So is token-abc, which it authenticated with." in revoke(piko, node, "device-1", "--with-key").out
     rows = json.loads(node.ask("/revoked", [operator()]).body)
     assert [row["name"] for row in rows] == ["device-1", "token-abc"]
 

@@ -117,7 +117,7 @@ def test_a_token_file_is_read_again_on_every_dial(bare, service, tmp_path):
     agent.wait_line(lambda line: "expired token" in line.get("error", ""), 15)
     assert agent.running
     file.unlink()
-    agent.wait_line(lambda line: "connect.token_file: expected a file that can be read" in line.get("error", ""), 20)
+    agent.wait_line(lambda line: "connect.token_file: expected a readable file" in line.get("error", ""), 20)
     file.write_text(token())
     eventually(lambda: node.listeners("web") == 1, 20)
     assert fetch(node.proxy, "web").body == b"hello"

@@ -163,7 +163,7 @@ def test_sighup_keeps_the_keys_of_an_issuer_that_is_down(site, tmp_path):
 
 @pytest.mark.parametrize(
     "content, expected",
-    [(None, "a file that can be read, got"), (b"<html>", "a JSON Web Key Set in"), (b'{"keys":[]}', "a key of RSA")],
+    [(None, "a readable file, got"), (b"<html>", "a JSON Web Key Set in"), (b'{"keys":[]}', "a key of RSA")],
 )
 def test_sighup_with_a_file_without_keys_changes_nothing(piko, service, tmp_path, content, expected):
     """The configuration is refused, as at startup, and earlier tokens stay valid."""
@@ -199,7 +199,7 @@ def test_sighup_checks_a_tenants_key_set_too(piko, tmp_path):
     file.write_text("upstream: {tenants: [{id: a, endpoints: ['*'], auth: {jwks: {endpoint: 'file:///nowhere'}}}]}")
     node.signal(signal.SIGHUP)
     line = node.wait_line(lambda line: line["msg"] == "configuration not changed")
-    assert line["error"] == 'upstream.tenants[0].auth.jwks.endpoint: expected a file that can be read, got "/nowhere"'
+    assert line["error"] == 'upstream.tenants[0].auth.jwks.endpoint: expected a readable file, got "/nowhere"'
 
 
 def test_keys_stay_while_the_issuer_is_down(site):

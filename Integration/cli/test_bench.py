@@ -85,7 +85,7 @@ def test_failed_requests_are_counted_and_cause_exit_1(piko, measure):
     )
     assert ended.child.returncode == 1
     assert "Requests: 0 answered, 20 failed\n" in ended.out
-    assert "piko: bench http: 20 of 20 requests without an answer: status 502\n" in ended.log
+    assert "piko: bench http: 20 of 20 requests without a response: status 502\n" in ended.log
 
 
 def test_a_signal_stops_bench_and_prints_the_results_so_far(piko):
@@ -110,5 +110,5 @@ def test_a_signal_stops_bench_and_prints_the_results_so_far(piko):
     running.signal(signal.SIGINT)
     assert running.wait(20) == 1
     assert re.search(r"^Requests: [1-9]\d* answered, 0 failed$", running.out, re.MULTILINE)
-    assert "requests without an answer: ended early\n" in running.log
+    assert "requests without a response: ended early\n" in running.log
     piko.processes.remove(running)

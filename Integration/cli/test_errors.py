@@ -39,7 +39,7 @@ SERVER = [
     ("--access-log.disable", "--access-log.disable: unknown flag, did you mean --proxy.access-log.disable?"),
     ("--config a.yaml", "--config: unknown flag, did you mean --config.path?"),
     ("statsu", "server statsu: unknown command, did you mean 'piko server status'?"),
-    ("extra", "server extra: unknown command, expected install, revoke, routes, status, uninstall"),
+    ("extra", "server extra: unknown command, expected install, revoke, routes, status, tenant, uninstall"),
     ("--grace-period 1s extra", "unexpected argument: extra"),
     ("piko.yaml", "unexpected argument: piko.yaml, did you mean --config.path piko.yaml?"),
     ("-- --help", "unexpected argument: --help"),
@@ -94,7 +94,7 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
         ("agent tcp e 1 2", "unexpected argument: 2"),
         (
             "agent http a//b 1",
-            "ENDPOINT: expected an endpoint id of letters, digits and - . _ ~ : @, or a part such as shop/api, "
+            "ENDPOINT: expected an endpoint id of letters, digits and - . _ ~ : @, or a path route such as shop/api, "
             'got "a//b"',
         ),
         ("agent tcp a/b 1", 'ENDPOINT: expected a whole endpoint: only HTTP requests have a path, got "a/b"'),
@@ -119,12 +119,12 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
             "agent http e 1 --connect.url ftp://h",
             '--connect.url: expected a URL such as http://localhost:8001 or https://piko.example.com, got "ftp://h"',
         ),
-        ("forward", "missing argument: ADDR; usage: piko forward ADDR ENDPOINT [flags]"),
-        ("forward tcp 1", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [flags]"),
+        ("forward", "missing argument: ADDR; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
+        ("forward tcp 1", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
         ("forward my-db 5432", "ADDR comes before ENDPOINT: piko forward 5432 my-db"),
         ("forward x e", 'ADDR: expected a port, host:port or unix:/path, got "x"'),
-        ("forward db", "missing argument: ADDR, or -- COMMAND; usage: piko forward ADDR ENDPOINT [flags]"),
-        ("forward 1 a 2", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [flags]"),
+        ("forward db", "missing argument: ADDR, or -- COMMAND; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
+        ("forward 1 a 2", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
         ("forward 1 a b", "unexpected argument: b"),
         ("forward 1 a 1 b", "ports: expected each address once, got localhost:1 for a and b"),
         ("forward - a -- true", 'ADDR: expected a port or host:port for a command, got "-"'),
@@ -157,7 +157,7 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
         ("bench http --requests 0", '--requests: expected a whole number from 1 to 1000000000, got "0"'),
         (
             "server --config.path none.yaml",
-            'config.path: expected a file that can be read, got "none.yaml"; there is no such file',
+            'config.path: expected a readable file, got "none.yaml"; there is no such file',
         ),
     ],
 )
@@ -173,9 +173,9 @@ def test_a_mistake_in_another_command_is_a_one_line_error(run, words, error):
     ("server", "--proxy.tls.client.root-cas", "a path"),
     ("server", "--cluster.gossip.keys", "different keys of 32 bytes, each in 64 hex digits or in base64"),
     ("server", "--config.path", "a path"),
-    ("agent http e 1", "--connect.token", "visible ASCII characters without blanks"),
+    ("agent http e 1", "--connect.token", "visible ASCII characters without spaces"),
     ("agent tcp e 1", "--connect.token-file", "a path"),
-    ("forward 1 e", "--connect.token", "visible ASCII characters without blanks"),
+    ("forward 1 e", "--connect.token", "visible ASCII characters without spaces"),
 ])
 def test_a_security_flag_must_not_be_empty(run, words, flag, expected):
     """For example from an unset shell variable: nothing may start without the intended protection."""
@@ -191,7 +191,7 @@ def test_an_rsa_key_that_is_too_short_is_refused(run):
 
 def test_an_error_does_not_show_a_token(run):
     error = run("agent", "http", "e", "1", "--connect.token", "s3cret with a blank").error
-    assert error == "--connect.token: expected visible ASCII characters without blanks"
+    assert error == "--connect.token: expected visible ASCII characters without spaces"
 
 
 @pytest.mark.parametrize("words, shown", [

@@ -163,7 +163,7 @@ def test_a_second_document_is_an_error_with_its_line(run, file):
     """Nothing would read it, and the protection could be in there."""
     words = "server", "--config.check", "--config.path"
     error = run(*words, file("log: {level: info}\n---\nproxy: {auth: {hmac_secret_key: x}}\n")).error
-    assert error == "piko.yaml:3: expected one document; another begins here, behind ---"
+    assert error == "piko.yaml:3: expected one document; another begins here, after ---"
     for text in ("---\nlog: {level: info}\n---\n# nothing\n", "# a\n---\n---\nlog: {level: info}\n...\n"):
         assert run(*words, file(text)).text == VALID
     assert "loud" in run(*words, file("---\n# nothing\n---\nlog: {level: loud}\n")).error

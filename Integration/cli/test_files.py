@@ -67,7 +67,7 @@ def server(run, file, text, *flags, env=None):
         ("proxy:\n  auth: {audience: me}\n", "proxy.auth: expected a key or jwks.endpoint, since audience is set"),
         (
             "admin:\n  auth: {hmac_secret_key: s, jwks: {endpoint: 'file:///k'}}\n",
-            "admin.auth.jwks.endpoint: expected no other key beside it",
+            "admin.auth.jwks.endpoint: cannot be combined with another key",
         ),
         (
             "proxy:\n  auth: {rsa_public_key: s3cret}\n",

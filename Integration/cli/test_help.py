@@ -4,6 +4,12 @@
 import re
 
 import pytest
+from harness.piko import has_listener
+from harness.ports import free_port
+from harness.process import PikoProcess
+from harness.usage import eventually
+from peer.client import Client
+from peer.service import reply
 
 GROUPS = [
     "",
@@ -44,13 +50,54 @@ LEAVES = [
 ]
 
 
+LAYOUT = re.compile(
+    r"[A-Z].*\n(?:.*\n)*?\nUsage: piko .*\n(?: {7}piko .*\n)*"
+    r"(?:\nExamples:\n(?:  # .+\n  piko .+\n)+)?"
+    r"(?:\nCommands:\n(?P<commands>(?:  [a-z]+  +[A-Z].+\n)+))?"
+    r"\n(?:Usual flags|Flags):\n(?:  .+\n)*  -h, --help\n +Print this help\.\n"
+)
+
+
+def test_every_command_has_the_same_help_layout_and_lists_its_subcommands(run):
+    seen, waiting = set(), [()]
+    while waiting:
+        words = waiting.pop()
+        seen.add(" ".join(words))
+        text = run(*words, "--help").text
+        page = LAYOUT.fullmatch(text)
+        assert page, text
+        listed = [row.split()[0] for row in (page["commands"] or "").splitlines()]
+        # The parser names the commands that it accepts, except for `forward`, which takes any word as an address.
+        if listed and words != ("forward",):
+            assert run(*words, "zzzzzz").error.endswith(f"expected {', '.join(sorted(listed))}")
+        waiting += [(*words, word) for word in listed]
+    assert seen >= {*GROUPS, *LEAVES, "forward udp", "forward proxy", "forward uninstall", "server uninstall"}
+
+
+@pytest.mark.plain("the examples have no certificate")
+@pytest.mark.tokenless("the examples have no token")
+def test_the_examples_of_the_main_help_work(run, piko, service):
+    """Only the ports differ. The web service also plays the database."""
+    text = run("--help").text
+    server, *others = (line.split() for line in re.findall(r"^  # .+\n  piko (.+)$", text, re.MULTILINE))
+    node, local = piko.server(*server[1:]), free_port()
+    ports = {"3000": service.addr, "5432": service.addr, "4000": str(local)}
+    for words in others:
+        url = node.upstream_url if words[0] == "agent" else node.proxy_url
+        piko.start(PikoProcess, words[0], [*(ports.get(word, word) for word in words), "--connect.url", url])
+    host = re.search(r"curl http://(\S+):8000", text)[1]
+    eventually(lambda: node.listeners("my-app") and node.listeners("my-db") and has_listener(local))
+    for addr in (node.proxy, f"127.0.0.1:{local}"):
+        service.fresh(reply(200, b"hello"))
+        with Client(addr) as client:
+            assert client.request("", host=host).response("GET").body == b"hello"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("command", [*GROUPS, *LEAVES])
-@pytest.mark.parametrize("flag", ["--help", "-h", "--help-all"])
+@pytest.mark.parametrize("flag", ["-h", "--help-all"])
 def test_every_command_has_help(run, command, flag):
-    text = run(*command.split(), flag).text
-    assert re.search(r"usage: ", text, re.IGNORECASE)
-    assert "arguments>" not in text
+    assert LAYOUT.fullmatch(run(*command.split(), flag).text)
 
 
 @pytest.mark.parametrize("command", [*GROUPS, *LEAVES])
@@ -66,7 +113,7 @@ def test_piko_alone_shows_the_five_commands_that_most_people_want(run):
 
 @pytest.mark.parametrize("command", GROUPS[1:])
 def test_a_command_group_without_a_subcommand_lists_its_subcommands(run, command):
-    assert "SUBCOMMANDS:" in run(*command.split()).text
+    assert "\nCommands:\n" in run(*command.split()).text
 
 
 def test_help_also_works_as_a_command(run):

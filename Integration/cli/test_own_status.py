@@ -32,7 +32,7 @@ def state(piko: Piko, kind: str) -> tuple[int, str]:
 def test_health_checks_need_no_port_and_no_configuration(piko: Piko, service: Service) -> None:
     for kind in ("agent", "forward"):
         code, text = status(piko, kind)
-        assert code == 1 and f"no {kind} of this user runs here" in text
+        assert code == 1 and f"no {kind} of this user is running" in text
     port = free_port()
     forward = piko.forward(f"http://127.0.0.1:{port}", "db", user=USER)
     lost = f"forward with process id {forward.pid}: not connected: "

@@ -232,7 +232,7 @@ def test_a_missing_file_changes_nothing(told, server):
     told.path.unlink()
     line = told.reload()
     assert (
-        line["msg"] == "configuration not changed" and "config.path: expected a file that can be read" in line["error"]
+        line["msg"] == "configuration not changed" and "config.path: expected a readable file" in line["error"]
     )
 
 
@@ -325,7 +325,7 @@ def test_a_new_agent_token_is_used_from_the_next_dial_on(piko, told, service, tm
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "content, expected",
-    [(None, "a file that can be read, got"), ("", "a token of visible ASCII"), ("a b", "a token of visible ASCII")],
+    [(None, "a readable file, got"), ("", "a token of visible ASCII"), ("a b", "a token of visible ASCII")],
 )
 def test_an_invalid_token_file_changes_nothing(piko, told, service, tmp_path, content, expected):
     """An agent and a forward keep their configuration, and accept the token file once it is valid."""
@@ -432,7 +432,7 @@ def test_config_check_accepts_a_valid_configuration(run, file):
     "words, error",
     [
         (("server", "--config.check", "--proxy.timeout", "soon"), "--proxy.timeout: expected a duration"),
-        (("server", "--config.check", "--config.path", "none.yaml"), "config.path: expected a file that can be read"),
+        (("server", "--config.check", "--config.path", "none.yaml"), "config.path: expected a readable file"),
         (("agent", "http", "a//b", "3000", "--config.check"), "ENDPOINT: expected an endpoint id"),
         (("agent", "start", "--config.check"), "listeners: expected at least one"),
         (("forward", "x", "web", "--config.check"), "ADDR: expected a port, host:port or unix:/path"),
@@ -446,19 +446,19 @@ def test_config_check_accepts_a_valid_configuration(run, file):
         ),
         (
             ("agent", "http", "web", "3000", "--config.check", "--connect.token-file", "/nowhere"),
-            'connect.token_file: expected a file that can be read, got "/nowhere"',
+            'connect.token_file: expected a readable file, got "/nowhere"',
         ),
         (
             ("forward", "4000", "web", "--config.check", "--connect.token-file", "/nowhere"),
-            'connect.token_file: expected a file that can be read, got "/nowhere"',
+            'connect.token_file: expected a readable file, got "/nowhere"',
         ),
         (
             ("forward", "4000", "web", "--connect.token-file", "/nowhere"),
-            'connect.token_file: expected a file that can be read, got "/nowhere"',
+            'connect.token_file: expected a readable file, got "/nowhere"',
         ),
         (
             ("server", "--config.check", "--admin.auth.jwks.endpoint", "file:///nowhere"),
-            'admin.auth.jwks.endpoint: expected a file that can be read, got "/nowhere"',
+            'admin.auth.jwks.endpoint: expected a readable file, got "/nowhere"',
         ),
     ],
 )

@@ -133,13 +133,13 @@ def test_tcp_connections_show_their_bytes_on_both_sides(piko, terminal):
 
 def test_an_agent_says_why_it_is_not_connected(terminal):
     agent = terminal("agent", "http", "web", "3000", "--connect.url", f"http://127.0.0.1:{free_port()}")
-    agent.shows(r"web is not connected: connection refused; trying again\n +start the server, or correct --connect.url: .*")
+    agent.shows(r"web is not connected: connection refused; retrying\n +start the server, or correct --connect.url: .*")
 
 
 def test_an_agent_that_tries_only_once_says_how_long_and_stops_without_a_farewell(terminal):
     url = f"http://127.0.0.1:{free_port()}"
     agent = terminal("agent", "http", "web", "3000", "--connect.url", url, "--connect.once", "--connect.timeout", "2s")
-    agent.shows(r"web is not connected: connection refused; trying again for 2s\n +start the server.*")
+    agent.shows(r"web is not connected: connection refused; retrying for 2s\n +start the server.*")
     agent.shows(r"cannot connect to http://127.*: connection refused\n +start the server.*")
     assert agent.child.wait(10) == 1
     agent.shows("stopped")
@@ -161,8 +161,8 @@ def test_both_agents_say_that_they_share_a_name(piko, service, terminal, kind):
     eventually(lambda: node.listeners("web") == 1)
     assert "another agent" not in first.text
     second = terminal("agent", kind, "web", service.addr, "--connect.url", node.upstream_url)
-    second.shows(r"another agent \(127\.0\.0\.1\) also serves web, so each gets a part of the requests")
-    first.shows(r"another agent also serves web, so each gets a part of the requests")
+    second.shows(r"another agent \(127\.0\.0\.1\) also serves web, so they share the requests")
+    first.shows(r"another agent also serves web, so they share the requests")
     assert node.listeners("web") == 2, "both go on"
 
 

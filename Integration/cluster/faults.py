@@ -164,7 +164,7 @@ def behind_agents(site: Site) -> Iterator[Fault]:
 
     site.serve("broken", reply(500))
     site.ask("broken")
-    yield "requests to broken failed", "The service answers with errors."
+    yield "requests to broken failed", "The service responds with errors."
 
     site.serve("shell", script(b"SSH-2.0-OpenSSH_9.9\r\n"))
     site.ask("shell")
@@ -190,7 +190,7 @@ def behind_agents(site: Site) -> Iterator[Fault]:
     yield "requests to hidden failed", "the service speaks TLS"
 
     site.serve("tired", lambda conn, head: conn.reply(503, b""), "--health", "/healthz")
-    yield "The service of tired behind the agent 127.0.0.1:", "It answers with status 503"
+    yield "The service of tired behind the agent 127.0.0.1:", "It responds with status 503"
 
     site.piko.agent("tcp", site.nodes[0], "db", f"127.0.0.1:{free_port()}", "--connect.tunnels", "1")
     forward = site.piko.forward(site.nodes[1], "db")
@@ -206,7 +206,7 @@ def behind_agents(site: Site) -> Iterator[Fault]:
     eventually(lambda: "camera" in site.nodes[2].ask("/status/overview").body.decode())
     camera.kill()
     camera.checked = True
-    yield "camera has no agent any more.", "lost its power or its network"
+    yield "camera has no agent left.", "lost power or connectivity"
 
 
 def of_operators(site: Site) -> Iterator[Fault]:
@@ -223,7 +223,7 @@ def of_operators(site: Site) -> Iterator[Fault]:
     first, second, _ = site.nodes
 
     clock.set(45)
-    yield "The clock of n2 is 4", "begin and end at the wrong time"
+    yield "The clock of n2 is 4", "expire at the wrong time"
 
     (disk / "film").write_bytes(b"")
     with contextlib.suppress(OSError), open(disk / "film", "wb", buffering=0) as film:
@@ -239,7 +239,7 @@ def of_operators(site: Site) -> Iterator[Fault]:
     headers = [("User-Agent", "piko/1"), ("x-piko-agent", "1")]
     held = token({"sub": "till", **ends})
     site.ends.enter_context(FakeAgent(second.upstream, "shop", reply(), headers=[bearer(held), *headers]))
-    yield "The token of till ends in 2 days.", "lose their connection"
+    yield "The token of till expires in 2 days.", "are disconnected"
 
     key = token({"sub": "image-7", "piko": {"endpoints": [""], "device": "device-*"}, **ends})
     answer = fetch(
@@ -255,7 +255,7 @@ def of_operators(site: Site) -> Iterator[Fault]:
 
     jwks = f"http://127.0.0.1:{free_port()}/keys"
     site.node(3, "--config.path", site.rules, "--upstream.auth.jwks.endpoint", jwks)
-    yield "n3 cannot read the keys of tokens.", "upstream.auth.jwks.endpoint"
+    yield "n3 cannot read its JSON Web Key Set.", "upstream.auth.jwks.endpoint"
 
 
 def between_nodes(site: Site) -> Iterator[Fault]:
@@ -269,13 +269,13 @@ def between_nodes(site: Site) -> Iterator[Fault]:
         run(*site.place.prefix(number), "iptables", *rule)
 
     drop(2, "tcp", 8000)
-    yield "cannot pass requests on to n2.", "Timed out."
+    yield "cannot forward requests to n2.", "Timed out."
 
     drop(1, "tcp", 8002)
     yield "cannot reach the admin port of n1.", "Timed out."
 
     drop(2, "udp", 8003)
-    yield "can send no UDP packets to n2.", "answers over TCP only"
+    yield "cannot send UDP packets to n2.", "responds over TCP only"
 
     site.node(3, "--cluster.gossip.keys", "b6" * 32).checked = True
     yield "The node at 10.78.0.13 has other gossip keys", "two clusters"
@@ -288,12 +288,12 @@ def with_lost_nodes(site: Site) -> Iterator[Fault]:
 
     site.place.cut(2)
     site.nodes = [first, second]
-    yield "The node n2 does not answer.", "open its port for gossip"
+    yield "The node n2 is unreachable.", "open its gossip port"
 
     second.signal(signal.SIGSTOP)
     site.ends.callback(second.signal, signal.SIGCONT)
     site.nodes = [first]
-    yield "The node n1 does not answer.", "Start this node"
+    yield "The node n1 is unreachable.", "Start this node"
 
     site.node(3, "--cluster.gossip.keys", KEY, name="n0").checked = True
     yield "Two nodes have the id n0.", "The other one is at 10.78.0.13"
@@ -312,7 +312,7 @@ def of_certificates(site: Site) -> Iterator[Fault]:
         own={n: [*admin.flags("admin.tls"), *agents.flags("upstream.tls")] for n, (admin, agents) in enumerate(ours)})
 
     ours[0][1].replace(authority.identity(days=3))
-    yield "The certificate of the upstream port on n0 ends in 2 days.", ""
+    yield "The certificate of the upstream port on n0 expires in 2 days.", ""
 
     pathlib.Path(ours[1][1].cert).write_text("damaged")
     site.nodes[1].signal(signal.SIGHUP)
@@ -329,7 +329,7 @@ def of_certificates(site: Site) -> Iterator[Fault]:
         "--admin.tls.client.root-cas", authority.roots)
     # A new node first waits for certificates from the others. The fault begins when its own order fails.
     new.wait_line(lambda line: line["msg"] == "no certificate from the authority", 60)
-    yield "Clients cannot use HTTPS for piko.example.com.", "The last order has failed: "
+    yield "Clients cannot use HTTPS for piko.example.com.", "The last ACME order failed: "
 
 
 FAULTS = [behind_agents, of_operators, of_certificates, between_nodes, with_lost_nodes]

@@ -68,7 +68,7 @@ def test_a_dead_agent_is_one_entry_with_its_name_until_it_is_revoked(piko, servi
         assert {fetch(second.proxy, name).status for name in endpoints} == {502}
         return [(one["level"], one["problem"], one["endpoints"]) for one in problems(second)]
 
-    text = "The agent acme at 127.0.0.1 is offline: app-10, app-11, app-12 and 17 others have no agent any more."
+    text = "The agent acme at 127.0.0.1 is offline: app-10, app-11, app-12 and 17 others have no agent left."
     eventually(lambda: summary() == [("now", text, endpoints)])
     assert fetch(first.admin, "admin", "/revoked/acme", "PUT", ADMIN).status == 200
     eventually(lambda: summary() == [])

@@ -167,8 +167,8 @@ def test_a_lost_device_stays_out(piko, cluster):
         cluster.place.cut(0)
         eventually(lambda: active(members[1]) == SIZE - 1, 60)
         ended = revoke(piko, members[1].process, stolen.name)
-        assert f"{stolen.name} is locked out" in ended.out, (ended.out, ended.log)
-        assert "No answer from n0" in ended.out, "the operator must know that a node still lets the device in"
+        assert f"{stolen.name} is revoked" in ended.out, (ended.out, ended.log)
+        assert "No response from n0" in ended.out, "the operator must know that a node still lets the device in"
         assert stolen.is_reached(members[0]), "the node that was cut off cannot know"
         cluster.place.heal(0)
         healed = time.monotonic()

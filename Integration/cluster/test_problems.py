@@ -45,13 +45,13 @@ def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, auth
     piko.agent("http", first, "web", service.addr)
     eventually(lambda: problems(second) == [], what="nothing is wrong")
     summary = piko.run("server", "status", "problems", "--server.url", second.admin_url, *piko.asking)
-    assert (summary.child.returncode, summary.out) == (0, "nothing is wrong\n")
+    assert (summary.child.returncode, summary.out) == (0, "no problems\n")
 
     service.fresh(reply(500))
     for _ in range(6):
         fetch(second.proxy, "web")
     entry = names(third, "6 of 6 requests to web failed", within)
-    assert entry["level"] == "now" and entry["why"] == "The service answers with errors."
+    assert entry["level"] == "now" and entry["why"] == "The service responds with errors."
 
     piko.server("--cluster.node-id", "open", *join)
     names(third, "open allows all clients.", within)
@@ -59,11 +59,11 @@ def test_each_fault_is_named_by_all_nodes_within_ten_seconds(piko, service, auth
     third.kill()
     third.checked = True
     for node in (first, second):
-        assert names(node, "The node third does not answer.", within)["advice"]
+        assert names(node, "The node third is unreachable.", within)["advice"]
     answer = piko.run("server", "status", "problems", "--server.url", second.admin_url, *piko.asking)
-    assert answer.child.returncode == 1 and "now: The node third does not answer." in answer.out
+    assert answer.child.returncode == 1 and "now: The node third is unreachable." in answer.out
     assert node.metric('piko_problems{kind="node_silent",level="now"}') == 1
-    first.wait_line(lambda line: line.get("problem") == "The node third does not answer.")
+    first.wait_line(lambda line: line.get("problem") == "The node third is unreachable.")
     error = json.loads(fetch(first.proxy, "missing").body)
     assert error["cause"] == "the servers cannot reach each other", "no client learns the name of a node"
 
@@ -77,7 +77,7 @@ def test_a_webhook_is_told_what_is_wrong_and_when_it_is_over(piko, service, tmp_
         first, last = piko.servers(2, ["--config.path", path])
         eventually(lambda: chat.told, 90, "the message")
         chat.status = 200
-        assert "status 503" in names(last, "cannot deliver messages to notify.url.", PATIENCE)["why"]
+        assert "status 503" in names(last, "cannot deliver alerts to notify.url.", PATIENCE)["why"]
         eventually(lambda: len(chat.told) >= 2, 30, "the message once more, because it has failed")
         assert chat.told[1][0] - chat.told[0][0] > 11, "Retry-After"
         texts = [text for _, text in chat.told]
@@ -106,7 +106,7 @@ def test_a_rejected_message_waits_for_another_url_and_a_node_without_one_is_not_
                 return {text["kind"] for _, text in chat.told} == {"no_agents", "limit_reached"}
 
             eventually(has_both, 90, "the second message")
-        assert "status 400" in names(first, "b cannot deliver messages to notify.url.")["why"]
+        assert "status 400" in names(first, "b cannot deliver alerts to notify.url.")["why"]
         assert len(chat.told) == 2
         chat.status = 200
         path.write_text(f"notify: {{url: 'http://127.0.0.1:{chat.port}/corrected'}}\n")
@@ -195,7 +195,7 @@ def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_i
         eventually(lambda: fetch(first.proxy, "web").status == 200 and problems(first) == [])
 
         firewall("-A", "udp", 8003)
-        entry = names(first, "can send no UDP packets to n2", within=30)
+        entry = names(first, "cannot send UDP packets to n2", within=30)
         assert entry["level"] == "soon"
         end = time.monotonic() + 40
         while time.monotonic() < end:
@@ -204,15 +204,15 @@ def test_closed_ports_between_nodes_are_named_and_requests_pass_where_only_udp_i
         firewall("-D", "udp", 8003)
         eventually(lambda: problems(first) == [], 30)
 
-        for port, text in ((8000, "cannot pass requests on to n2"), (8002, "cannot reach the admin port of n2")):
+        for port, text in ((8000, "cannot forward requests to n2"), (8002, "cannot reach the admin port of n2")):
             firewall("-A", "tcp", port)
             assert "Timed out" in names(first, text, within=12)["why"]
             firewall("-D", "tcp", port)
             eventually(lambda: problems(first) == [], 30)
 
         place.cut(2)
-        names(first, "The node n2 does not answer.")
-        names(last, "does not answer.")
+        names(first, "The node n2 is unreachable.")
+        names(last, "is unreachable.")
         place.heal(2)
         eventually(lambda: problems(first) == problems(last) == [], 60)
         piko.stop()

@@ -41,7 +41,7 @@ def test_an_order_reaches_every_node_and_outlives_the_one_that_took_it(piko):
     second = start(piko, "two", "--cluster.join", first.gossip, *GUARDS, *KEYS)
     together(first, second)
     ended = revoke(piko, first, "ann")
-    assert ended.out.startswith("ann is locked out.") and "A restart of all nodes forgets this" in ended.out
+    assert ended.out.startswith("ann is revoked.") and "This change is lost if all nodes restart" in ended.out
     assert refused(second, "ann") and refused(first, "ann") and not refused(second, "bob")
     first.stop()
     third = start(piko, "three", "--cluster.join", second.gossip, *GUARDS, *KEYS)
@@ -66,6 +66,6 @@ def test_members_that_do_not_obey_are_named(piko):
     second = start(piko, "two", "--cluster.join", first.gossip, *GUARDS)
     together(first, second)
     ended = revoke(piko, first, "ann")
-    assert ended.child.returncode == 1 and "But two does not obey" in ended.log
+    assert ended.child.returncode == 1 and "But two does not enforce it" in ended.log
     assert refused(first, "ann") and not refused(second, "ann")
     assert json.loads(first.ask("/revoked", [operator()]).body)[0]["name"] == "ann"

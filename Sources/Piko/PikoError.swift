@@ -77,9 +77,9 @@ extension PikoError {
         case .refused(status: 502...504, _):
             self.init(.unreachable, "\(url) cannot reach the service: \(failure); check the endpoint's agent")
         case .refused(status: 404, _):
-            self.init(.refused, "\(url) is no piko server: status 404; expected the URL of its ports")
+            self.init(.refused, "\(url) is not a piko server: status 404; expected the URL of its ports")
         case .refused, .unsupported: self.init(.refused, "\(url) refused the connection: \(failure)")
-        case .malformed: self.init(.refused, "\(url) is no piko server: \(failure); expected the URL of its ports")
+        case .malformed: self.init(.refused, "\(url) is not a piko server: \(failure); expected the URL of its ports")
         case .transport, .proxy: self.init(.unreachable, "cannot reach \(url): \(failure)\(Self.advice(failure))")
         }
     }
@@ -91,7 +91,7 @@ extension PikoError {
         case .refused: "; check the port, and whether the server runs"
         case .unreachable: "; check the network and the firewall"
         case .notTLS: "; the server speaks plain HTTP here: expected an http URL"
-        case .authority: "; set PikoOptions.rootCertificates to the authority of the server's certificate"
+        case .authority: "; set PikoOptions.rootCertificates to the CA bundle of the server"
         case .otherName: "; expected a URL with a name from the server's certificate"
         case .date: "; renew the server's certificate, or correct this machine's clock"
         case .clientCertificate: "; set PikoOptions.certificate and PikoOptions.key"

@@ -6,23 +6,25 @@ import ArgumentParser
 import PikoControl
 import PikoCore
 
-struct Agent: ParsableCommand {
+struct Agent: CommandGroup {
     static let configuration = CommandConfiguration(
         commandName: "agent",
-        abstract: "Make services reachable as endpoints.",
+        abstract: "Expose services as endpoints, through outbound tunnels.",
         discussion: """
             An agent opens a tunnel to the server for each endpoint and forwards
-            what comes through it to the service. It opens no port itself.
-
-            piko agent http my-endpoint 3000
-            piko agent tcp my-database 5432
-            piko agent start --config.path agent.yaml
+            its traffic to the service. It needs no inbound port.
             """,
         version: CommandExit.version,
         subcommands: AgentServices.commands
             + [AgentStart.self, AgentKubernetes.self, AgentStatus.self, AgentEnable.self, AgentDisable.self]
             + [AgentInstall.self, AgentUninstall.self]
     )
+
+    static let examples: [CommandHelp.Example] = [
+        .init("a web service", "agent http my-app 3000"),
+        .init("a database", "agent tcp my-db 5432"),
+        .init("all services of a file", "agent start --config.path agent.yaml"),
+    ]
 }
 
 /// An agent's configuration, and the listener that `http`, `tcp` and `tls` create from their two arguments.
@@ -134,7 +136,7 @@ struct AgentLine {
 
 struct AgentStart: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "start", abstract: "Forward for all listeners of a file.")
+        commandName: "start", abstract: "Start all listeners of a configuration file.")
 
     func run(_ arguments: [String]) throws {
         try AgentLine.run { try Self.load(arguments) }
@@ -143,10 +145,10 @@ struct AgentStart: KeyedCommand {
     private static func load(_ arguments: [String]) throws -> Loaded<AgentLine> {
         let help = CommandHelp(
             usage: "agent start --config.path FILE [flags]",
-            about: "Forwards for each of the listeners in a YAML file, under the key 'listeners'.",
+            about: "Starts all listeners of a YAML file, under the key 'listeners'.",
             examples: [
                 .init("all services of a file", "agent start --config.path agent.yaml"),
-                .init("only check the file", "agent start --config.path agent.yaml --config.check"),
+                .init("validate the file", "agent start --config.path agent.yaml --config.check"),
             ],
             usual: [
                 "config.path", "config.expand_env", "config.check", "connect.url", "connect.token_file",
@@ -163,7 +165,7 @@ struct AgentStart: KeyedCommand {
 
 struct AgentKubernetes: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "kubernetes", abstract: "Find the services of a Kubernetes namespace.")
+        commandName: "kubernetes", abstract: "Discover and expose the Services of a Kubernetes namespace.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(

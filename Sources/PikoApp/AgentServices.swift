@@ -60,15 +60,15 @@ private enum HTTPKind: ServiceKind {
     static let abstract = "Forward HTTP requests to a service."
     static let service = "For an HTTP service."
     static let about = """
-        Forwards the HTTP requests of an endpoint to a service. ADDR is a port, host:port, unix:/path or URL.
-        The path of a URL is put in front of request paths. Without ENDPOINT, the agent picks a name and keeps
-        it for this folder.
+        Forwards the HTTP requests of an endpoint to a service. ADDR is a port, host:port,
+        unix:/path or URL. The path of a URL is prepended to request paths. Without ENDPOINT,
+        the agent picks a name and keeps it for this folder.
         """
     static var examples: [CommandHelp.Example] {
         [
             .init("port 3000 of this machine, through a server on this machine", "agent http my-app 3000"),
             .init(
-                "the same through a server elsewhere", "agent http my-app 3000 --connect.url http://YOUR-SERVER:8001"),
+                "the same through a remote server", "agent http my-app 3000 --connect.url http://YOUR-SERVER:8001"),
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.httpFlags }
@@ -96,8 +96,9 @@ private enum UDPKind: ServiceKind {
     static let abstract = "Forward UDP packets to a service."
     static let service = "For a UDP service."
     static let about = """
-        Forwards the UDP packets of an endpoint to a service. ADDR is a port or host:port. The service sees a
-        port of its own for each client. Without ENDPOINT, the agent picks a name and keeps it for this folder.
+        Forwards the UDP packets of an endpoint to a service. ADDR is a port or host:port. Each
+        client gets its own source port. Without ENDPOINT, the agent picks a name and keeps it
+        for this folder.
         """
     static var examples: [CommandHelp.Example] {
         [
@@ -115,9 +116,9 @@ private enum NetworkKind: ServiceKind {
     static let abstract = "Connect clients to the targets of an allow list."
     static let service = "For the targets of an allow list."
     static let about = """
-        Connects each client to the host and port that it names, if the list permits that. ADDR is the
-        list: names, *.domains, addresses and CIDR ranges, each with a port or a range of ports. Clients
-        need a token or a login.
+        Connects each client to the host and port that it names, if the list permits that. ADDR
+        is the list: names, *.domains, addresses and CIDR ranges, each with a port or a range of
+        ports. Clients must authenticate with a token or SSO.
         """
     static var examples: [CommandHelp.Example] {
         [
@@ -132,16 +133,17 @@ private enum NetworkKind: ServiceKind {
 
 private enum TLSKind: ServiceKind {
     static let speaks = ServiceProtocol.tls
-    static let abstract = "Pass TLS connections through to a service."
-    static let service = "For a service with its own certificate."
+    static let abstract = "Forward TLS connections without decrypting them (TLS passthrough)."
+    static let service = "For TLS passthrough."
     static let about = """
-        Passes the TLS connections of an endpoint to a service, which has the certificate. The server reads
-        only the host name. ADDR is a port, host:port or unix:/path.
+        TLS passthrough: forwards the TLS connections of an endpoint to a service, which has the
+        certificate. The server reads only the host name (SNI). ADDR is a port, host:port or
+        unix:/path.
         """
     static var examples: [CommandHelp.Example] {
         [
-            .init("a service with its own certificate", "agent tls vault 8443"),
-            .init("the same through a server elsewhere", "agent tls vault 8443 --connect.url http://YOUR-SERVER:8001"),
+            .init("a service that terminates TLS", "agent tls vault 8443"),
+            .init("the same through a remote server", "agent tls vault 8443 --connect.url http://YOUR-SERVER:8001"),
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.tcpFlags }

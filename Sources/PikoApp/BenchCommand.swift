@@ -9,21 +9,22 @@ import PikoTools
 
 struct Bench: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "bench", abstract: "Measure a server.", version: CommandExit.version, subcommands: [BenchHTTP.self]
+        commandName: "bench", abstract:
+        "Benchmark a server.", version: CommandExit.version, subcommands: [BenchHTTP.self]
     )
 }
 
 struct BenchHTTP: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "http", abstract: "Send HTTP requests to tunnels of its own.")
+        commandName: "http", abstract: "Measure HTTP throughput and latency.")
 
     func run(_ arguments: [String]) throws {
         let keys = BenchConfiguration.keys
         let help = CommandHelp(
             usage: "bench http [flags]",
             about: """
-                Opens tunnels to a server, sends requests through it that the tunnels answer, and prints how many a
-                second there were and how long they took.
+                Opens tunnels to a server, sends HTTP requests through them, and prints throughput and
+                latency.
                 """
         )
         var loaded = try Loaded.read(arguments, into: BenchConfiguration(), flags: keys, fileKeys: keys, help: help)
@@ -43,7 +44,7 @@ struct BenchHTTP: KeyedCommand {
             let missing = UInt64(report.requests) - report.latency.total
             let reason = report.trouble ?? "ended early"
             throw CommandExit.failure(
-                "bench http: \(missing) of \(report.requests) requests without an answer: \(reason)")
+                "bench http: \(missing) of \(report.requests) requests without a response: \(reason)")
         }
     }
 

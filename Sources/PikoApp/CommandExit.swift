@@ -15,8 +15,8 @@ enum CommandExit: Error {
     case text(String)
     /// Print this text and exit with this code.
     case answer(String, Int32)
-    /// Exit successfully and print this help page. The flags are those of the page.
-    case help(String, [FlagSummary])
+    /// Exit successfully and print this help page.
+    case help(CommandHelp.Page)
     /// Exit with an error and print this line.
     case failure(String)
 
@@ -38,8 +38,6 @@ enum CommandExit: Error {
         case let error as ConfigurationError:
             return fail(error.message, asJSON())
         default:
-            let isSuccess = Piko.exitCode(for: error).isSuccess
-            if isSuccess { return CommandExit.text(Piko.fullMessage(for: error)).report(asJSON) }
             return fail(Piko.message(for: error), asJSON())
         }
     }
@@ -48,8 +46,11 @@ enum CommandExit: Error {
         switch self {
         case .code(let code):
             return code
-        case .text(let text), .help(let text, _):
+        case .text(let text):
             print(text)
+            return 0
+        case .help(let page):
+            print(page.text)
             return 0
         case .answer(let text, let code):
             print(text)

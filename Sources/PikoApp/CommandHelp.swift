@@ -30,26 +30,65 @@ struct CommandHelp {
     func page<Root>(_ flags: [ConfigurationKey<Root>], defaults root: Root, isComplete: Bool = false) -> CommandExit {
         let shown = usual.compactMap { path in flags.first { $0.path == path } }
         let isShort = !isComplete && !shown.isEmpty
-        let list = FlagHelp.text(isShort ? shown : flags, defaults: root)
         let all = FlagHelp.summaries(flags)
-        let more = isShort ? "\n  --help-all\n        Print all \(all.count) flags." : ""
-        return .help(text(list + more, title: isShort ? "Usual flags" : "Flags"), all)
+        let lines = [
+            isShort ? "Usual flags:" : "Flags:",
+            FlagHelp.text(isShort ? shown : flags, defaults: root),
+            isShort ? "  --help-all\n        Print all \(all.count) flags." : "",
+            "  --version\n        Print the version.\n  -h, --help\n        Print this help.",
+        ]
+        return .help(Page(help: self, flagText: lines.filter { !$0.isEmpty }.joined(separator: "\n"), flags: all))
     }
 
-    private func text(_ flags: String, title: String) -> String {
-        """
-        \(about)
+    /// The one layout of all help pages.
+    struct Page {
+        fileprivate let help: CommandHelp
+        fileprivate let flagText: String
+        /// All flags, also those that a short page omits.
+        let flags: [FlagSummary]
+        var commands: [(name: String, about: String)] = []
 
-        Usage: piko \(usage)
-        \(examples.isEmpty ? "" : "\nExamples:\n\(examples.map(Self.text).joined())")
-        \(title):
-        \(flags)
-          --version
-                Print the version.
-          -h, --help
-                Print this help.
-        """
+        var text: String {
+            let width = commands.map(\.name.count).max() ?? 0
+            let rows = commands.map { name, about in
+                "  \(name)\(String(repeating: " ", count: width - name.count))  \(about)"
+            }
+            let sections = [
+                help.about, "Usage: piko \(help.usage)",
+                Self.section("Examples", help.examples.map(CommandHelp.text)), Self.section("Commands", rows), flagText,
+            ]
+            return sections.filter { !$0.isEmpty }.joined(separator: "\n\n")
+        }
+
+        private static func section(_ title: String, _ rows: [String]) -> String {
+            rows.isEmpty ? "" : (["\(title):"] + rows).joined(separator: "\n")
+        }
     }
 
-    private static func text(_ example: Example) -> String { "  # \(example.about)\n  piko \(example.line)\n" }
+    private static func text(_ example: Example) -> String { "  # \(example.about)\n  piko \(example.line)" }
+
+    /// Applies the flags of a command without a configuration file, and returns its arguments.
+    /// - Parameter names: the arguments that the command requires.
+    func read<Root>(_ line: [String], _ keys: [ConfigurationKey<Root>], into root: inout Root, _ names: [String]) throws
+        -> [String]
+    {
+        let reader = FlagReader(keys)
+        let given = try reader.split(line)
+        if given.wantsHelp { throw page(keys, defaults: root) }
+        if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
+        try reader.apply(given, to: &root)
+        if given.rest.count < names.count {
+            throw CommandExit.failure("missing argument: \(names[given.rest.count]); usage: piko \(usage)")
+        }
+        if given.rest.count > names.count {
+            throw CommandExit.failure("unexpected argument: \(ShownText.value(given.rest[names.count]))")
+        }
+        return given.rest
+    }
+
+    /// The same for a command without flags.
+    func read(_ line: [String], _ names: [String]) throws -> [String] {
+        var nothing: Void = ()
+        return try read(line, [], into: &nothing, names)
+    }
 }

@@ -11,14 +11,13 @@ enum CommandTree {
         var words: [String]
         /// The flags and arguments.
         var rest: [String]
-        /// nil for a command that ArgumentParser parses.
+        /// nil for a group of commands.
         var command: (any KeyedCommand.Type)?
     }
 
     /// A word of the command tree.
     struct Word {
-        /// The command to run if no known word follows. nil if one has to follow, or if ArgumentParser parses the
-        /// command.
+        /// The command to run if no known word follows. nil if one has to follow.
         let command: (any KeyedCommand.Type)?
         /// The words that may follow.
         let next: [String: Word]
@@ -147,25 +146,27 @@ enum CommandTree {
                     "routes": Word(Routes.self),
                     "tenant": Word(
                         next: words(TenantCommand.commands), valued: { flags(TenantCommandConfiguration.addKeys) }),
-                    "uninstall": Word(),
+                    "uninstall": Word(ServerUninstall.self),
                 ],
                 takesArguments: false, valued: { flags(ServerConfiguration.keys) }),
             "agent": Word(
                 next: words(AgentServices.commands).merging([
                     "start": Word(AgentStart.self), "kubernetes": Word(AgentKubernetes.self),
-                    "status": Word(AgentStatus.self), "enable": Word(), "disable": Word(),
+                    "status": Word(AgentStatus.self),
+                    "enable": Word(AgentEnable.self), "disable": Word(AgentDisable.self),
                     "install": Word(next: words(AgentServices.installs)),
-                    "uninstall": Word(),
+                    "uninstall": Word(AgentUninstall.self),
                 ]) { first, _ in first }, valued: { flags(AgentConfiguration.keys) }),
             "forward": Word(
                 ForwardTCP.self,
                 next: [
                     "tcp": Word(ForwardTCP.self), "udp": Word(ForwardUDP.self), "start": Word(ForwardStart.self),
                     "status": Word(ForwardStatus.self), "list": Word(ForwardList.self),
-                    "proxy": Word(ForwardProxyCommand.self), "install": Word(ForwardInstall.self), "uninstall": Word(),
+                    "proxy": Word(ForwardProxyCommand.self), "install": Word(ForwardInstall.self),
+                    "uninstall": Word(ForwardUninstall.self),
                 ], valued: { flags(ForwardConfiguration.keys + [ForwardConfiguration.targetFlag]) }),
             "bench": Word(next: ["http": Word(BenchHTTP.self)], valued: { flags(BenchConfiguration.keys) }),
-            "completion": Word(),
+            "completion": Word(Completion.self),
             "login": Word(Login.self),
             "logout": Word(Logout.self),
             "token": Word(Token.self),

@@ -5,21 +5,22 @@
 import ArgumentParser
 import PikoCore
 
-struct Completion: ParsableCommand {
+struct Completion: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "completion",
-        abstract: "Print the completion for a shell.",
-        discussion: """
-            For this terminal:  source <(piko completion bash)
-            For every terminal: piko completion bash > ~/.local/share/bash-completion/completions/piko
-                                piko completion fish > ~/.config/fish/completions/piko.fish
-                                piko completion zsh > a folder of $fpath, as _piko
-            """,
-        version: CommandExit.version)
+        commandName: "completion", abstract: "Print a shell completion script.")
 
-    @Argument(help: "bash, zsh or fish") var shell: String
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "completion SHELL",
+            about: """
+                Prints the completion script for bash, zsh or fish.
 
-    func run() throws {
+                For this terminal:  source <(piko completion bash)
+                For every terminal: piko completion bash > ~/.local/share/bash-completion/completions/piko
+                                    piko completion fish > ~/.config/fish/completions/piko.fish
+                                    piko completion zsh > a folder of $fpath, as _piko
+                """)
+        let shell = try help.read(arguments, ["SHELL"])[0]
         guard let script = Self.scripts[shell] else {
             throw CommandExit.failure("completion: expected bash, zsh or fish, got \"\(ShownText.value(shell))\"")
         }
@@ -84,8 +85,8 @@ enum Candidates {
     private static func flags(_ path: [String]) -> [FlagSummary] {
         do {
             try Piko.runCommand(path + ["--help"])
-        } catch CommandExit.help(_, let flags) {
-            return flags
+        } catch CommandExit.help(let page) {
+            return page.flags
         } catch {}
         return []
     }

@@ -8,7 +8,7 @@ import PikoCore
 struct Forward: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "forward",
-        abstract: "Open local ports to endpoints.",
+        abstract: "Forward local ports to TCP and UDP endpoints.",
         version: CommandExit.version,
         subcommands: [
             ForwardTCP.self, ForwardUDP.self, ForwardStart.self, ForwardList.self, ForwardStatus.self,
@@ -46,32 +46,28 @@ struct Forward: ParsableCommand {
 }
 
 struct ForwardTCP: KeyedCommand {
-    static let configuration = CommandConfiguration(commandName: "tcp", abstract: "Open ports to endpoints.")
+    static let configuration = CommandConfiguration(commandName: "tcp", abstract:
+        "Forward local TCP ports to endpoints (the default).")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: """
-                forward ADDR ENDPOINT [flags]
-                       piko forward ADDR ENDPOINT ADDR ENDPOINT... [flags]
+                forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]
                        piko forward [tcp] [ADDR] ENDPOINT [flags] -- COMMAND
-                       piko forward list --help
-                       piko forward proxy --help
-                       piko forward start --help
-                       piko forward install --help
                 """,
             about: """
                 Listens on a local port and forwards its connections to an endpoint. ADDR is a port,
-                host:port or unix:/path. With -, standard input and output lead to the endpoint, for
+                host:port or unix:/path. With -, it uses standard input and output, as in
                 ssh -o ProxyCommand='piko forward - %h' my-host.
 
-                A COMMAND runs with the port, by default a free one, and its exit status is ours. It gets
-                PGHOST, PGPORT, MYSQL_HOST, MYSQL_TCP_PORT, PIKO_HOST and PIKO_PORT, and {host} and {port}
-                in its arguments are replaced.
+                With a COMMAND, opens the port (by default a free one), runs the command and exits with
+                its status. It gets PGHOST, PGPORT, MYSQL_HOST, MYSQL_TCP_PORT, PIKO_HOST and PIKO_PORT,
+                and {host} and {port} in its arguments are replaced.
                 """,
             examples: [
-                .init("a free port, psql, and the end of both", "forward my-db -- psql orders"),
+                .init("run psql through a temporary port", "forward my-db -- psql orders"),
                 .init(
-                    "port 5432 leads to the database, through a server elsewhere",
+                    "forward port 5432 to the database, through a remote server",
                     "forward 5432 my-db --connect.url http://YOUR-SERVER:8000"),
             ],
             usual: ["to"] + Forward.usualFlags.filter { $0 != "connect.resume" })
@@ -96,7 +92,8 @@ struct ForwardTCP: KeyedCommand {
 }
 
 struct ForwardUDP: KeyedCommand {
-    static let configuration = CommandConfiguration(commandName: "udp", abstract: "Open one UDP port to an endpoint.")
+    static let configuration = CommandConfiguration(commandName: "udp", abstract:
+        "Forward a local UDP port to an endpoint.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
@@ -104,14 +101,15 @@ struct ForwardUDP: KeyedCommand {
             about: """
                 Listens on a local UDP port and forwards its packets to an endpoint. ADDR is a port or host:port.
                 """,
-            examples: [.init("port 19132 of this machine leads to the game server", "forward udp 19132 my-game")],
+            examples: [.init("forward local port 19132 to the game server", "forward udp 19132 my-game")],
             usual: Forward.usualFlags)
         try Forward.run { try ForwardTCP.load(arguments, help, .udp) }
     }
 }
 
 struct ForwardStart: KeyedCommand {
-    static let configuration = CommandConfiguration(commandName: "start", abstract: "Open all ports of a file.")
+    static let configuration = CommandConfiguration(commandName: "start", abstract:
+        "Forward all ports of a configuration file.")
 
     func run(_ arguments: [String]) throws {
         try Forward.run { try Self.load(arguments) }
@@ -123,7 +121,7 @@ struct ForwardStart: KeyedCommand {
             about: "Opens each of the ports in a YAML file, under the key 'ports'.",
             examples: [
                 .init("all ports of a file", "forward start --config.path forward.yaml"),
-                .init("only check the file", "forward start --config.path forward.yaml --config.check"),
+                .init("validate the file", "forward start --config.path forward.yaml --config.check"),
             ],
             usual: Forward.usualFlags)
         var loaded = try Forward.load(arguments, help)

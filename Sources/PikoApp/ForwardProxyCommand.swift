@@ -50,7 +50,7 @@ extension Loaded<ForwardConfiguration> {
             configuration.proxy.stateDir = UserFolder.state.path.flatMap { UserFolder.create($0) ? $0 : nil } ?? ""
         } else if !UserFolder.create(proxy.stateDir) {
             throw CommandExit.failure(
-                "proxy.state_dir: expected a folder that can be written, got \(ShownText.value(proxy.stateDir))")
+                "proxy.state_dir: expected a writable folder, got \(ShownText.value(proxy.stateDir))")
         }
     }
 }

@@ -8,18 +8,19 @@ import PikoCore
 
 struct Login: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "login", abstract: "Log in to a server with your account.")
+        commandName: "login", abstract: "Log in to a server with single sign-on (SSO).")
 
     private static let help = CommandHelp(
         usage: "login URL [flags]",
         about: """
-            Opens your browser to log in. Then 'piko forward' connects to this server as you, without
-            --connect.url and without a token. URL is the name that the endpoints have in common.
-            Without URL: logs in again where you were. --connect.tls.root-cas is remembered.
+            Opens your browser to log in with single sign-on (SSO). Then 'piko forward' connects to
+            this server as you, without --connect.url and without a token. URL is the base domain of
+            the endpoints. Default: the server of your last login. --connect.tls.root-cas is
+            remembered.
             """,
         examples: [
             .init("your account", "login https://piko.example.com"),
-            .init("a database that it may use", "forward my-db -- psql"),
+            .init("then open a database", "forward my-db -- psql"),
         ])
 
     /// The flags that say how to reach the server.
@@ -50,7 +51,7 @@ struct Login: KeyedCommand {
             }
             try ProgramLogin.keep(result.kept.added(to: KeptLogin.all), in: path)
             let hours = (Double(result.end) - Date().timeIntervalSince1970) / 3600
-            throw CommandExit.text("You are \(result.account) for the next \(Int(hours.rounded())) hours.")
+            throw CommandExit.text("Logged in as \(result.account) for the next \(Int(hours.rounded())) hours.")
         } catch let error as PageFailure {
             let kept = configuration.connect.tls.rootCAs
             let other = kept == givenCA ? "" : ", or delete the remembered one, \(kept)"
@@ -92,17 +93,17 @@ struct Login: KeyedCommand {
             if let result = try login.finish(with: code) { return result }
             print("This code is not valid. Paste the whole code that the page shows:")
         }
-        throw CommandExit.failure("there was no code")
+        throw CommandExit.failure("no code was entered")
     }
 }
 
 struct Logout: KeyedCommand {
-    static let configuration = CommandConfiguration(commandName: "logout", abstract: "End your logins.")
+    static let configuration = CommandConfiguration(commandName: "logout", abstract: "Log out of all servers.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "logout [flags]",
-            about: "Ends your logins, and with them all others of your accounts, also those in browsers.")
+            about: "Logs out of all servers. Revokes the other sessions of your accounts, in browsers too.")
         var configuration = ForwardConfiguration()
         let rest = try Login.read(arguments, into: &configuration, help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
@@ -119,11 +120,11 @@ struct Logout: KeyedCommand {
             do {
                 try ProgramLogin.end(login, configuration.connect)
             } catch {
-                failures.append("\(login.url) does not know it and accepts copies until it ends: \(error.reason)")
+                failures.append("\(login.url) did not revoke it and accepts copies until it expires: \(error.reason)")
             }
         }
         if !failures.isEmpty {
-            throw CommandExit.failure("forgot the login, but \(failures.joined(separator: "; "))")
+            throw CommandExit.failure("deleted the local login, but \(failures.joined(separator: "; "))")
         }
         throw CommandExit.text("You have logged out.")
     }

@@ -8,7 +8,7 @@ import PikoCore
 
 struct AgentStatus: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Say whether the agents on this machine are connected.")
+        commandName: "status", abstract: "Show whether the agents on this machine are connected.")
 
     func run(_ arguments: [String]) throws {
         try OwnStatus.run(
@@ -23,7 +23,7 @@ struct AgentStatus: KeyedCommand {
 
 struct ForwardStatus: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Say whether the forwards on this machine reach their server.")
+        commandName: "status", abstract: "Show whether the forwards on this machine reach their server.")
 
     func run(_ arguments: [String]) throws {
         try OwnStatus.run(
@@ -38,13 +38,9 @@ struct ForwardStatus: KeyedCommand {
 
 private enum OwnStatus {
     static func run(_ arguments: [String], _ kind: StatusFile.Kind, about: String) throws {
-        if arguments.contains(where: { ["-h", "--help", "--help-all"].contains($0) }) {
-            throw CommandExit.text("\(about)\n\nUsage: piko \(kind.rawValue) status")
-        }
-        if arguments == ["--version"] { throw CommandExit.text(CommandExit.version) }
-        if let extra = arguments.first { throw CommandExit.unexpected(extra) }
+        _ = try CommandHelp(usage: "\(kind.rawValue) status", about: about).read(arguments, [])
         let all = StatusFile.all(kind)
-        guard !all.isEmpty else { throw CommandExit.failure("no \(kind.rawValue) of this user runs here") }
+        guard !all.isEmpty else { throw CommandExit.failure("no \(kind.rawValue) of this user is running") }
         let details = StatusDetails.ask(all.map(\.process))
         let lines = all.flatMap { process, text in
             ["\(kind.rawValue) with process id \(process): \(text)"] + (details[process] ?? []).map { "  \($0)" }

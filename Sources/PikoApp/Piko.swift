@@ -11,18 +11,13 @@ import PikoCore
 private func leave(_ code: Int32) -> Never { exit(code) }
 
 @main
-struct Piko: ParsableCommand {
+struct Piko: CommandGroup {
     static let configuration = CommandConfiguration(
         commandName: "piko",
-        abstract: "Make services reachable that have no public address.",
+        abstract: "A self-hosted reverse proxy for services behind NAT and firewalls.",
         discussion: """
-            A service opens an outbound tunnel to a server with 'piko agent';
-            clients reach it through the server, by the name of its endpoint.
-
-            A server:             piko server
-            A service, port 3000: piko agent http my-endpoint 3000
-            A request to it:      curl http://my-endpoint.localhost:8000
-            A local port to it:   piko forward 4000 my-endpoint
+            An agent next to the service opens an outbound tunnel to a server. Clients reach
+            the service through the server, by the name of its endpoint.
             """,
         version: CommandExit.version,
         subcommands: [
@@ -31,15 +26,22 @@ struct Piko: ParsableCommand {
         ]
     )
 
+    static let examples: [CommandHelp.Example] = [
+        .init("start a server", "server"),
+        .init("expose port 3000, then try: curl http://my-app.localhost:8000", "agent http my-app 3000"),
+        .init("expose a database", "agent tcp my-db 5432"),
+        .init("forward local port 4000 to the database", "forward 4000 my-db"),
+    ]
+
     /// What most people want, for a command line without any words.
     private static let start = """
-        Piko makes a service reachable that has no public address.
+        piko is a self-hosted reverse proxy for services behind NAT and firewalls.
 
-          piko agent http 3000         share the web app on port 3000 of this machine
-          piko agent tcp my-db 5432    share a database or any other TCP service
-          piko forward 5432 my-db      open a port on this machine that leads to it
+          piko agent http 3000         expose the web app on port 3000 of this machine
+          piko agent tcp my-db 5432    expose a database or any other TCP service
+          piko forward 5432 my-db      forward a local port to it
           piko server                  start the server that all of them connect to
-          piko test cluster            try everything with a cluster on this machine
+          piko test cluster            start a test cluster on this machine
 
         piko --help lists all commands. piko COMMAND --help explains one and its flags.
         """

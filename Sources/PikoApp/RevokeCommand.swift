@@ -8,15 +8,15 @@ import PikoCore
 
 struct Revoke: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "revoke", abstract: "Lock an agent, a person or a token out.")
+        commandName: "revoke", abstract: "Revoke a device, a user or a token.")
 
     private static let help = CommandHelp(
         usage: "server revoke [NAME] [flags]",
         about: """
-            Locks out whoever has this name, on all nodes: open tunnels and connections end,
-            and new ones are refused. NAME is the name of a device or person, or the id of a
-            token, as 'piko server status agents' shows them. Without NAME: lists who is
-            locked out. The server needs admin.auth or admin.allow.
+            Revokes a device, a user or a token on all nodes: its tunnels and connections are
+            closed, and new ones are refused. NAME is a device, a user or a token id, as
+            'piko server status agents' shows them. Without NAME: lists the revocations. The server
+            needs admin.auth or admin.allow.
             """)
 
     func run(_ arguments: [String]) throws {
@@ -36,12 +36,12 @@ struct Revoke: KeyedCommand {
             }
             if !configuration.swap.isEmpty {
                 if configuration.undo || configuration.withKey {
-                    throw CommandExit.failure("--swap: expected neither --undo nor --with-key beside it")
+                    throw CommandExit.failure("--swap: cannot be combined with --undo or --with-key")
                 }
                 let (one, other) = (PercentEncoding.pathSegment(name), PercentEncoding.pathSegment(configuration.swap))
                 _ = try AdminQuery.send("PUT", "/names/\(one)?with=\(other)", to: configuration.server)
                 let names = UntrustedText.escaped("\(name) and \(configuration.swap)", for: .terminal)
-                throw CommandExit.text("\(names) have each other's name now.")
+                throw CommandExit.text("\(names) have swapped names.")
             }
             let path = "/revoked/\(PercentEncoding.pathSegment(name))\(configuration.withKey ? "?with_key=true" : "")"
             let method = configuration.undo ? "DELETE" : "PUT"
@@ -62,7 +62,7 @@ struct Revoke: KeyedCommand {
             }
             return rest.first?.trimmed
         }
-        if !rest.isEmpty { throw CommandExit.failure("--token-file: expected no NAME beside it") }
+        if !rest.isEmpty { throw CommandExit.failure("--token-file: cannot be combined with NAME") }
         return try TokenID.of(file: configuration.tokenFile)
     }
 
@@ -73,35 +73,37 @@ struct Revoke: KeyedCommand {
         }
         func flag(_ key: String) -> Bool { answer[key]?.text == "true" }
         let shown = ShownText.masked(name)
-        var lines = [configuration.undo ? "\(shown) is let in again." : "\(shown) is locked out."]
+        var lines = [configuration.undo ? "\(shown) is restored." : "\(shown) is revoked."]
         let keys = names("keys").joined(separator: ", ")
         if !keys.isEmpty {
             lines.append(
                 configuration.withKey
-                    ? "So is \(keys), which let it in."
-                    : "\(keys) let it in. With --with-key, the command holds for that, too.")
+                    ? "So is \(keys), which it authenticated with."
+                    : "It authenticated with \(keys). Add --with-key to include that token.")
         }
         let ended = [("ended_agents", "tunnel"), ("ended_clients", "connection")].compactMap { key, word in
             answer[key]?.text.flatMap { $0 == "0" ? nil : "\($0) \(word)\($0 == "1" ? "" : "s")" }
         }
-        if !ended.isEmpty { lines.append("Ended: \(ended.joined(separator: ", ")).") }
+        if !ended.isEmpty { lines.append("Closed: \(ended.joined(separator: ", ")).") }
         if !flag("known") {
             let similar = answer["similar"].flatMap { $0.isNull ? nil : $0.text }
             lines.append(
-                "Nobody of this name was here since the servers started: "
+                "This name has not connected since the servers started: "
                     + (similar.map { "did you mean \(ShownText.masked($0))?" } ?? "check its spelling."))
         }
         if !flag("kept") {
             let reason = answer["failure"]?.isNull == false ? answer["failure"]?.text ?? "" : "set state_dir"
-            lines.append("A restart of all nodes forgets this: \(reason).")
+            lines.append("This change is lost if all nodes restart: \(reason).")
         }
         let silent = names("silent").joined(separator: ", ")
-        if !silent.isEmpty { lines.append("No answer from \(silent), which will know when it can be reached again.") }
+        if !silent.isEmpty {
+            lines.append("No response from \(silent), which gets the change when it is reachable again.")
+        }
         let old = names("too_old").joined(separator: ", ")
         if !old.isEmpty {
             throw CommandExit.failure(
                 lines.joined(separator: " ")
-                    + " But \(old) does not obey: its version is too old, or it has no gossip keys")
+                    + " But \(old) does not enforce it: its version is too old, or it has no gossip keys")
         }
         throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
     }

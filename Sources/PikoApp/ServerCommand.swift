@@ -7,7 +7,7 @@ import PikoCore
 
 struct Server: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "server", abstract: "Start a server node, or ask one for its status.",
+        commandName: "server", abstract: "Start a server node, or manage a running cluster.",
         version: CommandExit.version,
         subcommands: [
             Status.self, TenantCommand.self, Revoke.self, Routes.self, ServerInstall.self, ServerUninstall.self,
@@ -24,18 +24,16 @@ struct ServerRun: KeyedCommand {
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
-            usage: "server [flags]\n       piko server status [flags]\n       piko server revoke [NAME] [flags]\n"
-                + "       piko server tenant add|list|remove [flags]\n"
-                + "       piko server routes [flags]\n       piko server install --help",
+            usage: "server [flags]",
             about: """
                 Starts a server. It has four ports:
                   proxy     8000  for clients
                   upstream  8001  for agents
-                  admin     8002  for you: open it in a browser. Also for metrics and health checks
-                  gossip    8003  for the other servers of a cluster
+                  admin     8002  for operators: dashboard, admin API, metrics and health checks
+                  gossip    8003  for the other nodes of a cluster
                 """,
             examples: [
-                .init("a server to try piko with", "server"),
+                .init("a local server for testing", "server"),
                 .init("a public server with HTTPS", "server --domain piko.example.com --state-dir /var/lib/piko"),
             ],
             usual: Self.usualFlags)

@@ -6,7 +6,7 @@ import PikoCore
 
 struct Status: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Ask a node for its status.", version: CommandExit.version,
+        commandName: "status", abstract: "Show the status of a node and its cluster.", version: CommandExit.version,
         subcommands: [
             StatusAgents.self, StatusProblems.self, StatusUpstream.self, StatusCluster.self, StatusGossip.self,
         ]
@@ -15,16 +15,15 @@ struct Status: ParsableCommand {
 
 struct StatusAgents: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "agents", abstract: "Agents that are connected.")
+        commandName: "agents", abstract: "List the connected agents.")
 
     func run(_ arguments: [String]) throws {
         try StatusQuery(
             usage: "agents",
             about: """
-                Prints the tunnels of all nodes: endpoint, address and version of the agent, since
-                when it is connected, requests so far, open requests and the round trip; then its
-                node, its name and the token that let it in. With --all also agents that are
-                away. With --forward: the tunnels of one node only.
+                Prints the tunnels of all nodes: endpoint, agent address and version, connection time,
+                total and open requests, round-trip time, node, subject and token id. With --all: also
+                offline agents. With --forward: the tunnels of one node only.
                 """,
             page: "agents", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey], format: .table
         ).run(arguments) { $1.showsAll ? $0 : $0.connectedAgents }
@@ -33,13 +32,13 @@ struct StatusAgents: KeyedCommand {
 
 struct StatusUpstream: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "upstream", abstract: "Tunnels of a node.", version: CommandExit.version,
+        commandName: "upstream", abstract: "Show the tunnels of a node.", version: CommandExit.version,
         subcommands: [Endpoints.self]
     )
 
     struct Endpoints: KeyedCommand {
         static let configuration = CommandConfiguration(
-            commandName: "endpoints", abstract: "How many tunnels each endpoint has.")
+            commandName: "endpoints", abstract: "Count the tunnels of each endpoint.")
 
         func run(_ arguments: [String]) throws {
             try StatusQuery(
@@ -53,16 +52,16 @@ struct StatusUpstream: ParsableCommand {
 
 struct StatusCluster: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "cluster", abstract: "Nodes of the cluster.", version: CommandExit.version,
+        commandName: "cluster", abstract: "Show the nodes of the cluster.", version: CommandExit.version,
         subcommands: [Nodes.self, Node.self]
     )
 
     struct Nodes: KeyedCommand {
-        static let configuration = CommandConfiguration(commandName: "nodes", abstract: "All nodes.")
+        static let configuration = CommandConfiguration(commandName: "nodes", abstract: "List all nodes.")
 
         func run(_ arguments: [String]) throws {
             try StatusQuery(
-                usage: "cluster nodes", about: "Prints the nodes of the cluster as the node that is asked sees them.",
+                usage: "cluster nodes", about: "Prints the nodes of the cluster as the queried node sees them.",
                 page: "cluster/nodes",
                 keys: [StatusConfiguration.statusKey]
             ).run(arguments) { try $0.nodes(ofStatus: $1.status) }
@@ -70,12 +69,12 @@ struct StatusCluster: ParsableCommand {
     }
 
     struct Node: KeyedCommand {
-        static let configuration = CommandConfiguration(commandName: "node", abstract: "One node.")
+        static let configuration = CommandConfiguration(commandName: "node", abstract: "Show one node.")
 
         func run(_ arguments: [String]) throws {
             try StatusQuery(
                 usage: "cluster node ID",
-                about: "Prints a node's status, addresses and endpoints. ID 'local' is the node that is asked.",
+                about: "Prints a node's status, addresses and endpoints. ID 'local' is the queried node.",
                 page: "cluster/nodes", argument: "ID"
             ).run(arguments) { answer, _ in answer.clusterNode }
         }
@@ -84,25 +83,27 @@ struct StatusCluster: ParsableCommand {
 
 struct StatusGossip: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "gossip", abstract: "State of gossip.", version: CommandExit.version,
+        commandName: "gossip", abstract: "Show the gossip state.", version: CommandExit.version,
         subcommands: [Nodes.self, Node.self]
     )
 
     struct Nodes: KeyedCommand {
-        static let configuration = CommandConfiguration(commandName: "nodes", abstract: "All nodes that gossip knows.")
+        static let configuration = CommandConfiguration(commandName: "nodes", abstract:
+            "List the nodes in the gossip state.")
 
         func run(_ arguments: [String]) throws {
-            try StatusQuery(usage: "gossip nodes", about: "Prints the nodes that gossip knows.", page: "gossip/nodes")
+            try StatusQuery(usage: "gossip nodes", about: "Prints the nodes in the gossip state.", page: "gossip/nodes")
                 .run(arguments) { answer, _ in try answer.nodes(ofStatus: "") }
         }
     }
 
     struct Node: KeyedCommand {
-        static let configuration = CommandConfiguration(commandName: "node", abstract: "What gossip knows of one node.")
+        static let configuration = CommandConfiguration(commandName: "node", abstract:
+            "Show the gossip entries of one node.")
 
         func run(_ arguments: [String]) throws {
             try StatusQuery(
-                usage: "gossip node ID", about: "Prints the keys that gossip knows of a node.", page: "gossip/nodes",
+                usage: "gossip node ID", about: "Prints the gossip entries of a node.", page: "gossip/nodes",
                 argument: "ID"
             )
             .run(arguments) { answer, _ in try answer.gossipNode() }

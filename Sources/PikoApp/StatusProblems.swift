@@ -8,14 +8,14 @@ import PikoCore
 
 struct StatusProblems: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "problems", abstract: "What is wrong, and what to do about it.")
+        commandName: "problems", abstract: "List current problems, with causes and remedies.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "server status problems [flags]",
             about: """
-                Prints what is wrong in the cluster, worst first: since when, why, and what to do.
-                The exit status is 1 if something has to be done now, and 0 if it can wait.
+                Prints the problems of the cluster, most severe first, with duration, cause and remedy.
+                The exit status is 1 if one is critical (level now), and otherwise 0.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, keys: [StatusConfiguration.dismissKey], help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
@@ -59,7 +59,7 @@ struct ProblemList {
     var lines: [String] { entries.map { "\($0.shown("level")): \($0.shown("problem"))" } }
 
     func text(at now: Double) -> String {
-        guard !entries.isEmpty else { return "nothing is wrong" }
+        guard !entries.isEmpty else { return "no problems" }
         let blocks = zip(lines, entries).map { line, entry in
             let since = Self.span(now - (entry["since"]?.text.flatMap { Double($0) } ?? now))
             let more = ["For \(since).", entry.shown("why"), entry.shown("advice")].filter { !$0.isEmpty }

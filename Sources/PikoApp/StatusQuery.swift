@@ -65,7 +65,7 @@ struct StatusQuery {
     }
 
     static func failure(_ error: PageFailure, _ configuration: StatusConfiguration) -> CommandExit {
-        let advice = "; --server.url must lead to the server's admin port, by default 8002"
+        let advice = "; --server.url must point to the server's admin port, by default 8002"
         return .failure("\(configuration.url): \(error.reason)\(error.isWrongAddress ? advice : "")")
     }
 

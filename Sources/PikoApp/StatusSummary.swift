@@ -10,19 +10,9 @@ struct StatusSummary: KeyedCommand {
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
-            usage: """
-                server status [flags]
-                       piko server status problems [flags]
-                       piko server status agents [flags]
-                       piko server status upstream endpoints [flags]
-                       piko server status cluster nodes [flags]
-                       piko server status cluster node ID [flags]
-                       piko server status gossip nodes [flags]
-                       piko server status gossip node ID [flags]
-                """,
+            usage: "server status [flags]",
             about: """
-                Prints whether a node works, which agents are connected to it, the other nodes of its
-                cluster, and what is wrong.
+                Prints whether a node is ready, its connected agents, its peers and current problems.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
@@ -39,7 +29,7 @@ struct StatusSummary: KeyedCommand {
         // While the node starts or stops, this page has the status 503.
         let isReady = (try? StatusQuery.ask("/ready", configuration)) != nil
         let overview = try page("/status/overview?limit=0")
-        let state = isReady ? "is ready" : "accepts no clients now"
+        let state = isReady ? "is ready" : "is not ready"
         let head = "node \(node.shown("id")) \(state)\(Self.text(total: overview["total"]))"
         let problems = (try? page(ProblemList.path)).map(ProblemList.init)?.lines ?? []
         // The agents' part says it already.

@@ -8,49 +8,40 @@ import Glibc
 import PikoControl
 import PikoCore
 
-struct SwitchOptions: ParsableArguments {
-    @Argument(help: "The endpoint of a listener.") var endpoint: String
-    @Option(
-        name: .customLong("config.path"),
-        help: ArgumentHelp("The agent's file. Default: those of running and installed agents.", valueName: "FILE"))
-    var path: String?
+struct AgentDisable: KeyedCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "disable", abstract: "Close the sessions of a listener, and refuse new ones.")
+
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "agent disable ENDPOINT [flags]",
+            about: """
+                Closes the sessions of a listener, and refuses new ones. Also applies to the path routes
+                of the endpoint, and after a restart. Writes FILE.switch beside the agent's
+                configuration. Use sudo for an installed agent.
+                """)
+        var flags = SwitchFlags()
+        let endpoint = try help.read(arguments, SwitchFlags.disableKeys, into: &flags, ["ENDPOINT"])[0]
+        try SwitchChange(endpoint, flags, .disabled).run()
+    }
 }
 
-struct AgentDisable: ParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "disable", abstract: "End the sessions of a listener, and refuse new ones.",
-        discussion: """
-            Also applies to the path routes of the endpoint, and after a restart. Writes
-            FILE.switch beside the agent's configuration. Use sudo for an installed agent.
-            """, version: CommandExit.version)
+struct AgentEnable: KeyedCommand {
+    static let configuration = CommandConfiguration(commandName: "enable", abstract: "Enable a disabled listener.")
 
-    @OptionGroup var options: SwitchOptions
-
-    func run() throws { try SwitchChange(options, .disabled).run() }
-}
-
-struct AgentEnable: ParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "enable", abstract: "Let a disabled listener accept sessions.",
-        discussion: """
-            Overrides 'enabled' of the listener. Writes FILE.switch beside the agent's
-            configuration. Use sudo for an installed agent.
-            """, version: CommandExit.version)
-
-    @OptionGroup var options: SwitchOptions
-    @Option(
-        name: .customLong("for"),
-        help: ArgumentHelp("Disable it again after this time, such as 2h, or at a reboot.", valueName: "DURATION"))
-    var window: String?
-
-    func run() throws {
-        guard let window else { return try SwitchChange(options, .enabled).run() }
-        guard let length = Duration(configured: window), length > .zero else {
-            throw CommandExit.failure("--for: expected a duration above 0, such as 2h, got \(ShownText.value(window))")
-        }
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "agent enable ENDPOINT [flags]",
+            about: """
+                Enables a listener, and overrides its key 'enabled'. Writes FILE.switch beside the
+                agent's configuration. Use sudo for an installed agent.
+                """)
+        var flags = SwitchFlags()
+        let endpoint = try help.read(arguments, SwitchFlags.enableKeys, into: &flags, ["ENDPOINT"])[0]
+        guard flags.window > .zero else { return try SwitchChange(endpoint, flags, .enabled).run() }
         let now = MachineTime.now
         if now.bootID.isEmpty { throw CommandExit.failure("--for: cannot read /proc/sys/kernel/random/boot_id") }
-        try SwitchChange(options, .until(now.adding(length.wholeMilliseconds))).run()
+        try SwitchChange(endpoint, flags, .until(now.adding(flags.window.wholeMilliseconds))).run()
     }
 }
 
@@ -71,9 +62,9 @@ private struct SwitchChange {
         var failures: [String] = []
     }
 
-    init(_ options: SwitchOptions, _ setting: ListenerSwitches.Setting) {
-        endpoint = options.endpoint
-        given = options.path.map { SwitchFile(beside: $0) }
+    init(_ endpoint: String, _ flags: SwitchFlags, _ setting: ListenerSwitches.Setting) {
+        self.endpoint = endpoint
+        given = flags.path.isEmpty ? nil : SwitchFile(beside: flags.path)
         self.setting = setting
     }
 

@@ -84,7 +84,7 @@ struct TenantCommand: ParsableCommand {
     }
 
     struct Remove: KeyedCommand {
-        static let configuration = CommandConfiguration(commandName: "remove", abstract: "Remove a tenant for good.")
+        static let configuration = CommandConfiguration(commandName: "remove", abstract: "Remove a tenant permanently.")
 
         func run(_ arguments: [String]) throws {
             let help = CommandHelp(

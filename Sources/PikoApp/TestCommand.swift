@@ -8,7 +8,7 @@ import PikoTools
 
 struct Test: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "test", abstract: "Try things on this machine.", version: CommandExit.version,
+        commandName: "test", abstract: "Run piko locally for testing.", version: CommandExit.version,
         subcommands: [TestCluster.self]
     )
 }
@@ -29,8 +29,8 @@ struct TestCluster: KeyedCommand {
         let help = CommandHelp(
             usage: "test cluster [flags]",
             about: """
-                Starts server nodes on this machine, joined to one cluster, behind a load balancer of its own. SIGHUP
-                reads the file again: nodes and churn.interval change at once.
+                Starts a cluster on this machine, behind a built-in load balancer. SIGHUP reloads nodes
+                and churn.interval from the configuration file.
                 """
         )
         let loaded = try Loaded.read(

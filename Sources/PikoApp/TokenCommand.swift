@@ -8,15 +8,15 @@ import PikoCore
 
 struct Token: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "token", abstract: "Make a token for agents or clients.")
+        commandName: "token", abstract: "Create a JSON Web Token (JWT) for agents, clients or operators.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "token [flags]",
             about: """
-                Prints a token, signed with the secret of a server's port. The secret is in the
-                configuration file of the server or in \(TokenConfiguration.variable). A server with a domain
-                makes it itself, and its log says how to use it.
+                Prints a JSON Web Token (JWT), signed with the secret of a server's port. The secret is
+                in the configuration file of the server or in \(TokenConfiguration.variable). A server
+                with a domain generates the secret, and logs how to use it.
 
                 piko token --config.path server.yaml --port upstream --endpoint my-app --expiry 30d
                 """

@@ -13,8 +13,8 @@ public enum ServerPort: Sendable {
 
     fileprivate var text: String {
         switch self {
-        case .upstream: "the server's port for agents, by default 8001"
-        case .proxy: "the server's port for clients, by default 8000"
+        case .upstream: "the server's upstream port, by default 8001"
+        case .proxy: "the server's proxy port, by default 8000"
         }
     }
 }
@@ -38,7 +38,7 @@ private struct DialHint {
     private var connectURL: String { names["connect.url"] }
     /// A login goes to other machines with TLS only.
     private var sendsNoLogin: Bool { port == .upstream && url.scheme == .http && !url.isOnThisMachine }
-    private var wrongPort: String { "\(connectURL) must lead to \(port.text)" }
+    private var wrongPort: String { "\(connectURL) must point to \(port.text)" }
 
     func text(_ failure: DialFailure) -> String? {
         switch failure {
@@ -54,11 +54,11 @@ private struct DialHint {
     private func text(_ error: EngineError) -> String? {
         switch error.cause {
         case .name: "correct the host \(url.host) in \(connectURL), or check the DNS of this machine"
-        case .refused: "start the server, or correct \(connectURL): it must lead to \(port.text)"
-        case .unreachable: "check \(connectURL), the server, and firewalls on the way to \(url.hostPort)"
+        case .refused: "start the server, or correct \(connectURL): it must point to \(port.text)"
+        case .unreachable: "check \(connectURL), the server, and firewalls on the path to \(url.hostPort)"
         case .notTLS: "write http:// instead of https:// in \(connectURL), or give the server's port a certificate"
         case .authority:
-            "set \(names["connect.tls.root_cas"]) to the certificate of the authority that issued the server's"
+            "set \(names["connect.tls.root_cas"]) to the CA bundle that verifies the server's certificate"
         case .otherName: "use a name in \(connectURL) that the server's certificate contains"
         case .date: "renew the server's certificate, or correct the clock of this machine"
         case .clientCertificate: "set \(names["connect.tls.cert"]) and \(names["connect.tls.key"])"
@@ -80,7 +80,7 @@ private struct DialHint {
         case .notUDP: return "start 'piko agent udp' for this endpoint"
         case .onlyUDP: return "use 'piko forward udp'"
         case .notTCP: return "start 'piko agent tcp' for this endpoint, or use HTTP"
-        case .refusedByPolicy: return "ask the person who runs the agent of this endpoint"
+        case .refusedByPolicy: return "ask the owner of this endpoint's agent"
         case .disabled: return "ask the owner of the agent to run 'piko agent enable'"
         case .notListed: return "correct the target, or ask the owner of the agent to add it"
         case .onlyNetwork: return "use 'piko forward --to HOST:PORT' or 'piko forward proxy'"
@@ -90,7 +90,7 @@ private struct DialHint {
         default: break
         }
         switch status {
-        case 504 where port == .proxy: return "the agent or its service does not answer: check both"
+        case 504 where port == .proxy: return "the agent or its service does not respond: check both"
         case 400, 404, 405, 426: return wrongPort
         default: return nil
         }
@@ -103,7 +103,7 @@ private struct DialHint {
                 + (sendsNoLogin ? "; 'piko login' works if this port has a certificate" : "")
         case .expired: "get a new token, for example with 'piko token'"
         case .notPermitted: "use a token whose piko.endpoints contain this endpoint"
-        case .revoked: "ask the operator of the server: 'piko server revoke' has locked this token out"
+        case .revoked: "ask the operator of the server: 'piko server revoke' has revoked this token"
         case .unknownTenant: "set \(names["connect.tenant_id"]), or ask the operator to add the tenant of the token"
         default: "check that the token was signed with the key of this port"
         }

@@ -22,7 +22,7 @@ public enum TokenFile {
     {
         if path.isEmpty { return token }
         guard let data = try? Data(contentsOf: URL(filePath: path)) else {
-            throw .token("\(key): expected a file that can be read, got \"\(ShownText.secretFile(path))\"")
+            throw .token("\(key): expected a readable file, got \"\(ShownText.secretFile(path))\"")
         }
         let text = FileText.decode(data).map { Data($0.utf8).trimmingBlanks } ?? Data()
         guard !text.isEmpty, text.count <= longest, text.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else {

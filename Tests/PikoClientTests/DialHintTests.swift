@@ -26,9 +26,9 @@ import Testing
         ])
     func wrongPort(failure: DialFailure) throws {
         let agent = try #require(failure.hint(url, .upstream, names))
-        #expect(agent.hasSuffix("the server's port for agents, by default 8001"))
+        #expect(agent.hasSuffix("the server's upstream port, by default 8001"))
         let forward = try #require(failure.hint(url, .proxy, names))
-        #expect(forward.hasSuffix("the server's port for clients, by default 8000"))
+        #expect(forward.hasSuffix("the server's proxy port, by default 8000"))
     }
 
     @Test(

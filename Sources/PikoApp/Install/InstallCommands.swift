@@ -8,7 +8,7 @@ import PikoCore
 
 struct AgentInstall: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "install", abstract: "Keep an agent running as a systemd service.", version: CommandExit.version,
+        commandName: "install", abstract: "Install an agent as a systemd service.", version: CommandExit.version,
         subcommands: AgentServices.installs)
 
     static func run(
@@ -55,19 +55,23 @@ struct AgentInstall: ParsableCommand {
     }
 }
 
-struct AgentUninstall: ParsableCommand {
+struct AgentUninstall: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "uninstall", abstract: "Remove the service of an agent.", version: CommandExit.version)
+        commandName: "uninstall", abstract: "Remove the systemd service of an agent.")
 
-    @Argument(help: "The endpoint.") var endpoint: String
-    @Flag(help: "Also delete the identity of a device. It then enrols under a new name.") var purge = false
-
-    func run() throws { try InstalledService(role: "agent", name: endpoint.serviceName).uninstall(purge: purge) }
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "agent uninstall ENDPOINT [flags]",
+            about: "Stops and removes the systemd service piko-agent@ENDPOINT. Needs root.")
+        var flags = UninstallFlags()
+        let endpoint = try help.read(arguments, UninstallFlags.keys, into: &flags, ["ENDPOINT"])[0]
+        try InstalledService(role: "agent", name: endpoint.serviceName).uninstall(purge: flags.purge)
+    }
 }
 
 struct ForwardInstall: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "install", abstract: "Keep a forward running as a systemd service.")
+        commandName: "install", abstract: "Install a forward as a systemd service.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
@@ -96,18 +100,21 @@ struct ForwardInstall: KeyedCommand {
     }
 }
 
-struct ForwardUninstall: ParsableCommand {
+struct ForwardUninstall: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "uninstall", abstract: "Remove the service of a forward.", version: CommandExit.version)
+        commandName: "uninstall", abstract: "Remove the systemd service of a forward.")
 
-    @Argument(help: "The endpoint.") var endpoint: String
-
-    func run() throws { try InstalledService(role: "forward", name: endpoint).uninstall() }
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "forward uninstall ENDPOINT",
+            about: "Stops and removes the systemd service piko-forward@ENDPOINT. Needs root.")
+        try InstalledService(role: "forward", name: try help.read(arguments, ["ENDPOINT"])[0]).uninstall()
+    }
 }
 
 struct ServerInstall: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "install", abstract: "Keep a server running as a systemd service.")
+        commandName: "install", abstract: "Install a server as a systemd service.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
@@ -125,11 +132,17 @@ struct ServerInstall: KeyedCommand {
     }
 }
 
-struct ServerUninstall: ParsableCommand {
+struct ServerUninstall: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "uninstall", abstract: "Remove the service of the server.", version: CommandExit.version)
+        commandName: "uninstall", abstract: "Remove the systemd service of the server.")
 
-    func run() throws { try InstalledService(role: "server", name: nil).uninstall() }
+    func run(_ arguments: [String]) throws {
+        let help = CommandHelp(
+            usage: "server uninstall",
+            about: "Stops and removes the systemd service piko-server. Needs root.")
+        _ = try help.read(arguments, [])
+        try InstalledService(role: "server", name: nil).uninstall()
+    }
 }
 
 extension String {

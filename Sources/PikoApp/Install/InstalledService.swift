@@ -84,10 +84,10 @@ struct InstalledService {
         let device = InstalledDevice(folder: copies)
         let text = try? YAMLFile.text(file)
         guard text != nil || purge && (deviceID != nil || !device.identity.isEmpty) else {
-            throw CommandExit.failure("there is no \(file)")
+            throw CommandExit.failure("\(file) does not exist")
         }
         try run(["systemctl", "disable", "--now", unit])
-        if let text, !text.hasPrefix(Self.mark) { return print("kept \(file), which 'install' has not written") }
+        if let text, !text.hasPrefix(Self.mark) { return print("kept \(file), which 'install' did not write") }
         var kept = purge ? [] : device.identity
         var removed = kept.isEmpty ? [copies] : device.files.filter { !kept.contains($0) }
         if !purge, deviceID != nil {

@@ -62,7 +62,7 @@ struct ServiceStart {
                 return print("the previous agent finishes its open connections; then the new one starts")
             }
             throw CommandExit.failure(
-                "\(unit) has no tunnel: \(log.error ?? "no answer in time"). It keeps trying; to change it, run "
+                "\(unit) has no tunnel: \(log.error ?? "timed out"). It keeps retrying; to change it, run "
                     + "'install' again. Its log: journalctl -u \(unit)")
         }
     }

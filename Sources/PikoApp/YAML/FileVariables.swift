@@ -30,7 +30,7 @@ enum FileVariables {
         if path.isEmpty || own?.isEmpty == false { return own.map { .text($0) } }
         do throws(InputFile.Failure) {
             guard let content = FileText.decode(try InputFile.read(path)) else {
-                return .unreadable("has no value: the file in \(name)_FILE, \"\(path)\", is no UTF-8 text")
+                return .unreadable("has no value: the file in \(name)_FILE, \"\(path)\", is not UTF-8 text")
             }
             secrets.withLock { $0.insert(content) }
             _ = files.withLock { $0.insert(path) }

@@ -50,7 +50,7 @@ enum InputFile {
     private static func failure() -> Failure {
         switch errno {
         case ENOENT: Failure(reason: "there is no such file")
-        case EACCES, EPERM: Failure(reason: "piko has no right to read it")
+        case EACCES, EPERM: Failure(reason: "permission denied")
         case let code: Failure(reason: String(cString: strerror(code)))
         }
     }

@@ -199,7 +199,7 @@ struct YAMLComposer {
         let name = text.hasPrefix(standard) ? String(text.dropFirst(standard.count)) : "!"
         guard tags.contains(name) else {
             throw ConfigurationError(
-                "the value begins with a tag (!), which piko does not know; write the value itself, or $NAME with "
+                "the value begins with a tag (!), which piko does not support; write the value itself, or $NAME with "
                     + "--config.expand-env; quote it if the ! belongs to it", line: event.line)
         }
         return name

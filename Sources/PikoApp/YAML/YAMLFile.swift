@@ -60,7 +60,7 @@ enum YAMLFile {
             content = try InputFile.read(path)
         } catch {
             throw ConfigurationError(
-                "config.path: expected a file that can be read, got \"\(ShownText.value(path))\"; "
+                "config.path: expected a readable file, got \"\(ShownText.value(path))\"; "
                     + error.reason)
         }
         guard let text = FileText.decode(content) else {

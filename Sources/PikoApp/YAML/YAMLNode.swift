@@ -59,7 +59,7 @@ extension YAMLNode {
         while let next = try composer.document() {
             if next.isNull, found != nil { continue }
             if let found, !found.isNull {
-                throw ConfigurationError("expected one document; another begins here, behind ---", line: next.line)
+                throw ConfigurationError("expected one document; another begins here, after ---", line: next.line)
             }
             found = next
         }

@@ -83,7 +83,7 @@ final class AcmeDialogue {
             if let time = answer.time { onTime(time) }
             carryOut(order.answered(answer, now: TimeOfDay.seconds))
         }
-        if exchange == nil { end(.failure(AcmeFailure("the authority names an invalid URL: \(request.url)"))) }
+        if exchange == nil { end(.failure(AcmeFailure("the CA returned an invalid URL: \(request.url)"))) }
     }
 
     // MARK: DNS records

@@ -327,7 +327,7 @@ extension StoredCertificate {
     /// - Throws: if the authority's text is no certificate for this key.
     init(_ certificates: String, _ key: CertificateKey, from directory: String) throws(AcmeFailure) {
         guard let facts = CertificateFacts(pem: certificates, key: key), facts.start > 0, facts.end > facts.start else {
-            throw AcmeFailure("the authority sends no valid certificate")
+            throw AcmeFailure("the CA sent no valid certificate")
         }
         self.init(
             span: CertificateSpan(start: UInt64(facts.start), end: UInt64(facts.end)), directory: directory,

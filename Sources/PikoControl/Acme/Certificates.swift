@@ -23,7 +23,7 @@ final class Certificates: Sendable {
 
     /// Orders by their result.
     let orders = Counter(
-        "piko_certificate_orders_total", "Certificates ordered from the authority.", by: ["result"],
+        "piko_certificate_orders_total", "Certificates ordered from the CA.", by: ["result"],
         known: [["issued"], ["failed"]])
     private let settings: CertificateSettings
     private let care: Mutex<CertificateCare.Settings>

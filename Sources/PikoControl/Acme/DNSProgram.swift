@@ -45,7 +45,7 @@ struct DNSProgram: Sendable {
         let output = Self.read(ends[0])
         if output == nil { kill(-child.id, SIGKILL) }
         let status = child.collect(waiting: true) ?? 0
-        guard let output else { return "acme.dns_hook: \(words[1]): no end within 5 minutes" }
+        guard let output else { return "acme.dns_hook: \(words[1]): timed out after 5 minutes" }
         if status == 0 { return nil }
         let lines = String(decoding: output, as: UTF8.self).split(whereSeparator: \.isNewline)
         return "acme.dns_hook: \(words[1]): status \(status)\(lines.last.map { ": \($0)" } ?? "")"

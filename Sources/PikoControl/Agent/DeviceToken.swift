@@ -289,7 +289,7 @@ final class DeviceToken {
         let random = random()
         if random.isEmpty, reported.insert("nothing kept").inserted {
             log.warn("this device can keep nothing: others could take its name") {
-                $0.add("hint", "set connect.device_id to 32 random characters, other ones on each device")
+                $0.add("hint", "set connect.device_id to 32 random characters, different on each device")
             }
         }
         return (Machine.formerIdentity(random, file: file), !random.isEmpty)

@@ -11,8 +11,8 @@ extension EngineError {
         let unchecked = "or set \(names["tls.insecure_skip_verify"])"
         return switch cause {
         case .notTLS: "the service speaks plain HTTP: write http:// instead of https://"
-        case .authority: "set \(names["tls.root_cas"]) to the certificate of the service's authority, \(unchecked)"
-        case .otherName: "write a name of the service that is in its certificate, \(unchecked)"
+        case .authority: "set \(names["tls.root_cas"]) to the CA bundle of the service, \(unchecked)"
+        case .otherName: "use a host name from the service's certificate, \(unchecked)"
         case .date: "renew the certificate of the service, \(unchecked)"
         case .clientCertificate: "set \(names["tls.cert"]) and \(names["tls.key"])"
         case .name, .refused, .unreachable, .other: nil

@@ -117,7 +117,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         log.write(.info, takesDatagrams ? "packets take UDP to the server" : "packets take the tunnel") {
             $0.add("endpoint_id", configuration.endpointID)
             if !takesDatagrams {
-                $0.add("hint", "for less delay, let UDP reach the server's port for agents")
+                $0.add("hint", "for lower latency, open the server's upstream port for UDP")
             } else if owner.configuration.connect.url.isReadable {
                 $0.add("hint", "use https in \(owner.names["connect.url"]): others can read these packets")
             }

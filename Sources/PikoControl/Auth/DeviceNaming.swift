@@ -100,7 +100,7 @@ struct DeviceNaming: Sendable {
             $0.add("name", name)
             $0.add("peer", peer.textWithPort)
             $0.add("other_peer", rivals.address)
-            if !rivals.agent.saysPlace { $0.add("hint", "a newer agent gets a name of its own") }
+            if !rivals.agent.saysPlace { $0.add("hint", "a newer agent gets its own name") }
         }
     }
 
@@ -286,7 +286,7 @@ extension DeviceNaming {
             $0.add("name", bearer.name)
             $0.add("peer", address.textWithPort)
             $0.add("other_peer", other)
-            $0.add("hint", "one of both is a copy: 'piko server revoke' locks them out")
+            $0.add("hint", "one of them is a clone: 'piko server revoke' revokes both")
         }
     }
 
@@ -310,7 +310,7 @@ extension DeviceNaming {
             node.audit.device(answer.name, .warn, "others could take the name of this device") {
                 $0.add("name", answer.name)
                 $0.add("peer", address)
-                $0.add("hint", "the device can keep nothing: set connect.device_id there")
+                $0.add("hint", "the device has no persistent storage: set connect.device_id there")
             }
         }
     }

@@ -19,7 +19,7 @@ struct ForwardHints {
             guard !hasToken, connect.loginFile.isEmpty, url == ForwardConnectConfiguration().url else { break }
             return "run 'piko login URL', set \(names["connect.url"]), or start the server on this machine"
         case .refused(502, let text) where wasReached && ProxyError.kind(text: text) == .noUpstreams:
-            return "the agent is offline: after a server restart it reconnects by itself; otherwise start it"
+            return "the agent is offline: after a server restart it reconnects automatically; otherwise start it"
         case .refused(401, let text) where !hasToken:
             let isForPeople = text.hasSuffix("\(AccessRefusal.peopleOnly)")
             if isForPeople || !connect.loginFile.isEmpty && text.hasPrefix("login required") {

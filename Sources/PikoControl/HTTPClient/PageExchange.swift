@@ -160,10 +160,10 @@ package final class PageExchange: ConnectionHandler {
 
     private func readBody(_ bytes: UnsafeRawBufferPointer, _ connection: Connection) -> Int {
         guard body.count + chunks.payload.count + bytes.count <= request.longest else {
-            return giveUp("an answer too long: the limit is \(request.longest) bytes", bytes, connection)
+            return giveUp("response too large: the limit is \(request.longest) bytes", bytes, connection)
         }
         guard lease?.take(bytes.count) ?? true else {
-            return giveUp("an answer too long for the memory of this node", bytes, connection)
+            return giveUp("response too large for the memory of this node", bytes, connection)
         }
         switch head.traits.framing {
         case .chunked:
@@ -191,7 +191,7 @@ package final class PageExchange: ConnectionHandler {
 
     package func connectionDidClose(_ connection: Connection, error: EngineError?) {
         self.connection = nil
-        finish(.failure(PageFailure(reason: error?.description ?? "closed before the answer")))
+        finish(.failure(PageFailure(reason: error?.description ?? "closed before the response")))
     }
 
     private func finish(on connection: Connection) {

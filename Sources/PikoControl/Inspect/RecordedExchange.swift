@@ -72,12 +72,12 @@ struct RecordedExchange {
 
     /// Why the request cannot be sent again; nil if it can.
     func refusal(_ state: RecordedState) -> String? {
-        if isUpgrade { return "A WebSocket cannot be sent again." }
+        if isUpgrade { return "A WebSocket cannot be replayed." }
         return switch state {
         case .whole: nil
         case .open: "The request is still arriving."
-        case .cut: "The body was too long to be kept, so it cannot be sent again."
-        case .short: "The client broke off, so the request cannot be sent again."
+        case .cut: "The body was too large to record, so it cannot be replayed."
+        case .short: "A truncated request cannot be replayed."
         }
     }
 

@@ -18,10 +18,11 @@ struct PodAccount: Sendable {
         let environment = ProcessInfo.processInfo.environment
         guard let host = environment["KUBERNETES_SERVICE_HOST"], !host.isEmpty,
             let port = environment["KUBERNETES_SERVICE_PORT"].flatMap(UInt16.init)
-        else { throw ConfigurationError("piko agent kubernetes: expected to run in a pod of Kubernetes") }
+        else { throw ConfigurationError("piko agent kubernetes: expected to run in a Kubernetes pod") }
         server = ConfiguredURL(scheme: .https, host: host, port: port)
         guard let text = SystemLimits.contents("\(Self.folder)/namespace"), !text.isEmpty else {
-            throw ConfigurationError("automountServiceAccountToken of the pod: expected true, since it has no account")
+            throw ConfigurationError(
+                "automountServiceAccountToken of the pod: expected true, since it has no service account token")
         }
         namespace = text.split(whereSeparator: \.isWhitespace).joined()
     }
@@ -36,7 +37,7 @@ struct PodAccount: Sendable {
     /// Kubernetes replaces the token about each hour, so it is read for each request.
     func request(_ target: String, timeout: UInt64, tls: TLSIdentity?) throws(DialFailure) -> PageRequest {
         var request = PageRequest(url: server, target: target, timeout: timeout)
-        let token = try TokenFile.read("\(Self.folder)/token", otherwise: "", key: "the account of the pod")
+        let token = try TokenFile.read("\(Self.folder)/token", otherwise: "", key: "the pod's service account")
         request.fields = [("authorization", "Bearer \(token)")]
         request.tls = tls
         return request

@@ -170,7 +170,7 @@ final class ServiceWatcher {
             log.warn("services not read") {
                 $0.add("url", account.server.description)
                 $0.add("error", reason)
-                if isForbidden { $0.add("hint", "let the account of the pod list and watch services") }
+                if isForbidden { $0.add("hint", "allow the pod's service account to list and watch services") }
             }
         }
         lastFailure = reason

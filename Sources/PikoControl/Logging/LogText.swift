@@ -55,17 +55,17 @@ struct LogText: Sendable {
         case .forwarding:
             "\(link(fields["addr"] ?? ""))\(Self.mark(fields)) → \(name) at \(fields["url"] ?? "")\(Self.to(fields))"
         case .notConnected: yellow("\(name) is not connected: \(error)") + retry(fields) + hint(fields)
-        case .tunnelMissing: "\(name) has \(Self.tunnels(fields)) left: \(error); trying again"
+        case .tunnelMissing: "\(name) has \(Self.tunnels(fields)) left: \(error); retrying"
         case .serverNotReached: red("cannot connect to \(fields["url"] ?? ""): \(error)") + hint(fields)
         case .endpointNotReached: red("cannot reach \(name)\(Self.to(fields)): \(error)") + hint(fields)
         case .connectionInterrupted:
             yellow("a connection to \(name) waits for \(fields["url"] ?? "the server")")
-                + (error.isEmpty ? "" : ": \(error)") + "; trying again" + hint(fields)
+                + (error.isEmpty ? "" : ": \(error)") + "; retrying" + hint(fields)
         case .connectionResumed: "a connection to \(name) continues"
         case .nodeNotReached:
             yellow("cannot reach node \(fields["node_id"] ?? "") at \(Self.address(fields)): \(error)") + hint(fields)
         case .shared:
-            yellow("another agent\(Self.with(fields)) also serves \(name), so each gets a part of the requests")
+            yellow("another agent\(Self.with(fields)) also serves \(name), so they share the requests")
         case .serviceSpeaksTLS: yellow("the service speaks TLS: \(fields["hint"] ?? "")")
         case .serviceNotReached: yellow("cannot reach the service at \(Self.address(fields)): \(error)") + hint(fields)
         case .serverStarted: started(fields)
@@ -97,15 +97,15 @@ struct LogText: Sendable {
 
     /// With --connect.once, the agent does not try forever.
     private func retry(_ fields: LogFields) -> String {
-        guard let end = fields["gives_up_in_ms"].flatMap({ UInt64($0) }) else { return "; trying again" }
-        return end == 0 ? "" : "; trying again for \((end + 999) / 1000)s"
+        guard let end = fields["gives_up_in_ms"].flatMap({ UInt64($0) }) else { return "; retrying" }
+        return end == 0 ? "" : "; retrying for \((end + 999) / 1000)s"
     }
 
     private func stopping(_ fields: LogFields) -> String {
         let open = fields["open"] ?? "0"
         let work = Self.count(open, "open request or connection has", "open requests or connections have")
         let what = open == "0" ? "" : ": \(work) \(fields["grace_period"] ?? "") to finish"
-        return "stopping\(what); a second Ctrl-C stops at once"
+        return "stopping\(what); a second Ctrl-C stops immediately"
     }
 
     private func request(_ fields: LogFields) -> String {
@@ -191,7 +191,7 @@ struct LogText: Sendable {
             "\n         next to the service:\n         "
                 + "piko agent http my-app 3000 --connect.url \($0) --connect.token TOKEN"
         }
-        return "\(LogEvent.tokenNeeded.rawValue). This makes one:\n         \(fields["command"] ?? "")\(agent ?? "")"
+        return "\(LogEvent.tokenNeeded.rawValue). To create one:\n         \(fields["command"] ?? "")\(agent ?? "")"
     }
 
     // MARK: Values

@@ -43,7 +43,7 @@ public struct ProgramLogin: Sendable {
         let reply = try Self.send("GET", "", connect)
         guard reply.status == 200, let facts = try? JSONDecoder().decode(Facts.self, from: Data(reply.body)),
             let home = ConfiguredURL(facts.url), let agents = ConfiguredURL(facts.agents)
-        else { throw PageFailure(reason: "nobody can log in here; expected the URL of a server with 'login'") }
+        else { throw PageFailure(reason: "this server has no SSO; expected the URL of a server with 'login'") }
         self.agents = agents
         // It was the URL of an endpoint.
         if connect.url.isBelow(home) { self.connect.url = home }

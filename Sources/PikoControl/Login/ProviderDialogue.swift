@@ -71,7 +71,7 @@ final class ProviderDialogue {
             return .failure(LoginFailure(reason: "login.issuer: expected an OpenID Connect provider"))
         }
         guard metadata.issuer == issuer else {
-            return .failure(LoginFailure(reason: "login.issuer: expected \(metadata.issuer), as the provider says"))
+            return .failure(LoginFailure(reason: "login.issuer: expected \(metadata.issuer), as the provider reports"))
         }
         let all = [metadata.authorization, metadata.token, metadata.keys] + (metadata.userinfo.map { [$0] } ?? [])
         // The requests have the client secret, so they need TLS as much as the issuer does (OpenID Connect Core 3.1.3).

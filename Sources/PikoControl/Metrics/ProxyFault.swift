@@ -48,7 +48,7 @@ extension PrometheusText {
         }
         begin(
             "\(prefix)_responses_overdue_total", .counter,
-            "Responses that were cut off because a time limit was reached."
+            "Responses that were truncated because a time limit was reached."
         )
         for part in parts { sample(part.labels, part.snapshot.faults[ProxyFault.overdue.rawValue]) }
         begin(
@@ -57,7 +57,7 @@ extension PrometheusText {
         for part in parts { sample(part.labels, part.snapshot.faults[ProxyFault.silent.rawValue]) }
         begin(
             "\(prefix)_memory_exhausted_total", .counter,
-            "Requests and connections that were ended because the memory for buffers was used up.")
+            "Requests and connections that were aborted because buffer memory was exhausted.")
         for part in parts { sample(part.labels, part.snapshot.faults[ProxyFault.memory.rawValue]) }
     }
 }

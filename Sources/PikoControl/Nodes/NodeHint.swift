@@ -11,7 +11,7 @@ extension EngineError {
         switch cause {
         case .refused, .unreachable: "check that node, its \(port).advertise_addr, and firewalls between the nodes"
         case .notTLS: "set \(port).tls on all nodes or on none"
-        case .authority: "set \(port).tls.client.root_cas to the certificate of the authority that issued that node's"
+        case .authority: "set \(port).tls.client.root_cas to the CA bundle that verifies that node's certificate"
         case .otherName:
             "add this address to that node's certificate, or set \(port).tls.client.server_name to a name in it"
         case .date: "renew that node's certificate, or correct the clock of this machine"

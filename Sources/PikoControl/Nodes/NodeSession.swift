@@ -131,7 +131,7 @@ final class NodeSession: TunnelSessionHandler {
     func sessionDidMeetFault(_ session: TunnelSession) { openSessions.faults.count(.frame) }
 
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
-        setBack(.notNow, "told to go")
+        setBack(.notNow, "the peer is going away")
         retire()
     }
 

@@ -91,7 +91,7 @@ final class LoginPolicy: Policy {
             log.peer(.info, "login refused by the provider") {
                 $0.add("error", LoginFailure.text(error, reason))
             }
-            return .answer(broken("The login service has refused the login.", goal))
+            return .answer(broken("The identity provider refused the login.", goal))
         case .logOut(let identity):
             // This request must not end with the others of the person.
             request.checked = nil
@@ -152,8 +152,8 @@ final class LoginPolicy: Policy {
         switch attempt.isAnswered(by: claims) ?? (logins.provider.canAsk ? true : nil) {
         case true?: break
         case false?:
-            log.peer(.warn, "login failed") { $0.add("error", "the provider has not asked who it is (prompt=login)") }
-            return broken("The login service has not asked who you are. Log out there, too.", attempt.goal)
+            log.peer(.warn, "login failed") { $0.add("error", "the provider did not reauthenticate (prompt=login)") }
+            return broken("The identity provider did not ask you to log in again. Log out there, too.", attempt.goal)
         case nil:
             // An open page that loads itself again must not log anybody in.
             var query = attempt.goal.query
@@ -213,7 +213,7 @@ final class LoginPolicy: Policy {
 
     private func failed(_ failure: LoginFailure, _ goal: LoginGoal) -> ErrorResponse {
         log.peer(.warn, "login failed") { $0.add("error", failure.reason) }
-        var response = broken("The login service does not answer as expected.", goal)
+        var response = broken("The identity provider does not respond as expected.", goal)
         response.status = failure.isTemporary ? 503 : 502
         return response
     }

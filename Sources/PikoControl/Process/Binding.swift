@@ -23,7 +23,7 @@ public struct BindFailure: Error, CustomStringConvertible, Sendable {
         switch reason.code {
         case _ where address.isSocket: nil
         case -EADDRINUSE: "another program uses this port: stop it, or choose another port"
-        case -EACCES where address.port < 1024: "ports below 1024 need root rights: choose another port"
+        case -EACCES where address.port < 1024: "ports below 1024 need root privileges: choose another port"
         default: nil
         }
     }

@@ -95,7 +95,7 @@ public enum NamedFiles {
         }
         let name = "\(section).jwks.endpoint"
         guard let text = KeySetSource.text(of: path) else {
-            throw ConfigurationError("\(name): expected a file that can be read, got \"\(ShownText.value(path))\"")
+            throw ConfigurationError("\(name): expected a readable file, got \"\(ShownText.value(path))\"")
         }
         do throws(KeyFault) {
             _ = try SignatureKeys(keySet: text)

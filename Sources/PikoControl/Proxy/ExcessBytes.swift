@@ -56,7 +56,7 @@ extension ConnectionPool {
         log.peer(.warn, "service sends more than its response") {
             $0.add("addr", settings.host)
             $0.add("port", settings.port)
-            $0.add("hint", "each request now uses a connection of its own: correct the service and restart the agent")
+            $0.add("hint", "each request now uses its own connection: correct the service and restart the agent")
         }
         closeIdle()
         serveWaiting()

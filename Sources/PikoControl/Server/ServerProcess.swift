@@ -108,7 +108,7 @@ public final class ServerProcess {
         // Nodes with gossip keys and nodes without cannot communicate, so a single node cannot switch.
         guard configuration.cluster.gossip.keys.isEmpty == live.current.cluster.gossip.keys.isEmpty else {
             throw ConfigurationError(
-                "cluster.gossip.keys: expected other keys; to begin or end encrypting takes a restart of all nodes")
+                "cluster.gossip.keys: expected other keys; turning encryption on or off needs a restart of all nodes")
         }
         let errorPage = try NamedFiles.errorPage(configuration)
         if plan.changes("hosts") {

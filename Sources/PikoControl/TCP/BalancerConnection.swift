@@ -38,7 +38,7 @@ final class BalancerConnection: ConnectionHandler {
     }
 
     func start() {
-        timer = Timer(on: connection.loop) { [unowned self] in refuse("no header of the PROXY protocol in time") }
+        timer = Timer(on: connection.loop) { [unowned self] in refuse("no PROXY protocol header in time") }
         timer?.arm(server.proxy.settings.handshakeTimeout)
         connection.startReading()
     }
@@ -68,7 +68,7 @@ final class BalancerConnection: ConnectionHandler {
             connection.loop.post { balancer.pass(connection) }
             return 0
         case .malformed:
-            refuse("no header of the PROXY protocol that names the client")
+            refuse("no PROXY protocol header with the client's address")
             return bytes.count
         case .header(let count, nil) where port != nil && count == bytes.count:
             // A health check ends at once. Neither the service nor the log should notice.

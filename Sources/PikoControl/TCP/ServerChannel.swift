@@ -164,7 +164,7 @@ extension ServerProcess {
             let level = node.configuration.ports.contains { $0.protocol == .udp } ? LogLevel.warn : .info
             node.log.named("upstream").write(level, "packets of UDP clients stay inside the tunnels") {
                 $0.add("error", error.description)
-                $0.add("hint", "for less delay, restart this node when its port for agents is free for UDP")
+                $0.add("hint", "for lower latency, restart this node when its upstream port is free for UDP")
             }
         }
     }

@@ -31,7 +31,7 @@ final class StateLock: Sendable {
         if descriptor >= 0, Self.lock(descriptor) { return }
         let code = errno
         if descriptor >= 0, code == EWOULDBLOCK {
-            throw ConfigurationError("state_dir: expected a folder of its own, but another server uses \(folder.path)")
+            throw ConfigurationError("state_dir: expected a dedicated folder, but another server uses \(folder.path)")
         }
         log.warn("state_dir cannot be locked: no other server may use it") {
             $0.add("path", folder.path)

@@ -27,7 +27,7 @@ final class ServiceCondition {
     var illness: String? {
         if isDisabled { return nil }
         if health != .well, health != .unchecked { return health.text }
-        return avoidance == nil ? nil : "it has refused or broken off connections of several clients"
+        return avoidance == nil ? nil : "it has refused or aborted connections of several clients"
     }
 
     func take(_ health: ServiceHealth) {

@@ -108,7 +108,7 @@ function entry({head, request, response, readable}, clean, leaveOut) {
     const mimeType = field(message, 'content-type');
     if (!bytes.length) return {mimeType, text: ''};
     if (!body) return {mimeType, text: '', comment: `Left out: ${field(message, 'content-encoding')} may hide secrets.`};
-    const comment = message.state === 'whole' ? {} : {comment: 'The end is missing.'};
+    const comment = message.state === 'whole' ? {} : {comment: 'The body is truncated.'};
     if (isText(body)) return {mimeType, text: clean(textOf(body)), ...comment};
     // A form with a file can have a password, too.
     const isForm = typeOf(message).startsWith('multipart/');

@@ -77,7 +77,7 @@ function placeOf({kind, subject, command}) {
   if (kind === 'certificate_ends' && !find('certificates').hidden) return ['certificates', 'certificates'];
   if (['requests_fail', 'requests_unanswered', 'agent_gone', 'agent_restarts', 'service_ill'].includes(kind) && subject) return ['endpoints', 'endpoint'];
   if (['requests_fail', 'requests_unanswered', 'no_agents', 'token_ends', 'agents_refused', 'tunnels_cut'].includes(kind)) return ['endpoints', 'endpoints'];
-  return kind === 'identity_shared' && command ? ['revoked', 'who is locked out'] : ['nodes', 'nodes'];
+  return kind === 'identity_shared' && command ? ['revoked', 'revocations'] : ['nodes', 'nodes'];
 }
 
 function go(place, {kind, subject}) {
@@ -123,7 +123,7 @@ function sum(rows) {
 function showNodes(nodes, answers) {
   fill(find('nodes').tBodies[0], nodes.map((node) => {
     const answer = answers.get(node.id);
-    const state = isSilent(node, answer) ? 'does not answer' : answer?.error?.status === 404 ? 'has another version' : answer?.error?.message ?? node.status;
+    const state = isSilent(node, answer) ? 'does not respond' : answer?.error?.status === 404 ? 'has another version' : answer?.error?.message ?? node.status;
     const name = cell(node.id);
     if (!answer || answer.error) return row(node.id, name, make('td', {className: isSilent(node, answer) ? 'bad' : 'dim', colSpan: 8}, state));
     const ends = answer.certificates.map(({port, ends}) => `${port} until ${day(ends)}`).join(', ');
@@ -173,7 +173,7 @@ async function askForAgents(nodes) {
 function agentsLine() {
   const columns = [['Name'], ['Address'], ['Version', 'wide'], ['Connected for', 'wide'], ['Round trip', 'wide'], ['Open', 'wide'], ['Node'], ['', 'number']];
   const rows = agents.map((agent) => {
-    const button = agent.name && orders !== null ? make('button', {onclick: () => propose(agent.name)}, 'Lock out') : '';
+    const button = agent.name && orders !== null ? make('button', {onclick: () => propose(agent.name)}, 'Revoke') : '';
     const texts = [[agent.name, agent.tenant_id].filter(Boolean).join(', '), agent.addr, agent.version || '0.9',
       age((Date.now() - Date.parse(agent.since)) / 1000), duration(agent.round_trip_ms), agent.open + ({udp: ' by UDP', tunnel: ' in the tunnel'}[agent.packets] || ''),
       agent.node, button];
@@ -193,7 +193,7 @@ function showCertificates(present) {
   fill(find('certificates').querySelector('tbody'), hosts.map(({host, ends, automatic}) => row(host,
     cell(host), cell(`until ${day(ends)}`), cell(automatic ? 'renewed by piko' : 'from a file', 'dim'))));
   const others = (total - hosts.length).toLocaleString('en');
-  find('certificates').querySelector('small').textContent = total > hosts.length ? `The other ${others} end later.` : '';
+  find('certificates').querySelector('small').textContent = total > hosts.length ? `The other ${others} expire later.` : '';
 }
 
 /** Shows the newest warnings. Those that differ only in the request are one. */
@@ -226,9 +226,9 @@ function showRevoked() {
   const found = revoked.filter(({name}) => name.toLowerCase().includes(part));
   const rows = found.slice(0, pageSize).map(({name, since, by}) => row(name,
     cell(name), cell(`since ${moment(since)}`, 'dim'), cell(by ? `by ${by}` : '', 'dim wide'),
-    cell(make('button', {onclick: () => give('DELETE', name)}, 'Let in again'), 'number')));
+    cell(make('button', {onclick: () => give('DELETE', name)}, 'Restore'), 'number')));
   if (found.length > rows.length) rows.push(make('tr', {}, cell(`${count(found.length - rows.length, 'more name')}. Type a part of the name to find it.`, 'dim')));
-  if (!revoked.length && orders !== null) rows.push(make('tr', {}, cell('Nobody.', 'dim')));
+  if (!revoked.length && orders !== null) rows.push(make('tr', {}, cell('None.', 'dim')));
   fill(find('revoked').tBodies[0], rows);
 }
 
@@ -244,8 +244,8 @@ const closing = (text) => make('button', {onclick: () => find('order').close()},
 
 /** Asks before somebody loses what is open. */
 function propose(name) {
-  say(`Lock out ${visible(name)}?`, ['On all nodes, its tunnels and connections end, and new ones are refused until you let it in again.'],
-    make('button', {className: 'main', onclick: () => give('PUT', name)}, 'Lock out'), closing('Cancel'));
+  say(`Revoke ${visible(name)}?`, ['On all nodes, its tunnels and connections are closed, and new ones are refused until you restore it.'],
+    make('button', {className: 'main', onclick: () => give('PUT', name)}, 'Revoke'), closing('Cancel'));
 }
 
 /** Gives an order and shows what has become of it. */
@@ -253,24 +253,24 @@ async function give(method, name) {
   try {
     const answer = await ask(`revoked/${encodeURIComponent(name)}`, {method});
     const keys = answer.revoked ? answer.keys : [];
-    say(`${visible(name)} is ${answer.revoked ? 'locked out' : 'let in again'}.`, remarks(answer, keys),
-      ...keys.map((key) => make('button', {onclick: () => propose(key)}, `Lock out ${visible(key)}, too`)),
+    say(`${visible(name)} is ${answer.revoked ? 'revoked' : 'restored'}.`, remarks(answer, keys),
+      ...keys.map((key) => make('button', {onclick: () => propose(key)}, `Revoke ${visible(key)}, too`)),
       ...(answer.changed ? [make('button', {onclick: () => give(answer.revoked ? 'DELETE' : 'PUT', name)}, 'Undo')] : []), closing('Close'));
   } catch (error) {
-    say(error.status ? 'Nothing was changed.' : 'The node did not answer.',
-      [error.status ? visible(error.message) : 'The list shows whether the name is locked out.'], closing('Close'));
+    say(error.status ? 'Nothing was changed.' : 'The node did not respond.',
+      [error.status ? visible(error.message) : 'The list shows whether the name is revoked.'], closing('Close'));
   }
   await update().catch(() => {});
 }
 
 /** What the operator should know or do. `piko server revoke` says the same. */
 const remarks = ({known, similar, ended_agents: agents, ended_clients: clients, kept, failure, silent, too_old: old}, keys) => [
-  agents + clients > 0 && `Ended: ${[agents && count(agents, 'tunnel'), clients && count(clients, 'connection')].filter(Boolean).join(', ')}.`,
-  !known && `Nobody of this name was here since the servers started: ${similar ? `did you mean ${visible(similar)}?` : 'check its spelling.'}`,
-  keys.length && `The token ${list(keys)} let it in. If others have that token, too, lock it out as well.`,
-  !kept && `A restart of all nodes forgets this: ${visible(failure ?? 'set state_dir')}.`,
-  silent.length && `No answer from ${list(silent)}, which will know when it can be reached again.`,
-  old.length && `But ${list(old)} does not obey: its version is too old, or it has no gossip keys.`,
+  agents + clients > 0 && `Closed: ${[agents && count(agents, 'tunnel'), clients && count(clients, 'connection')].filter(Boolean).join(', ')}.`,
+  !known && `This name has not connected since the servers started: ${similar ? `did you mean ${visible(similar)}?` : 'check its spelling.'}`,
+  keys.length && `It authenticated with the token ${list(keys)}. If others have that token, revoke it too.`,
+  !kept && `This change is lost if all nodes restart: ${visible(failure ?? 'set state_dir')}.`,
+  silent.length && `No response from ${list(silent)}, which gets the change when it is reachable again.`,
+  old.length && `But ${list(old)} does not enforce it: its version is too old, or it has no gossip keys.`,
 ].filter(Boolean);
 
 // Updates
@@ -349,7 +349,7 @@ async function run() {
         return offerLogin();
       }
       find('notice').hidden = false;
-      find('notice').textContent = error.status ? `The node says: ${error.message}` : 'The node does not answer. Trying again…';
+      find('notice').textContent = error.status ? `The node reports: ${error.message}` : 'The node does not respond. Retrying…';
     }
     await new Promise((wake) => setTimeout(wake, pause(start)));
     if (document.hidden) await new Promise((wake) => addEventListener('visibilitychange', wake, {once: true}));

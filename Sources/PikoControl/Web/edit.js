@@ -56,7 +56,7 @@ export function editor({head, request: bytes}, {send, cancel, tell}) {
         used.set(line, number + 1);
         return known[Math.min(number, known.length - 1)];
       });
-      if (lines.some((line) => line.includes(dots))) return tell('Not sent: replace the whole value of a covered header, not a part of it.');
+      if (lines.some((line) => line.includes(dots))) return tell('Not sent: replace the whole value of a masked header, not a part of it.');
       const content = body.value === before ? bytes : new TextEncoder().encode(withLineEnds(body.value, text));
       const path = target.value === head.target ? head.target : encoded(target.value.trim());
       await send({method: method.value.trim(), target: path, lines, body: content});

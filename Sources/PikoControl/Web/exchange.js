@@ -26,9 +26,9 @@ export function outcome({state, status, grpc}) {
 /** The same in a sentence. */
 function sentence(head) {
   const phrase = head.response?.start.split(' ').slice(2).join(' ') ?? '';
-  const answer = head.status ? `${head.status} ${visible(phrase)}`.trim() : head.state === 'open' ? 'No answer yet' : 'No answer';
-  if (head.state === 'broken') return head.status ? `${answer}, then the response broke off` : 'The connection broke off without an answer';
-  if (head.state === 'left') return head.status ? `${answer}, but the client left before the end` : 'The client left before there was an answer';
+  const answer = head.status ? `${head.status} ${visible(phrase)}`.trim() : head.state === 'open' ? 'No response yet' : 'No response';
+  if (head.state === 'broken') return head.status ? `${answer}, then the response was truncated` : 'The connection closed without a response';
+  if (head.state === 'left') return head.status ? `${answer}, but the client disconnected before the end` : 'The client disconnected before the response';
   if (!head.grpc || head.grpc === '0') return answer;
   const text = head.response ? field(head.response, 'grpc-message') : '';
   return `gRPC ${head.grpc} ${grpcNames[head.grpc] ?? ''}${text ? `: ${visible(decoded(text))}` : ''}`;
@@ -85,8 +85,8 @@ function showSignature(exchange, page) {
     const isSame = await fits(signature, head.request, secret, exchange.request);
     signingSecrets.set(keyOf(exchange, signature), secret);
     await again(exchange, page);
-    if (!isSame) page.tell('Signed anew. The old signature was made with another secret, or for another body.');
-  }}, ...(known ? [] : [box]), make('button', {}, 'Sign anew and send'), make('small', {}, 'The secret stays in this tab.'));
+    if (!isSame) page.tell('Re-signed. The old signature was made with another secret, or for another body.');
+  }}, ...(known ? [] : [box]), make('button', {}, 'Re-sign and send'), make('small', {}, 'The secret stays in this tab.'));
   if (known) form.onsubmit = (event) => { event.preventDefault(); again(exchange, page); };
   return parts.signature.replaceChildren(make('p', {}, text), form);
 }
@@ -104,7 +104,7 @@ function frame(exchange, page) {
   const parts = {
     copy,
     facts: make('p', {className: 'facts'}), reason: make('small'), signature: make('div', {className: 'signature'}),
-    again: make('button', {className: 'main', title: 'Key: R', onclick: () => again(exchange, page)}, 'Send again'),
+    again: make('button', {className: 'main', title: 'Key: R', onclick: () => again(exchange, page)}, 'Replay'),
     edit: make('button', {title: 'Key: E', onclick: () => edit(exchange, page)}, 'Edit and send'),
     request: make('section', {className: 'message'}), response: make('section', {className: 'message'}),
   };
@@ -142,7 +142,7 @@ export async function show(exchange, origin, page) {
   const {parts} = exchange;
   parts.facts.replaceChildren(...dotted([
     result(head), head.state === 'open' ? 'still running' : duration(head.duration), clock(head.time, 3),
-    ...(head.isAgain ? [origin ? make('button', {className: 'link', onclick: () => page.choose(origin.id)}, `sent again from ${clock(origin.head.time)}`) : 'sent again']
+    ...(head.isAgain ? [origin ? make('button', {className: 'link', onclick: () => page.choose(origin.id)}, `replay of ${clock(origin.head.time)}`) : 'replayed']
       : head.client ? [`from ${visible(head.client)}`] : []),
     ...(page.hasEndpoints() ? [`to ${head.endpoint}`] : []),
   ]));
@@ -178,7 +178,7 @@ function sizes(exchange, side) {
   const words = bytes.length || message.size ? [size(message.size)] : [];
   if (message.state === 'cut') words.push(`only the first ${size(bytes.length)} were kept`);
   if (message.state === 'open') words.push('more is coming');
-  if (message.state === 'short') words.push('the end is missing');
+  if (message.state === 'short') words.push('truncated');
   if (exchange.readable[side]?.isLong) words.push('only the first 16 MB are shown');
   return words;
 }
@@ -198,7 +198,7 @@ async function showMessage(exchange, side) {
   if (!section.firstChild) {
     const [own, others] = [fieldsOf(message).filter((one) => !isAdded(one)), fieldsOf(message).filter(isAdded)];
     section.append(make('h3', {}, titles[side]), make('div', {className: 'content'}), make('h4', {}, 'Headers'), headers(own));
-    if (others.length) section.append(make('details', {}, make('summary', {}, `${others.length} more, added on the way`), headers(others)));
+    if (others.length) section.append(make('details', {}, make('summary', {}, `${others.length} more, added by proxies`), headers(others)));
   }
   const content = section.querySelector('.content');
   if (messages) return grow(content, messages, sizes(exchange, side));

@@ -71,7 +71,7 @@ function showFleet({agents, found, counts, next, silent}) {
   const first = fleet.cursors.length * fleet.pageSize;
   const range = found > agents.length && agents.length ? `${(first + 1).toLocaleString('en')} to ${(first + agents.length).toLocaleString('en')} of ` : '';
   const none = find('fleet-search').value ? 'No agent matches.' : fleet.state ? `No agent is ${fleet.state}.` : 'No agent has connected yet.';
-  const gap = silent.length ? ` No answer from ${list(silent)}: agents there are missing or appear offline.` : '';
+  const gap = silent.length ? ` No response from ${list(silent)}: agents there are missing or appear offline.` : '';
   find('fleet-count').textContent = (found ? `${range}${count(found, 'agent')}.` : none) + gap;
   find('fleet-back').hidden = !fleet.cursors.length;
   find('fleet-next').hidden = !next;

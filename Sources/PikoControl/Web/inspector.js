@@ -35,7 +35,7 @@ function fill(row) {
     [time.includes(' ') ? 'time dated' : 'time', time], ['method', row.method],
     ['path', (endpoints.length > 1 ? `${row.endpoint} ` : '') + visible(withoutSecrets(row.target, dots).text)],
     [`status ${color}`, word],
-    ['duration', row.state === 'open' ? '…' : duration(row.duration)], ['size', row.status ? size(row.size) : ''], ['client', row.isAgain ? 'sent again' : row.client],
+    ['duration', row.state === 'open' ? '…' : duration(row.duration)], ['size', row.status ? size(row.size) : ''], ['client', row.isAgain ? 'replayed' : row.client],
   ];
   row.element ??= make('tr', {tabIndex: -1, onclick: () => choose(row.id)}, ...cells.map(() => make('td')));
   cells.forEach(([name, text], index) => {
@@ -116,8 +116,8 @@ const about = (query) => `requests?${new URLSearchParams({...query, text: search
 
 const lost = {
   noSecret: 'Open the whole address that the terminal shows, with # and what follows.',
-  other: 'Another program or agent has this port now. Your agent shows its new address behind “inspect:”. What is here stays readable.',
-  silent: 'The agent does not answer. Trying again… What is here stays readable.',
+  other: 'Another program or agent has this port now. Your agent shows its new address after “inspect:”. Loaded requests stay readable.',
+  silent: 'The agent does not respond. Retrying… Loaded requests stay readable.',
 };
 
 async function listen() {
@@ -288,7 +288,7 @@ async function send(exchange, body) {
 async function saveThese(exchanges) {
   tell('Saving…');
   const {entries, count, missing} = await save(exchanges);
-  const lacks = missing ? `${missing} more could not be saved: the agent no longer has them, or does not answer. ` : '';
+  const lacks = missing ? `${missing} more could not be saved: the agent no longer has them, or does not respond. ` : '';
   const secrets = count ? `${count} passwords, tokens and similar values were left out.` : missing ? '' : 'Nothing was left out.';
   tell(`Saved ${entries} request${entries === 1 ? '' : 's'}. ${lacks}${secrets}`);
 }

@@ -25,6 +25,17 @@ const warningTemplates = {
   'configuration needs a restart': (take) => `The change of ${take('keys')} needs a restart`,
   'keys without effect': (take) => `These settings have no effect: ${take('keys')}`,
   'port open to the internet': (take) => `The port ${take('addr')} is open to the internet`,
+  'gossip is open: everybody who reaches its port can join the cluster and redirect requests':
+    () => 'Gossip is unauthenticated: any host that reaches its port can join the cluster and redirect requests',
+  'nobody can log in': () => 'Single sign-on is unavailable',
+  'nobody can open this endpoint': () => 'All clients are denied',
+  'no certificate from the authority': () => 'The CA issued no certificate',
+  'secret that everybody knows': () => 'A secret is a public placeholder',
+  'port that nobody can use': () => 'A public port denies all clients',
+  'rule that never decides': () => 'An access rule is shadowed',
+  'more nodes than are kept': () => 'The cluster exceeds the limit of nodes',
+  'nodes say more than is kept': () => 'The gossip state exceeds its limit',
+  'a lock-out cannot be read: whoever it names stays locked out': () => 'A revocation is unreadable, so its subject stays revoked',
 };
 
 /** Fields that continue the first sentence. */
@@ -37,7 +48,7 @@ const warningPhrases = {
 const warningDetails = {
   error: (text) => text, cause: (text) => text, hint: (text) => text, set: (text) => `Set ${text}`, status: (text) => `The status was ${text}`,
   version: (text) => `The version is ${text}`, times: (text) => `It happened ${text} times`, omitted: (text) => `${text} similar lines were omitted`,
-  retry_in: (text) => `The next try is in ${text}`, next_try_seconds: (text) => `The next try is in ${text} seconds`,
+  retry_in: (text) => `The next retry is in ${text}`, next_try_seconds: (text) => `The next retry is in ${text} seconds`,
   cut: () => 'The line was truncated',
   limit_bytes: (text) => `The limit is ${text} bytes`, got: (text) => `The value was ${text}`, expected: (text) => `Expected ${text}`,
 };

@@ -24,10 +24,12 @@ public enum AccessRefusal: Equatable, Sendable {
     public func reply(to visit: Visit, by rule: AccessRules.Rule?, _ names: LoginNames?) -> Reply {
         switch self {
         case .closed:
-            let notice = ErrorNotice("Nobody can open this address", "The operator of this server has not opened it.")
+            let notice = ErrorNotice(
+                "Access denied", "No access rule allows this address. Ask the operator of this server.")
             return Self.page("no access rule for this endpoint", notice, visit)
         case .unknownNetwork, .otherNetwork:
-            let notice = ErrorNotice("You cannot open this address from here", "It is open to certain networks only.")
+            let notice = ErrorNotice(
+                "Access denied from your network", "Your IP address is not in the allowlist.")
             return Self.page("network not allowed", notice, visit)
         case .lockedOut(let identity):
             return Self.page("locked out", names.map { identity.refusal(at: visit.endpoint, $0) }, visit)
@@ -84,7 +86,7 @@ public enum AccessRefusal: Equatable, Sendable {
             return ErrorNotice("You are not logged in", "Log in at \(url).", url: url)
         }
         return ErrorNotice(
-            "Your login has ended, and nothing was sent",
+            "Your login has expired, and nothing was sent",
             "Log in at \(url) in another tab. Then go back here and send again: what you have entered is still there.",
             url: url, opensTab: true)
     }
@@ -95,18 +97,18 @@ extension Identity {
     fileprivate func refusal(at endpoint: String, _ names: LoginNames) -> ErrorNotice {
         let doubt =
             lacksGroups
-            ? "You are in so many groups that your login service names none. "
-            : hasAddress ? "" : "Your login service has not confirmed an email address of yours. "
+            ? "You are in so many groups that your identity provider lists none. "
+            : hasAddress ? "" : "Your identity provider has not verified your email address. "
         return ErrorNotice(
             "\(account) cannot open \(endpoint)",
             """
-            \(doubt)Ask the people who run \(names.url.host) for access. To use another account, log out at \
+            \(doubt)Ask the operator of \(names.url.host) for access. To use another account, log out at \
             \(names.url.home) first.
             """, url: names.url.home)
     }
 
     /// The same for a program, in one line.
     fileprivate func refusalOfProgram(at endpoint: String, _ names: LoginNames) -> String {
-        "\(account) cannot open \(endpoint): ask the people who run \(names.url.host) for access"
+        "\(account) cannot open \(endpoint): ask the operator of \(names.url.host) for access"
     }
 }

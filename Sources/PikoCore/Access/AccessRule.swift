@@ -21,16 +21,16 @@ public struct AccessRule: Hashable, Sendable {
         [
             .init(
                 "endpoints", \.endpoints, .texts.neverEmpty("names of endpoints, or [\"*\"] for all"),
-                "Endpoints that the rule is for, such as db-*, or a part, such as shop/hooks. * means all."),
+                "Endpoints that the rule matches, such as db-*, or path routes, such as shop/hooks. * means all."),
             .init(
                 "allow", \.allow, .admitted.neverEmpty(),
                 "Who may use them: everyone, token, ann@example.com, *@example.com or group:NAME."),
             .init(
                 "networks", \.networks, .networks.neverEmpty(),
-                "Networks in which clients must be, too, such as 10.0.0.0/8. Default: any."),
+                "IP allowlist (CIDR) that clients must also match, such as 10.0.0.0/8. Default: any."),
             .init(
                 "preflight", \.preflight, .boolean,
-                "Let browsers ask the service for permission first (CORS), which they do without a login."),
+                "Allow CORS preflight requests, which browsers send without credentials."),
         ]
     }
 
@@ -41,7 +41,8 @@ public struct AccessRule: Hashable, Sendable {
         for text in endpoints {
             guard RuleScope(text) != nil else {
                 throw .expected(
-                    "a name such as shop or dev-*, or a part such as shop/hooks", at: "\(name).endpoints", got: text)
+                    "a name such as shop or dev-*, or a path route such as shop/hooks", at: "\(name).endpoints",
+                    got: text)
             }
         }
     }

@@ -98,9 +98,9 @@ public struct AcmeOrder: Sendable {
                 return .failed(AcmeFailure("the clock of this machine is \(days) days ahead: nothing is due yet"))
             }
             directory = answer.object
-        case .nonce where nonce == nil: return .failed(AcmeFailure("the authority sends no nonce"))
+        case .nonce where nonce == nil: return .failed(AcmeFailure("the CA sent no nonce"))
         case .nonce: break
-        case .account where answer.location.isEmpty: return .failed(AcmeFailure("the authority names no account"))
+        case .account where answer.location.isEmpty: return .failed(AcmeFailure("the CA returned no account"))
         case .account: account = answer.location
         case .order:
             orderURL = answer.location
@@ -142,7 +142,7 @@ public struct AcmeOrder: Sendable {
         guard let authorization else { return ask(.authorization, url, "") }
         let challenge = authorization.challenges?.first { $0.type == proof.rawValue }
         guard let challenge, let token = challenge.token, let name = authorization.identifier?.value else {
-            return .failed(AcmeFailure("the authority does not offer \(proof.rawValue)"))
+            return .failed(AcmeFailure("the CA does not offer \(proof.rawValue)"))
         }
         switch stage {
         case .begun where proof == .dns:
@@ -172,7 +172,7 @@ public struct AcmeOrder: Sendable {
     }
 
     private mutating func ask(_ kind: Request, _ url: String?, _ payload: String? = nil) -> AcmeStep {
-        guard let url, !url.isEmpty else { return .failed(AcmeFailure("the authority leaves out a URL")) }
+        guard let url, !url.isEmpty else { return .failed(AcmeFailure("the CA's response lacks a URL")) }
         lastRequest = kind
         isRested = false
         var request = AcmeRequest(url: url, payload: payload)
@@ -190,7 +190,7 @@ public struct AcmeOrder: Sendable {
 
     private mutating func rest(_ seconds: UInt64) -> AcmeStep {
         waited += seconds
-        guard waited <= Self.patience else { return .failed(AcmeFailure("the authority does not finish the order")) }
+        guard waited <= Self.patience else { return .failed(AcmeFailure("the CA did not finish the order")) }
         return .wait(seconds: seconds)
     }
 
@@ -220,7 +220,7 @@ public struct AcmeOrder: Sendable {
         }
         var failure = Self.failure(AcmeObject.Problem(type: problem, detail: answer.object.detail))
         if answer.object.type == nil {
-            failure.reason = answer.status == 0 ? answer.text : "the authority answers with status \(answer.status)"
+            failure.reason = answer.status == 0 ? answer.text : "the CA responded with status \(answer.status)"
         }
         if problem == "invalidContact" { failure.reason += "; check acme.email" }
         failure.wait = wish ?? 0
@@ -229,7 +229,7 @@ public struct AcmeOrder: Sendable {
     }
 
     private static func failure(_ problem: AcmeObject.Problem?, of name: String? = nil) -> AcmeFailure {
-        let reason = problem?.detail ?? problem?.type ?? "the authority gives no reason"
+        let reason = problem?.detail ?? problem?.type ?? "the CA gave no reason"
         var failure = AcmeFailure(name.map { "\($0): \(reason)" } ?? reason)
         failure.lacksRecord = problem?.type?.hasSuffix(":dns") ?? false
         return failure

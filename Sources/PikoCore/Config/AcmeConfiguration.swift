@@ -38,10 +38,10 @@ public struct AcmeConfiguration: Equatable, Sendable {
         [
             .init(
                 "directory", \.directory, .text.neverEmpty("the URL of an ACME directory"),
-                "Directory of the authority that issues certificates (ACME, RFC 8555)."),
+                "ACME directory (RFC 8555) of the certificate authority (CA)."),
             .init(
                 "dns_hook", \.dnsHook, .path,
-                "Program that makes DNS records, for one wildcard certificate. Called like lego's exec provider."),
+                "DNS-01 hook that creates records for a wildcard certificate. Called like lego's exec provider."),
             .init(
                 "disable", \.disable, .boolean, "Order no certificates, for example behind an ingress with its own."),
             SharedKeys.limit(
@@ -50,15 +50,15 @@ public struct AcmeConfiguration: Equatable, Sendable {
             ).live(),
             ConfigurationKey(
                 "email", \.registration.email, .text.neverEmpty(expectedEmail),
-                "Contact address of a new account, which some authorities require."
+                "Contact address of a new account, which some CAs require."
             ).live(),
             ConfigurationKey(
-                "eab.id", \.registration.eab.id, .text.neverEmpty("the key id that the authority has given you"),
-                "Key id for an external account, which some authorities want."
+                "eab.id", \.registration.eab.id, .text.neverEmpty("the key id from your CA"),
+                "Key id for external account binding (EAB), which some CAs require."
             ).live(),
             ConfigurationKey(
-                "eab.key", \.registration.eab.key, .secret("the HMAC key that the authority has given you"),
-                "HMAC key for an external account."
+                "eab.key", \.registration.eab.key, .secret("the HMAC key from your CA"),
+                "HMAC key for external account binding (EAB)."
             ).live(),
         ]
     }

@@ -37,26 +37,28 @@ extension ServerConfiguration {
             if host.host.isEmpty { throw ConfigurationError("\(name).host: expected a host name") }
             if host.endpointID.isEmpty { throw ConfigurationError("\(name).endpoint_id: expected an endpoint id") }
             guard seen.insert(host.host.lowercased()).inserted else {
-                throw ConfigurationError("\(name).host: expected another than an earlier one, got \"\(host.host)\"")
+                throw ConfigurationError("\(name).host: expected a unique host name, got \"\(host.host)\"")
             }
             try checkPair(host.tls.cert, host.tls.key, "\(name).tls")
             if !host.tls.cert.isEmpty, !speaksTLS {
-                throw ConfigurationError("\(name).tls: expected proxy.tls, too, for clients that want another name")
+                throw ConfigurationError(
+                    "\(name).tls: expected proxy.tls, too, for clients that request another host name")
             }
         }
     }
 
     private func checkServe() throws(ConfigurationError) {
         guard !serve.isEmpty else { return }
-        if !login.isEnabled { throw ConfigurationError("serve: expected login.issuer, with which people log in") }
+        if !login.isEnabled { throw ConfigurationError("serve: expected login.issuer, with which users log in") }
         if !upstream.auth.isEnabled, upstream.tenants.isEmpty, !lacksAgentSecret {
-            throw ConfigurationError("serve: expected a key in upstream.auth; without one, everybody can serve")
+            throw ConfigurationError(
+                "serve: expected a key in upstream.auth; without one, any host can serve endpoints")
         }
         for (index, rule) in serve.enumerated() {
             let name = "serve[\(index)]"
             try rule.check(name)
             if let other = rule.allow.first(where: { Admitted($0)?.isPerson == false }) {
-                throw .expected("people, such as *@example.com", at: "\(name).allow", got: other)
+                throw .expected("users, such as *@example.com", at: "\(name).allow", got: other)
             }
             if rule.preflight { throw ConfigurationError("\(name).preflight: expected only in access") }
         }
@@ -64,15 +66,15 @@ extension ServerConfiguration {
 
     private func checkOperators() throws(ConfigurationError) {
         guard !admin.allow.isEmpty else { return }
-        if !login.isEnabled { throw ConfigurationError("admin.allow: expected login.issuer, with which people log in") }
+        if !login.isEnabled { throw ConfigurationError("admin.allow: expected login.issuer, with which users log in") }
         if let other = admin.allow.first(where: { Admitted($0)?.isPerson == false }) {
-            throw .expected("people, such as ann@example.com", at: "admin.allow", got: other)
+            throw .expected("users, such as ann@example.com", at: "admin.allow", got: other)
         }
     }
 
     private func checkAccess() throws(ConfigurationError) {
         if access.isEmpty, login.isEnabled {
-            throw ConfigurationError("access: expected rules that say who gets in, since login is set")
+            throw ConfigurationError("access: expected access rules, since login is set")
         }
         for (index, rule) in access.enumerated() {
             let name = "access[\(index)]"
@@ -112,7 +114,7 @@ extension AuthConfiguration {
             throw ConfigurationError("\(name): expected a key or jwks.endpoint, since \(rule) is set")
         }
         guard !jwks.endpoint.isEmpty else { return }
-        if hasOwnKey { throw ConfigurationError("\(name).jwks.endpoint: expected no other key beside it") }
+        if hasOwnKey { throw ConfigurationError("\(name).jwks.endpoint: cannot be combined with another key") }
         switch KeySetLocation(jwks.endpoint) {
         case nil: throw .expected("an http, https or file URL", at: "\(name).jwks.endpoint", got: jwks.endpoint)
         case .page, .file: break
@@ -134,12 +136,12 @@ extension UpstreamConfiguration {
             let name = "upstream.tenants[\(index)]"
             if tenant.id.isEmpty { throw ConfigurationError("\(name).id: expected a tenant's id") }
             guard seen.insert(tenant.id).inserted else {
-                throw ConfigurationError("\(name).id: expected another than an earlier tenant's, got \"\(tenant.id)\"")
+                throw ConfigurationError("\(name).id: expected a unique id, got \"\(tenant.id)\"")
             }
             if !tenant.auth.isEnabled { throw ConfigurationError("\(name).auth: expected a key or jwks.endpoint") }
             try tenant.auth.check("\(name).auth")
             for pattern in tenant.endpoints where EndpointPattern(pattern) == nil {
-                throw .expected("a name, with * at its end at most", at: "\(name).endpoints", got: pattern)
+                throw .expected("a name, with an optional * at its end", at: "\(name).endpoints", got: pattern)
             }
         }
     }
@@ -148,7 +150,7 @@ extension UpstreamConfiguration {
 /// `section` contains both keys.
 private func checkToken(_ token: String, file: String, _ section: String) throws(ConfigurationError) {
     if !token.isEmpty, !file.isEmpty {
-        throw ConfigurationError("\(section).token_file: expected no \(section).token beside it")
+        throw ConfigurationError("\(section).token_file: cannot be combined with \(section).token")
     }
 }
 
@@ -226,7 +228,7 @@ extension ListenerConfiguration {
     private func checkHTTP(_ name: (String) -> String) throws(ConfigurationError) {
         guard `protocol` != .http else { return }
         if `protocol` == .udp || `protocol` == .network, !health.isEmpty {
-            throw .expected("nothing: only HTTP and TCP services have a check", at: name("health"), got: health)
+            throw .expected("nothing: only HTTP and TCP services have a health check", at: name("health"), got: health)
         }
         if health.hasPrefix("/") {
             throw .expected("tcp or a URL: only http services have a path", at: name("health"), got: health)
@@ -241,7 +243,7 @@ extension ListenerConfiguration {
             throw .expected("v2: v1 has no form for UDP", at: name("proxy_protocol"), got: "v1")
         }
         if sticky, `protocol` == .udp {
-            throw .expected("false: only HTTP and TCP clients return to an agent", at: name("sticky"), got: "true")
+            throw .expected("false: only HTTP and TCP have sticky sessions", at: name("sticky"), got: "true")
         }
     }
 
@@ -251,7 +253,7 @@ extension ListenerConfiguration {
             throw .expected("a whole endpoint: only HTTP requests have a path", at: name, got: endpointID)
         }
         if stripPath, !hasPath {
-            throw ConfigurationError("\(strip): only for a part of an endpoint, such as shop/api")
+            throw ConfigurationError("\(strip): only for a path route, such as shop/api")
         }
     }
 

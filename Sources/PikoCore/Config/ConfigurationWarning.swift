@@ -53,7 +53,9 @@ extension ServerConfiguration {
         var warnings = sections.flatMap { section, auth in
             let listed = auth.hmacSecretKeys.enumerated().map { ("hmac_secret_keys[\($0)]", $1) }
             return (listed + [("hmac_secret_key", auth.hmacSecretKey)]).compactMap { key, secret in
-                Self.warning(of: secret, at: "\(section).auth.\(key)", "tokens", "make one with 'openssl rand -hex 32'")
+                Self.warning(
+                    of: secret, at: "\(section).auth.\(key)", "tokens",
+                    "generate one with 'openssl rand -hex 32'")
             }
         }
         let open = upstream.tenants.filter(\.endpoints.isEmpty).map(\.id)
@@ -61,7 +63,7 @@ extension ServerConfiguration {
             warnings.append(
                 ConfigurationWarning(
                     .openTenant,
-                    "upstream.tenants: agents of \(Self.first(of: open)) can serve every endpoint; add such as "
+                    "upstream.tenants: agents of \(Self.first(of: open)) can serve every endpoint; add, for example, "
                         + "endpoints: [\"acme-*\"], or [\"*\"] for all that no other tenant names"))
         }
         let rules = AccessRules(access)
@@ -86,8 +88,8 @@ extension ServerConfiguration {
         let more = overlaps.count > 4 ? ["\(overlaps.count - 4) more"] : []
         let text = (overlaps.prefix(4) + more).joined(separator: "; ")
         let open = """
-            upstream.auth: everybody who reaches the upstream port can serve any endpoint; set a key there, other \
-            than that of proxy.auth
+            upstream.auth: any host that reaches the upstream port can serve any endpoint; set a key there that \
+            differs from that of proxy.auth
             """
         return (overlaps.isEmpty ? [] : [ConfigurationWarning(.overlappingTenants, "upstream.tenants: \(text)")])
             + (hasOpenUpstreamPort ? [ConfigurationWarning(.openUpstreamPort, open)] : [])
@@ -117,14 +119,14 @@ extension ServerConfiguration {
         hosts.enumerated().compactMap { index, host in
             let reason: String
             if !domain.isEmpty, host.host.lowercased() == domain {
-                reason = "shows piko's own page and is where agents connect; take another name, such as www.\(domain)"
+                reason = "shows piko's own page and is where agents connect; choose another name, such as www.\(domain)"
             } else if !ordersCertificates || host.tls.isSet || CertificateNames.isHostName(host.host.lowercased()) {
                 return nil
             } else if host.host.hasPrefix("*.") {
                 reason = "gets no certificate automatically; set tls.cert and tls.key, or list each name without *"
             } else {
                 reason =
-                    "gets no certificate: authorities issue none for names with other characters than letters, "
+                    "gets no certificate: CAs issue none for names with characters other than letters, "
                     + "digits and -"
             }
             return ConfigurationWarning(.hostWithoutTLS, "hosts[\(index)].host: \(host.host) \(reason)")
@@ -138,7 +140,7 @@ extension ServerConfiguration {
         if secret.isEmpty { return nil }
         if Placeholder.isWellKnown(secret) {
             return ConfigurationWarning(
-                .knownSecret, "\(name): everybody can forge \(forged) with this word; \(advice)")
+                .knownSecret, "\(name): \(forged) can be forged, since this placeholder is public; \(advice)")
         }
         if SecretText.formerKey(secret) != nil {
             return ConfigurationWarning(
@@ -163,8 +165,8 @@ extension ServerConfiguration {
             warnings.append(
                 ConfigurationWarning(
                     .unreachedRule,
-                    "\(Self.first(of: unreached)): never reached, because earlier rules fit all of their "
-                        + "endpoints; the first rule that fits decides"))
+                    "\(Self.first(of: unreached)): never reached, because earlier rules match all of their endpoints; "
+                        + "the first matching rule applies"))
         }
         if login.isEnabled,
             let warning = Self.warning(
@@ -175,7 +177,7 @@ extension ServerConfiguration {
         if login.isPlain {
             warnings.append(
                 ConfigurationWarning(
-                    .plainLogin, "login.issuer: anybody in the network can log in as anybody else; use https"))
+                    .plainLogin, "login.issuer: an attacker in the network can impersonate any user; use https"))
         }
         return warnings
     }

@@ -23,11 +23,11 @@ public struct FileOptions: Equatable, Sendable {
                 "Expand variables in the file: $NAME, ${NAME:-default}. NAME_FILE can name a file with the value."),
             .init(
                 "check", \.check, .boolean,
-                "Check the configuration and the files that it names, then exit with status 0 or 1."),
+                "Validate the configuration and the files that it names, then exit with status 0 or 1."),
             .init(
                 "check_start", \.checkStart, .boolean,
-                "Like --config.check, but exit with 1 only for a mistake that would stop a start."),
-            .init("watch", \.watch, .boolean, "Read the file again when it changes, as after SIGHUP."),
+                "Like --config.check, but exit with 1 only for an error that prevents startup."),
+            .init("watch", \.watch, .boolean, "Reload the file when it changes, as after SIGHUP."),
         ]
     }
 }

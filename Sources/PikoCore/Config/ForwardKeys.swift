@@ -13,7 +13,7 @@ extension ForwardConfiguration {
             + ForwardProxyConfiguration.keys.under("proxy", \.proxy)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
-            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), limits, ports.live()]
+            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT exits immediately"), limits, ports.live()]
     }
 
     /// `--to` of `piko forward tcp`.
@@ -29,11 +29,12 @@ extension ForwardConfiguration {
             .init("token", \.token, .token, "Token for the server."),
             .init(
                 "token_file", \.tokenFile, .path,
-                "File with the token for the server, read again for each connection. Not together with connect.token."),
+                "File with the token for the server, read again for each connection. Cannot be combined with "
+                    + "connect.token."),
             .init("timeout", \.timeout, .positiveDuration, "Timeout for connecting to the server."),
             .init(
                 "resume", \.resume, .duration,
-                "How long connections survive the loss of a node or the network. 0 disables this."),
+                "TCP session resumption: how long connections survive a node or network failure. 0 disables it."),
             .init("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp),
         ]
         return keys.live() + SharedKeys.clientTLS.under("tls", \.tls)

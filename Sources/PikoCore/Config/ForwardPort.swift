@@ -10,7 +10,7 @@ public struct PortConfiguration: Equatable, Sendable {
     /// `to`; nil unless the endpoint is a network listener.
     public var target: NetworkTarget?
 
-    static let targetHelp = "If the endpoint is a network listener: the host:port that its agent connects to."
+    static let targetHelp = "For a network listener: the host:port that its agent connects to."
 
     public init() {}
 

@@ -46,10 +46,10 @@ public struct ForwardProxyConfiguration: Equatable, Sendable {
             throw .expected("a port, host:port or unix:/path", at: "proxy.addr", got: addr)
         }
         if !password.isEmpty, !passwordFile.isEmpty {
-            throw ConfigurationError("proxy.password_file: expected no proxy.password beside it")
+            throw ConfigurationError("proxy.password_file: cannot be combined with proxy.password")
         }
         if password.isEmpty ? !passwordFile.isEmpty && passwordFile == connect.tokenFile : password == connect.token {
-            throw ConfigurationError("proxy.password: expected a password of its own, not the token")
+            throw ConfigurationError("proxy.password: expected a separate password, not the token")
         }
     }
 }

@@ -14,12 +14,12 @@ public struct HostConfiguration: Equatable, Sendable {
 
     static var keys: [ConfigurationKey<Self>] {
         let tls: [ConfigurationKey<CertificateConfiguration>] = [
-            .init("cert", \.cert, .path, "PEM certificate for this name."),
+            .init("cert", \.cert, .path, "PEM certificate for this domain."),
             .init("key", \.key, .path, "PEM key of the certificate."),
         ]
         return [
-            .init("host", \.host, .hostName, "The name, such as shop.example.com or *.example.com."),
-            .init("endpoint_id", \.endpointID, .endpointOrPart, "The endpoint that it stands for."),
+            .init("host", \.host, .hostName, "The custom domain, such as shop.example.com or *.example.com."),
+            .init("endpoint_id", \.endpointID, .endpointOrPart, "The endpoint that it routes to."),
         ] + tls.under("tls", \.tls)
     }
 }

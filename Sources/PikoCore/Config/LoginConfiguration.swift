@@ -33,16 +33,16 @@ public struct LoginConfiguration: Equatable, Sendable {
         [
             .init(
                 "issuer", \.issuer, .text.neverEmpty("the URL of an OpenID Connect provider"),
-                "OpenID Connect provider with which people log in, such as https://accounts.google.com."),
+                "OpenID Connect (OIDC) provider for single sign-on (SSO), such as https://accounts.google.com."),
             .init(
-                "client_id", \.clientID, .text.neverEmpty("the client id that the provider has given you"),
+                "client_id", \.clientID, .text.neverEmpty("the client id from your identity provider"),
                 "Client id from the provider."),
             .init(
-                "client_secret", \.clientSecret, .secret("the client secret that the provider has given you"),
+                "client_secret", \.clientSecret, .secret("the client secret from your identity provider"),
                 "Client secret from the provider. Also protects cookies, so all nodes need the same."),
             .init(
                 "trust_email", \.trustEmail, .boolean,
-                "Believe email addresses that the provider does not call verified. Only for a provider of your own."),
+                "Trust email addresses that the provider has not verified. Only for a provider that you control."),
         ]
     }
 

@@ -11,7 +11,7 @@ enum Placeholder {
         }
         let templates = [("{{", "}}"), ("{%", "%}"), ("<%", "%>"), ("${{", "}}"), ("$(", ")")]
         if templates.contains(where: { text.hasPrefix($0) && text.hasSuffix($1) }) {
-            return "a template that nobody has filled in"
+            return "an unrendered template"
         }
         if text.hasPrefix("${"), text.hasSuffix("}") {
             return "the name of a variable; add --config.expand-env"
@@ -20,7 +20,8 @@ enum Placeholder {
             return "an encrypted text; decrypt the file first"
         }
         if references.contains(where: text.hasPrefix) || isPath(text) {
-            return "the place of one; with --config.expand-env, $NAME reads the file that the variable NAME_FILE names"
+            return "a reference to one; with --config.expand-env, $NAME reads the file that the variable NAME_FILE "
+                + "names"
         }
         return nil
     }

@@ -104,11 +104,11 @@ extension ProxyConfiguration {
                 "Where clients reach endpoints, such as https://*.piko.example.com. Agents print it."),
             ConfigurationKey(
                 "trusted_proxies", \.trustedProxies, .networks.neverEmpty(),
-                "Load balancers in front of this port, such as 192.0.2.10. Their X-Forwarded-For names the client."
+                "Load balancers in front of this port, such as 192.0.2.10. Their X-Forwarded-For is trusted."
             ).unset(by: "[]"),
             .init(
                 "proxy_protocol", \.proxyProtocol, .boolean,
-                "Connections of proxy.trusted_proxies begin with a header of the PROXY protocol."),
+                "Connections of proxy.trusted_proxies begin with a PROXY protocol header."),
             ConfigurationKey(
                 "allowed_origins", \.allowedOrigins, .hosts("origins such as https://example.com"),
                 "Web origins that can connect to TCP endpoints. Default: none."
@@ -140,7 +140,7 @@ extension ProxyConfiguration {
                 "Maximum connections per client address, or IPv6 /64, except nodes. More get a 429. 0 disables it."),
             SharedKeys.limit(
                 "requests_per_second_per_ip", \.requestsPerSecondPerIP, atMost: 1_000_000,
-                "Maximum request rate per client address, or IPv6 /64, except nodes. More get a 429. 0 disables it."),
+                "Rate limit per client address, or IPv6 /64, except nodes. More get a 429. 0 disables it."),
         ]
     }
 

@@ -37,11 +37,11 @@ public struct PublicPort: Equatable, Sendable {
     static var keys: [ConfigurationKey<Self>] {
         [
             .init("addr", \.addr, .address(0), "Address for clients, such as :5432. Without a host: all interfaces."),
-            .init("endpoint_id", \.endpointID, .endpoint, "The TCP or UDP endpoint that the port leads to."),
+            .init("endpoint_id", \.endpointID, .endpoint, "The TCP or UDP endpoint that the port forwards to."),
             .init("protocol", \.protocol, .word("TRANSPORT", among: ServiceProtocol.ofPorts), "tcp or udp."),
             .init(
                 "proxy_protocol", \.proxyProtocol, .boolean,
-                "Require a header of the PROXY protocol, and accept only connections of proxy.trusted_proxies."),
+                "Require a PROXY protocol header, and accept only connections of proxy.trusted_proxies."),
             .init(
                 "amplification_limits", \.amplificationLimits, .boolean,
                 "Limit UDP replies, because senders can be spoofed. Turn it off if a firewall keeps the port private."),
@@ -71,13 +71,13 @@ extension ServerConfiguration {
     /// Why nobody can use an endpoint whose clients have no way to log in or to send a token; nil if somebody can.
     /// - Parameter rules: those of `access`, if the caller has them already.
     public func objectionToStrangers(at endpoint: String, by rules: AccessRules? = nil) -> String? {
-        let advice = "let a rule in access allow everyone to use \(endpoint), with networks if you like"
+        let advice = "add a rule in access that allows everyone to use \(endpoint), optionally with an IP allowlist"
         guard !access.isEmpty else {
-            return proxy.auth.isEnabled ? "clients cannot send the token that proxy.auth asks for; \(advice)" : nil
+            return proxy.auth.isEnabled ? "clients cannot send the token that proxy.auth requires; \(advice)" : nil
         }
         guard let rule = (rules ?? AccessRules(access)).rule(for: endpoint) else {
-            return "no rule in access is for this endpoint; \(advice)"
+            return "no rule in access matches this endpoint; \(advice)"
         }
-        return rule.admitsEveryone ? nil : "nobody can log in there; \(advice)"
+        return rule.admitsEveryone ? nil : "clients cannot log in on a public port; \(advice)"
     }
 }

@@ -14,14 +14,14 @@ public struct RevokeConfiguration: Equatable, Sendable {
 
     public static var keys: [ConfigurationKey<Self>] {
         let own: [ConfigurationKey<Self>] = [
-            .init("undo", \.undo, .boolean, "Let the name in again."),
+            .init("undo", \.undo, .boolean, "Restore access: remove the revocation."),
             .init(
                 "with_key", \.withKey, .boolean,
-                "Also lock out the tokens that let it in, such as the key with which a device got its own token."),
+                "Also revoke the tokens that it authenticated with, such as the key that enrolled a device."),
             .init(
                 "swap", \.swap, .text,
-                "Name of another device: both get each other's name, and nobody is locked out. For a copied disk."),
-            .init("token_file", \.tokenFile, .path, "File with the token to lock out, instead of NAME."),
+                "Swap names with this device instead of revoking. For a cloned disk."),
+            .init("token_file", \.tokenFile, .path, "File with the token to revoke, instead of NAME."),
         ]
         return own + StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)
     }

@@ -21,26 +21,26 @@ extension ServerConfiguration {
     private static var domain: ConfigurationKey<Self> {
         .init(
             "domain", \.domain, .domain,
-            "Public name of the server. Endpoints get HTTPS below it, on port 443, and agents connect there, too.")
+            "Public domain of the server. Endpoints get HTTPS below it, on port 443, and agents connect there, too.")
     }
 
     private static var stateDir: ConfigurationKey<Self> {
         .init(
             "state_dir", \.stateDir, .folder,
-            "Folder of this node for what must survive a restart. Default: $STATE_DIRECTORY, which systemd sets.")
+            "Folder for the persistent state of this node. Default: $STATE_DIRECTORY, which systemd sets.")
     }
 
     private static var hosts: ConfigurationKey<Self> {
         ConfigurationKey(
             "hosts", \ServerConfiguration.hosts, of: HostConfiguration.keys, empty: HostConfiguration(),
-            "Host names of endpoints, besides those below proxy.domains. Such a name never means another endpoint."
+            "Custom domains of endpoints, besides proxy.domains. Such a name never routes to another endpoint."
         ).live()
     }
 
     private static var access: ConfigurationKey<Self> {
         ConfigurationKey(
             "access", \ServerConfiguration.access, of: AccessRule.keys, empty: AccessRule(),
-            "Who may use which endpoints. The first rule whose endpoints fit decides; others are closed."
+            "Access rules for clients. The first matching rule applies. Endpoints without a rule are denied."
         ).neverEmpty().live()
     }
 
@@ -53,7 +53,7 @@ extension ServerConfiguration {
     private static var serve: ConfigurationKey<Self> {
         ConfigurationKey(
             "serve", \ServerConfiguration.serve, of: AccessRule.keys, empty: AccessRule(),
-            "Which people may serve which endpoints with their login, in the form of access. Default: nobody."
+            "Which SSO users may serve which endpoints, in the format of access. Default: none."
         ).live()
     }
 
@@ -61,7 +61,7 @@ extension ServerConfiguration {
         [
             .init(
                 "endpoints", \.endpoints, .integer(0...100_000),
-                "Maximum number of endpoints with metrics of their own. The others count as \"other\".")
+                "Maximum number of endpoints with their own metrics. The others count as \"other\".")
         ]
     }
 
@@ -69,7 +69,7 @@ extension ServerConfiguration {
         [
             ConfigurationKey(
                 "url", \.url, .webhook,
-                "Address of a chat or a program that is told what is wrong: Slack, Mattermost, Discord or JSON."
+                "Webhook URL for alerts: Slack, Mattermost, Discord or JSON."
             ).withoutFlag().live()
         ]
     }
@@ -79,7 +79,7 @@ extension ServerConfiguration {
             .init("bind_addr", \.bindAddr, .address(8001), "Address for agents. Without a host: all interfaces."),
             .init(
                 "advertise_addr", \.advertiseAddr, .optionalAddress(0),
-                "Where others reach this node with packets of UDP services. Default: derived from the bind address."
+                "Advertised address for the packets of UDP services. Default: derived from the bind address."
             ),
         ]
         let origins = ConfigurationKey(
@@ -160,7 +160,7 @@ extension ServerConfiguration {
         ).unset(by: "[]")
         let allow = ConfigurationKey(
             "allow", \AdminConfiguration.allow, .admitted.neverEmpty(),
-            "People who may operate the server with their login: ann@example.com, *@example.com or group:NAME."
+            "SSO users who may operate the server: ann@example.com, *@example.com or group:NAME."
         )
         return keys + [hosts.live(), allow.live()]
             + SharedKeys.auth.under("auth", \.auth)
@@ -177,10 +177,10 @@ extension ServerConfiguration {
                 "join", \.join, .texts,
                 "Nodes of the cluster to join: addresses or DNS names. Default port: the gossip port."
             ),
-            .init("join_timeout", \.joinTimeout, .positiveDuration, "Timeout for joining the cluster at the start."),
+            .init("join_timeout", \.joinTimeout, .positiveDuration, "Timeout for joining the cluster at startup."),
             .init(
                 "abort_if_join_fails", \.abortIfJoinFails, .boolean,
-                "Exit if no node of cluster.join answers within the timeout."),
+                "Exit if no node of cluster.join responds within the timeout."),
         ]
         return own + joining + gossip.under("gossip", \.gossip)
     }

@@ -12,7 +12,7 @@ enum SharedKeys {
         ]
         let format = ConfigurationKey(
             "format", \LogConfiguration.format, .word("FORMAT"),
-            "text: lines for people. json: one JSON object per line. auto: text on a terminal, otherwise json.")
+            "text: human-readable lines. json: one JSON object per line. auto: text on a terminal, otherwise json.")
         return keys.live() + [format]
     }
 
@@ -50,7 +50,7 @@ enum SharedKeys {
         let keys: [ConfigurationKey<AuthConfiguration>] = [
             .init(
                 "hmac_secret_key", \.hmacSecretKey, .secret("a secret"),
-                "Secret that verifies tokens signed with HS256, HS384 or HS512."),
+                "Secret that verifies JSON Web Tokens (JWT) signed with HS256, HS384 or HS512."),
             .init(
                 "hmac_secret_keys", \.hmacSecretKeys, .secrets,
                 "Secrets for key rotation. The first signs, all verify. hmac_secret_key counts as the last one."),
@@ -67,7 +67,7 @@ enum SharedKeys {
                 "disable_disconnect_on_expiry", \.disableDisconnectOnExpiry, .boolean,
                 "Keep connections open when their token expires."
             ),
-            .init("leeway", \.leeway, .duration, "Allowed difference between clocks when token times are checked."),
+            .init("leeway", \.leeway, .duration, "Allowed clock skew when token times are checked."),
             .init(
                 "require_endpoints", \.requireEndpoints, .boolean,
                 "Tokens without piko.endpoints permit no endpoint. By default they permit all."),
@@ -79,8 +79,8 @@ enum SharedKeys {
         [
             .init(
                 "endpoint", \.endpoint, .text.neverEmpty("an http, https or file URL"),
-                "URL of a JSON Web Key Set: http, https or file. Not together with the other keys."),
-            .init("cache_ttl", \.cacheTTL, .duration, "Time until the key set is read again. 0: 1h."),
+                "URL of a JSON Web Key Set (JWKS): http, https or file. Cannot be combined with other keys."),
+            .init("cache_ttl", \.cacheTTL, .duration, "Refresh interval of the key set. 0: 1h."),
             ConfigurationKey("timeout", \.timeout, .positiveDuration, "Timeout for reading the key set.")
                 .unset(by: "0s", "0"),
         ]
@@ -93,7 +93,7 @@ enum SharedKeys {
             .init("key", \.key, .path, "PEM key of the certificate."),
             .init(
                 "client_cas", \.clientCAs, .path,
-                "PEM file of certificate authorities. Clients must then present a certificate of one of them."),
+                "CA bundle (PEM) for mutual TLS (mTLS). Clients must present a certificate from one of these CAs."),
         ]
     }
 
@@ -120,19 +120,19 @@ enum SharedKeys {
     /// TLS keys of a client that connects to `peer`.
     static func clientTLS(towards peer: String) -> [ConfigurationKey<ClientTLSConfiguration>] {
         [
-            .init("cert", \.cert, .path, "PEM certificate to present to the \(peer)."),
+            .init("cert", \.cert, .path, "PEM certificate to present to the \(peer), for mTLS."),
             .init("key", \.key, .path, "PEM key of the certificate."),
             .init(
                 "root_cas", \.rootCAs, .path,
-                "PEM file of certificate authorities for the \(peer). Default: those of the system."),
+                "CA bundle (PEM) that verifies the \(peer). Default: the system's CAs."),
             .init("insecure_skip_verify", \.insecureSkipVerify, .boolean, "Accept any certificate of the \(peer)."),
         ]
     }
 
     static var proxyHelp: String {
         """
-        HTTP or SOCKS5 proxy to reach the server through, such as socks5://user:password@localhost:1080. By default \
-        what HTTPS_PROXY, HTTP_PROXY, ALL_PROXY and NO_PROXY say.
+        HTTP or SOCKS5 proxy to reach the server through, such as socks5://user:password@localhost:1080. Default: \
+        from HTTPS_PROXY, HTTP_PROXY, ALL_PROXY and NO_PROXY.
         """
     }
 
@@ -150,7 +150,7 @@ enum SharedKeys {
     static func streamWindow<Root>(_ keyPath: WritableKeyPath<Root, Int>) -> ConfigurationKey<Root> {
         ConfigurationKey(
             "stream.max_window_size", keyPath, .integer(0...Int(UInt32.max)),
-            "No effect. The window of a stream grows by itself."
+            "No effect. The window of a stream grows automatically."
         ).with(.noEffect)
     }
 

@@ -30,11 +30,11 @@ public struct StatusConfiguration: Equatable, Sendable {
         let own: [ConfigurationKey<Self>] = [
             .init("server.url", \.url, .url(8002, mayBeDomain: false), "The admin port of the server."),
             .init("server.token", \.token, .token, "Token for the server."),
-            .init("server.token_file", \.tokenFile, .path, "File with the token. Excludes the token itself."),
+            .init("server.token_file", \.tokenFile, .path, "File with the token, instead of --server.token."),
             .init(
-                "forward", \.forward, .nodeID, "Node that answers, if all nodes are behind a load balancer."
+                "forward", \.forward, .nodeID, "Node to query, if all nodes are behind a load balancer."
             ),
-            ConfigurationKey("output", \.output, .optionalWord("FORMAT"), "Format of the answer: table, yaml or json.")
+            ConfigurationKey("output", \.output, .optionalWord("FORMAT"), "Output format: table, yaml or json.")
                 .short("-o"),
         ]
         return own + SharedKeys.clientTLS.under("tls", \.tls).under("server", \.self)
@@ -42,12 +42,13 @@ public struct StatusConfiguration: Equatable, Sendable {
 
     /// The key of `agents`.
     public static var allKey: ConfigurationKey<Self> {
-        .init("all", \.showsAll, .boolean, "Also show agents that are away, with the time when they were last seen.")
+        .init("all", \.showsAll, .boolean, "Also show offline agents, and when they were last seen.")
     }
 
     /// The key of `problems`.
     public static var dismissKey: ConfigurationKey<Self> {
-        .init("dismiss", \.dismiss, .nodeID, "Unreachable node that was removed for good. Its problem ends.")
+        .init("dismiss", \.dismiss, .nodeID,
+            "Dismiss the problem of this unreachable node, which was permanently removed.")
     }
 
     /// The key of `cluster nodes`.

@@ -36,13 +36,13 @@ public struct TokenConfiguration: Equatable, Sendable {
                 "Secret that signs the token. Other users can see flags: better set \(variable) or --config.path."),
             .init(
                 "state_dir", \.stateDir, .folder,
-                "Folder of a server with a domain, which has made the secret for its agents itself."),
+                "Folder of a server with a domain, which generated the secret for its agents."),
             .init(
                 "endpoint", \.endpoints, .texts.neverEmpty("the name of an endpoint"),
                 "Endpoints that the token permits, such as acme-*. Default: all."),
             .init(
                 "device", \.device, .devices,
-                "Names of devices, such as device-*. Each device exchanges this token for one of its own."),
+                "Names of devices, such as device-*. Each device exchanges this token for its own."),
             .init(
                 "name", \.name, .subject,
                 "Subject of the token, such as acme. Lists and the audit log show it. Default: the token's id."),
@@ -80,10 +80,10 @@ public struct TokenConfiguration: Equatable, Sendable {
     /// the given one of the environment.
     public func auth(environment secret: String?) throws(ConfigurationError) -> AuthConfiguration {
         for pattern in endpoints where EndpointPattern(pattern) == nil {
-            throw .expected("a name, with * at its end at most", at: "--endpoint", got: pattern)
+            throw .expected("a name, with an optional * at its end", at: "--endpoint", got: pattern)
         }
         if !device.isEmpty, !endpoints.isEmpty {
-            throw ConfigurationError("--device: expected no --endpoint beside it: a device serves its own name")
+            throw ConfigurationError("--device: cannot be combined with --endpoint: a device serves its own name")
         }
         if !device.isEmpty, port == .proxy || port == .admin {
             throw ConfigurationError("--device: expected --port upstream")

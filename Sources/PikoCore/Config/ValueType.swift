@@ -113,7 +113,7 @@ extension ValueType<String> {
     /// A token that is sent in a header: no spaces or control characters. Errors never show it.
     static var token: Self {
         var type = Self(
-            "TOKEN", "visible ASCII characters without blanks",
+            "TOKEN", "visible ASCII characters without spaces",
             read: { text in
                 let token = text.trimmed
                 return visible(token) ? token : nil
@@ -124,7 +124,7 @@ extension ValueType<String> {
 
     /// A node's ID or a prefix of one. Headers contain lists of IDs, so commas are not allowed.
     static var nodeID: Self {
-        let expected = "visible ASCII characters without blanks and commas"
+        let expected = "visible ASCII characters without spaces and commas"
         return Self(
             "ID", expected, read: { Self.visible($0) && !$0.utf8.contains(UInt8(ascii: ",")) ? $0 : nil }, write: { $0 }
         )
@@ -179,7 +179,7 @@ extension ValueType<String> {
     /// An endpoint, or a part of one.
     static var endpointOrPart: Self {
         Self(
-            "ENDPOINT", "an endpoint id of letters, digits and - . _ ~ : @, or a part such as shop/api",
+            "ENDPOINT", "an endpoint id of letters, digits and - . _ ~ : @, or a path route such as shop/api",
             read: { text in
                 let names = text.split(separator: "/", omittingEmptySubsequences: false)
                 let isOne = names.allSatisfy { isEndpoint(String($0)) } && names.dropFirst().first != "_piko"

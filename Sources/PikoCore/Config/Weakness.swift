@@ -15,7 +15,7 @@ extension Array {
         for (key, text) in after where !known.contains(text) && text.last != "\n" {
             guard gone.contains(where: { $0.utf8.starts(with: text.utf8) }) else { continue }
             throw ConfigurationError(
-                "\(key): expected the whole secret, got the start of the current one; the file may be cut off")
+                "\(key): expected the whole secret, got the start of the current one; the file may be truncated")
         }
     }
 

@@ -7,7 +7,7 @@ public enum HomePage {
         HTML.page(
             domain,
             """
-            <p>This is a piko server. Each service has a name of its own here, such as
+            <p>This is a piko server. Each service has its own host name here, such as
             my-app.\(domain).</p>
             """
         ).text

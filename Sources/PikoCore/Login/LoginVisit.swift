@@ -91,7 +91,7 @@ public struct LoginVisit {
 
     /// The provider has sent the browser back.
     private func callback(_ names: LoginNames) -> LoginAnswer {
-        guard let attempt else { return .failed("This login was not begun here.", LoginGoal()) }
+        guard let attempt else { return .failed("This login was not started here.", LoginGoal()) }
         // The browser came back with another cookie than it had, or too late.
         guard attempt.browser == browser, now < attempt.start + Self.attemptLifetime else {
             if let person { return .enter(attempt.goal, person) }

@@ -76,11 +76,11 @@ public struct PersonClaims: Decodable, Sendable {
             lacksGroups: lacksGroups, mark: rules.mark, start: start, end: end)
         if lacksGroups {
             hint = """
-                the provider names no groups, because there are too many: in Microsoft Entra, restrict the groups \
+                the provider lists no groups, because there are too many: in Microsoft Entra, restrict the groups \
                 claim to groups assigned to the application
                 """
         } else if let identity, identity.groups.count < named.count {
-            hint = "too many groups: only the first ones count"
+            hint = "too many groups: only the first ones apply"
         }
         return identity
     }
@@ -89,11 +89,11 @@ public struct PersonClaims: Decodable, Sendable {
     func judgeAddress(_ configuration: LoginConfiguration) -> (counts: Bool, hint: String?) {
         guard email != nil else { return (false, nil) }
         if configuration.isMicrosoft, isOfOwner == false {
-            return (false, "the address may be invented: it is not of the account's own tenant; name groups in rules")
+            return (false, "the address may be forged: it is not from the account's own tenant; use groups in rules")
         }
         if isVerified { return (true, nil) }
         guard configuration.trustEmail else {
-            return (false, "the provider does not call this address verified; see login.trust_email")
+            return (false, "the provider has not verified this address; see login.trust_email")
         }
         guard configuration.isMicrosoft, isOfOwner == nil else { return (true, nil) }
         return (

@@ -86,14 +86,14 @@ extension Problems {
         let cause = agents.isEmpty ? "" : "\(subject(agents)) \(agents.count == 1 ? "is" : "are") offline: "
         let verb = endpoints.count + more == 1 ? "has" : "have"
         var problem = Problem(
-            .agentGone, endpoints[0], .warning, "\(cause)\(text(endpoints, more: more)) \(verb) no agent any more.")
+            .agentGone, endpoints[0], .warning, "\(cause)\(text(endpoints, more: more)) \(verb) no agent left.")
         (problem.endpoints, problem.isPartial, problem.since) = (endpoints, more > 0, group.map(\.since).min())
         if agents.count > 1 {
             problem.why = "They disconnected within a minute, so they may share a network or a load balancer."
-            problem.advice = "Check their way to the servers, or look at the log of one."
+            problem.advice = "Check their network path to the servers, or the log of one agent."
         } else {
-            problem.why = "The agent has stopped, or has lost its power or its network."
-            problem.advice = "Start it again, or look at its log."
+            problem.why = "The agent has stopped, or has lost power or connectivity."
+            problem.advice = "Restart it, or check its log."
         }
         return problem
     }
@@ -139,7 +139,7 @@ extension Problems {
             problem.endpoints = endpoints.union(lost).sorted()
             problem.since = rows.map(\.row.since).min()
             let names = problem.endpoints.isEmpty ? "" : " for \(text(problem.endpoints))"
-            problem.why = "The dials\(names) fail at \(text(Set(rows.map(\.node)).sorted()))."
+            problem.why = "Connection attempts\(names) fail at \(text(Set(rows.map(\.node)).sorted()))."
             problem.advice = advice(forRefusal: reason)
             return problem
         }
@@ -148,7 +148,7 @@ extension Problems {
     private static func advice(forRefusal reason: String) -> String {
         switch TokenFault(text: reason) {
         case .invalid: "If upstream.auth has changed, add the old key again. Otherwise give the agent a valid token."
-        case .expired, .missing: "Make a token with the command 'piko token', and give it to the agent."
+        case .expired, .missing: "Create a token with 'piko token', and give it to the agent."
         case .unknownTenant: "Check upstream.tenants, and connect.tenant_id of the agent."
         case .notPermitted: "Give the agent a token for these endpoints, or remove the listeners."
         default: "The agent's log has the remedy."
@@ -214,13 +214,13 @@ extension Problems {
             problem = Problem(
                 .agentRestarts, endpoints.first ?? "", .warning, "\(agents) \(isOne ? "is" : "are") in a crash loop.")
             problem.why = "A new process connects about every \(interval), and serves \(text(endpoints))."
-            problem.advice = "Look at the agent's log and exit status, and at its memory limit."
+            problem.advice = "Check the agent's log, exit status and memory limit."
         } else {
             problem = Problem(
-                .tunnelsCut, "", .warning, "\(agents) \(isOne ? "loses its" : "lose their") tunnels again and again.")
+                .tunnelsCut, "", .warning, "\(agents) \(isOne ? "loses its" : "lose their") tunnels repeatedly.")
             let lifetime = text(seconds: group.map(\.lifetime).sorted()[group.count / 2])
-            problem.why = "The tunnels are cut after about \(lifetime), although the agent keeps running."
-            problem.advice = "Check the timeouts of load balancers, proxies and firewalls on the way, and the network."
+            problem.why = "The tunnels are closed after about \(lifetime), although the agent keeps running."
+            problem.advice = "Check the timeouts of load balancers, proxies and firewalls in between, and the network."
         }
         (problem.endpoints, problem.since) = (endpoints, group.map(\.recurrence.first).min())
         return problem

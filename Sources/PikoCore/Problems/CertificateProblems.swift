@@ -13,15 +13,15 @@ extension Problems {
         let problems = next.map { name, certificate in
             let isOver = certificate.ends ?? 0 <= now
             let what = certificate.ends.map {
-                "The certificate of \(name) \(isOver ? "ended" : "ends") \(text($0, from: now))."
+                "The certificate of \(name) \(isOver ? "expired" : "expires") \(text($0, from: now))."
             }
             var problem = Problem(
                 .certificateEnds, name, isOver ? .critical : .warning, what ?? "Clients cannot use HTTPS for \(name).")
-            if let failure = certificate.failure { problem.why = "The last order has failed: \(failure)." }
+            if let failure = certificate.failure { problem.why = "The last ACME order failed: \(failure)." }
             problem.advice =
                 certificate.isAutomatic
-                ? "After a repair, reload the server, and it tries again at once."
-                : "Replace its file. piko reads it again by itself."
+                ? "Fix the cause, then reload the server to retry immediately."
+                : "Replace its file. piko reloads it automatically."
             // One file on all nodes, or one CA that fails for all names.
             let cause = certificate.failure ?? "\(certificate.isAutomatic) \(certificate.ends ?? 0)"
             return (cause: cause, entry: (name: name, problem: problem))

@@ -20,8 +20,8 @@ extension Problems {
             var problem = Problem(
                 .clockDiffers, node.id, .warning,
                 "The clock of \(node.id) is \(span) \(lead > 0 ? "ahead of" : "behind") \(others).")
-            problem.why = "Tokens, logins and certificates begin and end at the wrong time."
-            problem.advice = "Let NTP set the clocks of all nodes."
+            problem.why = "Tokens, logins and certificates become valid and expire at the wrong time."
+            problem.advice = "Synchronize the clocks of all nodes with NTP."
             return problem
         }
     }
@@ -30,8 +30,8 @@ extension Problems {
     static func versions(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
         let older = Set(nodes.flatMap(\.older)).map { name in
             var problem = Problem(
-                .versionsDiffer, name, .critical, "\(name) sends requests for parts of endpoints to the wrong agents.")
-            problem.why = "Its version does not know names such as shop/api."
+                .versionsDiffer, name, .critical, "\(name) sends requests for path routes to the wrong agents.")
+            problem.why = "Its version does not support routes such as shop/api."
             problem.advice = "Upgrade it."
             return problem
         }
@@ -46,7 +46,9 @@ extension Problems {
         let since = starts[1]
         guard now - since > upgradeTime else { return [] }
         let parts = versions.map { version, nodes in "\(text(nodes.map(\.id).sorted())) \(version)" }
-        var problem = Problem(.versionsDiffer, "", .warning, "The nodes have different versions for more than a day.")
+        var problem = Problem(
+            .versionsDiffer, "", .warning,
+            "The nodes have run different versions for more than a day.")
         problem.why = "\(parts.joined(separator: ", "))."
         problem.advice = "Upgrade the older ones."
         problem.since = since
@@ -61,10 +63,10 @@ extension Problems {
         let isOne = sorted.count == 1
         var problem = Problem(
             .tokenEnds, "", first.value - now < 86_400 ? .critical : .warning,
-            "The \(isOne ? "token" : "tokens") of \(text(sorted.map(\.key))) \(isOne ? "ends" : "end") "
+            "The \(isOne ? "token" : "tokens") of \(text(sorted.map(\.key))) \(isOne ? "expires" : "expire") "
                 + "\(text(first.value, from: now)).")
-        problem.why = "Agents lose their connection when their token ends."
-        problem.advice = "Make new tokens with the command 'piko token' and give them to these agents."
+        problem.why = "Agents are disconnected when their token expires."
+        problem.advice = "Create new tokens with 'piko token' and give them to these agents."
         return [problem]
     }
 }

@@ -38,18 +38,18 @@ extension Problems {
         var problem: Problem
         switch link.port {
         case "gossip":
-            let what = isAlone ? "The node \(link.node) does not answer." : "\(others) cannot reach \(link.node)."
+            let what = isAlone ? "The node \(link.node) is unreachable." : "\(others) cannot reach \(link.node)."
             problem = Problem(.nodeSilent, link.node, .critical, what)
             problem.advice = """
-                Start this node if it has stopped. If it runs, open its port for gossip between the nodes, by default \
-                8003 for TCP and UDP. If it was removed for good, dismiss it. That needs admin.auth and a token:
+                Start this node if it has stopped. If it runs, open its gossip port between the nodes, by default \
+                8003 for TCP and UDP. If it was removed permanently, dismiss it. That needs admin.auth and a token:
                 """
             problem.command = "piko server status problems --dismiss=\(UntrustedText.escaped(link.node, for: .command))"
         case "udp":
             problem = Problem(
-                .portClosed, "\(link.node) udp", .warning, "\(others) can send no UDP packets to \(link.node).")
-            problem.why = "The port for gossip answers over TCP only, so news arrive late."
-            problem.advice = "Open the port for gossip between the nodes, by default 8003, for UDP, too."
+                .portClosed, "\(link.node) udp", .warning, "\(others) cannot send UDP packets to \(link.node).")
+            problem.why = "The gossip port responds over TCP only, so updates are delayed."
+            problem.advice = "Open the gossip port between the nodes, by default 8003, for UDP, too."
         case "admin":
             problem = Problem(
                 .portClosed, "\(link.node) admin", .warning, "\(others) cannot reach the admin port of \(link.node).")
@@ -57,8 +57,8 @@ extension Problems {
         default:
             problem = Problem(
                 .portClosed, "\(link.node) \(link.port)", .critical,
-                "\(others) cannot pass requests on to \(link.node).")
-            problem.advice = "Open the port for clients between the nodes, by default 8000."
+                "\(others) cannot forward requests to \(link.node).")
+            problem.advice = "Open the proxy port between the nodes, by default 8000."
         }
         if !link.reason.isEmpty { problem.why = sentence(link.reason) }
         if !link.advice.isEmpty { problem.advice = sentence(link.advice) }
@@ -89,8 +89,8 @@ extension Problems {
             let name = ids.count == 1 ? ids[0] : address
             var problem = Problem(
                 .nodeRestarts, name, .critical, "The node \(ids.count == 1 ? "" : "at ")\(name) is in a crash loop.")
-            problem.why = "It starts about every \(text(seconds: loop.interval)), without a shutdown before."
-            problem.advice = "Look at its log and exit status, its memory limit and its liveness probe."
+            problem.why = "It starts about every \(text(seconds: loop.interval)), without a clean shutdown."
+            problem.advice = "Check its log and exit status, its memory limit and its liveness probe."
             problem.since = group.map(\.loop.first).min()
             problem.covered = ids.flatMap { id in
                 [Problem.name(.nodeSilent, id)]

@@ -95,7 +95,7 @@ extension Problems {
             problem.advice = "If a firewall keeps this port private, set \(report.detail) to false."
             return problem
         case "notify":
-            var problem = Problem(.notifyFails, node, .warning, "\(node) cannot deliver messages to notify.url.")
+            var problem = Problem(.notifyFails, node, .warning, "\(node) cannot deliver alerts to notify.url.")
             problem.why = sentence(report.detail)
             problem.advice = "Check this URL, and the network path to it. Until then, alerts do not arrive."
             problem.delivery = .never
@@ -122,7 +122,7 @@ extension Problems {
             let hasOld = report.about == "old keys"
             var problem = Problem(
                 .tokenKeysMissing, "\(node) \(report.subject)", hasOld ? .warning : .critical,
-                "\(node) cannot read the keys of tokens.")
+                "\(node) cannot read its JSON Web Key Set.")
             problem.why =
                 "\(report.subject).auth.jwks.endpoint returns no key set, so "
                 + (hasOld ? "tokens with newer keys are refused." : "all tokens are refused.")
@@ -147,7 +147,7 @@ extension Problems {
                 .tokenEnds, report.subject, .warning,
                 "The device key \(report.subject) expires \(text(end, from: now)).")
             problem.why = "New devices cannot enrol after that."
-            problem.advice = "Make a new key with the command 'piko token --device' for your image or installer."
+            problem.advice = "Create a new key with 'piko token --device' for your image or installer."
             return problem
         default: return nil
         }
@@ -171,7 +171,7 @@ extension Problems {
         case "open upstream":
             var problem = Problem(.accessOpen, "upstream.auth", .warning, "Agents need no token.")
             problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
-            problem.advice = "Set a key in upstream.auth, other than that of proxy.auth, and give each agent a token."
+            problem.advice = "Set a key in upstream.auth that differs from proxy.auth, and give each agent a token."
             return problem
         case "device id":
             var problem = Problem(.deviceRefused, "", .critical, "Devices without persistent storage are refused.")
@@ -184,7 +184,7 @@ extension Problems {
             var problem = Problem(
                 .identityShared, report.subject, .warning, "Two machines use the token of \(report.subject).")
             problem.why = report.detail.isEmpty ? "" : "They connect from \(report.detail)."
-            problem.advice = "One of them is a copy. To revoke both:"
+            problem.advice = "One of them is a clone. To revoke both:"
             problem.command = UntrustedText.revokeCommand(report.subject)
             return problem
         default: return nil

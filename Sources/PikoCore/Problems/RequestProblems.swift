@@ -176,7 +176,7 @@ extension Problems {
         let first = sums[0]
         var problem = Problem(.requestsFail, first.endpoint, .critical, failures(sums) + owner(sums))
         problem.endpoints = sums.map(\.endpoint).filter { !$0.isEmpty }
-        problem.why = first.cause.map { "The newest reason: \($0)." } ?? "The service answers with errors."
+        problem.why = first.cause.map { "The latest error: \($0)." } ?? "The service responds with errors."
         problem.advice =
             switch first.origin {
             case .service: first.cause == nil ? "See the log of the service." : "Check the service and its address."
@@ -194,7 +194,7 @@ extension Problems {
             "Requests to \(names) get no response." + owner(sums))
         problem.endpoints = sums.map(\.endpoint).filter { !$0.isEmpty }
         problem.since = sums.map(\.silentSince).min()
-        problem.why = "The agent is connected, but clients give up before the service answers."
+        problem.why = "The agent is connected, but clients give up before the service responds."
         problem.advice = "Check whether the service hangs or is overloaded."
         return problem
     }

@@ -230,15 +230,15 @@ extension ProxyError {
         return switch kind {
         case .noUpstreams: ErrorNotice("\(name) is not online", "Check the spelling, or start its agent.")
         case .unreachable, .badResponse:
-            ErrorNotice("\(name) does not answer", "Start the service, or try again later.")
-        case .timeout: ErrorNotice("\(name) takes too long to answer", "Try again later.")
+            ErrorNotice("\(name) does not respond", "Start the service, or try again later.")
+        case .timeout: ErrorNotice("\(name) takes too long to respond", "Try again later.")
         case .overloaded, .tooManyConnections, .tooManyRequests:
             ErrorNotice("Too many requests", "Try again in a moment.")
         case .unauthorized: ErrorNotice("This address needs a token", "Ask its owner for one.")
         case .missingEndpoint:
-            ErrorNotice("This address names no service", "Put a name in front of it, such as my-app.localhost.")
+            ErrorNotice("This address selects no service", "Prefix it with an endpoint, such as my-app.localhost.")
         case .refusedByPolicy:
-            ErrorNotice("\(user.isEmpty ? "You" : user) cannot open \(name)", "Ask the person who shares it.")
+            ErrorNotice("\(user.isEmpty ? "You" : user) cannot open \(name)", "Ask its owner for access.")
         case .disabled: ErrorNotice("\(name) is disabled by its owner", "Ask the owner to enable it.")
         case .notFound, .unknownHost: ErrorNotice("There is nothing at this address", "Check the spelling.")
         default: ErrorNotice("The request was not accepted", "The reason: \(text).")

@@ -96,13 +96,13 @@ public enum ServiceHealth: Equatable, Sendable {
     /// What the service does, for a log line and the list of what is wrong.
     public var text: String {
         switch self {
-        case .well: "it answers"
+        case .well: "it responds"
         case .refuses: "it accepts no connections"
-        case .isSilent: "it does not answer"
-        case .breaksOff: "it ends connections without a response"
-        case .stopping: "its agent stops"
+        case .isSilent: "it does not respond"
+        case .breaksOff: "it closes connections without a response"
+        case .stopping: "its agent is stopping"
         case .disabled: "it is disabled by its owner"
-        case .fails(let status): "it answers with status \(status)"
+        case .fails(let status): "it responds with status \(status)"
         case .unchecked: "it has not passed a check yet"
         case .unresolved: "its name does not resolve"
         case .noRoute: "there is no route to it"
@@ -113,7 +113,7 @@ public enum ServiceHealth: Equatable, Sendable {
         case .notServing: "its gRPC health service does not report SERVING"
         case .failsGRPC(5): "its gRPC health service does not know the service name"
         case .failsGRPC(12): "it does not implement the gRPC health service"
-        case .failsGRPC(let status): "it answers with gRPC status \(status)"
+        case .failsGRPC(let status): "it responds with gRPC status \(status)"
         }
     }
 }

@@ -127,7 +127,7 @@ final class BenchClient: ConnectionHandler {
         switch head.traits.framing {
         case .empty: complete(on: connection)
         case .length(let length): phase = .body(left: length)
-        case .chunked, .untilClose: return giveUp("an answer without a length", bytes, connection)
+        case .chunked, .untilClose: return giveUp("a response without a length", bytes, connection)
         }
         return count
     }
@@ -137,7 +137,7 @@ final class BenchClient: ConnectionHandler {
         let part = UnsafeRawBufferPointer(rebasing: bytes[..<count])
         let offset = owner.payload.count - Int(clamping: left)
         if status == 200, offset < 0 || !owner.payload.matches(part, at: offset) {
-            return giveUp("an answer with another body", bytes, connection)
+            return giveUp("a response with a different body", bytes, connection)
         }
         phase = .body(left: left - UInt64(count))
         if left == UInt64(count) { complete(on: connection) }

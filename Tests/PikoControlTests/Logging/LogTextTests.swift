@@ -79,7 +79,7 @@ struct LogTextTests {
             }
         }
         let agent = "piko agent http my-app 3000 --connect.url https://piko.example.com --connect.token TOKEN"
-        let first = "12:00:00 agents need a token. This makes one:\n         piko token --endpoint my-app\n"
+        let first = "12:00:00 agents need a token. To create one:\n         piko token --endpoint my-app\n"
         #expect(line == "\(first)         next to the service:\n         \(agent)\n")
     }
 

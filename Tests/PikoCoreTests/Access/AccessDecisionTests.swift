@@ -104,7 +104,7 @@ struct AccessDecisionTests {
         let people = rules(["*@example.com"])
         for line in ["POST /form", "PUT /", "DELETE /x"] {
             let fields = Self.page + "Origin: https://app.piko.example.com\r\n"
-            #expect(try told(line, fields, by: people) == "401 Your login has ended, and nothing was sent")
+            #expect(try told(line, fields, by: people) == "401 Your login has expired, and nothing was sent")
         }
     }
 

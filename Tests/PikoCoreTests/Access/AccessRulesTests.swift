@@ -100,9 +100,9 @@ struct AccessRulesTests {
         server.access = [rule(["db"], ["everyone"], networks: ["10.0.0.0/8"]), rule(["*"], ["token"])]
         #expect(server.objection(to: port) == nil)
         port.endpointID = "web"
-        #expect(server.objection(to: port)?.hasPrefix("nobody can log in there") == true)
+        #expect(server.objection(to: port)?.hasPrefix("clients cannot log in on a public port") == true)
         server.access.removeLast()
-        #expect(server.objection(to: port)?.hasPrefix("no rule in access is for this endpoint") == true)
+        #expect(server.objection(to: port)?.hasPrefix("no rule in access matches this endpoint") == true)
     }
 
     @Test("networks: clients must be in one of them")
@@ -153,7 +153,7 @@ struct AccessRulesTests {
         let people = rule(["*"], ["*@example.com"])
         #expect(error(server([people, rule(["a"], ["token"])])) == nil)
         #expect(error(server([], login: false)) == nil)
-        #expect(error(server([]))?.hasPrefix("access: expected rules") == true)
+        #expect(error(server([]))?.hasPrefix("access: expected access rules") == true)
         #expect(error(server([people], login: false))?.hasPrefix("access[0].allow: expected login.issuer") == true)
         #expect(error(server([rule(["*"], ["token"])], tokens: false))?.contains("proxy.auth") == true)
         #expect(error(server([rule([], ["token"])]))?.hasPrefix("access[0].endpoints: expected") == true)
@@ -212,7 +212,7 @@ struct AccessRulesTests {
         #expect(error(server) == nil)
         #expect(AccessRules(server.access, besides: server.serve).named(["dev", "other"]) == ["dev"])
         server.serve[0].allow = ["token"]
-        #expect(error(server)?.hasPrefix("serve[0].allow: expected people") == true)
+        #expect(error(server)?.hasPrefix("serve[0].allow: expected users") == true)
     }
 
     @Test("allow: an agent lets in whom it names, and nobody whom the node does not understand")

@@ -187,7 +187,7 @@ struct AcmeOrderTests {
         other.answer("nonce", status: 204)
         other.makeOrder()
         other.authorize("pending", ["new-kind-01"])
-        #expect(other.step == .failed(AcmeFailure("the authority does not offer http-01")))
+        #expect(other.step == .failed(AcmeFailure("the CA does not offer http-01")))
     }
 
     @Test("an authority that never finishes does not keep the order forever")
@@ -202,7 +202,7 @@ struct AcmeOrderTests {
             if case .failed = talk.step { break }
             talk.authorize("pending")
         }
-        #expect(talk.step == .failed(AcmeFailure("the authority does not finish the order")))
+        #expect(talk.step == .failed(AcmeFailure("the CA did not finish the order")))
         #expect(talk.asked.count < 200)
     }
 }

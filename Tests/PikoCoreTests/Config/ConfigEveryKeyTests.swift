@@ -199,7 +199,8 @@ struct ConfigEveryKeyTests {
         refuseNothing(ServerConfiguration.tenant, TenantConfiguration(), tenant + ["endpoints"])
         refuseNothing(HostConfiguration.keys, HostConfiguration(), ["tls.cert", "tls.key"])
         refuseNothing(
-            TokenConfiguration.keys, TokenConfiguration(), ["hmac_secret_key", "endpoint", "state_dir", "name"])
+            TokenConfiguration.keys, TokenConfiguration(),
+            ["hmac_secret_key", "endpoint", "state_dir", "name", "scope", "tenant"])
         let connect = ["token", "token_file", "tls.cert", "tls.key", "tls.root_cas"].map { "connect.\($0)" }
         refuseNothing(AgentConfiguration.keys, AgentConfiguration(), connect + ["connect.device_id"])
         let proxy = ["proxy.password", "proxy.password_file", "proxy.state_dir"]

@@ -131,7 +131,7 @@ struct ConfigFileTests {
     func keySet() {
         #expect(
             mistake { ($0.proxy.auth.jwks.endpoint, $0.proxy.auth.hmacSecretKey) = ("file:///k", "s") }
-                == "proxy.auth.jwks.endpoint: expected no other key beside it")
+                == "proxy.auth.jwks.endpoint: cannot be combined with another key")
         #expect(
             mistake { $0.admin.auth.jwks.endpoint = "keys" }
                 == #"admin.auth.jwks.endpoint: expected an http, https or file URL, got "keys""#)
@@ -181,7 +181,7 @@ struct ConfigFileTests {
         #expect(mistake { $0.upstream.tenants = [tenant("a", "s"), tenant("b", "s")] } == nil)
         #expect(
             mistake { $0.upstream.tenants = [tenant("a", "s"), tenant("a", "t")] }
-                == #"upstream.tenants[1].id: expected another than an earlier tenant's, got "a""#)
+                == #"upstream.tenants[1].id: expected a unique id, got "a""#)
         #expect(mistake { $0.upstream.tenants = [tenant("", "s")] } == "upstream.tenants[0].id: expected a tenant's id")
         #expect(
             mistake { $0.upstream.tenants = [tenant("a", "")] }
@@ -242,7 +242,7 @@ struct ConfigFileTests {
             (
                 ["endpoint_id": "a//b", "addr": "1"],
                 #"listeners[0].endpoint_id: expected an endpoint id of letters, digits and - . _ ~ : @, "#
-                    + #"or a part such as shop/api, got "a//b""#
+                    + #"or a path route such as shop/api, got "a//b""#
             ),
             (["addr": "1"], "listeners[0].endpoint_id: expected an endpoint id"),
             (["endpoint_id": "a"], #"listeners[0].addr: expected a port, host:port, unix:/path or URL, got """#),

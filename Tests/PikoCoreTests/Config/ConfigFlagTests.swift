@@ -82,7 +82,7 @@ struct ConfigFlagTests {
             (["--upstream.tenants=a"], "--upstream.tenants: unknown flag"),
             (
                 ["--cluster.node-id=a b"],
-                #"--cluster.node-id: expected visible ASCII characters without blanks and commas, got "a b""#
+                #"--cluster.node-id: expected visible ASCII characters without spaces and commas, got "a b""#
             ),
             (
                 ["--proxy.access-log.request-headers.allow-list=Accept,X Y"],
@@ -90,11 +90,11 @@ struct ConfigFlagTests {
             ),
             (
                 ["--cluster.node-id=a,b"],
-                #"--cluster.node-id: expected visible ASCII characters without blanks and commas, got "a,b""#
+                #"--cluster.node-id: expected visible ASCII characters without spaces and commas, got "a,b""#
             ),
             (
                 ["--cluster.node-id-prefix=,"],
-                #"--cluster.node-id-prefix: expected visible ASCII characters without blanks and commas, got ",""#
+                #"--cluster.node-id-prefix: expected visible ASCII characters without spaces and commas, got ",""#
             ),
         ])
     func mistakes(arguments: [String], expected: String) throws {
@@ -155,7 +155,7 @@ struct ConfigFlagTests {
         let error = #expect(throws: ConfigurationError.self) {
             try reader.apply(try reader.split(["--connect.token", "s3cret with blank"]), to: &agent)
         }
-        #expect(error?.message == "--connect.token: expected visible ASCII characters without blanks")
+        #expect(error?.message == "--connect.token: expected visible ASCII characters without spaces")
     }
 
     @Test("flags: errors show the names of headers, but no values", arguments: ["Cookie: s3cret", "Cookie s3cret,s3cret"])

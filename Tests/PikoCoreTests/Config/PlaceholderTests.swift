@@ -24,12 +24,12 @@ struct PlaceholderTests {
         "secrets: what stands for a secret is none",
         arguments: [
             ("<your secret>", "a placeholder between"), ("<YOUR_SECRET>", "a placeholder between"),
-            ("{{ secret }}", "a template"), ("{{ .Values.secret | quote }}\n", "a template"),
-            ("${{ secrets.X }}", "a temp"),
-            ("$(cat /run/secrets/x)", "a template"), ("${PIKO_SECRET}", "the name of a variable"),
+            ("{{ secret }}", "an unrendered template"), ("{{ .Values.secret | quote }}\n", "an unrendered template"),
+            ("${{ secrets.X }}", "an unrendered template"),
+            ("$(cat /run/secrets/x)", "an unrendered template"), ("${PIKO_SECRET}", "the name of a variable"),
             ("${var.piko_secret}", "the name of a variable"),
-            ("file:/run/secrets/x", "the place of one"), ("/run/secrets/piko_key", "the place of one"),
-            ("vault:secret/data/piko#key", "the place of one"), ("op://vault/piko/key", "the place of one"),
+            ("file:/run/secrets/x", "a reference to one"), ("/run/secrets/piko_key", "a reference to one"),
+            ("vault:secret/data/piko#key", "a reference to one"), ("op://vault/piko/key", "a reference to one"),
             ("$ANSIBLE_VAULT;1.1;AES256\n3132", "an encrypted text"), ("ENC[AES256_GCM,data:x]", "an encrypted text"),
         ])
     func placeholders(text: String, reason: String) {
@@ -56,7 +56,7 @@ struct PlaceholderTests {
         ] {
             server.proxy.auth.hmacSecretKey = word
             #expect(server.warnings.map(\.kind) == [.knownSecret], "\(word)")
-            #expect(server.warnings[0].error.hasPrefix("proxy.auth.hmac_secret_key: everybody can forge tokens"))
+            #expect(server.warnings[0].error.hasPrefix("proxy.auth.hmac_secret_key: tokens can be forged"))
         }
         server.proxy.auth.hmacSecretKey = String(repeating: "7f", count: 32)
         #expect(server.warnings.isEmpty)

@@ -82,7 +82,7 @@ struct LoginVisitTests {
         }
         let back = visit("/_piko/login/callback?code=c&state=s")
         #expect(try answer(back) { $0.attempt = attempt() } == .identify(attempt(), code: "c"))
-        #expect(try answer(back) == .failed("This login was not begun here.", LoginGoal()))
+        #expect(try answer(back) == .failed("This login was not started here.", LoginGoal()))
         let again = LoginAnswer.redirect(try #require(goal.again()).query.added(to: "\(Self.home)/_piko/login"))
         #expect(try answer(back) { $0.attempt = attempt("another") } == again)
         #expect(try answer(back) { $0.attempt = attempt("browser", Self.now - 3_600_000) } == again)

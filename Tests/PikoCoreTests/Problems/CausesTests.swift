@@ -38,7 +38,7 @@ import Testing
 
     @Test(arguments: [100, 5]) func aDeadAgentIsOneEntryThatClientsMakeCritical(limit: Int) {
         let events = Self.endpoints.map { Self.event(.broke(opened: 0), $0) }
-        let text = "The agent acme is offline: app-10, app-11, app-12 and 17 others have no agent any more."
+        let text = "The agent acme is offline: app-10, app-11, app-12 and 17 others have no agent left."
         #expect(Self.list(events, limit: limit).map(\.level) == [.warning])
         let list = Self.list(events, failing: Self.endpoints, limit: limit)
         #expect(list.map(\.what) == [text] && list.first?.level == .critical)

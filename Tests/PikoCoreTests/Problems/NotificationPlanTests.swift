@@ -92,7 +92,7 @@ import Testing
 
     @Test func anOfflineAgentIsResolvedOnlyWhenAllItsEndpointsAreServed() {
         var sender = Sender()
-        let text = "The agent acme is offline: a and b have no agent any more."
+        let text = "The agent acme is offline: a and b have no agent left."
         #expect(sender.run(Self.offline(["a", "b"]), 100...200) == ["soon: \(text)"])
         sender.served = ["a"]
         #expect(sender.run(Self.offline(["b"]), 201...400).isEmpty, "the rest is the same problem")
@@ -107,7 +107,7 @@ import Testing
         var sender = Sender()
         _ = sender.run(Self.offline(["a"]), 100...200)
         let messages = sender.run(Self.offline(["a"], failed: 9), 201...900)
-        #expect(messages == ["now: The agent acme is offline: a has no agent any more."])
+        #expect(messages == ["now: The agent acme is offline: a has no agent left."])
     }
 
     @Test func aProblemThatSpreadsIsSentAgainAfterTenMinutes() {

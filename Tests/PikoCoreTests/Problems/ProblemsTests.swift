@@ -39,7 +39,7 @@ import Testing
             ]
         }
         #expect(endpoints.map(\.what) == ["10 of 30 requests to shop failed in the last minute."])
-        #expect(endpoints.first?.why == "The newest reason: the service refused the connection.")
+        #expect(endpoints.first?.why == "The latest error: the service refused the connection.")
     }
 
     @Test func aNodeThatNobodyReachesIsOneEntry() {
@@ -51,7 +51,7 @@ import Testing
             }
             nodes.removeLast()
         }
-        #expect(list.map(\.what) == ["The node rome does not answer."])
+        #expect(list.map(\.what) == ["The node rome is unreachable."])
         #expect(list.first?.since == Self.now - 9)
         let old = Self.list { $0[0].links = [.init(to: "rome", port: "gossip", since: Self.now - 3_600)] }
         #expect(old.map(\.level) == [.warning], "it may have been removed for good")
@@ -76,8 +76,8 @@ import Testing
         }
         #expect(
             list.map(\.what) == [
-                "berlin orders no certificates.", "berlin cannot read the keys of tokens.",
-                "The node at 10.0.0.9 has other gossip keys than berlin.", "berlin cannot read the keys of tokens.",
+                "berlin orders no certificates.", "berlin cannot read its JSON Web Key Set.",
+                "The node at 10.0.0.9 has other gossip keys than berlin.", "berlin cannot read its JSON Web Key Set.",
             ])
         #expect(list.map(\.level) == [.critical, .critical, .warning, .warning])
     }
@@ -100,8 +100,8 @@ import Testing
         }
         #expect(
             list.map(\.what) == [
-                "berlin and oslo cannot pass requests on to paris.", "berlin cannot reach the admin port of oslo.",
-                "berlin can send no UDP packets to oslo.",
+                "berlin and oslo cannot forward requests to paris.", "berlin cannot reach the admin port of oslo.",
+                "berlin cannot send UDP packets to oslo.",
             ])
         #expect(list.first?.why == "Connection refused." && list.first?.since == 4)
         #expect(list.map(\.level) == [.critical, .warning, .warning])
@@ -114,7 +114,7 @@ import Testing
     @Test func anOldNodeIsNamedIfItMisleadsRequests() {
         #expect(
             Self.texts { for index in 0..<2 { $0[index].older = ["paris"] } }
-                == ["paris sends requests for parts of endpoints to the wrong agents."])
+                == ["paris sends requests for path routes to the wrong agents."])
     }
 
     @Test func certificatesAreNamedBeforeTheyEnd() {
@@ -126,9 +126,9 @@ import Testing
         }
         #expect(
             texts == [
-                "The certificate of a.test ended 2 hours ago.", "Clients cannot use HTTPS for c.test.",
-                "The certificate of b.test ends in 60 minutes.",
-                "The certificate of the proxy port on berlin ends in 6 days.",
+                "The certificate of a.test expired 2 hours ago.", "Clients cannot use HTTPS for c.test.",
+                "The certificate of b.test expires in 60 minutes.",
+                "The certificate of the proxy port on berlin expires in 6 days.",
             ])
     }
 
@@ -189,7 +189,7 @@ import Testing
             $0[0].tokens = (1...5).map { .init(name: "shop-\($0)", ends: Self.now + 3 * 86_400 + 60) }
             $0[1].tokens = [.init(name: "shop-1", ends: Self.now + 3 * 86_400 + 60)]
         }
-        #expect(list.map(\.what) == ["The tokens of shop-1, shop-2, shop-3 and 2 others end in 3 days."])
+        #expect(list.map(\.what) == ["The tokens of shop-1, shop-2, shop-3 and 2 others expire in 3 days."])
         #expect(list.map(\.level) == [.warning])
     }
 
@@ -198,7 +198,7 @@ import Testing
             for index in 0..<3 { nodes[index].lost = [.init("camera-2", since: 7 + Double(index))] }
         }
         #expect(
-            list.map(\.what) == ["camera-2 has no agent any more."] && list[0].level == .warning && list[0].since == 7)
+            list.map(\.what) == ["camera-2 has no agent left."] && list[0].level == .warning && list[0].since == 7)
     }
 
     @Test func aClusterWithoutAgentsSaysHowToStartOne() {

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: MIT
+// The flags of `piko agent enable`, `disable` and `uninstall`.
+
+public struct SwitchFlags: Equatable, Sendable {
+    /// The agent's configuration file. Empty: those of running and installed agents.
+    public var path = ""
+    /// How long the listener is enabled. Zero: without a limit.
+    public var window = Duration.zero
+
+    public init() {}
+
+    public static var disableKeys: [ConfigurationKey<Self>] {
+        [.init("config.path", \.path, .path, "The agent's file. Default: those of running and installed agents.")]
+    }
+
+    public static var enableKeys: [ConfigurationKey<Self>] {
+        let duration = ValueType<Duration>.positiveDuration
+        // The help shows no default, because 0 is not a valid value.
+        let type = ValueType<Duration>(
+            duration.placeholder, duration.expected, read: { duration.read([$0]) }, write: { _ in "" })
+        let help = "Disable it again after this time, such as 2h, or at a reboot."
+        return disableKeys + [ConfigurationKey("for", \Self.window, type, help)]
+    }
+}
+
+public struct UninstallFlags: Equatable, Sendable {
+    public var purge = false
+
+    public init() {}
+
+    public static var keys: [ConfigurationKey<Self>] {
+        [.init("purge", \.purge, .boolean, "Also delete the identity of a device. It then enrols under a new name.")]
+    }
+}
