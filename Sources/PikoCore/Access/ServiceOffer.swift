@@ -8,20 +8,7 @@ public struct ServiceOffer: Hashable, Sendable {
     /// Hashes of elements of `allow`, because gossip may be unencrypted. Empty: the agent has no such list.
     private let allowed: [UInt64]
 
-    /// So many fit into a gossip packet. A longer list becomes several offers.
-    private static let maxAllowed = 32
-
-    /// The offers of a tunnel; none if a forward cannot use it, or if its agent declares no protocol.
-    public static func all(of service: ServiceProtocol?, allowed: AllowedClients?) -> [Self] {
-        guard let service, service != .http else { return [] }
-        guard let allowed else { return [Self(service: service, allowed: [])] }
-        let hashes = Set(allowed.admitted.map(\.stableHash)).sorted()
-        return stride(from: 0, to: hashes.count, by: maxAllowed).map {
-            Self(service: service, allowed: Array(hashes[$0...].prefix(maxAllowed)))
-        }
-    }
-
-    private init(service: ServiceProtocol, allowed: [UInt64]) {
+    init(service: ServiceProtocol, allowed: [UInt64]) {
         self.service = service
         self.allowed = allowed
     }
@@ -38,31 +25,7 @@ public struct ServiceOffer: Hashable, Sendable {
         self.init(service: service, allowed: allowed)
     }
 
-    /// The hashes of all elements of `allow` that would admit a client.
-    /// - Parameter grant: nil if the server's rule admits everyone, and so reads no token.
-    static func hashes(admitting grant: TokenGrant?) -> Set<UInt64> {
-        var candidates: [Admitted] = [.everyone, .token]
-        if let identity = grant?.identity {
-            let address = BearerName(identity.account)
-            candidates += [.address(address)] + identity.groups.map(Admitted.group)
-            if let at = address.text.lastIndex(of: "@") { candidates.append(.domain(String(address.text[at...]))) }
-        }
-        return Set(candidates.filter { [$0].admit(grant) }.map(\.stableHash))
-    }
-
     func admits(_ hashes: Set<UInt64>) -> Bool { allowed.isEmpty || allowed.contains(where: hashes.contains) }
-}
-
-extension Admitted {
-    fileprivate var stableHash: UInt64 {
-        switch self {
-        case .everyone: StableHash.of("everyone")
-        case .token: StableHash.of("token")
-        case .address(let address): StableHash.of("address:\(address.text)")
-        case .domain(let end): StableHash.of("domain:\(end)")
-        case .group(let name): StableHash.of("group:\(name)")
-        }
-    }
 }
 
 extension EndpointMark {

@@ -40,3 +40,11 @@ public struct TokenBearer: Equatable, Sendable {
         [tokenID, subject, issuedID, tenant].compactMap { $0 }.filter { !$0.isEmpty }.map { BearerName($0) }
     }
 }
+
+extension ShareOwner {
+    /// - Parameter tenant: empty for none.
+    public init(tenant: String, bearer: TokenBearer? = nil) {
+        let name = bearer.map { $0.isDevice ? "key \($0.firstKey)" : "subject \($0.name)" }
+        self = (tenant.isEmpty ? name : "tenant \(tenant)").map(Self.init(name:)) ?? .unknown
+    }
+}

@@ -10,11 +10,7 @@ public struct ShareOwner: Hashable, Sendable {
 
     private init(hash: UInt64) { self.hash = hash }
 
-    /// - Parameter tenant: empty for none.
-    public init(tenant: String, bearer: TokenBearer? = nil) {
-        let name = bearer.map { $0.isDevice ? "key \($0.firstKey)" : "subject \($0.name)" }
-        hash = (tenant.isEmpty ? name : "tenant \(tenant)").map(StableHash.of) ?? 0
-    }
+    init(name: String) { hash = StableHash.of(name) }
 
     /// For gossip.
     var text: String { String(hash, radix: 36) }
