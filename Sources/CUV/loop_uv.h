@@ -47,6 +47,7 @@ struct cuv_loop {
     cuv_link slow;              // expendable streams with many waiting bytes, the longest without progress first
     cuv_hook shrink;            // aborts slow streams
     int64_t buffer_limit;       // maximum of counts.buffer_bytes before slow streams are aborted
+    int64_t early_bytes;        // bytes that lanes have delivered before earlier ones
     cuv_counts counts;
     uint32_t turn;              // number of the current iteration
     int64_t signals;            // signal watchers, which `counts` does not include

@@ -52,7 +52,8 @@ cuv_path cuv_tcp_fd_path(int fd) {
     if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) < 0 || !info.tcpi_rtt) return (cuv_path){0};
     return (cuv_path){
         .rate = (uint64_t)info.tcpi_snd_cwnd * info.tcpi_snd_mss * 1000000 / info.tcpi_rtt,
-        .segment = info.tcpi_snd_mss, .shortest_us = info.tcpi_min_rtt};
+        .segment = info.tcpi_snd_mss, .shortest_us = info.tcpi_min_rtt, .round_trip_us = info.tcpi_rtt,
+        .retransmitted = info.tcpi_total_retrans};
 #else
     (void)fd;
     return (cuv_path){0};

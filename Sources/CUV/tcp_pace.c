@@ -40,6 +40,12 @@ static void spread_packets(int fd) {
 #endif
 }
 
+cuv_path cuv_tcp_path(cuv_stream *stream) {
+    stream = cuv_stream_bottom(stream);
+    if (stream->ops != &cuv_tcp_ops || (stream->flags & CUV_S_CLOSING)) return (cuv_path){0};
+    return cuv_tcp_fd_path(cuv_tcp_fd(cuv_tcp_of(stream)));
+}
+
 uint32_t cuv_tcp_pace(cuv_stream *stream) {
     stream = cuv_stream_bottom(stream);
     if (stream->ops != &cuv_tcp_ops || (stream->flags & CUV_S_CLOSING)) return 0;

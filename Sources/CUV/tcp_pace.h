@@ -11,6 +11,8 @@ typedef struct cuv_path {
     uint64_t rate;          ///< bytes a second that the congestion window allows; 0: unknown
     uint32_t segment;       ///< payload of a full packet
     uint32_t shortest_us;   ///< shortest round trip
+    uint32_t round_trip_us; ///< smoothed round trip
+    uint32_t retransmitted; ///< packets so far
 } cuv_path;
 
 /// Queue sizes for a path. Both are 0 if it is so near or so fast that the default sizes cause no delay.
@@ -21,6 +23,9 @@ typedef struct cuv_pace {
 
 /// Returns the queue sizes for a path. Pure.
 cuv_pace cuv_pace_for(cuv_path path);
+
+/// Returns the path of the TCP connection below `stream`; all 0 if there is none.
+cuv_path cuv_tcp_path(cuv_stream *stream);
 
 /// Measures the path of the TCP connection below `stream`, and adjusts its limit for unsent bytes. Returns the payload
 /// for one write, or 0 for no limit.

@@ -4,7 +4,7 @@
 #include "cuv_yamux.h"
 
 #include "cuv_handshake.h"
-#include "yamux_parts.h"
+#include "yamux_lanes.h"
 
 enum { DEFAULT_STREAMS = 65536, DEFAULT_UNACKNOWLEDGED = 256 };
 enum { DEFAULT_WINDOW = 16 << 20, DEFAULT_SESSION_WINDOW = 64 << 20 };
@@ -57,6 +57,7 @@ cuv_yamux *yamux_carried(const cuv_stream *stream) {
 
 static void finish(cuv_hook *hook) {
     cuv_yamux *session = CUV_CONTAINER(hook, cuv_yamux, finish);
+    if (session->lanes) lanes_free(session->lanes);
     session->events->on_closed(session->ctx, session, session->status);
     cuv_loop_tally(session->loop)->sessions -= 1;
     cuv_object_give(session->loop, session, sizeof *session);
@@ -82,6 +83,7 @@ static void configure(cuv_yamux *session, const cuv_yamux_config *config) {
     session->idle_interval_ms = duration(config->idle_ping_interval_ms, session->ping_interval_ms);
     session->lost_timeout_ms = duration(config->lost_timeout_ms, 0);
     session->peer_serves_late = config->peer_serves_late;
+    session->max_lanes = (uint8_t)cuv_smaller(config->max_lanes, CUV_LANES_MAX);
 }
 
 static void prepare(cuv_yamux *session) {
@@ -129,7 +131,7 @@ cuv_yamux *cuv_yamux_new(
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     take_over(session, carrier);
     // Later, the answer may wait behind an upload in the buffers of an ingress.
-    if (session->client && session->lost_timeout_ms) yamux_measure(session);
+    if ((session->client && session->lost_timeout_ms) || session->max_lanes) yamux_measure(session);
     return session;
 }
 
@@ -148,6 +150,7 @@ void yamux_lose(cuv_yamux *session, int status) {
     session->status = status;
     for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next)
         yamux_stream_lose(CUV_CONTAINER(at, yamux_stream, all));
+    if (session->lanes) lanes_lose(session->lanes);
     yamux_table_free(&session->table);
     cuv_buf_give(session->loop, session->batch);
     session->batch = NULL;

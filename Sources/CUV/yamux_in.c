@@ -6,7 +6,7 @@
 // Loop thread only.
 #include <string.h>
 
-#include "yamux_parts.h"
+#include "yamux_lanes.h"
 
 static int may_open(cuv_yamux *session) {
     if (session->over) return CUV_E_CLOSED;
@@ -91,13 +91,13 @@ static bool was_opened(const cuv_yamux *session, uint32_t id) {
     return is_ours(session, id) ? id < session->next_id : id <= session->peer_last_id;
 }
 
-static void break_rules(cuv_yamux *session) { yamux_fail(session, CUV_E_PROTOCOL, CW_YAMUX_PROTOCOL_ERROR); }
+void yamux_break_rules(cuv_yamux *session) { yamux_fail(session, CUV_E_PROTOCOL, CW_YAMUX_PROTOCOL_ERROR); }
 
 // Handles a frame for a stream that is not in the table. The peer may have sent it before it received our RST. It may
 // also send window updates after the last FIN.
 static void take_stray(cuv_yamux *session, const cw_yamux_header *header) {
     if (!was_opened(session, header->stream)) {
-        break_rules(session);
+        yamux_break_rules(session);
         return;
     }
     if (header->type != CW_YAMUX_DATA) return;
@@ -107,7 +107,7 @@ static void take_stray(cuv_yamux *session, const cw_yamux_header *header) {
 
 static void take_window(yamux_stream *stream, uint32_t delta) {
     if (delta > UINT32_MAX - stream->send_window) {
-        break_rules(stream->session);
+        yamux_break_rules(stream->session);
         return;
     }
     stream->send_window += delta;
@@ -117,8 +117,8 @@ static void take_window(yamux_stream *stream, uint32_t delta) {
 }
 
 static void take_end(yamux_stream *stream, uint16_t flags) {
-    if (flags & CW_YAMUX_RST) yamux_take_reset(stream);
-    else if (flags & CW_YAMUX_FIN) yamux_take_fin(stream);
+    if (!(flags & (CW_YAMUX_RST | CW_YAMUX_FIN)) || (stream->route && lane_defers_end(stream->route, flags))) return;
+    (flags & CW_YAMUX_RST ? yamux_take_reset : yamux_take_fin)(stream);
 }
 
 // The first frame of the peer shows that it has accepted the stream, unless it is an RST.
@@ -131,7 +131,7 @@ static void take_acceptance(yamux_stream *stream, uint16_t flags) {
 // Selects the stream that gets the payload. Payload after the peer's own FIN is discarded.
 static void begin_payload(cuv_yamux *session, yamux_stream *stream, uint32_t length) {
     if (!yamux_window_receive(&stream->window, length)) {
-        break_rules(session);
+        yamux_break_rules(session);
         return;
     }
     if (stream->state & YAMUX_PEER_FIN) yamux_oddity(session);
@@ -153,7 +153,7 @@ static yamux_stream *find_or_accept(cuv_yamux *session, const cw_yamux_header *h
     // The peer cannot answer before our SYN was sent.
     bool too_early = stream && (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE));
     if (too_early || (opens && (stream || is_ours(session, header->stream)))) {
-        break_rules(session);
+        yamux_break_rules(session);
         return NULL;
     }
     if (opens) return accept_stream(session, header->stream, header->type == CW_YAMUX_WINDOW);
@@ -189,6 +189,24 @@ static void take_frame(cuv_yamux *session, const cw_yamux_header *header) {
     }
 }
 
+static void take_lane_note(cuv_yamux *session, const cw_yamux_header *note) {
+    if (note->flags > CW_LANE_LOST) return lanes_take_note(session, note);
+    yamux_stream *stream = find_or_accept(session, &(cw_yamux_header){CW_YAMUX_WINDOW, 0, note->stream, 0});
+    if (!stream) return;
+    // An offset stands for data.
+    if (note->flags != CW_LANE_KNOWN) take_acceptance(stream, 0);
+    if (!(stream->state & YAMUX_GONE)) lane_take_stream_note(stream, note);
+}
+
+// Handles `count` bytes of a header that yamux does not know.
+static void take_unknown(cuv_yamux *session, const uint8_t *bytes, size_t count) {
+    cw_yamux_header note;
+    int used = session->max_lanes ? cw_lane_note_read(&note, bytes, count) : -1;
+    if (used < 0) yamux_break_rules(session);
+    else if (used > 0) take_lane_note(session, &note);
+    else session->head_count = (uint8_t)count;
+}
+
 static size_t take_header(cuv_yamux *session, const uint8_t *bytes, size_t count) {
     size_t had = session->head_count, part = CW_YAMUX_HEADER_SIZE - had;
     const uint8_t *from = bytes;
@@ -200,7 +218,7 @@ static size_t take_header(cuv_yamux *session, const uint8_t *bytes, size_t count
     cw_yamux_header header;
     int used = cw_yamux_header_read(&header, from, had + part);
     session->head_count = used == 0 ? (uint8_t)(had + part) : 0;
-    if (used < 0) break_rules(session);
+    if (used < 0) take_unknown(session, from, had + part);
     else if (used > 0) take_frame(session, &header);
     return part;
 }
@@ -211,7 +229,8 @@ static size_t take_payload(cuv_yamux *session, const uint8_t *bytes, size_t coun
     yamux_stream *stream = session->sink;
     if (!stream) return count;
     // cuv_stream_deliver discards the bytes of a closed stream, and returns no window credit for them.
-    if (cuv_stream_deliver(&stream->base, bytes, count)) yamux_reset(stream, CUV_E_NO_MEMORY);
+    if (stream->route) lane_take_tunnel_payload(stream->route, bytes, count);
+    else if (cuv_stream_deliver(&stream->base, bytes, count)) yamux_reset(stream, CUV_E_NO_MEMORY);
     // A callback may have removed the stream from the table. Then session->sink is NULL.
     if (session->sink && session->payload_left == 0) take_end(session->sink, session->end_flags);
     return count;

@@ -6,8 +6,7 @@
 // copy. On a slow path, a frame holds a few milliseconds of data, and the carrier queues at most one. Loop thread only.
 #include <string.h>
 
-#include "tcp_pace.h"
-#include "yamux_parts.h"
+#include "yamux_lanes.h"
 
 enum { SLICES = 24, FRAMES = 4, PUMP_SPANS = 20 };   // maximum number of spans and of frames per write
 
@@ -237,6 +236,7 @@ size_t yamux_send(yamux_stream *stream, const cuv_span *spans, int spans_count, 
     cursor at = {spans, spans_count, 0};
     size_t sent = 0;
     if (wanted > PACE_BYTES) pace(session);
+    if (stream->route) lane_announce(stream->route);
     while (sent < wanted && !session->congested && !session->over) {
         size_t rest = wanted - sent, frame = session->frame;
         if (frame && rest + (session->batch ? session->batch->end : 0) >= frame)
@@ -246,6 +246,10 @@ size_t yamux_send(yamux_stream *stream, const cuv_span *spans, int spans_count, 
     stream->burst = (uint32_t)cuv_smaller(stream->burst + sent, YAMUX_FRESH);
     stream->sent_ms = cuv_loop_now_ms(session->loop);
     stream->send_window -= (uint32_t)sent;
+    if (stream->route) {
+        lane_record_sent(stream->route, sent);
+        stream->route->announced = stream->route->sent;
+    }
     if (session->batch) yamux_leave_soon(session);
     return sent;
 }
@@ -277,6 +281,7 @@ void yamux_speak(cuv_yamux *session) {
 void yamux_enlist(yamux_stream *stream) {
     cuv_yamux *session = stream->session;
     if (stream->queue.count == 0 || stream->send_window == 0 || (stream->state & (YAMUX_WAITING | YAMUX_GONE))) return;
+    if (session->lanes && lane_enlist(stream)) return;
     cuv_list_add(stream->burst < YAMUX_FRESH ? &session->fresh : &session->ready, &stream->turn);
     if (!session->congested) cuv_loop_flush(session->loop, &session->flush);
 }
@@ -285,6 +290,7 @@ void yamux_enlist(yamux_stream *stream) {
 static void take_turn(yamux_stream *stream) {
     cuv_span spans[PUMP_SPANS];
     size_t frame = stream->session->frame ? stream->session->frame : YAMUX_FRAME_MAX;
+    if (stream->route && stream->route->allowance) frame = cuv_smaller(frame, stream->route->allowance);
     size_t count = cuv_smaller(cuv_smaller(stream->queue.count, frame), stream->send_window);
     int used = cuv_queue_spans(&stream->queue, 0, &count, spans, PUMP_SPANS);
     cuv_link_remove(&stream->turn);

@@ -37,10 +37,16 @@ void yamux_acknowledged(yamux_stream *stream);
 // yamux_in.c
 /// The carrier's on_read. `ctx` is the session. Runs callbacks of the user.
 size_t yamux_on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_t count);
+/// Ends the session because the peer violated the protocol.
+void yamux_break_rules(cuv_yamux *session);
 
 // yamux_stream.c: the life cycle of a stream.
 /// Creates a stream and adds it to the table. Returns NULL only when out of memory.
 yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner *owner, void *ctx);
+/// Sends the stream's SYN now, if it is due.
+void yamux_put_due_syn(yamux_stream *stream);
+/// Ends the stream if both directions have ended, and its bytes on lanes have arrived.
+void yamux_settle(yamux_stream *stream);
 /// Sends FIN if it was requested and the queue is empty.
 void yamux_try_fin(yamux_stream *stream);
 /// Handles the peer's FIN. Runs callbacks of the user.

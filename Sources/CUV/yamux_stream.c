@@ -3,7 +3,7 @@
 // A stream ends in two steps. When no frame can arrive for it any more, it leaves the session's table (YAMUX_GONE).
 // After its owner got on_closed, it is freed (YAMUX_FINISHING). In between, the reader can still consume bytes that
 // arrived before the end.
-#include "yamux_parts.h"
+#include "yamux_lanes.h"
 
 static yamux_stream *of(cuv_stream *stream) { return (yamux_stream *)stream; }
 
@@ -16,6 +16,7 @@ static void detach(yamux_stream *stream) {
     yamux_acknowledged(stream);
     yamux_table_remove(&session->table, stream);
     if (!(stream->state & (YAMUX_PEER_FIN | YAMUX_WAITING | YAMUX_SYN_DUE))) session->late += stream->window.open;
+    if (stream->route) lane_route_detach(stream->route);
     cuv_link_remove(&stream->due);
     cuv_link_remove(&stream->turn);
     cuv_link_remove(&stream->deadline);
@@ -29,18 +30,23 @@ static void finish(yamux_stream *stream, int status) {
     cuv_stream_finish_soon(&stream->base, status);
 }
 
-static void settle(yamux_stream *stream) {
+void yamux_settle(yamux_stream *stream) {
     uint32_t both = YAMUX_FIN_SENT | YAMUX_PEER_FIN;
-    if ((stream->state & both) == both) detach(stream);
+    if ((stream->state & both) == both && !(stream->route && stream->route->unacked)) detach(stream);
     if ((stream->state & YAMUX_GONE) && (stream->state & YAMUX_CLOSED)) finish(stream, 0);
 }
 
 // Sends a SYN that is due in a frame of its own: some peers treat a frame with SYN and FIN as one for a stream that
 // never existed.
+void yamux_put_due_syn(yamux_stream *stream) {
+    if (stream->state & YAMUX_SYN_DUE) yamux_put(stream->session, CW_YAMUX_WINDOW, CW_YAMUX_SYN, stream->id, 0);
+    stream->state &= ~(uint32_t)YAMUX_SYN_DUE;
+}
+
 static void put_last(yamux_stream *stream, uint16_t flag, bool lazily) {
     cuv_yamux *session = stream->session;
-    if (stream->state & YAMUX_SYN_DUE) yamux_put(session, CW_YAMUX_WINDOW, CW_YAMUX_SYN, stream->id, 0);
-    stream->state &= ~(uint32_t)YAMUX_SYN_DUE;
+    yamux_put_due_syn(stream);
+    if (stream->route) lane_announce(stream->route);
     (lazily ? yamux_put_lazily : yamux_put)(session, CW_YAMUX_WINDOW, flag, stream->id, 0);
 }
 
@@ -61,7 +67,7 @@ void yamux_try_fin(yamux_stream *stream) {
     put_last(stream, CW_YAMUX_FIN, stream->state & YAMUX_PEER_FIN);
     stream->state |= YAMUX_FIN_SENT;
     if ((stream->state & (YAMUX_CLOSED | YAMUX_PEER_FIN)) == YAMUX_CLOSED) yamux_watch_lingering(stream);
-    settle(stream);
+    yamux_settle(stream);
 }
 
 void yamux_take_fin(yamux_stream *stream) {
@@ -72,7 +78,7 @@ void yamux_take_fin(yamux_stream *stream) {
     stream->state |= YAMUX_PEER_FIN;
     if (!(stream->state & YAMUX_FIN_SENT)) yamux_watch_half(stream);
     cuv_stream_deliver_end(&stream->base);
-    settle(stream);
+    yamux_settle(stream);
 }
 
 void yamux_take_reset(yamux_stream *stream) {
@@ -90,8 +96,7 @@ void yamux_take_reset(yamux_stream *stream) {
 }
 
 void yamux_reset(yamux_stream *stream, int error) {
-    if (!(stream->state & (YAMUX_GONE | YAMUX_WAITING | YAMUX_SYN_DUE)))
-        yamux_put(stream->session, CW_YAMUX_WINDOW, CW_YAMUX_RST, stream->id, 0);
+    if (!(stream->state & (YAMUX_GONE | YAMUX_WAITING | YAMUX_SYN_DUE))) put_last(stream, CW_YAMUX_RST, false);
     detach(stream);
     if (error) cuv_stream_break(&stream->base, error);
     finish(stream, error);
@@ -140,6 +145,7 @@ static int write_spans(cuv_stream *base, const cuv_span *spans, int count, bool 
     if (stream->burst && stream->queue.count == 0 && cuv_loop_now_ms(base->loop) - stream->sent_ms >= YAMUX_PAUSE_MS)
         stream->burst = 0;
     size_t total = cuv_spans_total(spans, count), now = sendable(stream, total);
+    if (stream->session->max_lanes && lane_diverts(stream, total)) now = 0;
     size_t sent = now ? yamux_send(stream, spans, count, now) : 0;
     if (sent == total || (stream->state & YAMUX_GONE)) return 0;
     int error = enqueue(stream, spans, count, sent);
@@ -170,7 +176,7 @@ static void close_politely(cuv_stream *base) {
     if (!(stream->state & YAMUX_GONE))
         (stream->state & YAMUX_FIN_SENT ? yamux_watch_lingering : yamux_watch_half)(stream);
     yamux_try_fin(stream);
-    settle(stream);
+    yamux_settle(stream);
 }
 
 static void abort_now(cuv_stream *base, int error) {
@@ -195,6 +201,7 @@ static void release(cuv_stream *base) {
     yamux_window_end(&stream->window, &session->growth);
     session->alive -= 1;
     cuv_loop_tally(base->loop)->streams -= 1;
+    if (stream->route) cuv_object_give(base->loop, stream->route, sizeof *stream->route);
     cuv_object_give(base->loop, stream, sizeof *stream);
     yamux_tell_served(session);
     yamux_finish_when_empty(session);
@@ -229,8 +236,12 @@ yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner 
     return stream;
 }
 
-size_t cuv_yamux_room(const cuv_stream *stream) {
-    return stream->ops == &yamux_ops ? sendable((const yamux_stream *)stream, SIZE_MAX) : SIZE_MAX;
+size_t cuv_yamux_room(const cuv_stream *base) {
+    if (base->ops != &yamux_ops) return SIZE_MAX;
+    const yamux_stream *stream = (const yamux_stream *)base;
+    // Lanes send from the queue, whether or not the tunnel is congested.
+    bool is_routed = stream->route && stream->route->busy.next && stream->queue.count == 0;
+    return is_routed ? cuv_smaller(stream->send_window, CW_LANE_PAYLOAD_MAX) : sendable(stream, SIZE_MAX);
 }
 
 cuv_yamux *cuv_yamux_session(const cuv_stream *stream) {

@@ -65,6 +65,7 @@ typedef struct yamux_stream {
     cuv_link all;                 // in session->streams until the stream is freed
     uint64_t until_ms;            // when the timeout expires
     uint64_t moved;               // bytes transferred in both directions when `until_ms` was set
+    struct lane_route *route;     // NULL until the stream needs lanes (yamux_lanes.h)
 } yamux_stream;
 
 struct cuv_yamux {
@@ -88,6 +89,12 @@ struct cuv_yamux {
     bool silent;                  // the last ping timed out, and lost_timeout_ms has not passed yet
     bool looked_once;             // the ping timeout was extended once, to read bytes that have already arrived
     uint16_t unanswered;          // bytes received since our last write; saturates
+
+    // Lanes
+    uint8_t max_lanes;            // 0: none were negotiated
+    uint16_t last_lane;           // id of the last lane that we dialled
+    uint32_t early_bytes;         // bytes of its streams that wait for earlier ones
+    struct yamux_lanes *lanes;    // NULL while no stream needs them (yamux_lanes.h)
 
     // Sending
     cuv_hook flush;
@@ -123,8 +130,8 @@ struct cuv_yamux {
     uint32_t max_unacknowledged;
     yamux_growth growth;
     uint64_t late;                // bytes that may still arrive for streams that we have reset
-    uint64_t oddities;            // harmless protocol violations
-    uint64_t oddities_before;     // `oddities` at the last tidy-up
+    uint32_t oddities;            // harmless protocol violations
+    uint32_t oddities_before;     // `oddities` at the last tidy-up
 
     // Time. Fields in milliseconds use the loop's clock.
     cuv_timer *timer;

@@ -14,7 +14,7 @@
 
 enum { SECOND = 1000000000, MAX_STEP = 2000000 };   // ns; a turn waits for 1 ms at most
 
-static _Thread_local bool turns_by_hand;
+static _Thread_local bool turns_by_hand, is_frozen;
 static _Thread_local int64_t last_reading, clock_offset;
 
 // Replaces the function of the C library, also for libuv.
@@ -23,13 +23,21 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     int error = (int)syscall(SYS_clock_gettime, is_monotonic ? CLOCK_MONOTONIC : clock, now);
     if (!is_monotonic) return error;
     int64_t reading = (int64_t)now->tv_sec * SECOND + now->tv_nsec;
-    if (turns_by_hand && reading - last_reading > MAX_STEP) clock_offset -= reading - last_reading - MAX_STEP;
+    if (is_frozen) clock_offset -= reading - last_reading;
+    else if (turns_by_hand && reading - last_reading > MAX_STEP) clock_offset -= reading - last_reading - MAX_STEP;
     last_reading = reading;
     *now = (struct timespec){(reading + clock_offset) / SECOND, (reading + clock_offset) % SECOND};
     return error;
 }
 
 void skip_time(int seconds) { clock_offset += (int64_t)seconds * SECOND; }
+
+void advance_time(int milliseconds) { clock_offset += (int64_t)milliseconds * 1000000; }
+
+void freeze_time(void) {
+    cuv_now_ns();
+    is_frozen = true;
+}
 
 void turn(cuv_loop *loop) {
     turns_by_hand = true;

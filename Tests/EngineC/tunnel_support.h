@@ -22,6 +22,9 @@ void turn_until(cuv_loop *loop, bool (*done)(void *), void *ctx, double seconds)
 void turn_for(cuv_loop *loop, double seconds);
 /// Advances the monotonic clock of this thread.
 void skip_time(int seconds);
+/// From now on, this thread's monotonic clock moves only by skip_time and advance_time. Use `turn` then, never a wait.
+void freeze_time(void);
+void advance_time(int milliseconds);
 /// Stops the loop, waits for its end, and checks that nothing is left.
 void end_loop(cuv_loop *loop);
 

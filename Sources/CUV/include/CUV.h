@@ -15,6 +15,7 @@
 #include "cuv_timer.h"
 #include "cuv_stream.h"
 #include "cuv_tcp.h"
+#include "cuv_lanes.h"
 #include "cuv_listener.h"
 #include "cuv_unix.h"
 #include "cuv_fd_store.h"

@@ -34,6 +34,11 @@ typedef struct cuv_yamux_events {
     /// new streams, and the open ones continue. It is false when the peer was heard again, and when a quiet peer has
     /// answered (cuv_yamux_awaits_answer). May be NULL.
     void (*on_silence)(void *ctx, cuv_yamux *session, bool silent);
+    /// Called on a client, again and again, while `count` more lanes would help (cuv_lanes.h). May be NULL.
+    void (*on_lanes_missing)(void *ctx, cuv_yamux *session, uint32_t count);
+    /// Called once for each lane, before on_closed. status is 0 unless the lane broke. Use it for counters only: do not
+    /// call the session inside this call. May be NULL.
+    void (*on_lane_closed)(void *ctx, cuv_yamux *session, int status);
 } cuv_yamux_events;
 
 /// The parameters of cuv_yamux_new. 0 selects the default.
@@ -65,6 +70,8 @@ typedef struct cuv_yamux_config {
     /// The peer still serves streams that we open before we read its GO_AWAY (this implementation does). If false, and
     /// the session is lost after a GO_AWAY, the streams that the peer has not acknowledged end with CUV_E_REFUSED.
     bool peer_serves_late;
+    /// Maximum number of lanes (cuv_lanes.h). 0: the peer does not know lanes.
+    uint8_t max_lanes;
 } cuv_yamux_config;
 
 /// Creates a session that owns `carrier` and replaces its reader, writer and owner. `events` must outlive the session

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: MIT
+// Implements lane_loss.h.
+#include "lane_loss.h"
+
+enum {
+    RECOVERY_ROUND_TRIPS = 3,   // retransmissions that follow a queue this closely are its result
+    STALE_MS = 1000,            // an older sample says nothing about the queue at the time of a loss
+};
+
+bool lane_loss_sample(lane_loss *loss, cuv_path path, uint64_t now_ms) {
+    uint64_t recovery_ms = (uint64_t)RECOVERY_ROUND_TRIPS * path.round_trip_us / 1000;
+    bool is_recent = loss->sampled_ms && now_ms - loss->sampled_ms < STALE_MS;
+    bool has_lost = is_recent && path.retransmitted != loss->retransmitted;
+    bool has_queue = path.round_trip_us > path.shortest_us + path.shortest_us / 4;
+    bool was_full = loss->full_ms && now_ms - loss->full_ms <= recovery_ms;
+    if (!is_recent) loss->began_ms = now_ms;
+    // At first, the round trip still includes the delayed acknowledgements of short messages.
+    bool is_settled = now_ms - loss->began_ms >= 2ull * path.shortest_us / 1000;
+    loss->sampled_ms = now_ms;
+    loss->retransmitted = path.retransmitted;
+    if (has_lost ? has_queue || was_full : has_queue && is_settled) loss->full_ms = now_ms;
+    return has_lost && !has_queue && !was_full;
+}

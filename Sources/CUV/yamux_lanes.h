@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: MIT
+// The lanes of a yamux session, as the yamux_*.c files use them. Loop thread only.
+// Only data takes a lane. Each frame there has its offset in the stream, and a note in the tunnel gives the offset of
+// the frames that follow there. So a stream can change its connection at any byte, and nothing is sent twice.
+// Functions run no callbacks of the user, except those for counters, unless a comment says so. Each that sends can end
+// the session; lanes and routes stay valid until the current callback of the loop returns.
+#ifndef YAMUX_LANES_H
+#define YAMUX_LANES_H
+
+#include "cuv_lanes.h"
+#include "cw_lane_frame.h"
+#include "lane_loss.h"
+#include "yamux_parts.h"
+
+enum {
+    LANE_FAR_MS = 10,        // a shorter round trip needs no lanes
+    LANE_LONG = 32 * 1024,   // a stream is long after this many bytes, ...
+    LANE_PAUSE_MS = 1000,    // ... until it pauses for this time
+    LANE_TICK_MS = 20,
+    LANE_IDLE_MS = 30000,    // an unused lane closes
+};
+
+/// A stream with bytes on a lane that the peer has not acknowledged.
+typedef struct lane_use {
+    uint32_t stream;
+    uint32_t end;   // the lane's `sent` after the stream's last frame
+} lane_use;
+
+typedef struct yamux_lane {
+    cuv_link link;            // in lanes->all
+    cuv_yamux *session;
+    cuv_stream *carrier;      // NULL: closed
+    uint32_t id;              // chosen by the side that dialled; 0 until its HELLO
+    bool fin_sent;
+    bool fin_received;
+    bool is_settled;          // closed, and the peer has reported what arrived
+    uint32_t load;            // number of routes that use it
+    cuv_link ready;           // their streams that can send; they take turns
+    // Payload bytes, modulo 2^32.
+    uint32_t sent;
+    uint32_t acked;
+    uint32_t received;
+    uint32_t reported;        // `received` in our last ACK
+    lane_use *uses;
+    uint32_t use_count;
+    uint32_t use_capacity;
+    uint64_t used_ms;         // when data was last sent or received
+    uint64_t wrote_ms;
+    uint64_t heard_ms;
+    uint64_t sending_ms;      // when the peer's system last acknowledged bytes while the lane was stalled
+    uint64_t delivered;       // cuv_tcp_acknowledged at that time
+    uint64_t outage_ms;       // when the tunnel was last silent too
+    cw_lane_header frame;     // the rest of the data frame that is being received
+    uint8_t head[CW_LANE_HEADER_SIZE];
+    uint8_t head_count;
+} yamux_lane;
+
+/// Bytes of a stream that arrived before earlier ones.
+typedef struct lane_run {
+    struct lane_run *next;
+    uint32_t offset;
+    cuv_queue bytes;
+} lane_run;
+
+/// What a stream needs for lanes. Offsets count from the first OFFSET note of their direction, modulo 2^32.
+typedef struct lane_route {
+    yamux_stream *stream;
+
+    // Sending
+    cuv_link busy;            // in lanes->busy while it sends more than short bursts
+    yamux_lane *lane;         // NULL: the tunnel
+    bool has_origin;          // the first OFFSET was sent
+    bool is_known;            // the peer has answered it
+    uint32_t sent;            // offset of the next byte
+    uint32_t announced;       // offset that the peer expects next in the tunnel
+    uint32_t unacked;         // number of lanes with a lane_use of the stream
+    uint32_t moved;           // bytes since the last pause, counted up to LANE_LONG
+    uint32_t allowance;       // maximum payload of its next frame in the tunnel; 0: no limit
+    uint64_t active_ms;       // when it last sent more than a short burst
+    uint64_t began_ms;        // when its last pause ended
+    uint64_t waits_ms;        // since when it needs a lane of its own; 0: it does not
+
+    // Receiving
+    bool has_peer_origin;     // the first OFFSET has arrived
+    uint16_t end_flags;       // FIN and RST that wait for earlier bytes
+    uint32_t next;            // offset of the next byte for the reader
+    uint32_t tunnel_offset;   // offset of the next byte in the tunnel
+    uint32_t run_count;
+    lane_run *runs;           // sorted
+} lane_route;
+
+/// Exists only while a session has lanes, or long streams on a far path.
+typedef struct yamux_lanes {
+    cuv_yamux *session;
+    cuv_timer *timer;
+    cuv_hook flush;           // sends on the lanes
+    cuv_hook review;          // asks for lanes
+    cuv_link all;
+    cuv_link busy;            // routes
+    cuv_link held;            // streams that wait for a lane
+    uint32_t busy_count;
+    uint32_t open_count;      // lanes with a carrier
+    uint32_t count;           // also the closed ones in `all`
+    bool is_ticking;          // the timer fires within LANE_TICK_MS
+    bool is_blind;            // our connection ends at a proxy or an ingress, which hides the path
+    bool is_unavailable;      // no more lanes are expected
+    lane_loss loss;
+    uint32_t round_trip_ms;   // the shortest
+    uint32_t wanted;          // agent: what the node wants. Node: what it has asked for.
+    uint64_t wanted_ms;
+    uint64_t observed_ms;     // when the path was last sampled
+    uint64_t lossy_ms;        // when loss was last seen, or a lane was used because of it; 0: never
+    uint64_t used_ms;         // when a long stream or a lane last needed this object
+    uint32_t last_stream;     // the stream that sent last, ...
+    uint64_t last_ms;         // ... and when
+    uint64_t other_ms;        // when another stream sent last
+    uint64_t tunnel_heard_ms; // when bytes last arrived in the tunnel itself
+    uint64_t lane_heard_ms;   // the last value that a lane gave to session->heard_ms
+} yamux_lanes;
+
+static inline uint64_t lane_now(const cuv_yamux *session) { return cuv_loop_now_ms(session->loop); }
+
+// yamux_lanes.c: the lanes of a session together.
+/// Returns session->lanes, and creates it if needed. Returns NULL only when out of memory.
+yamux_lanes *lanes_of(cuv_yamux *session);
+/// Makes the timer fire within LANE_TICK_MS.
+void lanes_wake(yamux_lanes *lanes);
+/// Returns whether more lanes can open.
+bool lanes_are_expected(const yamux_lanes *lanes);
+/// Records that bytes have arrived on a lane.
+void lanes_heard(yamux_lanes *lanes);
+/// Handles a note in the tunnel that is about no stream. Runs callbacks of the user.
+void lanes_take_note(cuv_yamux *session, const cw_yamux_header *note);
+/// Aborts all lanes, because the session has ended.
+void lanes_lose(yamux_lanes *lanes);
+void lanes_free(yamux_lanes *lanes);
+
+// yamux_lane.c: one connection.
+/// Returns NULL only when out of memory.
+yamux_lane *lane_new(yamux_lanes *lanes, cuv_stream *carrier, uint32_t id);
+void lane_free(yamux_lane *lane);
+/// Returns whether data may be sent on it.
+bool lane_is_open(const yamux_lane *lane);
+/// Returns whether the peer's acknowledgement or heartbeat is overdue.
+bool lane_is_stalled(const yamux_lane *lane);
+/// Sends queued data while the carrier has room. Calls on_drain.
+void lane_pump(yamux_lane *lane);
+/// Sends no more data on the lane, and asks the peer to do the same.
+void lane_retire(yamux_lane *lane);
+/// Acknowledges data and checks the timeouts. Returns whether the lane needs the next tick too.
+bool lane_tick(yamux_lane *lane);
+/// Closes the carrier, and sends nothing. `error`: 0 if nothing can be lost.
+void lane_drop_carrier(yamux_lane *lane, int error);
+/// Handles the peer's CLOSED or CLOSED_ACK: resets the streams whose bytes have not arrived.
+void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note);
+
+// yamux_lane_choice.c: which connection a stream sends on.
+/// Returns whether a write of `count` bytes must go through the stream's queue.
+bool lane_diverts(yamux_stream *stream, size_t count);
+/// Lists a stream that can send for a lane, or holds it. Returns false if it takes its turn in the tunnel.
+bool lane_enlist(yamux_stream *stream);
+/// Records that the stream has sent `count` bytes, on any connection.
+void lane_record_sent(lane_route *route, size_t count);
+/// Takes the route off its lane. Its stream must be enlisted again.
+void lane_leave(lane_route *route);
+/// Takes the route off its lane and out of the busy ones.
+void lane_rest(lane_route *route);
+/// Returns whether the route waits for a lane of its own.
+bool lane_is_needed(const lane_route *route);
+
+// yamux_lane_order.c: the offsets of a stream.
+/// Returns stream->route, and creates it if needed. Returns NULL only when out of memory.
+lane_route *lane_route_of(yamux_stream *stream);
+/// Discards what the route holds, because its stream has left the table.
+void lane_route_detach(lane_route *route);
+/// Sends the first OFFSET, unless it was sent. The stream's SYN must not wait.
+void lane_set_origin(lane_route *route);
+/// Call it before data, FIN or RST of the stream enters the tunnel.
+void lane_announce(lane_route *route);
+/// Handles OFFSET, KNOWN or LOST. Runs callbacks of the user.
+void lane_take_stream_note(yamux_stream *stream, const cw_yamux_header *note);
+/// Pass on or keep payload of a lane, and of the tunnel. They run callbacks of the user.
+void lane_take_payload(yamux_stream *stream, uint32_t offset, const uint8_t *bytes, size_t count);
+void lane_take_tunnel_payload(lane_route *route, const uint8_t *bytes, size_t count);
+/// Returns whether the FIN or RST in `flags` waits for earlier bytes.
+bool lane_defers_end(lane_route *route, uint16_t flags);
+
+#endif
