@@ -55,6 +55,10 @@ public struct AnsweringNode: Equatable, Sendable {
     var checksAllow = false
     /// The groups of the agent's list that no rule of the server names.
     public var unknownGroups: [String] = []
+    /// What the lanes of this tunnel name it by; nil: it can have none.
+    var laneSecret: String?
+    /// Whether the node has made the connection a lane of a tunnel.
+    var confirmsLane = false
     /// The agent's listener that serves a resumable connection; nil if the connection cannot be resumed.
     var listener: String?
     /// The agent that serves a TCP connection, if it is sticky.
@@ -105,6 +109,8 @@ public struct AnsweringNode: Equatable, Sendable {
         let allow = text("x-piko-allow")
         checksAllow = allow != nil
         unknownGroups = allow.map { AllowedClients.unknownGroups($0) } ?? []
+        laneSecret = text("x-piko-lanes")
+        confirmsLane = text("x-piko-lane") != nil
         listener = text("x-piko-listener")
         mark = text("x-piko-mark").flatMap { AgentMark($0) }
     }

@@ -12,6 +12,8 @@ public struct UpstreamTunnelSettings: Sendable {
     public var tenantID = ""
     /// The number of tunnels to different nodes, if the cluster has that many.
     public var tunnels = 1
+    /// The maximum number of lanes of each tunnel.
+    public var lanes = 0
     /// The number of listeners in this process. The more tunnels it keeps, the fewer pings each sends.
     public var listeners = 1
     /// Whether to stop if the first dial fails. Otherwise every dial is retried forever.
@@ -84,6 +86,14 @@ public struct UpstreamTunnelSettings: Sendable {
         return request
     }
 
+    /// Builds the request that opens a lane. It names no endpoint, so that an older node does not take it for a tunnel.
+    /// - Throws: `DialFailure.token`.
+    func laneRequest(secret: String) throws(DialFailure) -> WebSocketRequest {
+        var request = try request("", timeout: attemptTimeout)
+        request.fields.append(("x-piko-lane", secret))
+        return request
+    }
+
     private func request(_ endpointID: String, timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
         // Servers that do not know parts of endpoints refuse such a path.
         let names = endpointID.split(separator: "/").map { PercentEncoding.pathSegment(String($0)) }
@@ -123,6 +133,8 @@ public struct UpstreamTunnelSettings: Sendable {
         if let proxyProtocol { fields.append(("x-piko-proxy-protocol", proxyProtocol.rawValue)) }
         if !connected.isEmpty { fields.append(("x-piko-connected", connected.joined(separator: ","))) }
         request.fields = fields
+        // A channel has lanes of its own kind.
+        if service != .udp { request.lanes = lanes }
         return request
     }
 }
@@ -169,6 +181,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     /// The server violated the protocol of a tunnel in a harmless way, or exceeded the maximum number of streams. For
     /// counting only: do not call any method of a tunnel from here.
     func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels)
+    /// A lane could not be dialled, or has broken. For logging only: do not call any method of a tunnel from here.
+    func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String)
     /// A tunnel has closed, for any reason; `error` is nil for a clean close. Other calls about its consequences
     /// follow.
     func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?)
@@ -193,6 +207,7 @@ extension UpstreamTunnelsHandler {
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}
+    public func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?) {}
     public func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels) {}
     public func tunnelsDidServe(_ tunnels: UpstreamTunnels) {}

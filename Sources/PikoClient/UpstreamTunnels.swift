@@ -19,6 +19,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let takesReasons: Bool
         let namesCallers: Bool
         let address: SocketAddress?
+        /// The number of nodes in the cluster.
+        let nodes: Int
+        /// nil if the tunnel can have no lanes.
+        let laneSecret: String?
+        var lanes: TunnelLanes?
         var saidGoAway = false
         /// Whether the tunnel has finished after a go away and can receive no more streams.
         var isServed = false
@@ -35,7 +40,13 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// Changes apply to later dials, except that the number of tunnels is fixed at the start.
     public var settings: UpstreamTunnelSettings {
-        didSet { (resumables.timeout, resumables.limit) = (settings.resumeTimeout, settings.resumeLimit) }
+        didSet {
+            (resumables.timeout, resumables.limit) = (settings.resumeTimeout, settings.resumeLimit)
+            for tunnel in tunnels where settings.lanes == 0 {
+                tunnel.lanes?.cancel()
+                tunnel.session.retireLanes()
+            }
+        }
     }
     /// Whether the service can answer. The nodes send its requests to others until then.
     public var health = ServiceHealth.well {
@@ -260,11 +271,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let isUnchecked = health != .well
         if isUnchecked { request.fields.append(("x-piko-unchecked", "1")) }
         request.last = tunnels.compactMap(\.address) + occupied
-        let completion: WebSocketDial.Completion = { [self] result in
+        let completion: WebSocketDial.Completion = { [self, lanes = request.lanes] result in
             let node = dialling?.node ?? AnsweringNode()
             dialDidEnd()
             switch result {
-            case .success(let socket): didOpen(socket, node, wasUnchecked: isUnchecked)
+            case .success(let socket): didOpen(socket, node, wasUnchecked: isUnchecked, lanes: lanes)
             case .failure(let failure): didFail(failure, node)
             }
         }
@@ -295,7 +306,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         loop.post { if this.stage == .running { this.didFail(failure, AnsweringNode()) } }
     }
 
-    private func didOpen(_ socket: Connection, _ node: AnsweringNode, wasUnchecked: Bool) {
+    private func didOpen(_ socket: Connection, _ node: AnsweringNode, wasUnchecked: Bool, lanes: Int) {
         guard settings.allow.isEmpty || node.checksAllow else {
             socket.abort()
             return giveUp(.unsupported("this server does not check who may open the endpoint"))
@@ -306,14 +317,16 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             return didFail(.unsupported("this server does not support network listeners"), node)
         }
         lastNumber &+= 1
+        var agreed = settings.session
+        if node.laneSecret != nil { agreed.maxLanes = UInt8(clamping: lanes) }
         do throws(EngineError) {
-            let session = try TunnelSession.start(on: socket, settings: settings.session, handler: self)
+            let session = try TunnelSession.start(on: socket, settings: agreed, handler: self)
             tunnels.append(
                 Tunnel(
                     number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
                     takesReasons: node.takesReasons, namesCallers: settings.wantsCallers && node.namesCallers,
-                    address: node.address))
+                    address: node.address, nodes: node.nodes, laneSecret: node.laneSecret))
             if wasUnchecked || health != .well || isStopAnnounced { tunnels.last.map(tellHealth) }
         } catch {
             socket.abort()
@@ -408,6 +421,28 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         tunnels[index].isServed = true
         session.close()
         if stage == .stopping { handler.tunnelsDidServe(self) }
+    }
+
+    public func session(_ session: TunnelSession, lacksLanes count: Int) {
+        guard let index = tunnels.firstIndex(where: { $0.session === session }), let secret = tunnels[index].laneSecret
+        else { return }
+        guard settings.lanes > 0 else { return session.lanesAreUnavailable() }
+        let tunnel = tunnels[index]
+        let lanes =
+            tunnel.lanes
+            ?? TunnelLanes(
+                of: session, at: tunnel.address, nodes: tunnel.nodes,
+                siblings: tunnels.filter { $0.session !== session }.map(\.address),
+                request: { [unowned self] in try? settings.laneRequest(secret: secret) },
+                onFailure: { [unowned self] in handler.tunnels(self, laneDidFail: "cannot dial: \($0)") })
+        tunnels[index].lanes = lanes
+        lanes.dial(missing: count)
+    }
+
+    public func session(_ session: TunnelSession, laneDidClose error: EngineError?) {
+        guard let error else { return }
+        tunnels.first { $0.session === session }?.lanes?.laneDidBreak()
+        handler.tunnels(self, laneDidFail: error.description)
     }
 
     public func sessionDidMeetFault(_ session: TunnelSession) { handler.tunnelsDidMeetFault(self) }

@@ -15,6 +15,8 @@ public struct WebSocketRequest: Sendable {
     public var fields: [(name: String, value: String)]
     /// Whether to offer that an empty binary message ends one direction (between our own processes only).
     public var offersHalfClose: Bool
+    /// The number of lanes to offer, unless the server is on this machine.
+    var lanes = 0
     /// If false, the server only says why it would refuse the upgrade, or that it expects one.
     var isUpgrade = true
     /// Without an upgrade: if the server expects one, the result is the connection, ready for the next request.
@@ -199,10 +201,16 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         connection.startReading()
     }
 
+    private var isLoopback: Bool {
+        let host = answer.localAddress.flatMap { HostPort($0)?.host }
+        return request.proxy == nil && host.flatMap { NumericAddress($0) }?.isLoopback == true
+    }
+
     private func requestHead() -> String {
         var head = "GET \(request.url.path)\(request.path) HTTP/1.1\r\nHost: \(request.url.authority)\r\n"
         for (name, value) in request.fields { head += "\(name): \(value)\r\n" }
         guard request.isUpgrade else { return head + (request.keepsConnection ? "\r\n" : "Connection: close\r\n\r\n") }
+        if request.lanes > 0, !isLoopback { head += "x-piko-lanes: \(request.lanes)\r\n" }
         if request.offersHalfClose { head += "\(HandshakeAnswer.halfCloseField): 1\r\n" }
         return head
             + "Connection: Upgrade\r\nUpgrade: websocket\r\n"

@@ -19,6 +19,10 @@ public protocol TunnelSessionHandler: AnyObject {
     /// With a `lostTimeout`: the peer did not answer a ping (true), or was heard again (false). A silent session opens
     /// no streams; open streams continue. The answer of a quiet peer (`awaitsAnswer`) is reported as false, too.
     func session(_ session: TunnelSession, isSilent: Bool)
+    /// On the side that dialled, again and again while `count` more lanes would help.
+    func session(_ session: TunnelSession, lacksLanes count: Int)
+    /// `error` is nil unless the lane broke. For counting only: do not call any method of the session from here.
+    func session(_ session: TunnelSession, laneDidClose error: EngineError?)
     /// The last call, after all streams have closed. `error` is nil for a clean close.
     func sessionDidClose(_ session: TunnelSession, error: EngineError?)
 }
@@ -29,6 +33,8 @@ extension TunnelSessionHandler {
     public func sessionIsServed(_ session: TunnelSession) {}
     public func sessionDidMeetFault(_ session: TunnelSession) {}
     public func session(_ session: TunnelSession, isSilent: Bool) {}
+    public func session(_ session: TunnelSession, lacksLanes count: Int) {}
+    public func session(_ session: TunnelSession, laneDidClose error: EngineError?) {}
 }
 
 /// Limits and timeouts of a session. 0 selects the engine's default.
@@ -54,6 +60,8 @@ public struct TunnelSettings: Sendable {
     /// Whether the peer serves streams that were opened before its go away was read (ours do). Otherwise those streams
     /// count as refused if the session is lost.
     public var peerServesLate = false
+    /// The maximum number of lanes. 0: the peer does not know lanes.
+    public var maxLanes: UInt8 = 0
 
     public init(isClient: Bool) { self.isClient = isClient }
 
@@ -61,7 +69,8 @@ public struct TunnelSettings: Sendable {
         cuv_yamux_config(
             client: isClient, max_streams: maxStreams, max_unacknowledged: maxUnacknowledged, max_window: maxWindow,
             session_window: sessionWindow, ping_interval_ms: pingInterval, ping_timeout_ms: pingTimeout,
-            idle_ping_interval_ms: idlePingInterval, lost_timeout_ms: lostTimeout, peer_serves_late: peerServesLate)
+            idle_ping_interval_ms: idlePingInterval, lost_timeout_ms: lostTimeout, peer_serves_late: peerServesLate,
+            max_lanes: maxLanes)
     }
 }
 
@@ -69,7 +78,7 @@ public struct TunnelSettings: Sendable {
 public final class TunnelSession {
     public let loop: EventLoop
     public var handler: (any TunnelSessionHandler)?
-    fileprivate var raw: OpaquePointer?
+    private(set) var raw: OpaquePointer?
 
     private init(loop: EventLoop, handler: any TunnelSessionHandler) {
         self.loop = loop
@@ -139,7 +148,7 @@ public final class TunnelSession {
         if let raw { cuv_yamux_measure(raw) }
     }
 
-    /// Bytes in both directions, with the headers of frames.
+    /// Bytes in both directions, with the headers of frames, and with the payload of lanes.
     public var bytes: UInt64 {
         guard let raw, let carrier = cuv_yamux_carrier(raw) else { return 0 }
         return cuv_stream_bytes_read(carrier) &+ cuv_stream_bytes_written(carrier)
@@ -196,5 +205,13 @@ nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_yamux_events> = pe
         on_silence: { context, _, isSilent in
             let session = session(context)
             session.handler?.session(session, isSilent: isSilent)
+        },
+        on_lanes_missing: { context, _, count in
+            let session = session(context)
+            session.handler?.session(session, lacksLanes: Int(count))
+        },
+        on_lane_closed: { context, _, status in
+            let session = session(context)
+            session.handler?.session(session, laneDidClose: EngineError.unlessZero(status))
         }
     ))

@@ -206,6 +206,7 @@ final class AdminPages {
         page.add(proxy.endpoints)
         page.add(tenants: proxy.tenants)
         page.add(upstreams)
+        page.add(node.lanes)
         page.add(clusterNodes: node.cluster.nodes.map(\.status))
         page.add(node.problems.list)
         if let gossip { page.add(gossip.counters, lostPackets: gossip.lostPackets, gossip.nodes) }

@@ -28,6 +28,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var hasToldOfSharing = false
     private var hasToldOfCertificate = false
     private var nextLimitWarning: UInt64 = 0
+    private var nextLaneReport: UInt64 = 0
     /// Whether the listener was removed from the configuration. It then accepts no new streams and ends after its last
     /// one.
     private(set) var isLeaving = false
@@ -190,6 +191,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         settings.tenantID = connect.tenantID
         settings.place = owner.device?.place ?? ""
         settings.tunnels = connect.tunnels
+        settings.lanes = connect.lanes
         settings.listeners = connect.share ? 1 : owner.configuration.listeners.count
         settings.isExclusive = configuration.exclusive
         settings.allow = configuration.allow
@@ -412,6 +414,15 @@ final class AgentListener: UpstreamTunnelsHandler {
             $0.add("endpoint_id", configuration.endpointID)
             $0.add("limit", tunnels.settings.resumeLimit)
             $0.add("hint", "raise connect.resume_limit above the size of the connection pools")
+        }
+    }
+
+    func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {
+        guard owner.loop.now >= nextLaneReport else { return }
+        nextLaneReport = owner.loop.now + 10_000
+        log.write(.info, "lane failed") {
+            $0.add("endpoint_id", configuration.endpointID)
+            $0.add("error", reason)
         }
     }
 

@@ -207,6 +207,7 @@ final class ServerLoop: EndingLoop {
     func noteSurplus() {
         surplus += 1
         node.share.descriptorsDidRunOut()
+        lanesGiveWay()
         node.refusals.descriptors.add(1, ordering: .relaxed)
         if node.refusals.descriptorShortage.begins(at: loop.now) {
             node.log.warn("no file descriptors left: refused new connections") {
@@ -375,6 +376,7 @@ final class ServerLoop: EndingLoop {
                 $0.add("error", reason)
             }
         }
+        fitLanes()
         if isDraining { tunnel.end() }
     }
 
@@ -431,6 +433,7 @@ final class ServerLoop: EndingLoop {
         memberSessions.goAway()
         for connection in sharedConnections.values { connection.goAway() }
         for tunnel in tunnels.values { tunnel.askToMove(.nodeLeaves) }
+        retireLanes()
     }
 
     /// A session of packets has no end. Its next packet finds another node.

@@ -15,6 +15,7 @@ final class ServerNode: Sendable {
     let tenantLoads = TenantLoads()
     let rates = ClientRates()
     let refusals = Refusals()
+    let lanes = NodeLanes()
     let endpointNames: EndpointNames
     /// The memory budget for long heads of clients and upstreams.
     let heads = ByteBudget(bytes: SystemLimits.current.heads)

@@ -73,6 +73,8 @@ final class ServerTunnel: TunnelSessionHandler {
     var owner: ShareOwner { ShareOwner(tenant: permit.tenant ?? "", bearer: agent.bearer) }
     /// nil without a tenant.
     var usage: TenantCounters?
+    /// nil unless the agent has offered lanes.
+    var lanes: LanePermit?
     /// For logs and the status page.
     var agent = AgentIdentity()
     /// The agent's address as text, which each request needs.
@@ -249,6 +251,15 @@ final class ServerTunnel: TunnelSessionHandler {
     func session(_ session: TunnelSession, didAccept stream: Connection) { faults.count(.stream) }
 
     func sessionDidMeetFault(_ session: TunnelSession) { faults.count(.frame) }
+
+    func session(_ session: TunnelSession, laneDidClose error: EngineError?) {
+        lanes?.node.leave(isBroken: error != nil)
+        guard let error else { return }
+        log.peer(.info, "lane failed") {
+            agent.add(to: &$0, endpoint)
+            $0.add("error", error.description)
+        }
+    }
 
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
         if code == ServiceHealth.stopping.code { isEndAnnounced = true }

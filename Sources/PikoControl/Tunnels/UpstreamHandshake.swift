@@ -123,6 +123,7 @@ final class UpstreamHandshake: ConnectionHandler {
             return refuse(connection, refusal.status, refusal.text, bytes.count, reason: refusal.reason)
         case .success(let endpoint):
             if let lane = head.fields.value(named: "x-piko-lane") {
+                guard let endpoint else { return addLane(connection, LaneSecret(fieldValue: lane), bytes.count) }
                 return addLane(connection, to: endpoint, UInt32(String(decoding: lane, as: UTF8.self)), bytes.count)
             }
             return isConnectedHere(endpoint)
@@ -338,6 +339,18 @@ final class UpstreamHandshake: ConnectionHandler {
         return count
     }
 
+    /// Gives the connection to the tunnel that the secret names, if that is on this node.
+    private func addLane(_ connection: Connection, _ secret: LaneSecret?, _ count: Int) -> Int {
+        let (loops, agent) = (server.node.loops.members, agent)
+        guard let secret, loops.indices.contains(secret.tunnel.loop),
+            let moving = try? connection.detach(extra: UnsafeRawBufferPointer(start: nil, count: 0))
+        else { return sendElsewhere(connection, count) }
+        let request = LaneRequest(secret: secret, agent: agent, key: WebSocketUpgrade.key(of: head), nodes: activeNodes)
+        finish()
+        loops[secret.tunnel.loop].post { (server: ServerLoop) in server.admit(lane: moving, request) }
+        return count
+    }
+
     private func settle(_ connection: Connection, _ endpoint: String?, _ bytes: UnsafeRawBufferPointer, _ count: Int)
         -> Int
     {
@@ -422,13 +435,14 @@ final class UpstreamHandshake: ConnectionHandler {
     private func accept(_ connection: Connection, _ endpoint: String, _ tunnelID: TunnelID) {
         self.tunnelID = nil
         let isOurs = head.fields.value(named: "user-agent").map { $0.starts(with: "piko".utf8) } ?? false
-        let (agent, listener) = (agent, listener(endpoint))
+        let (agent, listener, lanes) = (agent, listener(endpoint), LanePermit(head, tunnelID, server.node.lanes))
         let resumes = isOurs && head.fields.value(named: "x-piko-resume") != nil ? listener?.publicName : nil
         let answer = WebSocketUpgrade.answer(
             to: WebSocketUpgrade.key(of: head), halfClose: false, node: server.node.id, nodes: activeNodes,
             notes: server.node.notes(for: agent, endpoint) + (resumes == nil ? "" : "x-piko-resume: 1\r\n")
                 + (isOurs && wantsChannel ? Self.channelLine : "") + (isOurs ? sessionLines : "")
-                + (allowed.map { "x-piko-allow: \($0.answer(by: server.access.permissions.access))\r\n" } ?? ""))
+                + (allowed.map { "x-piko-allow: \($0.answer(by: server.access.permissions.access))\r\n" } ?? "")
+                + LanePermit.line(lanes))
         // Sent at the end of this event loop iteration, when the tunnel is already registered. So once the agent has
         // the answer, its endpoint can be requested.
         guard connection.write(answer, more: true) else {
@@ -445,13 +459,12 @@ final class UpstreamHandshake: ConnectionHandler {
             server.node.agents.leave(tunnelID, of: ListenerName(endpoint: endpoint))
             server.didClose($0, $1)
         }
-        tunnel.resumes = resumes
-        tunnel.agent = agent
+        (tunnel.resumes, tunnel.agent, tunnel.lanes) = (resumes, agent, lanes)
         tunnel.sharedConnection = shared
         readRules(of: tunnel)
         if isOurs { readService(of: tunnel) }
         var settings = server.node.tunnelSettings
-        settings.peerServesLate = isOurs
+        (settings.maxLanes, settings.peerServesLate) = (lanes?.maxLanes ?? 0, isOurs)
         if isOurs { settings.wait(for: head.fields.value(named: "x-piko-lost-timeout"), log: server.upstreamLog) }
         if !isOurs { settings.lostTimeout = TunnelSettings.originalLostTimeout }
         var carrier = connection
@@ -558,7 +571,10 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         let error = String(describing: text)
         let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: error)) : nil
-        server.node.problems.recordRefusal(of: agent, head, status: status, reason: error, owner: owner)
+        // The agent of a refused lane still has its tunnel.
+        if head.fields.value(named: "x-piko-lane") == nil {
+            server.node.problems.recordRefusal(of: agent, head, status: status, reason: error, owner: owner)
+        }
         if isAudited {
             server.node.audit.refused(
                 AgentRequest.endpoint(head.pathAndQuery) ?? "", error, name: grant?.bearer.name ?? owner,

@@ -50,6 +50,10 @@ extension AgentConfiguration {
             .init(
                 "tunnels", \.tunnels, .integer(1...8),
                 "Number of tunnels per listener. Each goes to another node of the cluster."),
+            ConfigurationKey(
+                "lanes", \.lanes, .integer(0...32),
+                "Maximum number of further connections per tunnel, for long transfers. 0 disables them."
+            ).live(),
             .init(
                 "share", \.share, .boolean,
                 "Carry all listeners in one connection to each node. Saves data if many of them are idle."),

@@ -64,7 +64,7 @@ struct ConfigSurfaceTests {
             [
                 "url", "token", "token_file", "device_id", "tenant_id", "timeout", "once", "lost_timeout", "resume",
                 "resume_limit",
-                "tunnels", "share", "proxy_url",
+                "tunnels", "lanes", "share", "proxy_url",
             ]
             + Self.clientTLS
         let expected =

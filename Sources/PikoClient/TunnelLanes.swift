@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: MIT
+// Dials the lanes that the session of a tunnel asks for. Exists from the first such request until the tunnel closes.
+// Lives on the tunnel's loop.
+
+import PikoEngine
+import Synchronization
+
+/// The dials for the lanes of one tunnel. Loop-confined.
+final class TunnelLanes {
+    /// The dials of all tunnels of the process, which must not crowd out those for tunnels.
+    private static let allDials = Atomic(0)
+
+    private let session: TunnelSession
+    private let onFailure: (DialFailure) -> Void
+    /// Where the tunnel has reached its node; nil through a proxy.
+    private let address: SocketAddress?
+    /// Returns nil if no request can be made now.
+    private let request: () -> WebSocketRequest?
+    private var plan: LanePlan
+    private var dials: [Int: WebSocketDial] = [:]
+    private var lastDial = 0
+    /// Dials that were refused for their token since the last lane opened.
+    private var denials = 0
+    /// Addresses that lead to other nodes.
+    private var others: [SocketAddress]
+
+    /// - Parameter siblings: where the other tunnels of the listener have reached their nodes.
+    init(
+        of session: TunnelSession, at address: SocketAddress?, nodes: Int, siblings: [SocketAddress?],
+        request: @escaping () -> WebSocketRequest?, onFailure: @escaping (DialFailure) -> Void
+    ) {
+        self.onFailure = onFailure
+        self.session = session
+        self.address = address
+        self.request = request
+        plan = LanePlan(nodes: siblings.contains(address) ? nodes : 1)
+        others = siblings.compactMap { $0 == address ? nil : $0 }
+    }
+
+    deinit { cancel() }
+
+    /// Call it for `session(_:lacksLanes:)`.
+    func dial(missing: Int) {
+        let room = LanePlan.maxDials - Self.allDials.load(ordering: .relaxed)
+        guard let count = plan.dials(missing: missing, room: room, now: session.loop.now) else {
+            return session.lanesAreUnavailable()
+        }
+        guard count > 0 else { return }
+        var request = request()
+        request?.last = others
+        for _ in 0..<count {
+            if let request { dial(request) } else { record(.failed) }
+        }
+    }
+
+    func cancel() {
+        for dial in dials.values { dial.cancel() }
+        Self.allDials.subtract(dials.count, ordering: .relaxed)
+        for _ in dials { record(.failed) }
+        dials = [:]
+    }
+
+    func laneDidBreak() { plan.laneDidBreak(now: session.loop.now) }
+
+    private func dial(_ request: WebSocketRequest) {
+        lastDial += 1
+        Self.allDials.add(1, ordering: .relaxed)
+        dials[lastDial] = WebSocketDial.dial(request, on: session.loop) { [weak self, number = lastDial] in
+            guard let self, let node = dials.removeValue(forKey: number)?.node else { return }
+            Self.allDials.subtract(1, ordering: .relaxed)
+            record(outcome(of: $0, node))
+        }
+    }
+
+    private func outcome(of result: Result<Connection, DialFailure>, _ node: AnsweringNode) -> LanePlan.Outcome {
+        switch result {
+        case .success(let socket) where node.confirmsLane:
+            session.add(lane: socket)
+            denials = 0
+            return .opened
+        case .success(let socket):
+            socket.abort()  // an older node has taken it for a shared connection
+        case .failure(.refused(status: 409, _)): break
+        // Several dials can succeed where one was needed.
+        case .failure(.refused(status: 503, _)) where !session.hasRoomForLane: return .opened
+        case .failure(let failure):
+            onFailure(failure)
+            // Behind a load balancer, only one node may lack the key.
+            guard case .refused(let status, _) = failure, status == 401 || status == 403 else { return .failed }
+            denials += 1
+            return denials > LanePlan.maxDials ? .denied : .failed
+        }
+        if let other = node.address, other != address, !others.contains(other) { others = others.suffix(15) + [other] }
+        return .otherNode(nodes: node.nodes, isBalanced: node.address == address)
+    }
+
+    private func record(_ outcome: LanePlan.Outcome) {
+        plan.dialDidEnd(outcome, now: session.loop.now, random: .random(in: 0...1))
+    }
+}

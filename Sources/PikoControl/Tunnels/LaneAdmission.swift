@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: MIT
+// Admits a further connection of an agent to its tunnel, on the tunnel's loop. The handshake has checked its token.
+
+import PikoCore
+import PikoEngine
+
+/// What a tunnel that has negotiated lanes keeps for them.
+final class LanePermit {
+    let secret: LaneSecret
+    let maxLanes: UInt8
+    let node: NodeLanes
+
+    /// Returns nil unless the agent's request offers lanes.
+    init?(_ head: RequestHead, _ tunnel: TunnelID, _ node: NodeLanes) {
+        guard let value = head.fields.value(named: "x-piko-lanes"),
+            let offered = Int(String(decoding: value.prefix(8), as: UTF8.self)), offered > 0
+        else { return nil }
+        var random = SystemRandomNumberGenerator()
+        secret = LaneSecret(for: tunnel, using: &random)
+        maxLanes = UInt8(min(offered, TunnelSession.maxLanes))
+        self.node = node
+    }
+
+    /// For the answer to the agent.
+    static func line(_ permit: LanePermit?) -> String {
+        permit.map { "x-piko-lanes: \($0.secret.fieldValue)\r\n" } ?? ""
+    }
+}
+
+/// A lane on its way to its tunnel.
+struct LaneRequest: Sendable {
+    let secret: LaneSecret
+    let agent: AgentIdentity
+    /// Its `Sec-WebSocket-Key`.
+    let key: String
+    /// The number of active nodes.
+    let nodes: Int
+}
+
+extension ServerLoop {
+    /// Answers an agent that has dialled a lane.
+    func admit(lane moving: MovingConnection, _ request: LaneRequest) {
+        guard let lane = try? moving.land(on: loop) else { return }
+        func refuse(_ status: UInt16, _ text: StaticString) {
+            var response = ErrorResponse(status, text)
+            response.lines = "x-piko-node: \(node.id)\r\nx-piko-nodes: \(request.nodes)\r\n"
+            lane.write(response)
+            lane.close()
+        }
+        guard let tunnel = tunnels[request.secret.tunnel.session], let session = tunnel.session,
+            tunnel.lanes?.secret.matches(request.secret) == true
+        else { return refuse(409, "the tunnel is not on this node") }
+        guard request.agent.tenant == tunnel.agent.tenant, request.agent.bearer?.subject == tunnel.agent.bearer?.subject
+        else { return refuse(403, "the tunnel has another subject or tenant") }
+        // Tokens without a subject differ in their endpoints.
+        guard request.agent.grant.map({ $0.bearer.subject != nil || $0.permits(tunnel.endpoint) }) ?? true else {
+            return refuse(403, "the token does not permit the tunnel's endpoint")
+        }
+        guard !isDraining, session.hasRoomForLane, node.lanes.enter(room: roomForLanes, now: loop.now) else {
+            return refuse(503, "enough lanes")
+        }
+        lane.write(WebSocketUpgrade.answer(to: request.key, halfClose: false, node: node.id, notes: Self.laneLine))
+        let socket = try? lane.upgradeToWebSocket(client: false, halfClose: false)
+        if let socket, session.add(lane: socket) { return }
+        lane.abort()
+        node.lanes.leave(isBroken: true)
+    }
+
+    private static let laneLine = "x-piko-lane: 1\r\n"
+
+    /// What the tunnels leave of `upstream.limits.sessions`.
+    private var roomForLanes: Int {
+        let limit = node.configuration.upstream.limits.sessions
+        return limit == 0 ? .max : limit - node.registry.tunnelCount
+    }
+
+    /// Call it when a tunnel has opened.
+    func fitLanes() {
+        if node.lanes.count > 0, node.lanes.count > roomForLanes { lanesGiveWay() }
+    }
+
+    /// Closes the lanes of the whole node, because tunnels or clients need their room.
+    func lanesGiveWay() {
+        if node.lanes.giveWay(now: loop.now) { node.loops.post { $0.retireLanes() } }
+    }
+
+    /// Moves the streams of this loop's lanes back to their tunnels.
+    func retireLanes() {
+        for tunnel in tunnels.values { tunnel.session?.retireLanes() }
+    }
+}

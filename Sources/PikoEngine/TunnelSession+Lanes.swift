@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: MIT
+// Lanes: further connections of a session, for its long streams (cuv_lanes.h). They need `TunnelSettings.maxLanes` at
+// both ends. Runs on the session's loop.
+
+internal import CUV
+
+extension TunnelSession {
+    /// The largest useful value of `TunnelSettings.maxLanes`.
+    public static let maxLanes = Int(CUV_LANES_MAX)
+
+    public var hasRoomForLane: Bool { raw.map { cuv_lanes_have_room($0) } ?? false }
+
+    /// Makes an open WebSocket a lane; `session(_:laneDidClose:)` follows. Aborts it and returns false if there is no
+    /// room.
+    @discardableResult
+    public func add(lane: Connection) -> Bool {
+        guard let raw, let stream = lane.stream, !lane.isClosing, cuv_lanes_add(raw, stream) else {
+            lane.abort()
+            return false
+        }
+        lane.handOver()
+        return true
+    }
+
+    /// Reports that the missing lanes cannot be dialled now, so that no stream waits for them.
+    public func lanesAreUnavailable() {
+        if let raw { cuv_lanes_unavailable(raw) }
+    }
+
+    /// Moves all streams back to the tunnel. Each lane closes when its bytes have arrived.
+    public func retireLanes() {
+        if let raw { cuv_lanes_retire(raw) }
+    }
+}
