@@ -10,7 +10,7 @@ import statistics
 import subprocess
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
@@ -30,7 +30,9 @@ from .wan_load import (
 )
 
 HOME = "127.0.0.1"
-SERVICE, PUBLIC, FORWARD, PROXY, UPSTREAM, INGRESS = 9000, 7000, 7001, 8000, 8001, 8443
+SERVICE, PUBLIC, FORWARD, PROXY, UPSTREAM, ADMIN, GOSSIP, INGRESS = 9000, 7000, 7001, 8000, 8001, 8002, 8003, 8443
+# Seconds until the nodes know each other and accept agents.
+CLUSTER_START = 3
 # The links limit the speed, so some measurements can share the machine.
 AT_ONCE = 3
 HAPROXY = """
@@ -45,7 +47,8 @@ defaults
     timeout tunnel 1h
 listen agents
     bind {address} ssl crt {pem} alpn http/1.1
-    server node {node}
+    balance random(1)
+{servers}
 """
 
 
@@ -66,6 +69,8 @@ class Row:
     quantities: list[Quantity]
     protocol: str = "tcp"
     has_ingress: bool = False
+    # The ingress picks one of them at random for each connection. Clients use the first.
+    nodes: int = 1
     # The link is between a forward and the node, not between the node and the agent.
     has_forward: bool = False
     flags: list[str] = field(default_factory=list)
@@ -76,11 +81,18 @@ def small(limit: float = 1.3) -> Quantity:
 
 
 SPEED = Quantity("mbit", "throughput", "Mbit/s", 0.85)
+FULL_SPEED = replace(SPEED, limit=0.9)
 PAGE = Quantity("page", "30 kB on a new connection, p50", "ms", 1.5)
 FIRST = Quantity("time", "first answer, p50", "ms", 1.2)
 TIME = Quantity("time", "time", "ms", 1.2)
 THIN, USUAL, FAST, LOSSY = Link(2, queue_ms=96), Link(20, queue_ms=35), Link(100), Link(100, loss=1)
 uploads = partial(busy, uploads=True)
+LOSS_ROWS = [
+    Row("8 downloads, 1 % loss", LOSSY, partial(busy, count=8, pooled=True), [small(), FULL_SPEED, PAGE]),
+    Row("8 uploads, 1 % loss, HTTP, HAProxy", LOSSY, partial(uploads, count=8), [small(), FULL_SPEED], "http", True),
+    Row("8 clients fetch 30 kB, 1 % loss", LOSSY, partial(crowd, clients=8, path="/30000", pause=0.01),
+        [Quantity("rate", "responses", "/s", 0.9)]),
+]
 GROUPS = {
     "wan-busy": [
         Row("2 downloads, 2 Mbit/s", THIN, busy, [small(), SPEED]),
@@ -90,13 +102,11 @@ GROUPS = {
         Row("2 uploads, 20 Mbit/s, HAProxy", USUAL, uploads, [small(), SPEED], has_ingress=True),
     ],
     "wan-loss": [
-        Row("8 downloads, 1 % loss", LOSSY, partial(busy, count=8, pooled=True), [small(2), SPEED, PAGE]),
-        Row("8 uploads, 1 % loss, HTTP, HAProxy", LOSSY, partial(uploads, count=8), [small(), SPEED], "http", True),
-        Row("8 clients fetch 30 kB, 1 % loss", LOSSY, partial(crowd, clients=8, path="/30000", pause=0.01),
-            [Quantity("rate", "responses", "/s", 0.9)]),
+        *LOSS_ROWS,
         Row("20 clients, 1 % loss", LOSSY, partial(crowd, clients=20, path="/5", pause=0.02),
             [small(), Quantity("p99", "p99", "ms", 1.3)]),
     ],
+    "wan-cluster": [replace(row, title=f"{row.title}, 3 nodes", has_ingress=True, nodes=3) for row in LOSS_ROWS],
     "wan-far": [
         Row("2 downloads, 2 Mbit/s, 80 ms, queue of 1.5 s", Link(2, 80, queue_ms=1460), partial(busy, seconds=25),
             [small(1.2), SPEED]),
@@ -114,6 +124,19 @@ GROUPS = {
 }
 
 
+def beside_no_lanes(row: Row) -> Row:
+    quantities = [replace(each, limit=1.1 if each.unit == "ms" else 0.9) for each in row.quantities]
+    return replace(row, title=f"{row.title}, beside no lanes", quantities=quantities)
+
+
+# Its yardstick is piko with `connect.lanes: 0`, in the rows that lanes are not made for.
+WITHOUT_LANES = "wan-lanes"
+GROUPS[WITHOUT_LANES] = [
+    beside_no_lanes(row) for name in ("wan-busy", "wan-loss", "wan-far", "wan-single") for row in GROUPS[name]
+    if row not in LOSS_ROWS
+]
+
+
 def certificate(net: Network) -> tuple[str, str]:
     cert, key = net.stage.path("node.pem"), net.stage.path("node.pem.key")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
@@ -129,9 +152,17 @@ def start_piko(net: Network, row: Row) -> int:
     tls = [word for port in secured for word in (f"--{port}.tls.cert", cert, f"--{port}.tls.key", key)]
     ports = f"ports: [{{addr: '{HOME}:{PUBLIC}', endpoint_id: {ENDPOINT}}}]\n" if row.protocol == "tcp" else "{}"
     piko(net.stage, "server", "server", "--config.path", net.stage.write("server.yaml", ports), *tls,
-         "--cluster.gossip.bind-addr", f"{HOME}:8003", prefix=within(net.node))
+         "--cluster.gossip.bind-addr", f"{HOME}:{GOSSIP}", prefix=within(net.node))
+    for step in range(10, 10 * row.nodes, 10):
+        binds = {"proxy": PROXY, "upstream": UPSTREAM, "admin": ADMIN, "cluster.gossip": GOSSIP}
+        flags = [word for key, port in binds.items() for word in (f"--{key}.bind-addr", f"{HOME}:{port + step}")]
+        piko(net.stage, f"server-{step}", "server", *flags, "--cluster.join", f"{HOME}:{GOSSIP}",
+             prefix=within(net.node))
+    if row.nodes > 1:
+        time.sleep(CLUSTER_START)
     if row.has_ingress:
-        config = HAPROXY.format(address=f"{NODE}:{INGRESS}", pem=cert, node=f"{HOME}:{UPSTREAM}")
+        servers = "\n".join(f"    server node-{n} {HOME}:{UPSTREAM + 10 * n}" for n in range(row.nodes))
+        config = HAPROXY.format(address=f"{NODE}:{INGRESS}", pem=cert, servers=servers)
         net.stage.start("ingress", *within(net.node), "haproxy", "-db", "-f", net.stage.write("haproxy.cfg", config))
 
     def connect(port: int) -> list[str]:
@@ -167,15 +198,20 @@ def measure(row: Row, through_piko: bool) -> Results:
 
 
 def figures(name: str, plan: Any) -> list[Figure]:
-    sides = [False] if plan.yardsticks_only else [False, True]
+    is_comparison = name == WITHOUT_LANES
+    rows = GROUPS[name]
+
+    def sides(row: Row) -> list[tuple[Row, bool]]:
+        yardstick = (replace(row, flags=[*row.flags, "--connect.lanes", "0"]), True) if is_comparison else (row, False)
+        return [yardstick] if plan.yardsticks_only else [yardstick, (row, True)]
+
     found = []
     busy_before, began = machine_busy(), time.monotonic()
     ours_before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     # Each measurement has a process of its own, which ends the service's threads.
     with multiprocessing.get_context("fork").Pool(AT_ONCE, maxtasksperchild=1) as pool:
-        jobs = [[[pool.apply_async(measure, (row, side)) for _ in range(plan.rounds)] for side in sides]
-                for row in GROUPS[name]]
-        for row, row_jobs in zip(GROUPS[name], jobs, strict=True):
+        jobs = [[[pool.apply_async(measure, side) for _ in range(plan.rounds)] for side in sides(row)] for row in rows]
+        for row, row_jobs in zip(rows, jobs, strict=True):
             direct, *ours = ([job.get() for job in side] for side in row_jobs)
             for quantity in row.quantities:
                 figure = Figure(name, f"{row.title}: {quantity.label}", quantity.unit, quantity.limit,
