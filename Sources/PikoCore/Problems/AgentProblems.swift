@@ -141,6 +141,9 @@ extension Problems {
             let names = problem.endpoints.isEmpty ? "" : " for \(text(problem.endpoints))"
             problem.why = "Connection attempts\(names) fail at \(text(Set(rows.map(\.node)).sorted()))."
             problem.advice = advice(forRefusal: reason)
+            if TokenFault(text: reason) == .invalid, nodes.contains(where: { $0.differing?["upstream.auth"] != nil }) {
+                problem.advice = "The token may be valid: the nodes differ in upstream.auth. Give all the same keys."
+            }
             return problem
         }
     }

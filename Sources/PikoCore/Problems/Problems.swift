@@ -86,7 +86,7 @@ public struct Problems: Sendable {
         let isShortened = shortened.contains(kind.rawValue)
         switch kind {
         case .agentGone: return scope.endpoints.allSatisfy(isServed)
-        case .serviceUnhealthy: return !isShortened && scope.endpoints.allSatisfy(isServed)
+        case .serviceUnhealthy, .agentsRefused: return !isShortened && scope.endpoints.allSatisfy(isServed)
         case .requestsFail, .requestsUnanswered:
             return scope.endpoints.isSubset(of: recovered)
                 || !isShortened && !scope.endpoints.isDisjoint(with: recovered)

@@ -78,6 +78,18 @@ import Testing
         #expect(Self.list([refusals[0]]).isEmpty && Self.list(refusals + [Self.event(.connected, ago: 0)]).isEmpty)
     }
 
+    @Test func aRefusalNamesDifferentKeysAndIsResolvedWhenItsEndpointIsServed() throws {
+        var (ledger, facts) = (AgentLedger(), NodeFacts(id: "a", version: "1", time: Self.now))
+        for ago in [5.0, 1] { ledger.record(Self.event(.refused(reason: "\(TokenFault.invalid.text)"), ago: ago)) }
+        ledger.publish(to: &facts, isServed: { _ in false }, isRevoked: { _ in false })
+        facts.differing = ["upstream.auth": Self.now]
+        let refusal = try #require(Problems(of: [facts], now: Self.now).entries.first)
+        #expect(refusal.advice.contains("differ in upstream.auth"))
+        let later = Problems(of: [], now: Self.now)
+        #expect(!later.isResolved(ProblemScope(refusal)) { _ in false })
+        #expect(later.isResolved(ProblemScope(refusal)) { _ in true })
+    }
+
     @Test func brokenTunnelsAreCrashesIfTheProcessChanges() {
         func kinds(_ processes: [String], lifetime: Double = 9) -> [Problem.Kind] {
             let events = zip(processes, [25.0, 15, 5]).map {
