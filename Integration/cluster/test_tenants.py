@@ -128,6 +128,7 @@ def test_rolling_restarts_and_a_crash_are_no_event_and_a_removal_ends_the_agent(
         for node, is_crash in [(node, False) for node in nodes * 2] + [(deployment.busiest(), True)]:
             node.kill() if is_crash else node.stop()
             node.start()
+            node.wait()
             streams.append(stack.enter_context(Backend(node.process, held).events()))
             deployment.settle()
             assert (status("acme-api"), status("web")) == (200, 401)
