@@ -16,6 +16,7 @@ from harness.fleet import (
     is_signed,
     signed_with,
 )
+from harness.ports import free_port
 from harness.tenants import Backend, of_tenant, scoped
 from harness.tokens import bearer, ec_key, key_set, token
 from harness.usage import eventually
@@ -63,7 +64,7 @@ def test_the_commands_add_list_and_remove_a_tenant(piko, server, backend, servic
     added = tenant(server, "add", "acme", "--limits.tunnels", "9")
     held = added.out.strip()
     assert added.log == "" and "exp" not in claims(held)
-    assert claims(held)["piko"] == {"endpoints": [], "tenant": "acme"}
+    assert claims(held)["piko"] == {"endpoints": [], "tenant": "acme", "generation": 0}
     assert row() == ["acme", "never", "connected", "0", "-", "-", "9", "tunnels"]
     service.fresh(reply(body=b"hello"))
     agent = piko.agent("http", server.node, "acme-api", service.addr, "--connect.token", held, wait=False)
@@ -157,7 +158,9 @@ def test_the_end_of_a_tenant_ends_its_tunnels_devices_and_clients(piko, server, 
     agent = piko.agent("tcp", server.node, "acme-db", service.addr, "--connect.token", held, wait=False)
     key = issue(server, "--port", "upstream", "--tenant", "acme", "--device", "acme-*")
     status, device = server.ask(key, device="d" * 40)
-    assert status == 200 and claims(device["token"])["piko"]["tenant"] == "acme"
+    assert status == 200 and claims(device["token"])["piko"]["endpoints"] == []
+    assert {"key", "device"}.isdisjoint([*claims(key)["piko"], *claims(device["token"])["piko"]]), "for older nodes"
+    assert server.dial(device["token"], "acme-db") == server.dial(key, "acme-db") == 401
     client = of_tenant("acme", CLIENTS, sub="ann")
     forward = piko.forward(server.node, "acme-db", "--connect.token", client)
     eventually(lambda: server.serves("acme-db"))
@@ -171,7 +174,8 @@ def test_the_end_of_a_tenant_ends_its_tunnels_devices_and_clients(piko, server, 
         assert backend.ask(method, path)[0] == 200
         enrolled.session.wait_over(30)
         assert session.ends() in ("end", "reset")
-        agent.wait_line(lambda line: "revoked token" in line.get("error", ""))
+        reason = "revoked token" if method == "PUT" else "tenant was removed"
+        agent.wait_line(lambda line: reason in line.get("error", ""))
         assert call(server, "acme-db", client) == server.dial(device["token"]) == 401
         assert server.ask(device["token"])[0] == server.ask(key, device="e" * 40)[0] == 401
         other.session.ping()
@@ -180,12 +184,14 @@ def test_the_end_of_a_tenant_ends_its_tunnels_devices_and_clients(piko, server, 
 
 def test_tokens_from_before_a_removal_never_work_again(server, backend):
     old = [backend.add("acme"), of_tenant("acme"), of_tenant("acme", iat=int(time.time()))]
-    assert [server.dial(held, "acme") for held in old] == [101] * 3
+    # As from a node whose clock is ahead, or that has not heard of the removal.
+    old.append(token({**claims(old[0]), "iat": int(time.time()) + 3600}, OLD))
+    assert [server.dial(held, "acme") for held in old] == [101] * 4
     backend.remove("acme")
     new = [backend.add("acme"), issue(server, "--port", "upstream", "--tenant", "acme")]
     assert backend.states() == {"acme": "never_connected"}
     for _ in range(2):
-        assert [server.dial(held, "acme") for held in old + new] == [401, 401, 401, 101, 101]
+        assert [server.dial(held, "acme") for held in old + new] == [401, 401, 401, 401, 101, 101]
         server.node.stop()
         server.start()
 
@@ -213,6 +219,36 @@ def test_a_device_of_a_tenant_enrols_and_follows_a_key_rotation(piko, server, ba
     assert device.start(server.node.upstream_url).connected() == name
     eventually(lambda: is_signed(device.token, NEW))
     assert claims(device.token)["piko"]["tenant"] == "device"
+
+
+def test_a_device_of_a_tenant_that_was_added_again_enrols_with_a_new_key(piko, server, backend, service):
+    flags = "--port", "upstream", "--tenant", "device", "--device", "device-*"
+    backend.add("device")
+    device = Device(piko, "first", issue(server, *flags), service.addr).start(server.node.upstream_url)
+    device.connected()
+    backend.remove("device")
+    backend.add("device")
+    device.stop()
+    device.file.write_text(issue(server, *flags))
+    assert device.start(server.node.upstream_url).connected()
+
+
+def test_a_backend_revokes_its_tenants_but_no_subject_of_the_same_name(server, backend):
+    ann, operator = token({"sub": "ann"}, OLD), Backend(server.node, token({}, OPERATOR))
+
+    def statuses():
+        return server.dial(held, "ann"), server.dial(ann, "shop")
+
+    held = backend.add("ann")
+    for who, method, status, expected in [
+        (backend, "PUT", 200, (401, 101)), (backend, "DELETE", 200, (101, 101)),
+        (operator, "PUT", 200, (401, 401)), (backend, "DELETE", 403, (401, 401)),
+        (backend, "PUT", 200, (401, 401)), (operator, "DELETE", 200, (101, 101)),
+    ]:
+        assert (who.ask(method, "/revoked/ann")[0], statuses()) == (status, expected)
+    backend.ask("PUT", "/revoked/ann")
+    backend.remove("ann")
+    assert server.dial(backend.add("ann"), "ann") == 101
 
 
 def test_with_only_a_key_set_the_issuer_makes_the_tokens(piko, tmp_path):
@@ -271,12 +307,37 @@ def test_add_is_refused_while_a_node_would_not_enforce_tenants(piko):
     eventually(lambda: Backend(first.node).ask("PUT", "/tenants/acme")[0] == 200)
 
 
+def test_a_node_that_does_not_enforce_tenants_is_a_problem_and_gets_none_of_their_requests(piko):
+    cluster = {"gossip": {"keys": ["0b" * 32], "accept_unsealed": True}}
+    first = Server(piko, "one", cluster=cluster, proxy={"queue_timeout": "0s"})
+    Backend(first.node).add("acme")
+    second, plain = Server(piko, "two", first, cluster={"node_id": "plain"}), token({}, OLD)
+    with second.tunnel(plain, "acme-api"), second.tunnel(plain, "shop"):
+        eventually(lambda: len(first.page("/status/cluster/nodes/plain")["endpoints"]) == 2)
+        eventually(lambda: fetch(first.node.proxy, "shop").status == 200)
+        assert fetch(first.node.proxy, "acme-api").status == 502
+    eventually(lambda: "plain does not enforce tenants." in json.dumps(first.page("/status/problems")))
+    assert Backend(first.node).ask("PUT", "/tenants/acme")[1]["warnings"] == ["plain does not enforce tenants"]
+
+
+def test_a_tenant_at_a_node_whose_admin_port_is_closed_is_not_listed_as_offline(piko):
+    first = Server(piko, "one")
+    admin = {**signed_with(OPERATOR), "advertise_addr": f"127.0.0.1:{free_port()}"}
+    second, backend = Server(piko, "two", first, admin=admin), Backend(first.node)
+    held = eventually(lambda: backend.ask("PUT", "/tenants/acme")[1].get("token"))
+    eventually(lambda: Backend(second.node).states())
+    with second.tunnel(held, "acme-api"):
+        eventually(lambda: backend.states() == {"acme": "online"})
+        row = backend.ask("GET", "/tenants/acme")[1]
+    assert (row["endpoints"], len(row["silent"])) == (["acme-api"], 1)
+
+
 def test_a_node_answers_503_until_it_has_read_the_table(piko):
     first = Server(piko, "one", proxy=signed_with(CLIENTS))
     Backend(first.node).add("acme")
     first.node.stop()
-    second = piko.server("--config.path", first.file, "--cluster.join", first.node.gossip, "--cluster.join-timeout",
-                         "10m", wait=False)
+    second = piko.server("--config.path", first.file, "--cluster.join", first.node.gossip,
+                         "--cluster.join-timeout", "10m", wait=False)
     eventually(lambda: any(line["msg"] == "server started" for line in second.lines()))
 
     def status(name):

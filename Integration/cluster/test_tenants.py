@@ -6,13 +6,14 @@ import json
 import time
 
 import pytest
-from harness.fleet import Server
-from harness.tenants import Backend
+from harness.durations import timed
+from harness.fleet import OLD, Server, signed_with
+from harness.tenants import Backend, of_tenant
 from harness.tokens import bearer
 from harness.usage import eventually
 from peer.agent import dial_tunnel
 from peer.client import Client
-from peer.websocket import Refused
+from peer.websocket import Refused, WebSocket
 
 from .reference.deployment import INGRESS
 from .reference.network import DOMAIN
@@ -43,7 +44,8 @@ def servers(piko):
     return servers
 
 
-def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_each(servers):
+@timed(10)
+def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_each(servers, limit):
     backend, begin = Backend(servers[0].node), time.monotonic()
     tokens = {name: backend.add(name) for name in NAMES}
     creation = time.monotonic() - begin
@@ -63,7 +65,26 @@ def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_ea
         kinds = "agent_connected", "agent_disconnected"
         assert sorted(events.changes) == sorted((kind, name) for kind in kinds for name in NAMES)
     print(f"created in {creation:.1f} s; the last event came after {delay:.1f} s")
-    assert creation < 10 and delay < 5
+    assert creation < limit and delay < limit / 2
+
+
+@timed(1)
+@pytest.mark.parametrize("request_line", ["DELETE /tenants/acme", "PUT /revoked/acme"])
+def test_the_end_of_a_tenant_reaches_the_tunnels_and_clients_of_other_nodes_at_once(servers, request_line, limit):
+    backend = Backend(servers[0].node)
+    held = backend.add("acme")
+    for server in servers:
+        server.configure(proxy=signed_with(OLD))
+    with servers[1].tunnel(held, "acme-db", protocol="tcp") as agent:
+        agent.session.on_stream = lambda stream: None
+        eventually(lambda: servers[2].page("/status/overview")["endpoints"])
+        client = WebSocket.dial(servers[2].node.proxy, "/_piko/v1/tcp/acme-db", [bearer(of_tenant("acme"))])
+        with contextlib.closing(client):
+            begin = time.monotonic()
+            assert backend.ask(*request_line.split())[0] == 200
+            agent.session.wait_over(30)
+            client.wire.read_to_end()
+            assert time.monotonic() - begin < limit
 
 
 @pytest.mark.namespaces
@@ -82,9 +103,10 @@ def test_a_partition_and_a_restart_of_all_nodes_lose_no_tenant_and_bring_none_ba
         for name in (gone, again):
             backend(0).remove(name)
             dead.append((name, alive.pop(name)))
-        # These writes are later than the removals, and do not know them.
-        dead += [(name, backend(2).add(name, limits={"tunnels": 3})) for name in (gone, again)]
         alive |= {again: backend(0).add(again), left: backend(1).add(left), right: backend(2).add(right)}
+        # These writes and their tokens are the latest, and do not know the removals.
+        time.sleep(1)
+        dead += [(name, backend(2).add(name, limits={"tunnels": 3})) for name in (gone, again)]
         deployment.network.heal(2)
         deployment.settle()
         eventually(lambda alive=alive: all(backend(each).states().keys() == alive.keys() for each in range(3)))
@@ -135,7 +157,7 @@ def test_rolling_restarts_and_a_crash_are_no_event_and_a_removal_ends_the_agent(
         time.sleep(16)
         assert [(agents(events), events.changes) for events in streams] == [(known, [])] * len(streams)
         Backend(nodes[1].process, operator).remove("acme")
-        eventually(lambda: deployment.tunnels()["acme-api"] == 0, 1)
+        eventually(lambda: deployment.tunnels()["acme-api"] == 0)
         streams[-1].wait("agent_disconnected", "acme")
         assert streams[-1].changes == [("tenant_removed", "acme"), ("agent_disconnected", "acme")]
     time.sleep(20)

@@ -18,6 +18,8 @@ import urllib.request
 from collections.abc import Callable
 
 from harness.piko import binary
+from harness.tenants import scoped
+from harness.tokens import SECRET
 
 from .settings import address
 from .stage import Stage
@@ -186,7 +188,7 @@ def passed_tls(stage: Stage, dice: random.Random) -> str:
 @visit(2)
 def dashboard(stage: Stage, dice: random.Random) -> int:
     page = dice.choice(["", "status/overview", "metrics", "status/agents", "status/upstream/endpoints", "revoked",
-                        "status/cluster/nodes", "status/gossip/nodes/node-1", "metrics?forward=node-2", "ready"])
+                        "tenants", "status/cluster/nodes", "status/gossip/nodes/node-1", "metrics?forward=node-2", "ready"])
     return ask(stage, f"http://{address(dice.choice((1, 2)))}:8002/{page}")[0]
 
 
@@ -195,6 +197,19 @@ def lock_out(stage: Stage, dice: random.Random) -> int:
     name = dice.choice(["bob@example.com", "somebody", "web"])
     method = dice.choice(["PUT", "DELETE"])
     return ask(stage, f"http://{address(dice.choice((1, 2)))}:8002/revoked/{name}", method)[0]
+
+
+@visit(1)
+def tenant(stage: Stage, dice: random.Random) -> int:
+    """Adds or removes a tenant, or leaves in the middle of the event stream."""
+    admin = f"{address(dice.choice((1, 2)))}:8002"
+    secret = scoped("tenants", SECRET)
+    if dice.random() < 0.7:
+        return ask(stage, f"http://{admin}/tenants/acme", dice.choice(["PUT", "DELETE"]), secret)[0]
+    request = urllib.request.Request(f"http://{admin}/events", headers={"Authorization": f"Bearer {secret}"})
+    with urllib.request.urlopen(request, timeout=5) as answer:
+        answer.readline()
+        return answer.status
 
 
 @visit(2)

@@ -62,6 +62,9 @@ struct TenantCommand: ParsableCommand {
             let query = try TenantQuery(arguments, TenantCommandConfiguration.keys, help, takesID: false)
             let answer = try query.send("GET")
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
+            for node in answer.items.first?["silent"]?.items.compactMap(\.text) ?? [] {
+                query.warn("no answer from \(node): its agents are not counted")
+            }
             throw CommandExit.text(YAMLNode(content: .sequence(answer.items.map(row))).printed(as: .table))
         }
 
@@ -70,7 +73,7 @@ struct TenantCommand: ParsableCommand {
             let endpoints = tenant["endpoints"]?.items.compactMap(\.text) ?? []
             let more = endpoints.count > 3 ? " and \(endpoints.count - 3) more" : ""
             let limits = ["tunnels", "connections"].compactMap { name in
-                tenant["limits"]?[name]?.text.flatMap { $0 == "0" ? nil : "\($0) \(name)" }
+                tenant["limits"]?[name]?.text.flatMap { $0 == "0" ? nil : "\($0) \(name.dropLast($0 == "1" ? 1 : 0))" }
             }
             let cells: [(String, String)] = [
                 ("id", tenant.shown("id")), ("state", String(tenant.shown("state").map { $0 == "_" ? " " : $0 })),
@@ -143,12 +146,14 @@ private struct TenantQuery {
         return try StatusAnswer.read(text)
     }
 
-    /// On standard error, because standard output has the token.
     func printWarnings(in answer: YAMLNode) {
-        for warning in answer["warnings"]?.items.compactMap(\.text) ?? [] {
-            let line = "piko: warning: \(UntrustedText.escaped(warning, for: .terminal))\n"
-            _ = write(STDERR_FILENO, line, line.utf8.count)
-        }
+        for warning in answer["warnings"]?.items.compactMap(\.text) ?? [] { warn(warning) }
+    }
+
+    /// On standard error, because standard output has the token.
+    func warn(_ text: String) {
+        let line = "piko: warning: \(UntrustedText.escaped(text, for: .terminal))\n"
+        _ = write(STDERR_FILENO, line, line.utf8.count)
     }
 }
 

@@ -80,7 +80,7 @@ public enum DialFailure: Error, Sendable, CustomStringConvertible {
     public var concernsToken: Bool {
         guard case .refused(let status, let text) = self else { return false }
         let fault = status == 401 ? TokenFault(text: text) : nil
-        return status == 410 || fault == .invalid || fault == .expired
+        return status == 410 || fault == .invalid || fault == .expired || fault == .removedTenant
     }
 
     public var description: String {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Answers `/tenants` on the admin port. Control loop only.
+// Adds, changes and removes tenants as the admin port is asked to. Control loop only.
 
 import PikoControl
 import PikoCore
@@ -26,7 +26,7 @@ final class TenantRoutes {
     func stop() { delayed = [:] }
 
     /// Why a request about a tenant gets no further.
-    private func refusal(of id: String) -> AdminAnswer? {
+    static func refusal(of id: String, on host: any ServerHost) -> AdminAnswer? {
         guard !id.isEmpty else { return .error(404, "missing id") }
         guard TenantID.isValid(id) else {
             return .error(400, InvalidParameter("id", expected: TenantID.expected, got: id).message)
@@ -34,71 +34,44 @@ final class TenantRoutes {
         return host.hasReadTable ? nil : Self.unread
     }
 
-    // MARK: Reading
-
-    func list(_ request: AdminRequest, _ answer: @escaping Answer) {
-        guard host.hasReadTable else { return answer(Self.unread) }
-        do throws(InvalidParameter) {
-            let query = try ListQuery(request.query)
-            let page = query.page(of: store.withLedger(\.tenants).filter { query.matches([$0.id]) }, cursor: \.id)
-            host.fleet(for: request) { [self] fleet in
-                let agents = Dictionary(grouping: fleet, by: \.tenant)
-                answer(.page(page, for: request.query) { .list($0.map { row($0, agents[$0.id] ?? []) }) })
-            }
-        } catch {
-            answer(.error(400, error.message))
-        }
-    }
-
-    func get(_ request: AdminRequest, _ answer: @escaping Answer) {
-        let id = request.path[1]
-        if let refusal = refusal(of: id) { return answer(refusal) }
-        guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }
-        host.fleet(for: request) { [self] in answer(.json(row(tenant, $0.filter { $0.tenant == id }))) }
-    }
-
-    private func row(_ tenant: Tenant, _ agents: [FleetAgent]) -> JSONValue {
-        let hasConnected = store.withLedger { $0.hasConnected(tenant) }
-        return TenantRow(tenant, agents: agents, hasConnected: hasConnected, isRevoked: host.isRevoked(tenant.id)).json
-    }
-
     // MARK: Adding
 
     func put(_ request: AdminRequest, _ answer: @escaping Answer) {
         let (id, now) = (request.path[1], TimeOfDay.seconds)
-        if let refusal = refusal(of: id) { return answer(refusal) }
+        if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         let change: TenantChange
         do throws(InvalidParameter) {
             change = try TenantChange(body: request.posted ?? [])
         } catch {
             return answer(.error(400, error.message))
         }
-        let (isNew, tenant) = store.withLedger { ($0[id] == nil, $0.putting(id, change, now: now)) }
-        if let reason = obstacle(to: id) ?? (isNew ? conflict(of: id, now: now) : nil) {
+        let (old, tenant) = store.withLedger { ($0[id], $0.putting(id, change, now: now)) }
+        if let reason = obstacle(to: id) ?? (old == nil ? conflict(of: id, now: now) : nil) {
             return answer(.error(409, reason))
         }
-        publish(.tenant, tenant.entryName, value: tenant.entryValue, otherwise: answer) { [self] outcome in
-            record(isNew ? "tenant added" : "tenant changed", id, request)
+        let respond = { [self] (outcome: TableBroadcast.Outcome?) in
+            record(old == nil ? "tenant added" : "tenant changed", id, request)
             var warnings = warnings(outcome)
-            if host.isRevoked(id) { warnings.append("\(id) is revoked: 'piko server revoke \(id) --undo' restores it") }
+            if [id, TokenBearer.name(ofTenant: id)].contains(where: host.isRevoked) {
+                warnings.append("\(id) is revoked: 'piko server revoke \(id) --undo' restores it")
+            }
             let token = token(of: tenant, issuedAt: max(now, tenant.notBefore), expiry: change.expiry)
             var response = AdminAnswer.json(
                 .object([
-                    ("id", .text(id)), ("created", .flag(isNew)), ("token", token.map { .text($0) } ?? .null),
+                    ("id", .text(id)), ("created", .flag(old == nil)), ("token", token.map { .text($0) } ?? .null),
                     ("limits", tenant.limits.json), ("warnings", .list(warnings.map { .text($0) })),
                 ]))
             response.fields = "cache-control: no-store\r\n"
             after(tenant.notBefore) { answer(response) }
         }
+        // A node that is behind would undo newer limits.
+        guard tenant != old else { return respond(nil) }
+        publish(.tenant, tenant.entryName, value: tenant.entryValue, otherwise: answer) { respond($0) }
     }
 
     /// Why this cluster cannot have the tenant, even if it exists.
     private func obstacle(to id: String) -> String? {
         if let reason = host.tableObstacle { return reason }
-        let older = host.peers(without: TenantsFeature.name)
-        guard older.isEmpty else {
-            return "\(older.joined(separator: ", ")) would not enforce tenants: too old, or without cluster.gossip.keys"
-        }
         let upstream = host.configuration.upstream
         guard upstream.auth.isEnabled else { return "tenants use the keys of upstream.auth: give it a key" }
         return TenantNames(upstream.tenants).conflict(with: id).map {
@@ -106,8 +79,15 @@ final class TenantRoutes {
         }
     }
 
-    /// Why a new tenant cannot have its names.
+    /// Why a new tenant would not have its names for itself.
     private func conflict(of id: String, now: UInt64) -> String? {
+        let older = host.peers(without: TenantsFeature.name)
+        guard older.isEmpty else {
+            return "\(older.joined(separator: ", ")) would not enforce tenants: too old, or without cluster.gossip.keys"
+        }
+        var people = TenantConfiguration()
+        people.endpoints = host.configuration.serve.flatMap(\.endpoints)
+        if TenantNames([people]).conflict(with: id) != nil { return "names of \(id) belong to a rule of serve" }
         let isOwned = { (endpoint: String) in TenantID.owning(endpoint) == id }
         if let agent = host.formerAgents(where: isOwned).first(where: { $0.tenant != id }) {
             return "\(agent.endpoints.min() ?? id) belongs to the agent \(agent.name): choose another id, or revoke it"
@@ -122,6 +102,7 @@ final class TenantRoutes {
         guard !auth.secrets.isEmpty else { return nil }
         var content = TokenContent(endpoints: nil, expiry: expiry.map { issuedAt + $0 })
         (content.tenant, content.subject, content.issuedAt) = (tenant.id, tenant.id, issuedAt)
+        content.generation = tenant.generation
         return TokenMaker.token(content, for: auth)
     }
 
@@ -143,18 +124,21 @@ final class TenantRoutes {
 
     func delete(_ request: AdminRequest, _ answer: @escaping Answer) {
         let id = request.path[1]
-        if let refusal = refusal(of: id) { return answer(refusal) }
+        if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }
         let name = "\(id) \(String(UInt64.random(in: 0...UInt64.max), radix: 16))"
-        publish(.removal, name, value: String(max(TimeOfDay.seconds, tenant.issued)), otherwise: answer) {
-            [self] outcome in
+        let now = TimeOfDay.seconds
+        publish(.removal, name, value: String(now), otherwise: answer) { [self] outcome in
             record("tenant removed", id, request)
-            // They no longer count, and only take room.
-            for kind in [TenantEntry.tenant, .connected] where host.table[kind.rawValue, tenant.entryName] != nil {
-                _ = try? host.table.write(kind.rawValue, tenant.entryName, value: "")
+            let (table, suspension) = (host.table, TokenBearer.name(ofTenant: id))
+            _ = try? table.write(
+                TenantEntry.tenant.rawValue, tenant.entryName, value: Tenant.entryValue(removedAt: now))
+            // A suspension must not outlive its tenant, because the id may be added again.
+            for (kind, name) in [(TenantEntry.connected.rawValue, tenant.entryName), (TableEntry.lockouts, suspension)]
+            where table[kind, name] != nil {
+                _ = try? table.write(kind, name, value: "")
             }
-            let older = host.peers(without: TenantsFeature.name).map { "\($0) does not enforce tenants" }
-            let warnings = warnings(outcome) + older
+            let warnings = warnings(outcome)
             answer(.json(.object([("id", .text(id)), ("warnings", .list(warnings.map { .text($0) }))])))
         }
     }
@@ -174,10 +158,14 @@ final class TenantRoutes {
         }
     }
 
-    private func warnings(_ outcome: TableBroadcast.Outcome) -> [String] {
-        let reason = host.table.isKept ? outcome.failure : "set state_dir"
-        return (reason.map { ["a restart of all nodes forgets this: \($0)"] } ?? [])
-            + outcome.reach.silent.map { "no answer from \($0), which gets the change when it is reachable again" }
+    /// - Parameter outcome: nil if nothing had to be written.
+    private func warnings(_ outcome: TableBroadcast.Outcome?) -> [String] {
+        let reason = host.table.isKept ? outcome?.failure ?? host.table.diskFault : "set state_dir"
+        var warnings = reason.map { ["a restart of all nodes forgets this: \($0)"] } ?? []
+        for node in outcome?.reach.silent ?? [] {
+            warnings.append("no answer from \(node), which gets the change when it is reachable again")
+        }
+        return warnings + host.peers(without: TenantsFeature.name).map { "\($0) does not enforce tenants" }
     }
 
     private func record(_ message: StaticString, _ id: String, _ request: AdminRequest) {

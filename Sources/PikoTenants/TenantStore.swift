@@ -10,15 +10,19 @@ final class TenantStore: TenantSource {
     private let table: NodeTable
     private let state = Mutex(TenantLedger())
     private let onEvents: @Sendable ([ClusterEvent]) -> Void
+    private let onNewTenants: @Sendable () -> Void
     private let recheckAccess: @Sendable () -> Void
 
-    /// - Parameter onEvents: called under the lock, so that events keep their order. It must only post them.
+    /// - Parameters:
+    ///   - onNewTenants: called instead of `recheckAccess` for tenants that cannot have any connection yet.
+    ///   - onEvents: called under the lock, so that events keep their order. Both must only post a message.
     init(
         _ table: NodeTable, recheckAccess: @escaping @Sendable () -> Void,
-        onEvents: @escaping @Sendable ([ClusterEvent]) -> Void
+        onNewTenants: @escaping @Sendable () -> Void, onEvents: @escaping @Sendable ([ClusterEvent]) -> Void
     ) {
         self.table = table
         self.onEvents = onEvents
+        self.onNewTenants = onNewTenants
         self.recheckAccess = recheckAccess
         // Removals come first, so that no removed tenant exists for a moment.
         for kind in [TenantEntry.removal, .tenant, .connected] {
@@ -41,7 +45,11 @@ final class TenantStore: TenantSource {
                 let old = ledger[id]
                 ledger.apply(kind, name: name, value: table[kind.rawValue, name]?.value)
                 let new = ledger[id]
-                concernsAccess = concernsAccess || old?.notBefore != new?.notBefore || old?.limits != new?.limits
+                if old == nil, new?.generation == 0 {
+                    onNewTenants()
+                } else if old != new {
+                    concernsAccess = true
+                }
                 guard old?.generation != new?.generation else { continue }
                 if old != nil { events.append(.tenantRemoved(id)) }
                 if new != nil { events.append(.tenantAdded(id)) }

@@ -13,25 +13,30 @@ package final class TenantsFeature: ServerFeature {
     private let store: TenantStore
     private let routes: TenantRoutes
     private let hub: EventHub
-    private let mail: LoopBound<EventHub>
+    private let list: TenantList
+    private let watch: TenantWatch
+    /// The store reports changes from any thread.
+    private let mail: LoopBound<TenantsFeature>
 
     package init(host: any ServerHost) {
-        let mail = LoopBound<EventHub>(on: host.loop)
+        let mail = LoopBound<TenantsFeature>(on: host.loop)
         self.mail = mail
         hub = EventHub(host: host)
-        mail.value = hub
-        store = TenantStore(host.table, recheckAccess: host.recheckAccess) { events in
-            mail.post { $0.publish(events) }
-        }
+        store = TenantStore(
+            host.table, recheckAccess: host.recheckAccess, onNewTenants: { mail.post { $0.watch.didAddTenant() } },
+            onEvents: { events in mail.post { $0.hub.publish(events) } })
         routes = TenantRoutes(host: host, store: store)
+        list = TenantList(host: host, store: store)
+        watch = TenantWatch(host: host, store: store)
+        mail.value = self
     }
 
     package func register(in hooks: inout ServerHooks) {
         hooks.tenants = store
         let description = AdminAnswer(contentType: "application/json", body: PackageResources.openapi_json)
         hooks.routes += [
-            FeatureRoute(.get, ["tenants"], needs: .read, .page(routes.list)),
-            FeatureRoute(.get, ["tenants", "*"], needs: .read, .page(routes.get)),
+            FeatureRoute(.get, ["tenants"], needs: .read, .page(list.list)),
+            FeatureRoute(.get, ["tenants", "*"], needs: .read, .page(list.get)),
             FeatureRoute(.put, ["tenants", "*"], needs: .changeTenants, .page(routes.put)),
             FeatureRoute(.delete, ["tenants", "*"], needs: .changeTenants, .page(routes.delete)),
             FeatureRoute(.get, ["events"], needs: .read, .events(hub.accept)),
@@ -42,6 +47,7 @@ package final class TenantsFeature: ServerFeature {
     package func stop() {
         routes.stop()
         hub.stop()
+        watch.stop()
         mail.value = nil
     }
 }

@@ -50,6 +50,15 @@ extension AgentPresence {
         #expect(presence.events(at: 90_000, report("a", nil), report("b", nil)) == [])
     }
 
+    @Test("an active node that does not answer keeps its agents")
+    func silence() {
+        var (presence, silent) = (AgentPresence(), report("a", nil))
+        silent.isSilent = true
+        _ = presence.events(at: 0, report("a", ["x"]))
+        #expect(presence.events(at: 500, silent) + presence.events(at: 90_000, silent) == [])
+        #expect(presence.silentNodes == ["a"] && presence.agents.map(\.id) == ["x"])
+    }
+
     @Test("the agents of a node that stops or fails get time to reconnect", arguments: [true, false])
     func failover(isDrained: Bool) {
         var presence = AgentPresence()

@@ -77,7 +77,16 @@ private struct Writer {
         node.remove(at: 200)
         var late = node
         #expect(node.put(at: 500).notBefore == 500 && node.put(at: 600).notBefore == 500)
-        #expect(late.put(at: 120).notBefore == 201 && late.ledger["acme"]?.issued == 201)
+        #expect(late.put(at: 120).notBefore == 201)
+    }
+
+    @Test("the loss of a removal's entry brings no token back")
+    func damagedRemoval() {
+        var (node, _) = sides
+        node.receive((.tenant, "acme 0", Tenant.entryValue(removedAt: 200)))
+        #expect(node.ledger["acme"] == nil)
+        let again = node.put(at: 150)
+        #expect(again.generation == 1 && again.notBefore == 201 && node.ledger["acme"] == again)
     }
 
     @Test("a PUT changes only the limits that it names")

@@ -162,7 +162,9 @@ final class AdminConnection: ConnectionHandler {
                 if let grant, let refusal = port.operators?.refusal(of: request, by: grant) {
                     return refuse(request, refusal, closes: closes)
                 }
-                request.by = grant.map { AdminOperator(bearer: $0.bearer, address: client.text) }
+                request.by = grant.map {
+                    AdminOperator(bearer: $0.bearer, address: client.text, isForTenantsOnly: $0.scope == .tenants)
+                }
                 respond(to: request, by: grant, closes: closes)
             case .failure(let refusal): refuse(request, refusal, closes: closes)
             }

@@ -9,6 +9,8 @@ import PikoEngine
 package struct AdminOperator: Sendable {
     package var bearer: TokenBearer
     package var address: String
+    /// It has the scope `tenants`, so its revocations must not reach a subject that is called like a tenant.
+    var isForTenantsOnly = false
 }
 
 /// Carries out orders. Loop-confined.
@@ -29,7 +31,7 @@ final class AdminOrders {
 
     /// An order about one name.
     struct Order: Sendable {
-        let name: String
+        var name: String
         /// False: lets the bearer in again.
         let revokes: Bool
         /// The order also holds for the tokens that let the bearer in.
@@ -52,6 +54,15 @@ final class AdminOrders {
             let got = isGroup ? "group" : "pattern"
             return answer(.error(400, "expected the name of one agent, person or token, got a \(got)"))
         }
+        guard order.by.isForTenantsOnly else { return findKeys(order, answer) }
+        guard let id = node.tenants.id(revokedAs: order.name) else { return answer(.error(404, "no such tenant")) }
+        if !order.revokes, isLockedOut(id) { return answer(.error(403, "an operator has revoked \(id)")) }
+        var order = order
+        order.name = TokenBearer.name(ofTenant: id)
+        findKeys(order, answer)
+    }
+
+    private func findKeys(_ order: Order, _ answer: @escaping (AdminAnswer) -> Void) {
         let name = BearerName(order.name)
         LoopQuery.start(from: node.loops, to: loop) { server in
             server.tunnels.values.compactMap { tunnel in
@@ -62,7 +73,7 @@ final class AdminOrders {
             let keys = Set(here.flatMap { $0 } + before)
             // An answer that somebody is let in again names only those keys that are still locked out.
             let others = keys.subtracting([order.name]).filter { order.revokes || isLockedOut($0) }
-            let isKnown = !keys.isEmpty || isLockedOut(order.name) || node.tenants.isStored(name.text)
+            let isKnown = !keys.isEmpty || isLockedOut(order.name) || node.tenants.id(revokedAs: order.name) != nil
             write(order, keys: others.sorted(), isKnown: isKnown, answer)
         }
     }
@@ -75,7 +86,7 @@ final class AdminOrders {
             let known = node.revocations.entries(of: name)
             if known.isEmpty { return [node.visitors.spelling(of: name) ?? name] }
             return order.revokes ? [known[0]] : known
-        }
+        } + (order.revokes ? [] : node.revocations.entries(of: TokenBearer.name(ofTenant: order.name)))
     }
 
     private func write(
@@ -157,7 +168,7 @@ final class AdminOrders {
             .object([
                 ("name", .text(order.name)), ("revoked", .flag(order.revokes)), ("changed", .flag(changes)),
                 // Nobody of this name was here: perhaps it is misspelt.
-                ("known", .flag(isKnown || traces.known)),
+                ("known", .flag(isKnown || traces.known || traces.agents + traces.clients > 0)),
                 ("similar", isKnown ? .null : traces.similar.map { .text($0) } ?? .null),
                 ("ended_agents", .number(UInt64(traces.agents))), ("ended_clients", .number(UInt64(traces.clients))),
                 ("keys", list(keys)), ("with_key", .flag(order.withKey)),

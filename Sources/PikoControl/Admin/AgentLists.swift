@@ -103,14 +103,15 @@ struct AgentLists {
     }
 
     /// The agents of each tenant, and those without one.
-    func all(for request: AdminRequest, _ completion: @escaping ([FleetAgent]) -> Void) {
+    func all(for request: AdminRequest, _ completion: @escaping ([FleetAgent], _ silent: [String]) -> Void) {
         askPeers("/status/upstream/fleet", fallback: "/status/upstream/agents", for: request) { replies in
             ownAgents { [memory] own in
                 builder.run(
-                    {
-                        let parts = Self.parts(of: own, replies, memory).parts
-                        return Dictionary(grouping: parts, by: \.tenant).values.flatMap { Fleet($0).agents }
-                    }, then: completion)
+                    { () -> ([FleetAgent], [String]) in
+                        let (parts, silent) = Self.parts(of: own, replies, memory)
+                        let agents = Dictionary(grouping: parts, by: \.tenant).values.flatMap { Fleet($0).agents }
+                        return (agents, silent.compactMap(\.string))
+                    }, then: { completion($0.0, $0.1) })
             }
         }
     }
@@ -186,7 +187,7 @@ struct AgentLists {
             return report
         }
         let agents = Self.agents(in: reply)
-        var report = AgentReport(node: reply.node, agents: agents?.filter(\.isOnline) ?? [])
+        var report = AgentReport(node: reply.node, agents: agents?.filter(\.isOnline))
         report.isSilent = agents == nil
         return report
     }

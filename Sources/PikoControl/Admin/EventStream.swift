@@ -12,7 +12,7 @@ package final class EventStream {
     private static let heartbeat: UInt64 = 15_000
     /// Milliseconds for which a reader may be behind, and bytes that may be queued when another event is due.
     private static let maxLag: UInt64 = 10_000
-    private static let maxQueued = 32 << 20
+    private static let maxQueued = 8 << 20
 
     /// The request that has opened the stream.
     package let request: AdminRequest

@@ -79,12 +79,10 @@ final class Operators {
 
     /// Why an operator's scope does not cover a request; nil if it does.
     func refusal(of request: AdminRequest, by grant: TokenGrant) -> AdminRefusal? {
-        var action = request.action
-        if action == .order, request.path.first == "revoked", request.query["with_key"] != "true",
-            node.tenants.isStored(request.path.last ?? "")
-        {
-            action = .revokeTenant
-        }
+        let isForTenant =
+            request.action == .order && request.path.first == "revoked" && request.query["with_key"] != "true"
+            && node.tenants.id(revokedAs: request.path.last ?? "") != nil
+        let action = isForTenant ? .revokeTenant : request.action
         guard let denial = action?.denial(for: grant) else { return nil }
         var refusal = AdminRefusal(.notPermitted, denial, name: grant.bearer.name)
         refusal.isForbidden = true

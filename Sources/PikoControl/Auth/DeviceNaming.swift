@@ -214,10 +214,8 @@ extension DeviceNaming {
         tokens.signingSecret = node.agreedSecret(of: tenant) ?? request.agent.bearer.flatMap(auth.secret(of:))
         tokens.usesFormerKey = node.agreement.hasOlderPeer || TokenMaker.hasFormerKey(request.token, of: tokens.secret)
         tokens.lag = node.agreement.lag
-        if let id = request.agent.bearer?.tenant {
-            tokens.tenant = (id, 0)
-            if case .stored(let notBefore, _) = node.tenants.standing(of: id) { tokens.tenant = (id, notBefore) }
-        }
+        tokens.tenant = request.agent.bearer?.tenant
+        if case .stored(let epoch, _)? = tokens.tenant.map(node.tenants.standing) { tokens.epoch = epoch }
         return tokens
     }
 

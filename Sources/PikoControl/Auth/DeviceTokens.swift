@@ -63,8 +63,9 @@ struct DeviceTokens {
     var lag: UInt64 = 0
     /// Signs with a raw secret as earlier versions read it. Their nodes would make the device enrol again otherwise.
     var usesFormerKey = false
-    /// The tenant that the device's present token names, and the time from which that tenant's tokens are valid.
-    var tenant: (id: String, since: UInt64)?
+    /// The tenant that the device's present token names, and its epoch if it is in the shared table.
+    var tenant: String?
+    var epoch: TenantEpoch?
 
     var secret: String { signingSecret ?? auth.secrets.first ?? "" }
 
@@ -148,8 +149,9 @@ struct DeviceTokens {
         content.subject = answer.name
         content.key = answer.key
         // A date in the future would stay with all later tokens of the device.
-        content.issuedAt = max(self.now - min(lag, self.now), answer.since, tenant?.since ?? 0)
-        content.tenant = tenant?.id
+        content.issuedAt = max(self.now - min(lag, self.now), answer.since, epoch?.notBefore ?? 0)
+        // The names follow from the subject then.
+        if tenant != nil { (content.tenant, content.generation, content.endpoints) = (tenant, epoch?.generation, []) }
         let former = usesFormerKey ? SecretText.formerKey(secret).map { SecretText.text($0) } : nil
         return TokenMaker.token(content, for: auth, secret: former ?? secret)
     }

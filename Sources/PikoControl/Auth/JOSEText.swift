@@ -26,13 +26,19 @@ struct JOSEText {
     struct Claims: Decodable {
         struct Piko: Decodable {
             private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
-            private enum Label: String, CodingKey { case key, device }
+            private enum Label: String, CodingKey {
+                case key, device, generation
+                // Older nodes must not take these for a device's token or key: they would renew it without its tenant.
+                case tenantKey = "tenant_key"
+                case tenantDevice = "tenant_device"
+            }
 
             let endpoints: [String]?
             let key: String?
             let device: String?
             let tenant: String?
             let scope: String?
+            let generation: Int?
 
             init(from decoder: any Decoder) throws {
                 let claims = try Spelling.container(decoder, Name.self)
@@ -41,8 +47,10 @@ struct JOSEText {
                 tenant = claims.contains(.tenant) ? try claims.decode(String.self, forKey: .tenant) : nil
                 scope = claims.contains(.scope) ? try claims.decode(String.self, forKey: .scope) : nil
                 let labels = try decoder.container(keyedBy: Label.self)
-                key = try? labels.decode(String.self, forKey: .key)
-                device = try? labels.decode(String.self, forKey: .device)
+                key = try? labels.decode(String.self, forKey: labels.contains(.tenantKey) ? .tenantKey : .key)
+                device = try? labels.decode(
+                    String.self, forKey: labels.contains(.tenantDevice) ? .tenantDevice : .device)
+                generation = try? labels.decode(Int.self, forKey: .generation)
             }
         }
 

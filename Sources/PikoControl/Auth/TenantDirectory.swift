@@ -48,6 +48,13 @@ final class TenantDirectory: Sendable {
     func isStored(_ id: String) -> Bool { if case .stored = standing(of: id) { true } else { false } }
     func isRemoved(_ id: String) -> Bool { if case .removed = standing(of: id) { true } else { false } }
 
+    /// The tenant of the shared table that a revocation of `ID` or `tenant:ID` applies to.
+    func id(revokedAs name: String) -> String? {
+        let (text, prefix) = (BearerName(name).text, TokenBearer.name(ofTenant: ""))
+        let id = text.hasPrefix(prefix) ? String(text.dropFirst(prefix.count)) : text
+        return isStored(id) ? id : nil
+    }
+
     /// The tenant of the shared table that owns an endpoint.
     func owner(of endpoint: String) -> String? {
         let id = TenantID.owning(endpoint)

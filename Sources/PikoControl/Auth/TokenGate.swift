@@ -171,7 +171,7 @@ final class TokenGate {
     func owner(of head: RequestHead, refusedFor fault: TokenFault?) -> String? {
         switch fault {
         case .expired: return formerGrant(head)?.bearer.name
-        case .revoked, .notPermitted:
+        case .revoked, .removedTenant, .notPermitted:
             return head.sentToken.flatMap { cache.find($0.token, tenant: $0.tenant) }?.bearer.name
         default: return nil
         }

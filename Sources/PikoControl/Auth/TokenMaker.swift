@@ -16,6 +16,7 @@ public struct TokenContent: Sendable {
     public var device: String?
     public var issuedAt: UInt64?
     public var tenant: String?
+    public var generation: Int?
     public var scope: AdminScope?
 
     public init(endpoints: [String]?, expiry: UInt64?) {
@@ -37,9 +38,10 @@ public struct TokenContent: Sendable {
         let endpoints = self.endpoints ?? (tenant == nil && scope == nil ? nil : [])
         if let endpoints { own.append(("endpoints", .list(endpoints.map(JSONValue.text)))) }
         if let tenant { own.append(("tenant", .text(tenant))) }
+        if let generation { own.append(("generation", .number(UInt64(generation)))) }
         if let scope { own.append(("scope", .text(scope.rawValue))) }
-        if let device { own.append(("device", .text(device))) }
-        if let key { own.append(("key", .text(key))) }
+        if let device { own.append((tenant == nil ? "device" : "tenant_device", .text(device))) }
+        if let key { own.append((tenant == nil ? "key" : "tenant_key", .text(key))) }
         if !own.isEmpty { claims.append(("piko", .object(own))) }
         return .object(claims)
     }

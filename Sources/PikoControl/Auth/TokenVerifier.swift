@@ -48,6 +48,7 @@ extension TokenClaims {
         bearer.issuedAt = claims.iat.flatMap { $0.isFinite ? $0 : nil }
         device = claims.piko?.device
         bearer.tenant = claims.piko?.tenant
+        bearer.generation = claims.piko?.generation
         scope = claims.piko?.scope
     }
 }

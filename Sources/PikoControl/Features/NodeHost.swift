@@ -22,6 +22,10 @@ struct NodeHost: ServerHost {
         configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? AdminOrders.needsKeys : nil
     }
 
+    func report(_ peer: String, lacks feature: String) {
+        node.problems.reports.add("unenforced", peer, feature, for: 5)
+    }
+
     func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void) {
         TableBroadcast.write(kind, [name], value: value, to: node.table, gossip: gossip, from: loop, completion)
     }
@@ -47,7 +51,7 @@ struct NodeHost: ServerHost {
         node.agents.rows(ofEndpoints: isWanted).filter { !isRevoked($0.name ?? "") }.map(\.fleetPart)
     }
 
-    func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent]) -> Void) {
+    func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent], _ silent: [String]) -> Void) {
         agents.all(for: request, completion)
     }
 

@@ -74,6 +74,8 @@ package protocol ServerHost {
     func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void)
     /// The peers that do not announce a feature, including unreachable ones.
     func peers(without feature: String) -> [String]
+    /// Lists such a peer as a problem, for some seconds.
+    func report(_ peer: String, lacks feature: String)
 
     func isRevoked(_ name: String) -> Bool
     /// Ends the tunnels and clients that are no longer permitted. The closure can be called on any thread.
@@ -83,8 +85,9 @@ package protocol ServerHost {
     func servedEndpoints(where isWanted: (String) -> Bool) -> [String]
     /// The agents that served a selected endpoint before and are not revoked, as the shared table remembers them.
     func formerAgents(where isWanted: (String) -> Bool) -> [FleetAgent]
-    /// All agents of the cluster, including offline ones. Peers check the token of the request.
-    func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent]) -> Void)
+    /// All agents of the cluster, including offline ones, and the peers that have not answered. Peers check the
+    /// token of the request.
+    func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent], _ silent: [String]) -> Void)
     /// The connected agents of each active node. `completion` runs in a later loop turn.
     /// - Parameter stamps: those of the last reports, by node.
     func onlineAgents(

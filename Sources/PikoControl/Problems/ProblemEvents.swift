@@ -34,6 +34,7 @@ extension KnownProblems {
         let isOriginal = head.fields.value(named: "user-agent")?.starts(with: "Go-http-client/".utf8) == true
         // Scanners reach this port, too.
         guard !agent.version.isEmpty || isOriginal && endpoint != nil, TokenFault(text: reason) != .revoked,
+            TokenFault(text: reason) != .removedTenant,
             status == 401 || [400, 403, 423].contains(status) && head.traits.method == .get
         else { return }
         record(.refused(reason: reason), of: agent, at: endpoint ?? "", owner: owner)

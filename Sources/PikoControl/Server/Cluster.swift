@@ -45,6 +45,8 @@ final class Cluster: Sendable {
     private let sites: Sites
     private let isSticky = Atomic(false)
     private let departed = Mutex(DepartedAgents())
+    private let guarded = Mutex<(features: [String], isReserved: @Sendable (String) -> Bool)?>(nil)
+    private let hasUnfitPeers = Atomic(false)
     let localID: String
     let lookups = PeerLookups()
 
@@ -76,7 +78,27 @@ final class Cluster: Sendable {
         case .endpoint, .mark, .note, .table, .facts: return
         default: break
         }
+        hasUnfitPeers.store(!unfitPeers.isEmpty, ordering: .sequentiallyConsistent)
         changes.add(1, ordering: .sequentiallyConsistent)
+    }
+
+    /// Keeps the requests for some endpoints away from peers that lack a feature of this node: such a peer would
+    /// let any agent serve them. Call it before gossip starts.
+    func require(_ features: [String], for isReserved: @escaping @Sendable (_ endpoint: String) -> Bool) {
+        guarded.withLock { $0 = (features, isReserved) }
+    }
+
+    private var unfitPeers: [String] {
+        let features = guarded.withLock { $0?.features } ?? []
+        return nodes.filter { $0.id != localID && !features.allSatisfy($0.features.contains) }.map(\.id)
+    }
+
+    /// The nodes that must not get a request for the endpoint.
+    private func excluded(_ tried: [String], for endpoint: String) -> [String] {
+        guard hasUnfitPeers.load(ordering: .relaxed), guarded.withLock({ $0?.isReserved })?(endpoint) == true else {
+            return tried
+        }
+        return tried + unfitPeers
     }
 
     var proofs: MemberProofs { secrets.withLock { $0 } }
@@ -95,7 +117,8 @@ final class Cluster: Sendable {
         endpoint: String, preferring agents: [AgentMark] = [], excluding tried: [String],
         using random: inout some RandomNumberGenerator
     ) -> NodeChoice? {
-        view.withLock { $0.select(endpoint: endpoint, preferring: agents, excluding: tried, using: &random) }
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.select(endpoint: endpoint, preferring: agents, excluding: tried, using: &random) }
     }
 
     /// Whether an active node, perhaps this one, has the endpoint.
@@ -117,17 +140,20 @@ final class Cluster: Sendable {
 
     /// Whether another node has an agent of the endpoint that does not wait to stop.
     func hasStaying(_ endpoint: String, excluding tried: [String]) -> Bool {
-        view.withLock { $0.hasStaying(endpoint, excluding: tried) }
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.hasStaying(endpoint, excluding: tried) }
     }
 
     /// The rank of the nodes that `select` chooses from; nil if there is none.
     func rank(of endpoint: String, preferring agents: [AgentMark], excluding tried: [String]) -> UpstreamRank? {
-        view.withLock { $0.rank(of: endpoint, preferring: agents, excluding: tried) }
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.rank(of: endpoint, preferring: agents, excluding: tried) }
     }
 
     /// Number of listeners that an endpoint has on other nodes that requests can be forwarded to.
     func remoteListeners(_ endpoint: String, excluding tried: [String] = []) -> Int {
-        view.withLock { $0.remoteListeners(endpoint, excluding: tried) }
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.remoteListeners(endpoint, excluding: tried) }
     }
 
     /// The nodes whose addresses are known, including this one, by id.

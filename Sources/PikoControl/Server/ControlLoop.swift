@@ -36,6 +36,7 @@ final class ControlLoop: EndingControl {
         var hooks = ServerHooks()
         for feature in features { feature.register(in: &hooks) }
         node.tenants.use(hooks.tenants)
+        node.cluster.require(node.features.names) { [tenants = node.tenants] in tenants.owner(of: $0) != nil }
         port.routes = hooks.routes
         pages.port = port
         port.operators = pages.operators

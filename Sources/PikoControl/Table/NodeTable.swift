@@ -58,7 +58,7 @@ package final class NodeTable: Sendable {
     /// Whether the table survives a restart of all nodes.
     package var isKept: Bool { disk != nil }
     /// Why the disk takes nothing now; nil: it does, or there is none.
-    var diskFault: String? { disk?.fault }
+    package var diskFault: String? { disk?.fault }
     var mark: TableMark { state.withLock { $0.mark } }
 
     /// Whether there are files that could not be read, and that count for their names.

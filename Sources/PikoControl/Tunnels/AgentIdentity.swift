@@ -55,7 +55,7 @@ struct AgentIdentity: Sendable {
             version = String(decoding: name.dropFirst(5).prefix(32), as: UTF8.self)
         }
         process = text("x-piko-agent").flatMap { UInt64($0, radix: 16) }
-        tenant = grant?.bearer.tenant ?? text("x-piko-tenant-id") ?? ""
+        if grant?.identity == nil { tenant = grant?.bearer.tenant ?? text("x-piko-tenant-id") ?? "" }
         isUDP = text("x-piko-protocol").flatMap(ServiceProtocol.init) == .udp
         isExclusive = text("x-piko-exclusive") == "1"
         takesNotes = text("x-piko-notes") == "1"

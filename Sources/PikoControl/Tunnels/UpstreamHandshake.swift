@@ -107,7 +107,7 @@ final class UpstreamHandshake: ConnectionHandler {
         if asksForToken {
             let objection = objection(to: .serve(nil, tenant: tenantID))
             // It has an expired token only because it cannot write a newer one.
-            if let objection, objection != .expired { return refuse(connection, TokenFault(objection), bytes.count) }
+            if let objection, objection != .expired { return refuse(connection, fault(for: objection), bytes.count) }
             return giveToken(connection, bytes.count)
         }
         switch checked() {
@@ -276,9 +276,17 @@ final class UpstreamHandshake: ConnectionHandler {
         return server.access.objection(to: asker, purpose)
     }
 
+    /// Unlike a revoked device, that of a removed tenant may enrol again with a new key.
+    private func fault(for objection: Objection) -> TokenFault {
+        guard objection == .lockedOut, let bearer = grant?.bearer, bearer.tenant != nil,
+            !server.node.revocations.isLockedOut(naming.present(bearer).names)
+        else { return TokenFault(objection) }
+        return .removedTenant
+    }
+
     private func refusal(_ objection: Objection, _ endpoint: String?) -> Refusal {
         guard let identity = grant?.identity, objection != .lockedOut else {
-            let fault = TokenFault(objection)
+            let fault = fault(for: objection)
             server.upstreamGate.tokens.count(fault)
             return Refusal(status: fault.status, text: fault.text)
         }

@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: MIT
 // What requests to the admin port do, and which tokens may do it. Pure.
 
-/// The claim `piko.scope`. A token with it is for the admin port only.
-public enum AdminScope: String, CaseIterable, Sendable { case read, tenants }
-
 public enum AdminAction: Sendable {
     case read
     /// Revoke or restore a name, swap two devices, release a route, or dismiss a node.
@@ -22,7 +19,8 @@ public enum AdminAction: Sendable {
             return nil
         case (.changeTenants, _):
             return "changing tenants needs a login in admin.allow, or 'piko token --port admin --scope tenants'"
-        case (_, let scope?): return "not permitted for a token with the scope \(scope.rawValue)"
+        case (_, .tenants): return "not an existing tenant: the scope tenants changes nothing else"
+        case (_, .read): return "the scope read changes nothing"
         }
     }
 }

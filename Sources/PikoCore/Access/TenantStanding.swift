@@ -28,14 +28,28 @@ public struct TenantLimits: Equatable, Sendable {
     public init(tunnels: Int = 0, connections: Int = 0) { (self.tunnels, self.connections) = (tunnels, connections) }
 }
 
+/// Tells the tokens of a tenant from those that it had before a removal.
+public struct TenantEpoch: Equatable, Sendable {
+    /// The number of its removals. Tokens that a node signs carry it, so neither clocks nor partitions matter.
+    public let generation: Int
+    /// For all other tokens: when it was added again, in seconds since 1970. 0 if it was never removed.
+    public let notBefore: UInt64
+
+    public init(generation: Int, notBefore: UInt64) { (self.generation, self.notBefore) = (generation, notBefore) }
+
+    /// A higher generation is that of a tenant that was lost with all disks.
+    func admits(_ bearer: TokenBearer) -> Bool {
+        bearer.generation ?? generation >= generation && (notBefore == 0 || bearer.issuedAt ?? 0 >= Double(notBefore))
+    }
+}
+
 public enum TenantStanding: Sendable {
     case unknown
     /// Unknown so far: the node has not read the shared table of its cluster.
     case unread
     case removed
-    /// It is in the shared table. If it was removed before, only tokens from `notBefore` on are valid; otherwise
-    /// that is 0. Seconds since 1970.
-    case stored(notBefore: UInt64, TenantLimits)
+    /// It is in the shared table.
+    case stored(TenantEpoch, TenantLimits)
     /// It is one of these, in `upstream.tenants`.
     case configured(TenantNames)
 }
@@ -59,8 +73,7 @@ extension Exclusions {
         case .unread: return .unreadTenants
         case .removed: return .lockedOut
         case .configured: return nil
-        case .stored(let notBefore, _):
-            return notBefore > 0 && bearer.issuedAt ?? 0 < Double(notBefore) ? .lockedOut : nil
+        case .stored(let epoch, _): return epoch.admits(bearer) ? nil : .lockedOut
         }
     }
 

@@ -17,6 +17,8 @@ public struct TokenBearer: Equatable, Sendable {
     public var signer: String?
     /// `piko.tenant`: the token is for the endpoints of this tenant only.
     public var tenant: String?
+    /// `piko.generation`: how many removals of that tenant the node knew that has signed the token.
+    public var generation: Int?
 
     public init() {}
 
@@ -35,9 +37,13 @@ public struct TokenBearer: Equatable, Sendable {
     /// Whether it is a device with a token of its own.
     public var isDevice: Bool { key != nil && subject != nil }
 
+    /// The name that revokes a tenant, and no subject that is called like it.
+    public static func name(ofTenant id: String) -> String { "tenant:\(id)" }
+
     /// All names under which the bearer can be locked out.
     public var names: [BearerName] {
-        [tokenID, subject, issuedID, tenant].compactMap { $0 }.filter { !$0.isEmpty }.map { BearerName($0) }
+        [tokenID, subject, issuedID, tenant, tenant.map(Self.name(ofTenant:))].compactMap { $0 }
+            .filter { !$0.isEmpty }.map { BearerName($0) }
     }
 }
 

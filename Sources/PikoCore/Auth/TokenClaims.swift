@@ -20,6 +20,9 @@ public struct TokenClaims: Sendable, Equatable {
     public init() {}
 }
 
+/// The claim `piko.scope`. A token with it is for the admin port only.
+public enum AdminScope: String, CaseIterable, Sendable { case read, tenants }
+
 /// The claims that a port requires.
 public struct TokenRules: Sendable, Equatable {
     /// The required audience and issuer. Empty: any.
@@ -102,7 +105,12 @@ public final class TokenGrant: Sendable {
     }
 
     init(_ claims: TokenClaims, end: Double, rules: TokenRules) {
-        let endpoints = claims.endpoints
+        var endpoints = claims.endpoints
+        // Within a tenant, an empty list means the bearer's own names. An enrolment key has none.
+        if claims.bearer.tenant != nil, endpoints?.isEmpty ?? true {
+            if claims.bearer.isDevice { endpoints = [claims.bearer.name, "\(claims.bearer.name)-*"] }
+            if claims.device != nil { endpoints = [""] }
+        }
         bearer = claims.bearer
         names = bearer.names
         device = claims.device

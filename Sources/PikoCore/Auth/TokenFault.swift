@@ -23,6 +23,8 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     case revoked
     /// The token names a tenant, and the node has not read the shared table yet. The client may succeed later.
     case tenantsUnavailable
+    /// The token of an agent is from before a removal of its tenant.
+    case removedTenant
 
     public var status: UInt16 {
         self == .keysUnavailable || self == .overloaded || self == .tenantsUnavailable ? 503 : 401
@@ -42,6 +44,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .overloaded: "too many tokens at once"
         case .revoked: "revoked token"
         case .tenantsUnavailable: "tenants not read yet"
+        case .removedTenant: "tenant was removed"
         }
     }
 
@@ -65,6 +68,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .overloaded: "overloaded"
         case .revoked: "revoked"
         case .tenantsUnavailable: "tenants_unavailable"
+        case .removedTenant: "removed_tenant"
         }
     }
 }

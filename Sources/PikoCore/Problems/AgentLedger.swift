@@ -23,6 +23,11 @@ public struct AgentLabel: Codable, Hashable, Sendable {
         text.utf8.count <= maxLength ? text : String(String.UnicodeScalarView(text.unicodeScalars.prefix(maxLength)))
     }
 
+    /// Those under which the agent can be revoked, as far as a label shows them.
+    var names: [BearerName] {
+        ([name] + (tenant.isEmpty ? [] : [tenant, TokenBearer.name(ofTenant: tenant)])).map { BearerName($0) }
+    }
+
     /// Follows "the agent".
     var text: String {
         let parts = [name, tenant.isEmpty ? "" : "of the tenant \(tenant)", address.isEmpty ? "" : "at \(address)"]
@@ -181,7 +186,7 @@ public struct AgentLedger: Sendable {
                     admitLoss(of: endpoint, owner: owners[endpoint] ?? .unknown)
                 else { continue }
                 losses[endpoint] = Loss(
-                    agent: row.agent, process: row.process, names: [BearerName(row.agent.name)], since: since,
+                    agent: row.agent, process: row.process, names: row.agent.names, since: since,
                     isRevoked: row.isRevoked)
             }
         }
@@ -205,7 +210,7 @@ public struct AgentLedger: Sendable {
         }
         let before = unstable.count
         unstable = unstable.filter {
-            now - $1.lastBreak < Recurrence.memory && !isRevoked([BearerName($1.agent.name)])
+            now - $1.lastBreak < Recurrence.memory && !isRevoked($1.agent.names)
         }
         if unstable.count < before {
             rowIDs = rowIDs.filter { unstable[$0.value] != nil }

@@ -152,7 +152,7 @@ extension Problems {
         switch TokenFault(text: reason) {
         case .invalid: "If upstream.auth has changed, add the old key again. Otherwise give the agent a valid token."
         case .expired, .missing: "Create a token with 'piko token', and give it to the agent."
-        case .unknownTenant: "Check upstream.tenants, and connect.tenant_id of the agent."
+        case .unknownTenant: "Run 'piko server tenant add', or check upstream.tenants and connect.tenant_id."
         case .notPermitted: "Give the agent a token for these endpoints, or remove the listeners."
         default: "The agent's log has the remedy."
         }

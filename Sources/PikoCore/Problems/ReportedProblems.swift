@@ -34,6 +34,7 @@ extension Problems {
     private static func problem(_ report: NodeFacts.Report, on node: String, _ now: Double) -> Problem? {
         var problem = ofMachine(report, on: node) ?? ofKeys(report, on: node, now) ?? ofAgents(report)
         problem = problem ?? ofTenant(report, on: node)
+        problem = problem ?? ofFeatures(report)
         problem?.since = report.since
         return problem
     }

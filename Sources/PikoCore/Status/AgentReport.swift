@@ -5,11 +5,11 @@ public struct AgentReport: Sendable {
     public let node: String
     /// Changes with the node's tunnels. Empty for older nodes.
     public var stamp = ""
-    /// nil if they are those of the stamp in the query.
+    /// nil if they are those of the stamp in the query, or unknown.
     public var agents: [FleetAgent]?
     /// The node drains, so its agents move to other nodes.
     public var isLeaving = false
-    /// The node has not answered.
+    /// The node has not answered. Its last agents count for as long as gossip finds it active.
     public var isSilent = false
 
     public init(node: String, agents: [FleetAgent]?) { (self.node, self.agents) = (node, agents) }

@@ -3,7 +3,8 @@
 //
 // Each removal is an entry of its own that is never changed, so removals only accumulate. A tenant's entry is named
 // after the number of removals that its writer knew, its generation, and counts only while that is their number. So a
-// removal wins over each write that did not know it, whatever the clocks say.
+// removal wins over each write that did not know it, whatever the clocks say. The entry of a removed generation
+// becomes a second copy of the removal, so that one damaged file brings no token back.
 
 import PikoCore
 
@@ -24,18 +25,17 @@ struct Tenant: Equatable, Sendable {
     /// Older tokens are from before a removal. 0 in the first generation, so that a tenant that was lost with all
     /// disks accepts its old tokens.
     var notBefore: UInt64 = 0
-    /// The date of the newest token. A node whose clock is behind must still remove that token.
-    var issued: UInt64 = 0
     var limits = TenantLimits()
 
     var entryName: String { "\(id) \(generation)" }
 
     var entryValue: String {
         JSONValue.object([
-            ("added", .number(added)), ("not_before", .number(notBefore)), ("issued", .number(issued)),
-            ("limits", limits.json),
+            ("added", .number(added)), ("not_before", .number(notBefore)), ("limits", limits.json),
         ]).text
     }
+
+    static func entryValue(removedAt time: UInt64) -> String { JSONValue.object([("removed", .number(time))]).text }
 }
 
 extension Tenant {
@@ -45,7 +45,6 @@ extension Tenant {
         func limit(_ name: String) -> Int { Int(clamping: json["limits"]?[name]?.unsigned ?? 0) }
         self.init(
             id: id, generation: generation, added: json["added"]?.unsigned ?? 0, notBefore: notBefore,
-            issued: json["issued"]?.unsigned ?? 0,
             limits: TenantLimits(tunnels: limit("tunnels"), connections: limit("connections")))
     }
 }
@@ -63,7 +62,11 @@ struct TenantLedger: Sendable {
         var generations: [Int: Tenant] = [:]
         var connected: Set<Int> = []
 
-        var current: Tenant? { generations[removals.count] }
+        /// The second copies of removals: their time, by the generation that they have ended.
+        var ended: [Int: UInt64] = [:]
+
+        var generation: Int { max(removals.count, generations.keys.max() ?? 0, (ended.keys.max() ?? -1) + 1) }
+        var current: Tenant? { generations[generation] }
     }
 
     private var histories: [String: History] = [:]
@@ -77,7 +80,10 @@ struct TenantLedger: Sendable {
         var history = histories[id] ?? History()
         switch (kind, Int(name.dropFirst(id.count + 1))) {
         case (.removal, _): history.removals[name] = value.flatMap { UInt64($0) } ?? 0
-        case (.tenant, let generation?):
+        case (.tenant, let generation?) where (0..<1 << 30).contains(generation):
+            if let time = value.flatMap({ JSONValue(parsing: Array($0.utf8))?["removed"]?.unsigned }) {
+                history.ended[generation] = time
+            }
             history.generations[generation] = value.flatMap { Tenant(id: id, generation: generation, entryValue: $0) }
         case (.connected, let generation?) where value != nil: history.connected.insert(generation)
         default: break
@@ -87,25 +93,28 @@ struct TenantLedger: Sendable {
 
     subscript(id: String) -> Tenant? { histories[id]?.current }
 
+    var isEmpty: Bool { histories.values.allSatisfy { $0.current == nil } }
+
     /// In any order.
     var tenants: [Tenant] { histories.values.compactMap(\.current) }
 
     func hasConnected(_ tenant: Tenant) -> Bool { histories[tenant.id]?.connected.contains(tenant.generation) ?? false }
 
-    func lastRemoval(of id: String) -> UInt64? { histories[id]?.removals.values.max() }
+    func lastRemoval(of id: String) -> UInt64? {
+        histories[id].flatMap { (Array($0.removals.values) + $0.ended.values).max() }
+    }
 
     func standing(of id: String) -> TenantStanding {
         guard let history = histories[id] else { return .unknown }
-        if let tenant = history.current { return .stored(notBefore: tenant.notBefore, tenant.limits) }
-        return history.removals.isEmpty ? .unknown : .removed
+        guard let tenant = history.current else { return history.generation == 0 ? .unknown : .removed }
+        return .stored(TenantEpoch(generation: tenant.generation, notBefore: tenant.notBefore), tenant.limits)
     }
 
-    /// The tenant after a PUT, which issues a token.
+    /// The tenant after a PUT.
     func putting(_ id: String, _ change: TenantChange, now: UInt64) -> Tenant {
-        var tenant = self[id] ?? Tenant(id: id, generation: histories[id]?.removals.count ?? 0, added: now)
+        var tenant = self[id] ?? Tenant(id: id, generation: histories[id]?.generation ?? 0, added: now)
         // Not just the time of the removal: a node that did not know it may have issued tokens since.
         if self[id] == nil, let removal = lastRemoval(of: id) { tenant.notBefore = max(now, removal + 1) }
-        tenant.issued = max(tenant.issued, tenant.notBefore, now)
         tenant.limits.tunnels = change.tunnels ?? tenant.limits.tunnels
         tenant.limits.connections = change.connections ?? tenant.limits.connections
         return tenant

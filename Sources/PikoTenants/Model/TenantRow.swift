@@ -10,24 +10,24 @@ struct TenantRow {
     }
 
     let tenant: Tenant
-    let state: State
-    /// The connected agents, or else those that were connected last.
-    private let agents: [FleetAgent]
-
-    /// - Parameter agents: all with the tenant's id, which may include those from before a removal.
-    init(_ tenant: Tenant, agents: [FleetAgent], hasConnected: Bool, isRevoked: Bool) {
-        let online = agents.filter(\.isOnline)
-        self.tenant = tenant
-        self.agents = online.isEmpty && hasConnected ? agents.filter { $0.since >= tenant.notBefore } : online
-        state = isRevoked ? .revoked : !online.isEmpty ? .online : hasConnected ? .offline : .neverConnected
-    }
+    /// All with the tenant's id, which may include those from before a removal.
+    var agents: [FleetAgent] = []
+    var hasConnected = false
+    var isRevoked = false
+    /// The nodes that have not reported their agents, and the tenant's endpoints as gossip knows them then.
+    var silent: [String] = []
+    var gossiped: [String] = []
 
     var json: JSONValue {
         func list(_ texts: [String]) -> JSONValue { .list(Set(texts).sorted().map { .text($0) }) }
+        let online = agents.filter(\.isOnline)
+        let isOnline = !online.isEmpty || !gossiped.isEmpty
+        let state: State = isRevoked ? .revoked : isOnline ? .online : hasConnected ? .offline : .neverConnected
+        let shown = online.isEmpty && hasConnected ? agents.filter { $0.since >= tenant.notBefore } : online
         return .object([
-            ("id", .text(tenant.id)), ("state", .text(state.rawValue)),
-            ("agents", .number(UInt64(agents.filter(\.isOnline).count))), ("versions", list(agents.map(\.version))),
-            ("endpoints", list(agents.flatMap(\.endpoints))), ("limits", tenant.limits.json),
+            ("id", .text(tenant.id)), ("state", .text(state.rawValue)), ("agents", .number(UInt64(online.count))),
+            ("versions", list(shown.map(\.version))), ("endpoints", list(shown.flatMap(\.endpoints) + gossiped)),
+            ("limits", tenant.limits.json), ("silent", list(silent)),
         ])
     }
 }

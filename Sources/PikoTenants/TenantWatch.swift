@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: MIT
+// What follows from tenants without a request: other agents lose the names of a new tenant, and peers that do
+// not enforce tenants are reported. Control loop only.
+
+import PikoControl
+import PikoEngine
+
+final class TenantWatch {
+    /// Milliseconds for which new tenants are collected, because each check visits all tunnels and clients.
+    private static let recheckDelay: UInt64 = 100
+    private static let peerInterval: UInt64 = 2_000
+
+    private let host: any ServerHost
+    private var recheck: Timer?
+    private var peerCheck: Timer?
+    /// Those of the last check. A peer that has just joined may not have announced its features yet.
+    private var olderPeers: [String] = []
+
+    init(host: any ServerHost, store: TenantStore) {
+        self.host = host
+        recheck = Timer(on: host.loop, onFire: host.recheckAccess)
+        peerCheck = Timer(on: host.loop) { [unowned self] in checkPeers(store) }
+        peerCheck?.arm(Self.peerInterval)
+    }
+
+    func didAddTenant() { if recheck?.isArmed == false { recheck?.arm(Self.recheckDelay) } }
+
+    func stop() { (recheck, peerCheck) = (nil, nil) }
+
+    private func checkPeers(_ store: TenantStore) {
+        peerCheck?.arm(Self.peerInterval)
+        let before = olderPeers
+        olderPeers = host.peers(without: TenantsFeature.name)
+        guard !olderPeers.isEmpty, !store.withLedger(\.isEmpty) else { return }
+        for peer in olderPeers where before.contains(peer) { host.report(peer, lacks: TenantsFeature.name) }
+    }
+}
