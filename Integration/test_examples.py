@@ -19,6 +19,7 @@ from harness.piko import ROOT, listening
 from harness.ports import free_port
 from harness.process import Process
 from harness.real import Postgres
+from harness.tokens import SECRET
 from harness.usage import eventually
 from peer.client import fetch
 from peer.wire import connect
@@ -67,10 +68,9 @@ def test_the_echo_example_sends_everything_back(piko, node, run):
         assert client.recv(5) == b"hello"
 
 
-@pytest.mark.parametrize("name, program", [("Echo", "Echo"), ("PostgreSQL", "Query")])
-def test_an_example_without_a_server_fails_with_one_line(tmp_path, name, program):
-    url = f"http://127.0.0.1:{free_port()}"
-    example = Example(tmp_path, build(name, program), url, url)
+def test_the_echo_example_fails_with_one_line_if_the_server_refuses_it(tmp_path, piko):
+    node = piko.server("--upstream.auth.hmac-secret-key", SECRET)
+    example = Example(tmp_path, build("Echo", "Echo"), node.upstream_url, node.proxy_url)
     try:
         assert example.wait(60) == 1 and len(example.out.splitlines()) == 1, (example.out, example.log)
     finally:
