@@ -280,7 +280,7 @@ def test_forty_new_names_get_a_certificate_in_a_week_and_the_next_agent_learns_w
     assert serials.count(None) == 1 and len(set(serials)) == 41
     agent = site.agent("late", service)
     line = agent.wait_line(lambda line: line["msg"] == "clients cannot use HTTPS for this endpoint")
-    assert line["error"] == "the server has used up the certificates of this week"
+    assert line["error"] == "the server has reached its weekly limit of certificates"
 
 
 @pytest.mark.long

@@ -242,7 +242,7 @@ def test_serve_says_which_names_developers_may_use(office, service):
     dev = Person(office, "dev")
     dev.log_in()
     agent = share(office, dev, "http", "shop", service.addr)
-    reason = "dev@example.com cannot serve shop, only dev-*: ask the people who run localhost"
+    reason = "dev@example.com cannot serve shop, only dev-*: ask the operator of localhost"
     agent.wait_line(lambda line: line.get("error", "").endswith(reason))
     share(office, dev, "http", "dev-app", service.addr)
     eventually(lambda: office.node.listeners("dev-app"))
@@ -260,7 +260,7 @@ def test_an_agent_picks_a_name_that_the_person_may_serve(office, service):
     line = agent.wait_line(lambda line: line["msg"] == "connected to server")
     assert re.fullmatch(r"dev-[a-z]+-[a-z]+-[0-9]+", line["endpoint_id"])
     line = agent.wait_line(lambda line: line.get("groups") == "unknown")
-    assert line["level"] == "warn" and "no rule of the server names them" in line["hint"]
+    assert line["level"] == "warn" and "no rule of the server mentions them" in line["hint"]
 
 
 def test_an_agent_that_narrows_does_not_serve_where_nobody_checks(office, service):

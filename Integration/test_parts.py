@@ -65,7 +65,7 @@ def test_an_older_server_refuses_a_part_and_the_log_says_why(piko: Piko, service
 
     with FakeServer(upgrade=refuse) as server:
         agent = piko.agent("http", server.url, "shop/api", service.addr, wait=False)
-        agent.wait_line(lambda line: "does not know parts of endpoints" in line.get("hint", ""))
+        agent.wait_line(lambda line: "does not support path routes" in line.get("hint", ""))
 
 
 def test_only_a_browser_that_opens_a_stripped_route_is_sent_to_its_trailing_slash(piko: Piko) -> None:

@@ -452,7 +452,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let number = tunnels[index].number
         guard isSilent else { return _ = take(.wasHeard(number)) }
         tunnels[index].wasSilent = true
-        recordFailure("no answer from the server", .fellSilent(number))
+        recordFailure("no response from the server", .fellSilent(number))
     }
 
     public func sessionDidClose(_ session: TunnelSession, error: EngineError?) {

@@ -321,7 +321,8 @@ final class AgentListener: UpstreamTunnelsHandler {
             log.warn("nobody gets in as a member of these groups") {
                 $0.add("endpoint_id", configuration.endpointID)
                 $0.add("groups", node.unknownGroups.joined(separator: ", "))
-                $0.add("hint", "no rule of the server names them: correct \(owner.names["allow"]), or ask its operator")
+                $0.add(
+                    "hint", "no rule of the server mentions them: correct \(owner.names["allow"]), or ask its operator")
             }
         }
         if node.id == nil, configuration.protocol != .http, let version = configuration.proxyProtocol {
@@ -351,14 +352,14 @@ final class AgentListener: UpstreamTunnelsHandler {
                 $0.add("error", "random names get no certificate")
                 $0.add("hint", "choose a name: piko agent http NAME ADDR")
             case .name:
-                $0.add("error", "no authority issues a certificate for such a name")
+                $0.add("error", "no CA issues a certificate for such a name")
                 $0.add("hint", "use only letters, digits and -, as in my-app")
             case .limit:
-                $0.add("error", "the server has used up the certificates of this week")
+                $0.add("error", "the server has reached its weekly limit of certificates")
                 $0.add("hint", "use a name that has one, or ask the operator to set acme.dns_hook")
             case .refused:
-                $0.add("error", "the server has got no certificate for this name")
-                $0.add("hint", "the log of the server says why, and when it tries again")
+                $0.add("error", "the server has no certificate for this name")
+                $0.add("hint", "the server's log has the cause and the time of the next attempt")
             }
         }
     }
@@ -401,7 +402,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     private func hint(_ failure: DialFailure) -> String? {
         if case .refused(status: 404, _) = failure, !EndpointName.part(configuration.endpointID).isEmpty {
-            return "upgrade the server: it does not know parts of endpoints"
+            return "upgrade the server: it does not support path routes"
         }
         if case .unsupported = failure, configuration.protocol == .network { return "upgrade the server" }
         return failure.hint(owner.configuration.connect.url, .upstream, owner.names)

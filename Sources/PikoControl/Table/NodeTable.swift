@@ -47,11 +47,11 @@ package final class NodeTable: Sendable {
                 try folder.test()
             } catch {
                 log.error("nothing survives a restart") {
-                    $0.add("error", "state_dir: expected a folder that can be written, got \(error)")
+                    $0.add("error", "state_dir: expected a writable folder, got \(error)")
                 }
             }
         } catch {
-            throw ConfigurationError("state_dir: expected a folder that can be read, got \(error)")
+            throw ConfigurationError("state_dir: expected a readable folder, got \(error)")
         }
     }
 

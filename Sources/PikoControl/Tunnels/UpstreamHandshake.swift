@@ -294,7 +294,7 @@ final class UpstreamHandshake: ConnectionHandler {
         let host = server.node.configuration.proxy.publicURL?.host ?? "this server"
         let names = server.access.permissions.names(for: TokenGrant(identity)).prefix(Self.mostNames)
         let others = names.isEmpty ? "" : ", only \(names.joined(separator: ", "))"
-        let reason = "\(identity.account) cannot serve \(endpoint ?? "")\(others): ask the people who run \(host)"
+        let reason = "\(identity.account) cannot serve \(endpoint ?? "")\(others): ask the operator of \(host)"
         return Refusal(status: 403, text: "not allowed", reason: reason)
     }
 

@@ -13,7 +13,7 @@ extension AgentConfiguration {
             + inspect.under("inspect", \.inspect)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
-            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT ends it at once"), listeners]
+            + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT exits immediately"), listeners]
             + [SharedKeys.streamWindow(\Self.streamWindow)]
     }
 
@@ -25,15 +25,16 @@ extension AgentConfiguration {
             ConfigurationKey("token", \.token, .token, "Token for the server.").live(),
             ConfigurationKey(
                 "token_file", \.tokenFile, .path,
-                "File with the token for the server, read again for each connection. Not together with connect.token."
+                "File with the token for the server, read again for each connection. Cannot be combined with "
+                    + "connect.token."
             ).live(),
             .init(
                 "device_id", \.deviceID, .deviceSecret,
-                "Secret of a device that can keep nothing, such as a read-only container: 32 random characters."),
+                "Secret of a device without persistent storage, such as a read-only container: 32 random characters."),
             ConfigurationKey("tenant_id", \.tenantID, .nodeID, "Tenant of the token.").live(),
             .init(
                 "timeout", \.timeout, .positiveDuration,
-                "Timeout of an attempt to connect, at most 10s. With --connect.once: of all attempts together."),
+                "Timeout of each connection attempt, at most 10s. With --connect.once: of all attempts."),
             .init("once", \.once, .boolean, "Exit if the first connection fails, instead of retrying forever."),
             ConfigurationKey(
                 "lost_timeout", \.lostTimeout, .positiveDuration,
@@ -41,7 +42,7 @@ extension AgentConfiguration {
             ).live(),
             ConfigurationKey(
                 "resume", \.resume, .duration,
-                "How long TCP connections survive the loss of a node or the network. 0 disables this."
+                "TCP session resumption: how long connections survive a node or network failure. 0 disables it."
             ).live(),
             ConfigurationKey(
                 "resume_limit", \.resumeLimit, .integer(0...1_000_000),
@@ -66,10 +67,10 @@ extension AgentConfiguration {
         [
             .init(
                 "enabled", \.enabled, .boolean,
-                "Show the requests of http listeners on a page of this machine. Default: in a terminal."),
+                "Serve the inspector, a local page with the requests of http listeners. Default: in a terminal."),
             .init(
                 "bind_addr", \.bindAddr, .address(4040),
-                "Address of this page. If the usual port is taken, the next free one is used."),
+                "Address of the inspector. If the default port is taken, the next free one is used."),
         ]
     }
 
@@ -77,7 +78,8 @@ extension AgentConfiguration {
         [
             .init("enabled", \.enabled, .boolean, "Serve /metrics, /health and /ready of this agent."),
             ConfigurationKey(
-                "bind_addr", \.bindAddr, .address(5000), "Address of these pages. Without a host: all interfaces."
+                "bind_addr", \.bindAddr, .address(5000),
+                "Address for metrics and health checks. Without a host: all interfaces."
             ).unset(by: ""),
         ]
     }
@@ -89,7 +91,7 @@ extension ListenerConfiguration {
         let address: [ConfigurationKey<Self>] = [
             .init(
                 "endpoint_id", \.endpointID, .servedEndpoint,
-                "Id of the endpoint, or a part of one, such as shop/api."),
+                "Id of the endpoint, or a path route, such as shop/api."),
             .init(
                 "addr", \.addr, .text,
                 "The service: a port, host:port, unix:/path, or for http a URL, whose path precedes request paths. "
@@ -98,7 +100,7 @@ extension ListenerConfiguration {
         ]
         let enabled = ConfigurationKey(
             "enabled", \Self.enabled, .boolean.neverEmpty(),
-            "With false, the listener ends its sessions and refuses new ones. 'piko agent enable' overrides it.")
+            "With false, the listener closes its sessions and refuses new ones. 'piko agent enable' overrides it.")
         return address + [enabled.live()] + httpFlags + [proxyProtocol]
     }
 
@@ -115,13 +117,13 @@ extension ListenerConfiguration {
             "http1, or h2c for services that need HTTP/2 without TLS, such as gRPC servers.")
         let stripPath = ConfigurationKey(
             "strip_path", \Self.stripPath, .boolean,
-            "For a part of an endpoint, such as shop/api: the service answers for / instead of /api.")
+            "Strip the prefix of a path route: for shop/api, the service gets / instead of /api.")
         let mapCookies = ConfigurationKey(
             "map_cookies", \Self.mapCookies, .word("WHICH"),
             "Which cookies get the client's Path and Domain: all, none, or auto, which keeps Path=/ as it is.")
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
-            "If several agents serve the endpoint, a browser or a forward stays with one of them.")
+            "Sticky sessions: a browser or a forward stays with one of the endpoint's agents.")
         return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), healthKey, sticky]
             + [allowRequests, mapCookies.live()] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
@@ -179,7 +181,7 @@ extension ListenerConfiguration {
     private static var proxyProtocol: ConfigurationKey<Self> {
         .init(
             "proxy_protocol", \.proxyProtocol, .optionalWord("VERSION", mayBeEmpty: true),
-            "Send the client's address to a TCP or UDP service in a header of the PROXY protocol, v1 or v2 (UDP: v2).")
+            "Send the client's address to a TCP or UDP service in a PROXY protocol header, v1 or v2 (UDP: v2).")
     }
 
     /// The flags of `piko agent tcp`.
@@ -191,7 +193,9 @@ extension ListenerConfiguration {
             + [
                 .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0: 10s."),
                 proxyProtocol, exclusive, allow, healthKey,
-                .init("sticky", \.sticky, .boolean, "If several agents serve the endpoint, a forward stays with one."),
+                .init(
+                    "sticky", \.sticky, .boolean,
+                    "Sticky sessions: a forward stays with one of the endpoint's agents."),
             ]
     }
 
