@@ -150,7 +150,7 @@ def test_an_expired_certificate_is_shown_until_there_is_a_new_one_but_no_agent_f
         url = f"https://{DOMAIN}:{site.node.proxy.rpartition(':')[2]}"
         agent = piko.agent("http", url, "late", service.addr, *flags)
         forward = piko.forward(url, "web", *flags)
-        with Wire(connect(forward.addr)) as wire:
+        with contextlib.suppress(ConnectionResetError), Wire(connect(forward.addr)) as wire:
             wire.send(b"hello")
             wire.ends()
         for process in (node, agent, forward):

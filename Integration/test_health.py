@@ -15,6 +15,7 @@ import grpc
 import pytest
 from harness.certificates import Authority
 from harness.piko import Piko
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer import http1
@@ -127,7 +128,7 @@ def test_a_new_agent_gets_requests_only_after_its_first_good_check(piko: Piko, b
 
 def test_a_service_that_restarts_behind_its_agent_gets_requests_only_when_it_is_ready(piko: Piko) -> None:
     node = piko.server()
-    with Patient("other") as other, Patient("first") as first:
+    with Patient("other") as other, Patient("first", port=free_port()) as first:
         piko.agent("http", node, "shop", other.addr, "--health", "/healthz")
         piko.agent("http", node, "shop", first.addr, "--health", "/healthz")
         eventually(lambda: names(node) == {b"first", b"other"})

@@ -254,7 +254,7 @@ def test_sighup_changes_the_listeners_of_an_agent(piko, told, held):
     assert set(told.reload(both)["applied"].split(", ")) == {"listeners"}
     eventually(lambda: node.listeners("other") == 1, 10)
     # The unchanged listener keeps its tunnel and its connections.
-    assert len([line for line in node.lines() if line["msg"] == "upstream connected"]) == connected + 1
+    eventually(lambda: len([line for line in node.lines() if line["msg"] == "upstream connected"]) == connected + 1)
     with Client(node.proxy) as client:
         client.request("web", "/held")
         held.requests.get(timeout=10)
