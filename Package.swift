@@ -33,7 +33,8 @@ let package = Package(
         .target(name: "CWire"),
         .systemLibrary(
             name: "CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"]), .brew(["libnghttp2"])]),
-        .target(name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"]),
+        .target(
+            name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
         .target(name: "PikoEngine", dependencies: ["CUV", "CWire"]),
         .target(name: "PikoCore"),
         .target(

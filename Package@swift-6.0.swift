@@ -16,7 +16,8 @@ let package = Package(
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1"),
         .systemLibrary(name: "CNGHTTP2", pkgConfig: "libnghttp2"),
         .target(name: "CWire"),
-        .target(name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"]),
+        .target(
+            name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
         .target(name: "PikoEngine", dependencies: ["CUV", "CWire"]),
         .target(name: "PikoCore"),
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),

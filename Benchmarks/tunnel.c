@@ -2,7 +2,7 @@
 // Measures a tunnel alone: both ends on one loop, over WebSocket and TCP on loopback, without HTTP or other processes.
 // Prints requests per second and CPU time per request (one stream each, 300 bytes sent, 200 received), or the throughput
 // and CPU time per GiB of one stream. The CPU time is the sum of both ends.
-//     clang -O2 -ISources/CUV/include -ISources/CUV -ISources/CWire/include -ITests/EngineC Benchmarks/tunnel.c Sources/CUV/*.c \
+//     clang -O2 -ISources/CUV/include -ISources/CUV -ISources/CWire/include -ITests/EngineC Benchmarks/tunnel.c Sources/CUV/*/*.c \
 //         Sources/CWire/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c -luv -lcrypto -lpthread -o .build/tunnel-cost
 //     .build/tunnel-cost requests 32 400000        .build/tunnel-cost down 4096        .build/tunnel-cost up 4096
 #include <time.h>

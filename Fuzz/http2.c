@@ -2,7 +2,7 @@
 // Fuzzes an HTTP/2 session in memory: the first byte selects server or client, the rest arrives from the peer in
 // pieces. The user of each stream reads, answers, closes or aborts by chance. Holds: each stream and the session hear
 // on_closed once, the session last; a request's head is complete and has proper line ends; nothing is left on the loop.
-// fuzz-sources: Sources/CUV/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
+// fuzz-sources: Sources/CUV/*/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
 // fuzz-libraries: uv crypto ssl nghttp2
 // fuzz-seeds: http2.hex
 #include "tunnel_support.h"

@@ -2,11 +2,11 @@
 // Fuzzes a session with lanes: the input is a sequence of frames in the tunnel and on lanes, of lanes that open and
 // break, of time, and of what a user does with streams. Holds: early bytes stay within the window; each stream, each
 // lane and the session close once, the session last; nothing is left on the loop.
-// fuzz-sources: Sources/CUV/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
+// fuzz-sources: Sources/CUV/*/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
 // fuzz-libraries: uv crypto ssl nghttp2
 #include "tunnel_support.h"
 
-#include "yamux_lanes.h"
+#include "yamux/yamux_lanes.h"
 
 enum { STREAMS = 8, TAPS = 8, BODY = 70000 };
 

@@ -3,12 +3,12 @@
 // shut, close, abort, read on and off), also from inside every callback. Over WebSocket or straight on the carrier, as
 // client or server. Holds: each stream and the session hear on_closed once, the session last; nothing is left on the
 // loop.
-// fuzz-sources: Sources/CUV/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
+// fuzz-sources: Sources/CUV/*/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
 // fuzz-libraries: uv crypto ssl nghttp2
 #include "tunnel_support.h"
 
 #include "cw_ws_frame.h"
-#include "yamux_parts.h"
+#include "yamux/yamux_parts.h"
 
 enum { STREAMS = 24, BODY_MAX = 280000 };
 

@@ -1,4 +1,4 @@
 // SPDX-License-Identifier: MIT
 // The system's libuv, found by pkg-config.
-// Only Sources/CUV/*.c may include <uv.h>.
+// Only the C files of Sources/CUV may include <uv.h>.
 #include <uv.h>

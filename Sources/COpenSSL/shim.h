@@ -1,4 +1,4 @@
 // SPDX-License-Identifier: MIT
 // The system's OpenSSL 3, found by pkg-config.
-// Only Sources/CUV/*.c may include <openssl/...>.
+// Only the C files of Sources/CUV may include <openssl/...>.
 #include <openssl/evp.h>

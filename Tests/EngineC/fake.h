@@ -5,7 +5,7 @@
 #define ENGINE_FAKE_H
 
 #include "check.h"
-#include "stream_core.h"
+#include "core/stream_core.h"
 
 enum { FAKE_ROOM = 4 * 1024 * 1024 };
 

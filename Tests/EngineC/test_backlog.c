@@ -4,7 +4,7 @@
 #include <unistd.h>
 
 #include "check.h"
-#include "loop_core.h"
+#include "core/loop_core.h"
 
 enum { CLIENTS = 12, LIMIT = 2 * 1024 * 1024, SENT = 8 * 1024 * 1024, SMALL_BUFFERS = 64 * 1024 };
 

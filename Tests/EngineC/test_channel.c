@@ -2,7 +2,7 @@
 // Both sides of a channel on one loop, with socket pairs as tunnel and lanes. Clients are accepted or refused, each
 // packet arrives once and whole, a stalled lane stops no small packet, and a greedy client harms nobody else.
 #include "check.h"
-#include "packet_end.h"
+#include "udp/packet_end.h"
 
 enum { NODE, AGENT, CLIENTS = 8, FIRST = 20, SMALL = 100, LARGE = 1200 };
 

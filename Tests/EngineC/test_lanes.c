@@ -3,7 +3,7 @@
 // the clock moves only when it says so.
 #include "yamux_fixture.h"
 
-#include "yamux_lanes.h"
+#include "yamux/yamux_lanes.h"
 
 static const uint8_t zeroes[FIRST];
 

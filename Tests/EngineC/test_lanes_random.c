@@ -3,7 +3,7 @@
 // once and in order, within the granted window, or its stream is reset. Only streams of a cut lane are reset.
 #include "tunnel_support.h"
 
-#include "yamux_lanes.h"
+#include "yamux/yamux_lanes.h"
 
 enum { SEEDS = 40, STREAMS = 10, LANES = 4, LINKS = 64, CHUNK = 90000 };
 

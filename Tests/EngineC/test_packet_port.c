@@ -4,7 +4,7 @@
 #include <netinet/in.h>
 
 #include "check.h"
-#include "packet_end.h"
+#include "udp/packet_end.h"
 
 enum { LARGE = 30000, CROWD = 1200 };
 

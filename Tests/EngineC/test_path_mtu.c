@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Path MTU discovery on a simulated path, with a large packet every 10 ms.
 #include "check.h"
-#include "path_mtu.h"
+#include "udp/path_mtu.h"
 
 static uint64_t now = 1;
 

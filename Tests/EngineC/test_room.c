@@ -9,7 +9,7 @@
 #include <uv.h>
 
 #include "check.h"
-#include "tcp.h"
+#include "net/tcp.h"
 
 enum { TAKEN = 512 * 1024, TOTAL = 16 * 1024 * 1024, SMALL_BUFFERS = 32 * 1024 };
 

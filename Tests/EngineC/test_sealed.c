@@ -6,7 +6,7 @@
 
 #include "check.h"
 #include "cuv_packets.h"
-#include "sealed.h"
+#include "udp/sealed.h"
 
 enum { OVERHEAD = 20 };
 

@@ -4,7 +4,7 @@
 #include <unistd.h>
 
 #include "check.h"
-#include "loop_core.h"
+#include "core/loop_core.h"
 
 enum { TOTAL = 24 * 1024 * 1024, SMALL_BUFFERS = 64 * 1024 };
 

@@ -5,7 +5,7 @@
 
 #include <openssl/ssl.h>
 
-#include "tls_stream.h"
+#include "tls/tls_stream.h"
 
 static cuv_loop *loop;
 

@@ -6,7 +6,7 @@
 #include <openssl/ssl.h>
 #include <openssl/x509_vfy.h>
 
-#include "tls_stream.h"
+#include "tls/tls_stream.h"
 
 static cuv_loop *loop;
 static const tls_files *files;

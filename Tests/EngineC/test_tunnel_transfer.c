@@ -3,7 +3,7 @@
 // and a connection with high latency. Both ends run on one loop, turned by the test.
 #include "tunnel_support.h"
 
-#include "yamux_types.h"
+#include "yamux/yamux_types.h"
 
 // One end of a tested stream: sends a pattern of `total` bytes in random pieces, and checks the pattern it receives.
 typedef struct side {

@@ -2,7 +2,7 @@
 // Bytes recorded from Piko 0.9 processes (Tests/vectors/tunnel.json), replayed to this engine's tunnel: the server's
 // end talks to the recorded agent, the agent's end to the recorded server.
 #include "tunnel_support.h"
-#include "yamux_types.h"
+#include "yamux/yamux_types.h"
 
 typedef struct conversation {
     uint8_t bytes[2][16384];   // by sender (client, server), after the HTTP head

@@ -3,7 +3,7 @@
 // together at the end of the turn; pending work never waits while the loop blocks; of work that takes long, each turn
 // does one piece.
 #include "check.h"
-#include "loop_core.h"
+#include "core/loop_core.h"
 
 enum { TOTAL = 16 * 1024 * 1024, SHARE = 4 * CUV_SCRATCH };
 

@@ -7,7 +7,7 @@
 #include <uv.h>
 
 #include "check.h"
-#include "tcp.h"
+#include "net/tcp.h"
 
 static int option(int fd, int level, int name) {
     int value = -1;

@@ -5,7 +5,7 @@
 
 #include "cw_ws_frame.h"
 #include "cw_ws_mask.h"
-#include "ws_stream.h"
+#include "ws/ws_stream.h"
 
 typedef struct heard {
     uint8_t bytes[1 << 18];

@@ -3,7 +3,7 @@
 // simulated connections and readers.
 #include "tunnel_support.h"
 
-#include "yamux_types.h"
+#include "yamux/yamux_types.h"
 
 enum { IDS = 4000 };
 

@@ -6,7 +6,7 @@
 
 #include "tunnel_support.h"
 
-#include "tls_context.h"
+#include "tls/tls_context.h"
 
 /// PEM files in a temporary directory that is removed with the process. Each certificate's key is in the same file.
 typedef struct tls_files {

@@ -10,7 +10,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "tcp.h"
+#include "net/tcp.h"
 
 enum { SECOND = 1000000000, MAX_STEP = 2000000 };   // ns; a turn waits for 1 ms at most
 

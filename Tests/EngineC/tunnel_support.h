@@ -10,8 +10,8 @@
 #include <uv.h>
 
 #include "check.h"
-#include "loop_uv.h"
-#include "stream_core.h"
+#include "core/loop_uv.h"
+#include "core/stream_core.h"
 
 /// Turns the loop once, without waiting. From its first turn on, a thread's monotonic clock advances by 2 ms at most
 /// between two readings, so that no timeout expires while the test waits for a processor.

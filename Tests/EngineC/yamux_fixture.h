@@ -6,7 +6,7 @@
 
 #include "tunnel_support.h"
 
-#include "yamux_parts.h"
+#include "yamux/yamux_parts.h"
 
 enum { DATA = CW_YAMUX_DATA, WINDOW = CW_YAMUX_WINDOW, PING = CW_YAMUX_PING, GO_AWAY = CW_YAMUX_GO_AWAY };
 enum { SYN = CW_YAMUX_SYN, ACK = CW_YAMUX_ACK, FIN = CW_YAMUX_FIN, RST = CW_YAMUX_RST };

@@ -14,7 +14,7 @@
 #include <uv.h>
 
 #include "cuv_fd_store.h"
-#include "tcp.h"
+#include "net/tcp.h"
 
 #define NAME "piko-listener"
 

@@ -12,8 +12,8 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "core/fd_store.h"
 #include "cuv_unix.h"
-#include "fd_store.h"
 #include "tcp.h"
 
 enum {

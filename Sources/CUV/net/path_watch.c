@@ -4,7 +4,7 @@
 
 #include "cuv_tcp.h"
 #include "cuv_timer.h"
-#include "ws_stream.h"
+#include "ws/ws_stream.h"
 
 enum {
     ACK_MS = 1000,          // time without an acknowledgement until a ping

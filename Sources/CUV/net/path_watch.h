@@ -6,7 +6,7 @@
 #ifndef PATH_WATCH_H
 #define PATH_WATCH_H
 
-#include "stream_core.h"
+#include "core/stream_core.h"
 
 typedef struct path_watch path_watch;
 

@@ -9,8 +9,8 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "core/pair.h"
 #include "cuv_unix.h"
-#include "pair.h"
 #include "tcp.h"
 
 static int new_socket(const char *path, struct sockaddr_un *address) {

@@ -5,10 +5,10 @@
 
 #include <sys/socket.h>
 
+#include "core/loop_uv.h"
+#include "core/stream_core.h"
 #include "cuv_tcp.h"
 #include "cuv_timer.h"
-#include "loop_uv.h"
-#include "stream_core.h"
 
 typedef struct cuv_tcp {
     cuv_stream stream;

@@ -5,12 +5,12 @@
 #ifndef HTTP2_H
 #define HTTP2_H
 
-#include "buf.h"
+#include "core/buf.h"
+#include "core/stream_core.h"
 #include "cuv_error.h"
 #include "cuv_http2.h"
 #include "cuv_timer.h"
 #include "cw_head_scan.h"
-#include "stream_core.h"
 
 enum {
     HTTP2_WINDOW = 256 * 1024,            // bytes that a peer can send on a stream before its reader consumes them

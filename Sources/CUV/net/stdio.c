@@ -8,8 +8,8 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "core/loop_uv.h"
 #include "cuv_unix.h"
-#include "loop_uv.h"
 
 enum { LANE_BYTES = 64 * 1024, PIPES = 3 };
 

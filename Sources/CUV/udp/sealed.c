@@ -11,9 +11,9 @@
 #include <string.h>
 #include <uv.h>
 
-#include "big_endian.h"
+#include "core/big_endian.h"
+#include "core/loop_uv.h"
 #include "cuv_seal.h"
-#include "loop_uv.h"
 #include "path_mtu.h"
 
 enum {

@@ -3,9 +3,9 @@
 // addresses. Loop thread only.
 #include <stdlib.h>
 
+#include "core/stream_core.h"
 #include "cuv_timer.h"
 #include "packet_end.h"
-#include "stream_core.h"
 
 enum {
     PLACES = 4096,              // slots in the table of clients

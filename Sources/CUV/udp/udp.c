@@ -19,7 +19,7 @@
 #include <uv.h>
 
 #include "cuv_udp.h"
-#include "tcp.h"
+#include "net/tcp.h"
 
 #ifndef UDP_SEGMENT
 #define UDP_SEGMENT 103

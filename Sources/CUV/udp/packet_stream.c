@@ -4,10 +4,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "big_endian.h"
+#include "core/big_endian.h"
+#include "core/stream_core.h"
 #include "packet_end.h"
 #include "sealed.h"
-#include "stream_core.h"
 
 // A client may wait for its agent for seconds. Its service must not get such old packets.
 enum { STALE_MS = 2000 };

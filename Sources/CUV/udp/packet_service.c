@@ -7,11 +7,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "big_endian.h"
-#include "buf.h"
+#include "core/big_endian.h"
+#include "core/buf.h"
+#include "core/stream_core.h"
 #include "cuv_timer.h"
 #include "packet_end.h"
-#include "stream_core.h"
 
 enum {
     MAX_HEADER = 52,    // PROXY protocol v2 with IPv6 addresses

@@ -5,13 +5,13 @@
 
 #include <uv.h>
 
+#include "core/loop_uv.h"
+#include "core/stream_core.h"
 #include "cuv_timer.h"
 #include "cuv_yamux.h"
 #include "cw_resume.h"
-#include "loop_uv.h"
-#include "path_watch.h"
-#include "stream_core.h"
-#include "yamux_window.h"
+#include "net/path_watch.h"
+#include "yamux/yamux_window.h"
 
 enum {
     ACK_MS = 100,              // an ACK is sent after this time, unless data or a larger window was sent meanwhile

@@ -7,10 +7,10 @@
 
 #include <string.h>
 
-#include "big_endian.h"
+#include "core/big_endian.h"
+#include "core/stream_core.h"
 #include "packet_end.h"
 #include "sealed.h"
-#include "stream_core.h"
 
 enum {
     HEAD = 10,                // of a record: length (2), number of the client (4), sequence number or kind (4)

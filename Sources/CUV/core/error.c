@@ -4,7 +4,7 @@
 
 #include "cuv_error.h"
 #include "cw_error.h"
-#include "tls_error.h"
+#include "tls/tls_error.h"
 
 static const char *own_words(int error) {
     switch (error) {

@@ -6,7 +6,7 @@
 // take more than a quarter of what is available. Even after many stalled streams, something is left for the next one.
 #include "yamux_window.h"
 
-#include "buf.h"
+#include "core/buf.h"
 #include "cw_yamux_frame.h"
 
 enum {

@@ -13,9 +13,9 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "net/tcp.h"
 #include "pair.h"
-#include "tcp.h"
-#include "tls_stream.h"
+#include "tls/tls_stream.h"
 
 // What every stream has, and the bytes that it received but its reader did not consume.
 typedef struct stream_state {

@@ -19,8 +19,8 @@
 
 #include "fd_store.h"
 #include "loop_uv.h"
-#include "tcp.h"
-#include "tls_memory.h"
+#include "net/tcp.h"
+#include "tls/tls_memory.h"
 
 #ifdef __linux__
 #include <link.h>

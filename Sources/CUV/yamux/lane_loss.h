@@ -4,7 +4,7 @@
 #ifndef LANE_LOSS_H
 #define LANE_LOSS_H
 
-#include "tcp_pace.h"
+#include "net/tcp_pace.h"
 
 /// Initialize it with zeros.
 typedef struct lane_loss {

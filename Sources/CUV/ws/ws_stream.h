@@ -3,9 +3,9 @@
 #ifndef WS_STREAM_H
 #define WS_STREAM_H
 
+#include "core/stream_core.h"
 #include "cuv_timer.h"
 #include "cw_ws_frame.h"
-#include "stream_core.h"
 
 typedef struct ws_stream {
     cuv_stream base;

@@ -12,7 +12,7 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "pair.h"
+#include "core/pair.h"
 #include "tcp.h"
 
 int cuv_tcp_fd(const cuv_tcp *tcp) {

@@ -13,9 +13,9 @@
 #include <strings.h>
 #include <uv.h>
 
+#include "core/loop_uv.h"
+#include "core/task.h"
 #include "cuv_resolve.h"
-#include "loop_uv.h"
-#include "task.h"
 #include "tcp.h"
 
 enum { MOST = 64 };   // maximum number of addresses for a name

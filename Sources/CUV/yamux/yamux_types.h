@@ -4,12 +4,12 @@
 #ifndef YAMUX_TYPES_H
 #define YAMUX_TYPES_H
 
+#include "core/list.h"
+#include "core/stream_core.h"
 #include "cuv_error.h"
 #include "cuv_timer.h"
 #include "cuv_yamux.h"
 #include "cw_yamux_frame.h"
-#include "list.h"
-#include "stream_core.h"
 #include "yamux_table.h"
 #include "yamux_window.h"
 

@@ -3,9 +3,9 @@
 #ifndef CUV_TLS_STREAM_H
 #define CUV_TLS_STREAM_H
 
-#include "buf.h"
+#include "core/buf.h"
+#include "core/stream_core.h"
 #include "cuv_timer.h"
-#include "stream_core.h"
 #include "tls_context.h"
 
 /// Which certificate a server's stream presents.

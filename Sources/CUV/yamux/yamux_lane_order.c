@@ -3,8 +3,8 @@
 // The peer controls every offset. Loop thread only.
 #include <uv.h>
 
+#include "core/loop_uv.h"
 #include "yamux_lanes.h"
-#include "loop_uv.h"
 
 enum {
     RUNS_MAX = 256,    // a sender changes its connection far less often within a window
