@@ -24,7 +24,7 @@ from peer.client import Client, fetch
 from peer.service import reply
 from peer.tls import TLSSocket
 from peer.wire import Wire, address, connect
-from test_tls_services import SecureService
+from support.tls_services import SecureService
 
 pytestmark = [
     pytest.mark.plain("the node gets its certificates from the authority"),

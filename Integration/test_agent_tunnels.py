@@ -16,34 +16,13 @@ from harness.usage import eventually
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
 from peer.cluster import FakeCluster
-from peer.server import FakeServer, ask
+from peer.server import FakeServer
 from peer.service import Service, echo, reply
 from peer.websocket import Refused, WebSocket
 from peer.wire import Ended
+from support.agent_tunnels import in_background, request
 
 KINDS = pytest.mark.parametrize("kind", ["http", "tcp"])
-
-
-def request(session, **options):
-    """Sends one request on its own stream, as a node does."""
-    stream = session.open()
-    try:
-        return ask(stream, **options)
-    finally:
-        stream.close()
-
-
-def in_background(call):
-    """Runs the call on a thread and returns a function that waits for its result."""
-    answers = []
-    thread = threading.Thread(target=lambda: answers.append(call()), daemon=True)
-    thread.start()
-
-    def result(timeout=10.0):
-        thread.join(timeout)
-        assert answers, "no answer"
-        return answers[0]
-    return result
 
 
 # Choosing nodes

@@ -11,12 +11,7 @@ from harness.tokens import SECRET, bearer, token
 from harness.usage import eventually
 from peer.client import fetch
 from peer.service import reply
-
-
-def overview(node, query=""):
-    answer = node.ask(f"/status/overview?{query}")
-    assert answer.status == 200, answer.body
-    return json.loads(answer.body)
+from support.dashboard import overview
 
 
 def row(node, name):

@@ -24,12 +24,7 @@ from harness.people import Clock
 from harness.tokens import token
 from harness.usage import eventually
 from peer.service import Service
-
-pytestmark = [
-    pytest.mark.usefixtures("own_tokens"),
-    pytest.mark.tokenless("the tests make their own tokens"),
-    pytest.mark.plain("the nodes have configuration files"),
-]
+from support.device_names import pytestmark  # noqa: F401
 
 NAME = "device-abcdefghij"
 SECRET = "s" * 40

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 # Devices that exchange the key of a disk image for a token of their own: a first start, lost answers and power, disks
 # that cannot be written, clocks that are not set, renewal, and keys that somebody else uses.
+# Parameters name imported fixtures.
+# ruff: noqa: F811
 
 import hashlib
 import json
@@ -18,7 +20,8 @@ from peer.agent import FakeAgent
 from peer.client import fetch
 from peer.service import Service, reply
 from peer.websocket import Refused
-from test_revoke import GUARDS, agents, audit, connected, operator, revoke
+from support.devices import ask, key  # noqa: F401
+from support.revoke import GUARDS, agents, audit, connected, operator, revoke
 
 pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
 
@@ -33,23 +36,8 @@ def node(piko, tmp_path):
     return piko.server(*GUARDS, "--state-dir", tmp_path / "state")
 
 
-@pytest.fixture
-def key(piko):
-    ended = piko.run("token", "--device", "device-*", "--expiry", "90d", env={"PIKO_HMAC_SECRET_KEY": SECRET})
-    assert ended.child.returncode == 0, ended.log
-    return ended.out.strip()
-
-
 def claims(text):
     return jwt.decode(text, SECRET, ["HS256"])
-
-
-def ask(node, held, secret="x" * 40, machine=None):
-    """Asks for a device's token as an agent does. Returns the status and the answer."""
-    headers = [bearer(held, "authorization"), ("x-piko-device", secret)]
-    headers += [("x-piko-machine", machine)] if machine else []
-    answer = fetch(node.upstream, "none", "/piko/v1/token", "POST", headers, body=b"")
-    return answer.status, json.loads(answer.body)
 
 
 def own_file(file):

@@ -17,7 +17,7 @@ from harness.usage import eventually
 from peer.client import Client, fetch
 from peer.http1 import Head
 from peer.service import Connection, Service, reply
-from test_inspector import Inspector
+from support.inspector import Inspector
 
 STARTED = {"server": "server started", "agent": "agent started", "forward": "forwarding"}
 

@@ -17,6 +17,7 @@ from peer.client import Client, fetch
 from peer.service import Service, reply
 from peer.websocket import WebSocket
 from peer.wire import readable
+from support.fair_share import hang
 
 pytestmark = [pytest.mark.tokenless("each owner has a token of its own"), pytest.mark.plain("independent of TLS")]
 
@@ -25,11 +26,6 @@ UPGRADE = [
     ("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Version", "13"),
     ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
 ]
-
-
-def hang(conn, head):
-    conn.service.requests.put(head)
-    conn.read_to_end()
 
 
 def serve(piko, node, subject, endpoint, addr, kind="http"):

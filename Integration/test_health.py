@@ -21,26 +21,9 @@ from harness.usage import eventually
 from peer import http1
 from peer.client import Client, fetch
 from peer.service import Connection, Service
+from support.health import Patient
 
 GRPC_CHECK = "/grpc.health.v1.Health/Check"
-
-
-class Patient(Service):
-    """A service that answers its health check with `status`, and knows the headers of the last one."""
-
-    def __init__(self, name: str, status: int = 200, port: int = 0) -> None:
-        self.name = name
-        self.status = status
-        self.checks = 0
-        self.checked: http1.Head | None = None
-        super().__init__(self.answer, port=port)
-
-    def answer(self, conn: Connection, head: http1.Head) -> None:
-        if head.target == b"/healthz":
-            self.checked = head
-            self.checks += 1
-            return conn.reply(self.status, b"", [("Location", "/elsewhere")])
-        conn.reply(200 if self.status < 400 else 500, self.name.encode())
 
 
 def names(node: object, count: int = 20) -> set[bytes]:

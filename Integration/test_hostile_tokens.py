@@ -13,7 +13,7 @@ from harness.tokens import SECRET, bearer, ec_key, forged, part, pem, rsa_key, t
 from harness.usage import eventually
 from peer.client import Client
 from peer.websocket import UPGRADE
-from test_tokens import KEYS, PORTS
+from support.tokens import KEYS, PORTS
 
 pytestmark = pytest.mark.usefixtures("own_tokens")
 OTHERS = {"rsa": rsa_key(), "ec": ec_key()}

@@ -28,6 +28,7 @@ from peer.http2 import HTTP2Service
 from peer.service import Service, echo, reply, script
 from peer.websocket import WebSocket
 from peer.wire import Wire, connect
+from support.http2 import curl, node  # noqa: F401
 
 METHODS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 PINGS = [
@@ -35,26 +36,6 @@ PINGS = [
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.max_pings_without_data", 0),
 ]
-
-
-def curl(node, target, *flags, endpoint="web"):
-    """Sends a request with HTTP/2 and returns the body and the status."""
-    url = f"{node.scheme}://{node.proxy}{target}"
-    http2 = [] if node.scheme == "https" else ["--http2-prior-knowledge"]
-    out = subprocess.run(
-        ["curl", "-sS", "--max-time", "30", *http2, *node.curl, "-H", f"x-piko-endpoint: {endpoint}",
-         "-w", "\n%{http_code} %{http_version}", *flags, url],
-        check=True, capture_output=True,
-    ).stdout
-    body, _, status = out.rpartition(b"\n")
-    return body, status.decode()
-
-
-@pytest.fixture
-def node(piko):
-    node = piko.server()
-    node.curl = piko.curl
-    return node
 
 
 def test_an_http2_client_reaches_an_http1_service(piko, node, service):

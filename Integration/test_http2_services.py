@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from harness.usage import eventually
 from peer.http2 import HTTP2Service
-from test_http2 import curl, node  # noqa: F401
+from support.http2 import curl, node  # noqa: F401
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])

@@ -9,7 +9,7 @@ import pytest
 from harness.cost import microseconds, rate
 from harness.ports import free_port
 from harness.usage import rss
-from test_inspector import Inspector
+from support.inspector import Inspector
 
 pytestmark = [pytest.mark.alone, pytest.mark.plain("the figure is that of the inspector, not of TLS")]
 BOUND, BUSY_BOUND = 1.05, 1.3

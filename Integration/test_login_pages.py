@@ -7,7 +7,7 @@ import time
 import pytest
 from harness.people import Office
 from harness.usage import eventually
-from test_pages import Page
+from support.pages import Page
 
 pytestmark = [pytest.mark.timeout(180), pytest.mark.tokenless("people have none")]
 RULES = """

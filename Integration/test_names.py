@@ -13,12 +13,11 @@ from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service, reply
 from peer.wire import address
-from test_tls import agent, secure
-from test_tls_services import SecureService
+from support.names import DOMAIN, WILDCARD, configure
+from support.tls import agent, secure
+from support.tls_services import SecureService
 
 pytestmark = pytest.mark.plain("it brings its own certificates")
-DOMAIN = "piko.example.com"
-WILDCARD = f"DNS:*.{DOMAIN},IP:127.0.0.1"
 passes_through = pytest.mark.tokenless("a client of a service with its own certificate cannot send a token to piko")
 
 
@@ -38,15 +37,6 @@ def certificate(addr, host, roots):
     context = ssl.create_default_context(cafile=roots)
     with socket.create_connection(address(addr), 20) as sock, context.wrap_socket(sock, server_hostname=host) as tls:
         return tls.getpeercert()["serialNumber"].lstrip("0")
-
-
-def configure(path, *hosts):
-    """Writes a server's file. `hosts`: name, endpoint and the identity of the name's own certificate, or None."""
-    lines = [f"proxy: {{domains: [{DOMAIN}]}}", "hosts:"]
-    for host, endpoint, own in hosts:
-        lines.append(f"  - host: '{host}'\n    endpoint_id: {endpoint}")
-        lines += [f"    tls: {{cert: {own.cert}, key: {own.key}}}"] if own else []
-    path.write_text("\n".join(lines) + "\n")
 
 
 def test_names_that_no_certificate_covers_are_logged_at_startup_and_after_a_reload(piko, authority, tmp_path):

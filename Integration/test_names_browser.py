@@ -11,9 +11,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from harness.certificates import Authority
 from harness.usage import eventually
 from peer.service import reply
-from test_names import DOMAIN, WILDCARD, configure
-from test_tls import agent, secure
-from test_tls_services import SecureService
+from support.names import DOMAIN, WILDCARD, configure
+from support.tls import agent, secure
+from support.tls_services import SecureService
 
 pytestmark = pytest.mark.plain("it brings its own certificates")
 

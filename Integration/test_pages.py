@@ -26,41 +26,13 @@ from peer.client import Client, fetch
 from peer.http2 import HTTP2Service
 from peer.service import Service, echo, reply
 from peer.wire import connect
-from test_dashboard import overview
-from test_inspector import Inspector
-from test_revoke import GUARDS, OPERATOR, connected
+from support.dashboard import overview
+from support.inspector import Inspector
+from support.pages import Page
+from support.revoke import GUARDS, OPERATOR, connected
 
 pytestmark = pytest.mark.timeout(180)
 EVIL = "<script>document.title='evil'</script><img src=x onerror=\"document.title='evil'\">"
-
-
-class Page:
-    """A page in the browser, as a user sees it."""
-
-    def __init__(self, browser):
-        from selenium.webdriver.common.by import By
-
-        self.browser = browser
-        self.css = By.CSS_SELECTOR
-
-    def find(self, selector, text=""):
-        """The first visible element that has the text."""
-        script = """return [...document.querySelectorAll(arguments[0])].find(
-            (one) => one.checkVisibility({visibilityProperty: true}) && one.innerText.includes(arguments[1]))"""
-        return eventually(lambda: self.browser.execute_script(script, selector, text), what=f"{selector} with {text!r}")
-
-    def press(self, text):
-        self.find("button", text).click()
-
-    def shows(self, text):
-        return eventually(lambda: text in self.text, what=f"{text!r} on the page")
-
-    @property
-    def text(self):
-        return self.browser.execute_script("return document.body.innerText")
-
-    def rows(self):
-        return self.browser.execute_script("return [...document.querySelectorAll('#list tbody tr')].map((row) => row.innerText)")
 
 
 def inspect(piko, browser, addr, *flags, **options):

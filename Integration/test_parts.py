@@ -16,7 +16,7 @@ from peer.server import FakeServer
 from peer.service import Connection, Service, reply, script
 from peer.websocket import WebSocket
 from peer.wire import Wire
-from test_revoke import OPERATOR
+from support.revoke import OPERATOR
 
 
 def service_named(name: str) -> Service:

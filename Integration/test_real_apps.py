@@ -17,7 +17,7 @@ from harness.ports import free_port
 from harness.process import Process
 from harness.usage import eventually
 from peer.service import Service
-from test_odd_answers import READ_BY_BROWSERS
+from support.odd_answers import READ_BY_BROWSERS
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 PROGRAMS = Path(sys.executable).parent

@@ -10,7 +10,7 @@ from harness.process import Process
 from harness.providers import Canaille, Django
 from harness.usage import eventually
 from peer.service import Service
-from test_pages import Page
+from support.pages import Page
 
 pytestmark = [
     pytest.mark.long,

@@ -21,7 +21,7 @@ from harness.process import Process
 from harness.real import owned, plain_user
 from harness.usage import eventually
 from peer.service import reply
-from test_pages import Page
+from support.pages import Page
 
 pytestmark = [
     pytest.mark.long, pytest.mark.timeout(300), pytest.mark.tokenless("users log in"),

@@ -12,31 +12,9 @@ from peer.client import fetch
 from peer.service import reply
 from peer.websocket import Refused
 from peer.wire import Wire, connect
+from support.revoke import GUARDS, OPERATOR, agents, audit, connected, operator, revoke
 
 pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
-
-OPERATOR = "another secret, which only the operators of the integration tests have"
-GUARDS = ["--upstream.auth.hmac-secret-key", SECRET, "--admin.auth.hmac-secret-key", OPERATOR]
-
-
-def operator(**claims):
-    return bearer(token(claims, OPERATOR))
-
-
-def agents(node):
-    """The rows of `status agents` by endpoint."""
-    return {row["endpoint_id"]: row for row in json.loads(node.ask("/status/agents", [operator()]).body)}
-
-
-def connected(node, endpoint):
-    rows = json.loads(node.ask("/status/agents", [operator()]).body)
-    return any(row["endpoint_id"] == endpoint and row.get("since") for row in rows)
-
-
-def revoke(piko, node, *words):
-    return piko.run(
-        "server", "revoke", *words, "--server.url", node.admin_url, "--server.token", token({"sub": "olga"}, OPERATOR)
-    )
 
 
 def serve(piko, node, kind, endpoint, service, claims):
@@ -47,10 +25,6 @@ def serve(piko, node, kind, endpoint, service, claims):
 def node(piko, tmp_path):
     piko.tokens = None
     return piko.server(*GUARDS, "--state-dir", tmp_path / "state")
-
-
-def audit(node, message):
-    return node.wait_line(lambda line: line["subsystem"] == "audit" and line["msg"] == message)
 
 
 def test_who_is_locked_out_loses_what_is_open_until_it_is_let_in_again(piko, node, service):

@@ -24,7 +24,7 @@ from harness.fleet import (
 from harness.tokens import bearer, ec_key, key_set, token
 from harness.usage import eventually
 from peer.client import fetch
-from test_device_names import pytestmark  # noqa: F401
+from support.device_names import pytestmark  # noqa: F401
 
 NAME = "device-abcdefghij"
 SECRET = "s" * 40

@@ -6,36 +6,16 @@ import time
 
 import pytest
 from harness.certificates import Authority
-from harness.piko import Node, Piko
+from harness.piko import Piko
 from harness.ports import free_port
 from harness.usage import eventually
 from peer import http1
 from peer.client import Client, fetch
 from peer.service import Connection, Service, reply
-from test_health import Patient
+from support.health import Patient
+from support.sticky import Jar
 
 STICKY = ("--sticky", "--connect.tunnels", "1")
-
-
-class Jar:
-    """The cookies of a browser."""
-
-    def __init__(self) -> None:
-        self.cookies: dict[bytes, bytes] = {}
-
-    @property
-    def fields(self) -> list[tuple[str, bytes]]:
-        return [("Cookie", b"; ".join(b"=".join(pair) for pair in self.cookies.items()))] if self.cookies else []
-
-    def keep(self, response: http1.Message) -> bytes:
-        self.cookies.update(line.split(b";")[0].split(b"=", 1) for line in response.head.all("Set-Cookie"))
-        return response.body
-
-    def get(self, node: Node, path: str = "/") -> bytes:
-        return self.keep(fetch(node.proxy, "shop", path, headers=self.fields))
-
-    def names(self, *nodes: Node, path: str = "/") -> set[bytes]:
-        return {self.get(node, path) for _ in range(5) for node in nodes}
 
 
 def test_a_browser_stays_with_the_service_that_has_answered_first(piko: Piko) -> None:

@@ -18,9 +18,9 @@ from peer.service import Service, reply
 from peer.websocket import WebSocket
 from peer.wire import Wire, connect
 from peer.yamux import GO_AWAY
-from test_agent_tunnels import in_background, request
-from test_udp import echo as udp_echo
-from test_udp import udp, with_port
+from support.agent_tunnels import in_background, request
+from support.udp import echo as udp_echo
+from support.udp import udp, with_port
 
 # Far longer than the tests wait for an exit.
 GRACE = ("--grace-period", "5m")

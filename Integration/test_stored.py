@@ -16,7 +16,7 @@ from harness.people import Clock
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.wire import address
-from test_revoke import GUARDS, agents, operator
+from support.revoke import GUARDS, agents, operator
 
 pytestmark = [
     pytest.mark.usefixtures("own_tokens"),

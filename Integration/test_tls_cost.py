@@ -10,7 +10,7 @@ import pytest
 
 from harness.certificates import EC, RSA
 from harness.usage import allocated, eventually
-from test_tls import PORTS, piko, secure, trust, url  # noqa: F401
+from support.tls import PORTS, piko, secure, trust, url  # noqa: F401
 
 WARM, TUNNELS = 100, 500
 MOST = 24 * 1024

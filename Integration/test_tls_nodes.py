@@ -10,18 +10,11 @@ import time
 import pytest
 
 from harness.usage import eventually
-from peer import http1, tls
+from peer import tls
 from peer.client import Client, fetch
 from peer.wire import Ended
-from test_tls import PORTS, agent, curl, identity, piko, secure, url  # noqa: F401
-
-
-def knows(node, tunnels=1):
-    eventually(lambda: sum(item["upstreams"] for item in node.nodes) == tunnels)
-
-
-def node_id(front, other):
-    return next(item["id"] for item in front.nodes if item["proxy_addr"] == other.proxy)
+from support.tls import PORTS, agent, curl, identity, piko, secure, url  # noqa: F401
+from support.tls_nodes import ENDS, knows, node_id, ours, page, switch  # noqa: F401
 
 
 def test_nodes_reach_each_other_by_tls(piko, authority, identity, service):
@@ -110,7 +103,6 @@ def asked(node):
 
 # Names and verification
 
-ENDS = ("proxy", "admin")
 NAME = "node.internal"
 
 
@@ -147,11 +139,6 @@ def renamed(request, piko, authority, service, tmp_path):  # noqa: F811
     return start
 
 
-def page(front, home):
-    """Fetches an admin page of the other node through the front one."""
-    return front.ask(f"/status/upstream/endpoints?forward={node_id(front, home)}")
-
-
 def upgraded(addr):
     """Returns what an upgraded connection between nodes echoes, or the status if it is not upgraded."""
     with Client(addr) as client:
@@ -161,15 +148,6 @@ def upgraded(addr):
             return head.status
         client.send(b"through")
         return client.wire.read_exact(len(b"through"))
-
-
-def switch(conn, head):
-    """Echoes after an upgrade; answers any other request."""
-    if not head.get("upgrade"):
-        return conn.reply(200, b"hello")
-    conn.send(http1.head_bytes("HTTP/1.1 101 Switching Protocols", [("Connection", "Upgrade"), ("Upgrade", "echo")]))
-    conn.send(conn.read_exact(len(b"through")))
-    conn.close()
 
 
 @pytest.mark.slow
@@ -215,11 +193,6 @@ def test_a_configured_server_name_replaces_the_address_in_verification(piko, aut
 # Client certificates
 
 ADMIN_FAILED = 'piko_tls_handshake_failures_total{port="admin"}'
-
-
-@pytest.fixture
-def ours(authority):
-    return authority.identity(usage="clientAuth", subject="client")
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from harness.usage import eventually
 from peer import tls
 from peer.client import Client, fetch
 from peer.wire import Ended, Wire, address, connect
-from test_tls import agent, piko, secure, trust, url  # noqa: F401
-from test_tls_nodes import ENDS, knows, ours, page, switch  # noqa: F401
+from support.tls import agent, piko, secure, trust, url  # noqa: F401
+from support.tls_nodes import ENDS, knows, ours, page, switch  # noqa: F401
 
 
 def shown(addr, context):

@@ -15,32 +15,9 @@ from harness.piko import listening
 from harness.ports import free_port
 from harness.process import Process
 from harness.usage import eventually
-from peer import tls
 from peer.client import Client, fetch
-from peer.service import Service
-from test_tls import agent, piko, secure, trust  # noqa: F401
-
-
-class SecureService(Service):
-    """A scripted service that speaks TLS."""
-
-    def __init__(self, context, **options):
-        self.context = context
-        self.names = []   # server names that the clients sent, or None
-        self.serials = []   # serial numbers of the clients' certificates
-        self.refused = []   # errors of failed handshakes
-        context.sni_callback = lambda sock, name, context: self.names.append(name)
-        super().__init__(**options)
-
-    def run(self, conn):
-        try:
-            conn.sock = tls.TLSSocket(conn.sock, self.context, server=True)
-        except OSError as error:
-            self.refused.append(str(error))
-            return conn.close()
-        if shown := conn.sock.tls.getpeercert():
-            self.serials.append(shown["serialNumber"].lstrip("0"))
-        super().run(conn)
+from support.tls import agent, piko, secure, trust  # noqa: F401
+from support.tls_services import SecureService
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from peer.server import FakeServer, ask
 from peer.service import reply
 from peer.websocket import WebSocket
 from peer.wire import address, dressed
-from test_tls import PORTS, agent, identity, piko, s_client, secure, shielded, trust  # noqa: F401
+from support.tls import PORTS, agent, identity, piko, s_client, secure, shielded, trust  # noqa: F401
 
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
 REQUESTS = {

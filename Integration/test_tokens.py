@@ -3,25 +3,21 @@
 # connection continues. PyJWT makes the valid tokens; forged ones, on all ports, are in test_hostile_tokens.py.
 
 import json
-import queue
 import signal
-import time
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from harness.piko import Piko
-from harness.tokens import SECRET, bearer, ec_key, endpoints, key_set, pem, rsa_key, soon, token
+from harness.tokens import SECRET, bearer, ec_key, endpoints, key_set, pem, soon, token
 from harness.usage import eventually
-from peer import http1
 from peer.client import Client, fetch
 from peer.service import Service, echo, reply
 from peer.websocket import UPGRADE
 from peer.wire import Ended
+from support.tokens import KEYS, PORTS
 
 pytestmark = pytest.mark.usefixtures("own_tokens")
-KEYS = {"rsa": rsa_key(), "ec": ec_key()}
-PORTS = {"proxy": "/", "upstream": "/piko/v1/upstream/web", "admin": "/status/cluster/nodes"}
 
 
 class Guarded:

@@ -1,97 +1,40 @@
 # SPDX-License-Identifier: MIT
 # UDP services behind an agent: through `piko forward udp`, through a public port, and through another node.
 
-import json
 import signal
 import socket
 import struct
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 from harness.durations import timed
-from harness.piko import Node, Piko
+from harness.piko import Piko
 from harness.ports import free_port
-from harness.process import PikoProcess
 from harness.tokens import SECRET, token
-from harness.usage import PATIENCE, allocated, eventually, sockets
+from harness.usage import allocated, eventually, sockets
 from peer.balancer import FakeBalancer
 from peer.client import fetch
 from peer.wire import address, readable
-from test_revoke import GUARDS, revoke
+from support.revoke import GUARDS, revoke
+from support.udp import (
+    Game,
+    Network,
+    answer,
+    dropped,
+    echo,
+    start_forward,
+    udp,
+    way,
+    with_port,
+)
 
 
 @pytest.fixture(autouse=True)
 def without_tokens(piko: Piko) -> None:
     """The clients of a public port cannot send any."""
     piko.tokens = None
-
-
-def udp() -> socket.socket:
-    made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    made.bind(("127.0.0.1", 0))
-    made.settimeout(10)
-    return made
-
-
-def with_port(directory: Path, port: int, endpoint: str) -> Path:
-    """The configuration of a server whose UDP port leads to the endpoint."""
-    config = directory / "server.yaml"
-    config.write_text(f"ports: [{{addr: '127.0.0.1:{port}', endpoint_id: {endpoint}, protocol: udp}}]\n")
-    return config
-
-
-def start_forward(piko: Piko, port: int, url: str, *flags: str) -> PikoProcess:
-    command = piko.looped("forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", url, *piko.dialling, *flags)
-    forward = piko.start(PikoProcess, "forward", command)
-    forward.wait_line(lambda line: line["msg"] == "forwarding")
-    return forward
-
-
-@contextmanager
-def echo() -> Iterator[tuple[str, set[int]]]:
-    """A service that sends each packet back. Yields its address and the ports from which packets came."""
-    service = udp()
-    seen: set[int] = set()
-
-    def serve() -> None:
-        while True:
-            try:
-                packet, client = service.recvfrom(65536)
-            except OSError:
-                return
-            if packet == b"end":
-                return
-            seen.add(client[1])
-            service.sendto(packet, client)
-
-    thread = threading.Thread(target=serve)
-    thread.start()
-    try:
-        yield f"127.0.0.1:{service.getsockname()[1]}", seen
-    finally:
-        service.sendto(b"end", service.getsockname())
-        thread.join()
-        service.close()
-
-
-def dropped(server: Node, reason: str) -> int:
-    return server.metric(f'piko_udp_packets_dropped_total{{reason="{reason}"}}')
-
-
-def answer(client: socket.socket, port: int, packet: bytes) -> bytes:
-    """The first packets of a client may be lost while its way is made."""
-    client.settimeout(2)
-    for _ in range(10):
-        client.sendto(packet, ("127.0.0.1", port))
-        with suppress(TimeoutError):
-            while client.recv(65536) != packet:  # a late answer to an earlier packet that was sent twice
-                pass
-            return packet
-    raise AssertionError("no answer")
 
 
 @pytest.mark.parametrize("way", ["forward", "port"])
@@ -385,83 +328,6 @@ def test_many_clients_that_never_answer_get_little(piko: Piko, tmp_path) -> None
                 while True:
                     received += len(client.recv(2000))
     assert 20_000 < received <= seconds * 65_536
-
-
-class Network:
-    """A router between agents and the node's port for datagrams. It can block them, all or the large ones, and give
-    agents a new address."""
-
-    def __init__(self, node: int, host: str = "127.0.0.1") -> None:
-        self.node = (host, node)
-        self.inside, self.outside = udp(), udp()
-        self.agent = None
-        self.is_blocked = False
-        self.largest = 65536
-        self.sizes: list[int] = []
-        self.senders: set[tuple[str, int]] = set()
-        self.is_open = True
-        self.thread = threading.Thread(target=self.run)
-        self.thread.start()
-
-    @property
-    def port(self) -> int:
-        return self.inside.getsockname()[1]
-
-    @property
-    def passed(self) -> int:
-        return len(self.sizes)
-
-    def run(self) -> None:
-        while self.is_open:
-            for ready in readable([self.inside, self.outside], 0.05):
-                packet, source = ready.recvfrom(65536)
-                if self.is_blocked or len(packet) > self.largest:
-                    continue
-                self.sizes.append(len(packet))
-                if ready is self.inside:
-                    self.agent = source
-                    self.outside.sendto(packet, self.node)
-                else:
-                    self.senders.add(source)
-                    self.inside.sendto(packet, self.agent)
-
-    def change_address(self) -> None:
-        self.outside = udp()
-
-    def close(self) -> None:
-        self.is_open = False
-        self.thread.join()
-
-
-class Game:
-    """A client that sends 50 packets a second, and notes the longest time without an answer."""
-
-    def __init__(self, port: int) -> None:
-        self.port = port
-        self.socket = udp()
-        self.socket.settimeout(0.02)
-        self.longest = 0.0
-        self.last = time.monotonic()
-
-    def play(self, seconds: float) -> float:
-        """Plays for this long, and until the next answer. Returns the longest pause."""
-        self.longest, self.last = 0.0, time.monotonic()
-        end = self.last + seconds
-        while self.last < end:
-            assert time.monotonic() < end + PATIENCE, "no answer"
-            self.socket.sendto(b"move", ("127.0.0.1", self.port))
-            step = time.monotonic() + 0.02
-            while time.monotonic() < step:
-                with suppress(TimeoutError, ConnectionRefusedError):
-                    self.socket.recv(100)
-                    self.longest = max(self.longest, time.monotonic() - self.last)
-                    self.last = time.monotonic()
-        return self.longest
-
-
-def way(server: Node) -> list[str]:
-    """Which way packets take, as the status pages say."""
-    return [row["packets"] for row in json.loads(server.ask("/status/upstream/agents").body)]
 
 
 @timed(2)

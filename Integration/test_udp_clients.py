@@ -16,7 +16,7 @@ from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.wire import readable
-from test_udp import (
+from support.udp import (
     Game,
     Network,
     answer,

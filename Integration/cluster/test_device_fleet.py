@@ -14,12 +14,12 @@ from harness.usage import eventually
 from peer.agent import FakeAgent
 from peer.client import fetch
 from peer.service import Service
-from test_devices import ask, key  # noqa: F401
-from test_revoke import GUARDS
+from support.devices import ask, key  # noqa: F401
+from support.gossip_keys import keys
+from support.revoke import GUARDS
 
 from cluster.nodes import Cluster
 from cluster.place import Loopback
-from cluster.test_gossip_keys import keys
 
 pytestmark = [
     pytest.mark.long,

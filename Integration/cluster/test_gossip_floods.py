@@ -10,8 +10,8 @@ import time
 import msgpack
 import pytest
 
-from cluster.test_gossip_keys import OLD, Sealer, conversation, heard_of, keys, rejected
-from cluster.test_membership import all_active, members, start
+from support.gossip_keys import OLD, Sealer, conversation, heard_of, keys, rejected
+from support.membership import all_active, members, start
 from harness.background import Background
 from harness.durations import timed
 from harness.usage import eventually

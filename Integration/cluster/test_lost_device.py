@@ -18,11 +18,11 @@ from peer.client import fetch
 from peer.service import Service
 from peer.websocket import Refused
 from peer.wire import Ended
-from test_revoke import GUARDS, operator, revoke
+from support.gossip_keys import keys
+from support.revoke import GUARDS, operator, revoke
 
 from cluster.nodes import Cluster
 from cluster.place import Namespaces
-from cluster.test_gossip_keys import keys
 
 pytestmark = [
     pytest.mark.long,

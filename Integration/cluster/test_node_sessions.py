@@ -20,7 +20,7 @@ from peer.wire import Ended
 from peer.yamux import ACK, PING, SYN, WINDOW, Session, encode
 
 from .gate import Gate, gated
-from .test_routing import (  # noqa: F401
+from support.routing import (  # noqa: F401
     KEY,
     KEYS,
     check_the_other_answers_while_one_stands_still,

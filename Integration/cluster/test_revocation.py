@@ -10,10 +10,9 @@ from harness.usage import eventually
 from peer.agent import FakeAgent
 from peer.service import reply
 from peer.websocket import Refused
-from test_revoke import GUARDS, operator, revoke
-
-from cluster.test_gossip_keys import keys
-from cluster.test_membership import start
+from support.gossip_keys import keys
+from support.membership import start
+from support.revoke import GUARDS, operator, revoke
 
 pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
 KEYS = keys("0b" * 32)

@@ -10,7 +10,7 @@ import pytest
 from harness.cost import microseconds
 from harness.real import Nginx
 
-from .test_routing import knows
+from support.routing import knows
 
 WHY = "the figure is one of plain text and open ports"
 pytestmark = [pytest.mark.alone, pytest.mark.plain(WHY), pytest.mark.tokenless(WHY)]

@@ -16,7 +16,7 @@ from peer import http1
 from peer.client import Client
 from peer.service import Service
 from peer.wire import Ended
-from test_sticky import Jar
+from support.sticky import Jar
 
 from .reference.deployment import INGRESS
 from .reference.network import DOMAIN

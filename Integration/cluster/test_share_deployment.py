@@ -11,7 +11,7 @@ from harness.tokens import bearer
 from harness.usage import eventually
 from peer.client import Client
 from peer.service import Service
-from test_fair_share import hang
+from support.fair_share import hang
 
 from .reference.deployment import INGRESS
 from .reference.network import DOMAIN

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 from harness.usage import eventually
-from test_udp import Game, echo, udp
+from support.udp import Game, echo, udp
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.namespaces, pytest.mark.timeout(600)]
 
