@@ -195,7 +195,7 @@ arm64:
 	@scripts/arm64/build
 
 # An agent for ARM at a server of this machine, and the reverse. Few tests at a time, because emulation is slow.
-EMULATED := /test_tcp.py Integration/test_http_messages.py Integration/test_http_upgrades.py Integration/test_tls.py
+EMULATED := /tcp/test_tcp.py Integration/traffic/test_http_messages.py Integration/traffic/test_http_upgrades.py Integration/tls/test_tls.py
 emulated: arm64
 	PIKO_AGENT_BIN=.build/arm64/emulated $(PYTEST)$(EMULATED) -n 2
 	PIKO_SERVER_BIN=.build/arm64/emulated $(PYTEST)$(EMULATED) -n 2

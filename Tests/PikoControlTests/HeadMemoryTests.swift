@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The memory budget for long heads: it is used while heads are received, held or unread, and always given back. Beyond
-// the budget only long heads are refused. Real sockets on loopback; Integration/test_long_heads.py tests the whole
+// the budget only long heads are refused. Real sockets on loopback; Integration/traffic/test_long_heads.py tests the whole
 // process under load.
 
 import Glibc

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// What an order asks the authority, answer by answer. Values only; a real authority is in Integration/test_acme.py.
+// What an order asks the authority, answer by answer. Values only; a real authority is in Integration/tls/test_acme.py.
 
 import Testing
 

@@ -23,7 +23,7 @@ pytestmark = [
     pytest.mark.tokenless("the files name tokens"),
     pytest.mark.plain("the files have certificates"),
 ]
-STORED = pathlib.Path(__file__).parent / "stored"
+STORED = pathlib.Path(__file__).parents[1] / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
 RELEASES = {"896c463": 1797910200, "4317ac3a": 1798278760}
 

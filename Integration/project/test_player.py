@@ -17,6 +17,6 @@ from harness.piko import binary
 def test_twenty_seconds_of_ordinary_disturbances_end_no_process(request: pytest.FixtureRequest) -> None:
     command = [sys.executable, "-m", "player", str(request.config.getoption("seed")), "20", "--clients", "3"]
     env = {**os.environ, "PIKO_BIN": str(binary())}
-    folder = pathlib.Path(__file__).parent
+    folder = pathlib.Path(__file__).parents[1]
     run = subprocess.run(command, check=False, cwd=folder, env=env, capture_output=True, text=True)
     assert run.returncode == 0, f"{run.stdout[-6000:]}{run.stderr[-6000:]}"

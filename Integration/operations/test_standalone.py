@@ -9,12 +9,11 @@ import shutil
 import subprocess
 
 import pytest
-
 from harness.piko import ROOT, Piko, binary
 from peer.client import fetch
 from peer.wire import connect
 
-OLD_KERNEL = pathlib.Path(__file__).parent / "harness" / "old_kernel.c"
+OLD_KERNEL = pathlib.Path(__file__).parents[1] / "harness" / "old_kernel.c"
 BLOCKED_HEAP = OLD_KERNEL.with_name("blocked_heap.c")
 ROOTS = {
     "debian": "etc/ssl/certs/ca-certificates.crt",
@@ -60,7 +59,7 @@ def empty_root(tmp_path):
 def test_the_program_runs_in_a_root_without_proc_and_hosts(empty_root):
     """`localhost` is this machine there too."""
     words = ["unshare", "--root", empty_root, binary(), "server", "status", "cluster", "nodes"]
-    ended = subprocess.run([*words, "--server.url", "http://localhost:1"], capture_output=True, text=True)
+    ended = subprocess.run([*words, "--server.url", "http://localhost:1"], capture_output=True, text=True, check=False)
     assert ended.returncode == 1 and "http://localhost:1" in ended.stderr and "refused" in ended.stderr
 
 

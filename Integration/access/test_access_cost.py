@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # What rules and logins cost under load: a node with `access` and requests with a login are compared to a node without,
 # in turn. The strict limit is for one loop on a quiet machine and applies with --long. To see the figures:
-#     .venv/bin/python -m pytest --long Integration/test_access_cost.py
+#     .venv/bin/python -m pytest --long Integration/access/test_access_cost.py
 
 import statistics
 

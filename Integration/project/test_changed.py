@@ -7,21 +7,21 @@ import sys
 
 import pytest
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 @pytest.mark.parametrize(
     ("file", "wanted", "unwanted"),
     [
         ("Sources/PikoCore/Sites/SiteTable.swift", "SiteTableTests", "HTTPDateTests"),
-        ("Sources/PikoControl/Web/dashboard.js", "Integration/test_pages.py", "Integration/test_tcp.py"),
+        ("Sources/PikoControl/Web/dashboard.js", "Integration/operations/test_pages.py", "Integration/tcp/test_tcp.py"),
         ("Tests/PikoCoreTests/HTTP/HTTPDateTests.swift", "HTTPDateTests", "SiteTableTests"),
         ("Tests/PikoCoreTests/Gossip/SimulatedCluster.swift", "GossipClusterTests", "HTTPDateTests"),
         ("Tests/EngineC/test_timer.c", "timer", "tls"),
         ("Tests/EngineC/tunnel_support.c", "tls", "HTTPDateTests"),
         ("Tests/vectors/tunnel.json", "tunnel_vectors", "timer"),
-        ("Integration/test_udp.py", "Integration/test_udp.py", "Integration/test_tcp.py"),
-        ("Integration/harness/helm.py", "Integration/packaging/test_chart.py", "Integration/test_tcp.py"),
+        ("Integration/udp/test_udp.py", "Integration/udp/test_udp.py", "Integration/tcp/test_tcp.py"),
+        ("Integration/harness/helm.py", "Integration/packaging/test_chart.py", "Integration/tcp/test_tcp.py"),
     ],
 )
 def test_a_changed_file_selects_the_tests_that_use_it(file: str, wanted: str, unwanted: str) -> None:

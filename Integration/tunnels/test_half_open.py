@@ -242,7 +242,7 @@ def test_half_open_handshakes_slow_no_other_clients(place, piko, nginx):
     place.within(0, lambda: pathlib.Path("/proc/sys/net/ipv4/ip_forward").write_text("0"))
     run("ip", "route", "add", "10.99.0.0/16", "via", "10.77.0.10")
     host, port = scene.node.proxy.split(":")
-    program = pathlib.Path(__file__).parent / "harness" / "syns.py"
+    program = pathlib.Path(__file__).parents[1] / "harness" / "syns.py"
     flood = subprocess.Popen([*place.prefix(0), sys.executable, program, host, port, "5000"])
     try:
         eventually(lambda: half_open(port) >= 500, 30, "the flood")

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the 
 
 MONTH = 30 * 86400
 NAME = "device-abcdefghij"
-CLOCK = pathlib.Path(__file__).parent / "harness" / "unset_clock.c"
+CLOCK = pathlib.Path(__file__).parents[1] / "harness" / "unset_clock.c"
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from peer.websocket import CLOSE, GUID, WebSocket
 from peer.wire import Wire, connect
 from peer.yamux import ACK, DATA, FIN, GO_AWAY, RST, SYN, WINDOW
 
-VECTORS = json.loads((pathlib.Path(__file__).resolve().parents[1] / "Tests" / "vectors" / "tunnel.json").read_text())[
+VECTORS = json.loads((pathlib.Path(__file__).resolve().parents[2] / "Tests" / "vectors" / "tunnel.json").read_text())[
     "conversations"
 ]
 
