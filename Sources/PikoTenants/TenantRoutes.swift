@@ -113,7 +113,8 @@ final class TenantRoutes {
         guard now / 1_000_000 < time else { return body() }
         lastDelayed += 1
         let timer = Timer(on: host.loop) { [unowned self, number = lastDelayed] in
-            body()
+            // A timer counts from the start of the loop's iteration, so it can fire early.
+            after(now / 1_000_000 + 1, body)
             delayed[number] = nil
         }
         delayed[lastDelayed] = timer
