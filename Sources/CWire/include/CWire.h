@@ -16,5 +16,6 @@
 #include "cw_head_scan.h"
 #include "cw_hello.h"
 #include "cw_resume.h"
+#include "cw_lane_frame.h"
 
 #endif
