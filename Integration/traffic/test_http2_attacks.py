@@ -220,5 +220,6 @@ def test_a_client_that_never_opens_its_window_uses_little_memory(piko, request_b
                 if kind == HEADERS:
                     unanswered.remove(stream)
             grown = [rss(process.pid) - then for process, then in zip((node, agent), before)]
-            assert max(grown) < 32 * MEBI, grown
+            # Of 400 MiB. If a busy machine makes the round trip long, each stream's window doubles before it stalls.
+            assert max(grown) < 64 * MEBI, grown
             assert fetch(node.proxy, "web").status == 200
