@@ -158,6 +158,7 @@ def echo_bytes(conn):
 
 def far_agent(piko, proxy, node, kind, service, *flags):
     flags = ["--connect.proxy-url", f"http://{proxy.addr}", "--connect.tunnels", "1", *QUICK, *flags]
+    flags += [] if "--connect.lanes" in flags else ["--connect.lanes", "16"]
     return piko.agent(kind, node, "far", service.addr, *flags)
 
 
@@ -268,7 +269,7 @@ def test_a_reload_turns_lanes_off(piko, tmp_path):
     with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
         text = f"listeners: [{{endpoint_id: far, addr: '{service.addr}', protocol: tcp}}]\ngrace_period: 1s\n"
         text += f"connect:\n  url: {node.upstream_url}\n  proxy_url: http://{proxy.addr}\n"
-        config.write_text(text)
+        config.write_text(text + "  lanes: 16\n")
         agent = piko.start(PikoProcess, "agent", ["agent", "start", "--config.path", config])
         piko.until(agent, lambda: node.listeners("far"))
         with transfers(piko.forward(node, "far", *QUICK).addr) as proceed:
@@ -281,7 +282,7 @@ def test_a_reload_turns_lanes_off(piko, tmp_path):
 
 def test_an_agent_offers_no_lanes_on_loopback_or_when_they_are_off(piko):
     with Service(lambda conn, head: conn.service.requests.put(head)) as server, FarProxy(piko.server(*QUICK)) as proxy:
-        piko.agent("http", f"http://{server.addr}", "near", "127.0.0.1:1", *QUICK)
+        piko.agent("http", f"http://{server.addr}", "near", "127.0.0.1:1", "--connect.lanes", "16", *QUICK)
         assert server.request(PATIENCE).get("x-piko-lanes") is None
         far_agent(piko, proxy, proxy.node, "http", server, "--connect.lanes", "0")
         assert b"x-piko-lanes" not in proxy.heads[0]
