@@ -122,7 +122,7 @@ void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note) {
     if (!has_reported) yamux_put(session, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED_ACK, lane->id, lane->received);
     while (lane->use_count > 0 && !session->over) {
         uint32_t id = lane->uses[--lane->use_count].stream;
-        // Also if the stream was reset here: at the peer, its RST waits for the lost bytes.
+        // Even if the stream was reset here: at the peer, its RST waits for the lost bytes.
         yamux_put(session, CW_YAMUX_LANE_NOTE, CW_LANE_LOST, id, 0);
         yamux_stream *stream = session->over ? NULL : yamux_table_find(&session->table, id);
         if (stream) yamux_reset(stream, CUV_E_RESET);
