@@ -35,7 +35,7 @@ let package = Package(
             name: "CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"]), .brew(["libnghttp2"])]),
         .target(
             name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
-        .target(name: "PikoEngine", dependencies: ["CUV", "CWire"]),
+        .target(name: "PikoEngine", dependencies: ["CUV", "CWire", "PikoCore"]),
         .target(name: "PikoCore"),
         .target(
             name: "PikoControl", dependencies: ["PikoEngine", "PikoCore", "PikoClient"],

@@ -18,7 +18,7 @@ let package = Package(
         .target(name: "CWire"),
         .target(
             name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
-        .target(name: "PikoEngine", dependencies: ["CUV", "CWire"]),
+        .target(name: "PikoEngine", dependencies: ["CUV", "CWire", "PikoCore"]),
         .target(name: "PikoCore"),
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),
         .target(

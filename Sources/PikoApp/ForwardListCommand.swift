@@ -55,7 +55,7 @@ struct ForwardList: KeyedCommand {
         guard let text = answer.expires, let end = try? Date(text, strategy: .iso8601) else {
             return "\(start) does not expire."
         }
-        let minutes = max(0, Int(end.timeIntervalSince(Date()) / 60))
+        let minutes = max(0, Int((end.timeIntervalSince1970 - WallTime.now.unixSeconds) / 60))
         let left = minutes >= 48 * 60 ? "\(minutes / 1440) days" : "\(minutes / 60) h \(minutes % 60) min"
         return "\(start) expires in \(left), at \(text)."
     }

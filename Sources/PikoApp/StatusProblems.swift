@@ -23,7 +23,7 @@ struct StatusProblems: KeyedCommand {
         if !configuration.dismiss.isEmpty { try Self.dismiss(configuration) }
         let list = ProblemList(try StatusAnswer.read(try StatusQuery.ask(ProblemList.path, configuration)))
         let format = configuration.output ?? .table
-        let text = format == .table ? list.text(at: Date().timeIntervalSince1970) : list.rows.printed(as: format)
+        let text = format == .table ? list.text(at: WallTime.now.unixSeconds) : list.rows.printed(as: format)
         throw CommandExit.answer(text, list.isUrgent ? 1 : 0)
     }
 

@@ -33,7 +33,7 @@ struct Token: KeyedCommand {
         let auth = try configuration.auth(environment: secret)
         try loaded.endIfMistaken()
         try loaded.endIfOnlyChecked()
-        let expiry = Date().timeIntervalSince1970 + Double(configuration.expiry.wholeMilliseconds) / 1000
+        let expiry = WallTime.now.unixSeconds + Double(configuration.expiry.wholeMilliseconds) / 1000
         var content = TokenContent(
             endpoints: configuration.endpoints.isEmpty ? nil : configuration.endpoints, expiry: UInt64(expiry))
         if !configuration.name.isEmpty { content.subject = configuration.name }
@@ -41,11 +41,11 @@ struct Token: KeyedCommand {
         if !configuration.tenant.isEmpty {
             content.tenant = configuration.tenant
             // Shows that the token is not from before a removal of the tenant.
-            content.issuedAt = UInt64(Date().timeIntervalSince1970)
+            content.issuedAt = WallTime.now.wholeUnixSeconds
         }
         if !configuration.device.isEmpty {
             content.device = configuration.device
-            content.issuedAt = UInt64(Date().timeIntervalSince1970)
+            content.issuedAt = WallTime.now.wholeUnixSeconds
             // Alone it opens nothing. An empty list would permit all endpoints on servers of Piko 0.9.
             content.endpoints = [""]
         }

@@ -5,6 +5,7 @@
 
 internal import CUV
 internal import Glibc
+import PikoCore
 
 /// An event loop and its thread. Loop-confined objects (Connection, Timer, TunnelSession, Flow) refer to their loop and
 /// check that they are used on it.
@@ -114,6 +115,13 @@ public final class EventLoop: @unchecked Sendable {
     public var counts: EngineCounts { EngineCounts(cuv_loop_counts(raw)) }
 
     func assertCurrent() { assert(isCurrent, "this object belongs to another loop") }
+}
+
+/// Gives `now` as a `Deadline` where the context asks for one, until no caller needs the number.
+public protocol LoopClock {}
+extension EventLoop: LoopClock {}
+extension LoopClock where Self == EventLoop {
+    public var now: Deadline { Deadline(uptime: .milliseconds(cuv_loop_now_ms((self as EventLoop).raw))) }
 }
 
 private final class Letter {

@@ -2,6 +2,7 @@
 // A one-shot timer of a loop that is cheap to restart. Its owner must release it on the loop's thread.
 
 internal import CUV
+import PikoCore
 
 /// Fires once each time it is armed. Loop-confined, including its deinit.
 public final class Timer {
@@ -25,6 +26,8 @@ public final class Timer {
     public func arm(_ milliseconds: UInt64) {
         if let raw { cuv_timer_arm(raw, milliseconds) }
     }
+
+    public func arm(_ delay: TimeAmount) { arm(delay.milliseconds) }
 
     public func disarm() {
         if let raw { cuv_timer_disarm(raw) }

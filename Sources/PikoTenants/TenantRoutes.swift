@@ -37,7 +37,7 @@ final class TenantRoutes {
     // MARK: Adding
 
     func put(_ request: AdminRequest, _ answer: @escaping Answer) {
-        let (id, now) = (request.path[1], TimeOfDay.seconds)
+        let (id, now) = (request.path[1], WallTime.now.wholeUnixSeconds)
         if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         let change: TenantChange
         do throws(InvalidParameter) {
@@ -109,7 +109,7 @@ final class TenantRoutes {
     /// Tokens are dated in whole seconds. One that the caller makes after the response must not count as one from
     /// before a removal in the same second. Waits for a second at most.
     private func after(_ time: UInt64, _ body: @escaping () -> Void) {
-        let now = TimeOfDay.microseconds
+        let now = WallTime.now.unixMicroseconds
         guard now / 1_000_000 < time else { return body() }
         lastDelayed += 1
         let timer = Timer(on: host.loop) { [unowned self, number = lastDelayed] in
@@ -128,7 +128,7 @@ final class TenantRoutes {
         if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }
         let name = "\(id) \(String(UInt64.random(in: 0...UInt64.max), radix: 16))"
-        let now = TimeOfDay.seconds
+        let now = WallTime.now.wholeUnixSeconds
         publish(.removal, name, value: String(now), otherwise: answer) { [self] outcome in
             record("tenant removed", id, request)
             let (table, suspension) = (host.table, TokenBearer.name(ofTenant: id))

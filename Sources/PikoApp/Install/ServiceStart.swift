@@ -4,6 +4,7 @@
 
 import Glibc
 import PikoControl
+import PikoCore
 
 struct ServiceStart {
     private let unit: String
@@ -16,10 +17,9 @@ struct ServiceStart {
     private static let retryTime = Duration.seconds(3)
 
     init(_ unit: String) {
-        var now = timespec()
-        clock_gettime(CLOCK_REALTIME, &now)
+        let now = WallTime.now.unixMicroseconds
         self.unit = unit
-        since = "@\(now.tv_sec).\(String(1_000_000 + now.tv_nsec / 1000).dropFirst())"
+        since = "@\(now / 1_000_000).\(String(1_000_000 + now % 1_000_000).dropFirst())"
     }
 
     private var log: StartupLog {

@@ -81,7 +81,7 @@ final class AcmeDialogue {
             guard let self else { return }
             exchange = nil
             if let time = answer.time { onTime(time) }
-            carryOut(order.answered(answer, now: TimeOfDay.seconds))
+            carryOut(order.answered(answer, now: WallTime.now.wholeUnixSeconds))
         }
         if exchange == nil { end(.failure(AcmeFailure("the CA returned an invalid URL: \(request.url)"))) }
     }

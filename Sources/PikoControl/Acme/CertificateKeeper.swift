@@ -64,12 +64,12 @@ final class CertificateKeeper {
         self.loop = loop
         self.care = CertificateCare(
             care, member: settings.member, formerMember: settings.formerMember,
-            politeness: UInt64.random(in: 0...10), at: Moment(date: TimeOfDay.seconds, clock: loop.now))
+            politeness: UInt64.random(in: 0...10), at: Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now))
         timer = Timer(on: loop) { [unowned self] in look() }
         fillShelf()
     }
 
-    private var moment: Moment { Moment(date: TimeOfDay.seconds, clock: loop.now) }
+    private var moment: Moment { Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now) }
 
     private var surroundings: CertificateCare.Surroundings {
         .init(isAlone: settings.isAlone(), isServed: settings.isServed)

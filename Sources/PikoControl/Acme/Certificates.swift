@@ -144,7 +144,7 @@ final class Certificates: Sendable {
             let states = certificates.compactMap { findings.states[$0] }
             return (
                 findings.hasRoomAt > 0, states.contains { !$0.reason.isEmpty },
-                states.contains { $0.end.map { $0 < TimeOfDay.seconds } ?? false }
+                states.contains { $0.end.map { $0 < WallTime.now.wholeUnixSeconds } ?? false }
             )
         }
         guard hasEnded || !hosts.contains(where: { shelf.context(for: $0) != nil }) else { return nil }

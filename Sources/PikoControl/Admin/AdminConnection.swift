@@ -242,7 +242,7 @@ final class AdminConnection: ConnectionHandler {
         connection.write(
             """
             HTTP/1.1 \(answer.status) \(reason)\r
-            date: \(TimeOfDay.date)\r
+            date: \(WallTime.now.httpDate)\r
             content-type: \(answer.contentType)\r
             content-length: \(answer.body.count)\r
             \(answer.fields)\(ErrorResponse.hint(answer.status))\(closes ? "connection: close\r\n" : "")\r

@@ -101,7 +101,7 @@ final class AdminPages {
         return answer
     }
 
-    private var clock: WallClock { WallClock(loopNow: loop.now) }
+    private var clock: ClockReading { ClockReading(loopNow: loop.now) }
 
     private func clusterNode(_ id: String, _ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
         builder.run({ [node] in node.cluster.node(id).map(list.node) ?? .error(404, "no node \(id)") }, then: answer)

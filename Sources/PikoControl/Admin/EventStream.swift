@@ -40,7 +40,7 @@ package final class EventStream {
         timer?.arm(Self.interval)
         // nginx would buffer the response without `x-accel-buffering`.
         connection.write(
-            "HTTP/1.1 200 OK\r\ndate: \(TimeOfDay.date)\r\ncontent-type: \(Self.contentType)\r\n"
+            "HTTP/1.1 200 OK\r\ndate: \(WallTime.now.httpDate)\r\ncontent-type: \(Self.contentType)\r\n"
                 + "cache-control: no-store\r\nx-accel-buffering: no\r\nconnection: close\r\n"
                 + (isChunked ? "transfer-encoding: chunked\r\n\r\n" : "\r\n"))
     }

@@ -18,7 +18,7 @@ struct OfflineRoutes {
         if cluster.isServed(route) { return .error(409, "an agent serves \(route): stop it first") }
         guard table[TableEntry.parts, route] != nil else { return .error(404, "no route \(route)") }
         do throws(TableFault) {
-            try table.write(TableEntry.parts, route, value: "", end: TimeOfDay.seconds + Self.releaseMemory)
+            try table.write(TableEntry.parts, route, value: "", end: WallTime.now.wholeUnixSeconds + Self.releaseMemory)
         } catch {
             return .error(503, "the shared table is full")
         }

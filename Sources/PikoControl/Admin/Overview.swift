@@ -41,8 +41,8 @@ final class Overview {
 
     /// Forgets what has been offline for long. Returns the endpoints that lose their counters.
     private static func expire(on node: ServerNode) -> Set<String> {
-        node.agents.expireLost(now: TokenClock.now)
-        node.agents.offline.expire(now: TimeOfDay.seconds)
+        node.agents.expireLost(now: WallTime.now.unixSeconds)
+        node.agents.offline.expire(now: WallTime.now.wholeUnixSeconds)
         return node.endpointNames.makeRoom(keeping: node.cluster.isServed)
     }
 

@@ -35,12 +35,12 @@ struct StatusList: Sendable {
         page(nodes, by: \.id) { .list($0.map { JSONValue(summaryOf: $0, isOpen: open.contains($0.id)) }) }
     }
 
-    func gossipNodes(_ nodes: [GossipNodeState], clock: WallClock) -> AdminAnswer {
+    func gossipNodes(_ nodes: [GossipNodeState], clock: ClockReading) -> AdminAnswer {
         page(nodes, by: \.peer.id) { .list($0.map { JSONValue($0, clock: clock) }) }
     }
 
     /// The keys are in the order of their versions.
-    func gossipNode(_ state: GossipNodeState, entries: [GossipEntry], clock: WallClock) -> AdminAnswer {
+    func gossipNode(_ state: GossipNodeState, entries: [GossipEntry], clock: ClockReading) -> AdminAnswer {
         let page = list.page(of: entries.filter { list.matches([$0.key]) }) { ListQuery.cursor($0.version) }
         return .page(page, for: query) { JSONValue(state, entries: $0, clock: clock) }
     }
@@ -91,7 +91,7 @@ extension JSONValue {
     }
 
     /// The state of a node in gossip. `clock` converts its expiry to a date. `entries` is omitted if nil.
-    init(_ state: GossipNodeState, entries: [GossipEntry]? = nil, clock: WallClock) {
+    init(_ state: GossipNodeState, entries: [GossipEntry]? = nil, clock: ClockReading) {
         let fields: [(String, JSONValue)] = [
             ("id", .text(state.peer.id)), ("addr", .text(state.peer.address)), ("version", .number(state.version)),
             ("left", .flag(state.status == .left)), ("unreachable", .flag(state.status == .unreachable)),
@@ -109,12 +109,12 @@ extension JSONValue {
 }
 
 /// Converts times of a loop's clock to dates.
-struct WallClock {
+struct ClockReading {
     /// The loop's clock in milliseconds, and the same moment in seconds since 1970.
     let loopNow: UInt64
     let wallNow: Double
 
-    init(loopNow: UInt64, wallNow: Double = Date().timeIntervalSince1970) {
+    init(loopNow: UInt64, wallNow: Double = WallTime.now.unixSeconds) {
         self.loopNow = loopNow
         self.wallNow = wallNow
     }

@@ -183,11 +183,11 @@ final class DeviceToken {
         }
         // The server has told this time with the token. It counts only while the device's clock is not set: if the
         // server's clock was wrong that day, all certificates would seem to have expired.
-        let isKnown = TokenClock.now < Self.firstTime && claims.issuedAt > 0 && claims.issuedAt < 1e12
+        let isKnown = WallTime.now.unixSeconds < Self.firstTime && claims.issuedAt > 0 && claims.issuedAt < 1e12
         TLSContext.know(time: isKnown ? Int64(claims.issuedAt) : 0)
         // The disk may have room by now.
         if own != kept { try? keep(own) }
-        let age = TokenClock.now - claims.issuedAt
+        let age = WallTime.now.unixSeconds - claims.issuedAt
         // A device without a clock cannot know how old its token is, so it renews it at each start and a month later.
         let isDue = age < 0 ? isMonthOver : age >= Self.month
         guard isDue || isDoubtful else {
@@ -231,7 +231,7 @@ final class DeviceToken {
         }
         let since = refusals.since ?? loop.now
         refusals.since = since
-        let hasExpired = fault == .expired && TokenClock.now >= claims.expiry
+        let hasExpired = fault == .expired && WallTime.now.unixSeconds >= claims.expiry
         return refusals.hasNewKey || hasExpired || loop.now - since >= Self.refusalTimeout
     }
 

@@ -14,11 +14,11 @@ struct AccessCheck: Sendable {
 
     /// Returns why the asker may not do it; nil: it may.
     func objection(to asker: Asker, _ purpose: Purpose) -> Objection? {
-        permissions.objection(to: asker, purpose, revocations, now: TokenClock.now)
+        permissions.objection(to: asker, purpose, revocations, now: WallTime.now.unixSeconds)
     }
 
     /// The same for an endpoint whose rule the caller knows already.
     func objection(to asker: Asker, using endpoint: String, by rule: AccessRules.Rule?) -> Objection? {
-        Permissions.objection(to: asker, using: endpoint, by: rule, revocations, now: TokenClock.now)
+        Permissions.objection(to: asker, using: endpoint, by: rule, revocations, now: WallTime.now.unixSeconds)
     }
 }

@@ -54,7 +54,7 @@ extension DeviceNaming {
         let key: DeviceTable.RecordKey
         if claims.bearer.isDevice {
             let bearer = present(claims.bearer)
-            let hasExpired = claims.expiry.map { $0 <= TokenClock.now } ?? false
+            let hasExpired = claims.expiry.map { $0 <= WallTime.now.unixSeconds } ?? false
             guard hasExpired ? table.isStillUsed(bearer) : !table.wasReplaced(bearer) else { return false }
             key = .subject(claims.bearer.name)
         } else {

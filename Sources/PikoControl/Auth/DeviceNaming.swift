@@ -56,7 +56,7 @@ struct DeviceNaming: Sendable {
         guard let name = agent.device else { return nil }
         var facts = NameClaim.Facts()
         facts.last = agent.saysPlace ? table.machine(of: name) : nil
-        facts.isNew = facts.last?.isNew(at: TimeOfDay.seconds, for: Self.timeToSpread) ?? false
+        facts.isNew = facts.last?.isNew(at: WallTime.now.wholeUnixSeconds, for: Self.timeToSpread) ?? false
         facts.isShared = !node.configuration.cluster.gossip.keys.isEmpty
         if let last = facts.last, let place = agent.place, last.leavesRoom(for: place, at: endpoint) { return nil }
         let asked = facts.last?.endpoint ?? endpoint
@@ -87,7 +87,7 @@ struct DeviceNaming: Sendable {
         let address = agent.client.textWithPort
         table.write(
             DeviceMachine(
-                place: place, since: TimeOfDay.seconds, renewed: last?.renewed ?? 0, address: address,
+                place: place, since: WallTime.now.wholeUnixSeconds, renewed: last?.renewed ?? 0, address: address,
                 endpoint: endpoint),
             of: name)
     }
@@ -119,7 +119,7 @@ struct DeviceNaming: Sendable {
         let before = [one, other].map(table.changes)
         // A node with a wrong clock may have dated their tokens in the future.
         let times = before.compactMap(\.last?.time) + [one, other].compactMap { table.newest(of: $0)?.madeAt }
-        let time = times.reduce(TimeOfDay.seconds) { max($0, $1) } + 1
+        let time = times.reduce(WallTime.now.wholeUnixSeconds) { max($0, $1) } + 1
         for (name, changes) in zip([one, other], before) {
             try table.write(changes + [NameChange(time: time, name: name == one ? other : one)], of: name)
         }
@@ -206,7 +206,7 @@ extension DeviceNaming {
     private func tokens(for request: TokenRequest) -> DeviceTokens {
         let (table, auth) = (table, auth)
         var tokens = DeviceTokens(
-            auth: auth, now: TimeOfDay.seconds, changes: table.changes(of:),
+            auth: auth, now: WallTime.now.wholeUnixSeconds, changes: table.changes(of:),
             lastHost: { table.newest(of: $0).map { Self.host($0.address) } })
         tokens.recordedName = { table.record(.secret($0, pattern: $1))?.name.name }
         tokens.returning = request.agent.ownPlace.flatMap(table.returning)?.name
@@ -246,7 +246,7 @@ extension DeviceNaming {
         var renewal = TokenRenewal()
         renewal.madeAt = bearer.madeAt
         renewal.newest = newest?.madeAt ?? 0
-        renewal.now = TimeOfDay.seconds
+        renewal.now = WallTime.now.wholeUnixSeconds
         if agent.saysPlace, let last, let place = agent.place, !last.place.isEmpty {
             renewal.isSameMachine = last.isSameMachine(as: place)
         } else {

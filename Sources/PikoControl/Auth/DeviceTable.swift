@@ -36,7 +36,7 @@ struct DeviceTable: Sendable {
         let own = node.table[kind, scoped(name)]
         guard !tenant.isEmpty, let earlier = node.table[kind, name] else { return own }
         guard let own else { return earlier }
-        let isFromFuture = earlier.version > TimeOfDay.microseconds + 60_000_000
+        let isFromFuture = earlier.version > WallTime.now.unixMicroseconds + 60_000_000
         return earlier.version > own.version && !isFromFuture ? earlier : own
     }
 
@@ -53,7 +53,7 @@ struct DeviceTable: Sendable {
 
     /// Seconds between the last change of an entry and now, in either direction: the writer's clock may be wrong.
     private func age(of entry: TableEntry) -> UInt64 {
-        let (now, then) = (TimeOfDay.seconds, entry.version / 1_000_000)
+        let (now, then) = (WallTime.now.wholeUnixSeconds, entry.version / 1_000_000)
         return max(now, then) - min(now, then)
     }
 
@@ -65,7 +65,7 @@ struct DeviceTable: Sendable {
 
     func write(_ machine: DeviceMachine, of name: String) {
         // A full table keeps the entries that it has.
-        try? write(Self.machines, name, machine.text, end: TimeOfDay.seconds + Self.memory)
+        try? write(Self.machines, name, machine.text, end: WallTime.now.wholeUnixSeconds + Self.memory)
     }
 
     func changes(of name: String) -> [NameChange] { entry(Self.changes, name).map { NameChange.read($0.value) } ?? [] }
@@ -87,7 +87,7 @@ struct DeviceTable: Sendable {
             return
         }
         let value = "\(bearer.madeAt) \(agent.address?.description ?? "")"
-        try? write(Self.devices, bearer.name, value, end: TimeOfDay.seconds + Self.memory)
+        try? write(Self.devices, bearer.name, value, end: WallTime.now.wholeUnixSeconds + Self.memory)
     }
 
     /// The newest token that was used under a device's name, from where, and how many seconds ago it was first used.
@@ -101,13 +101,13 @@ struct DeviceTable: Sendable {
     /// The device needs this token also after it expires.
     func recordUse(of bearer: TokenBearer) {
         // `isStillUsed` enforces the time limit. If the entry expired then, a wrong clock would delete it for good.
-        try? write(Self.oldTokens, bearer.tokenID, "1", end: TimeOfDay.seconds + 25 * Self.memory)
+        try? write(Self.oldTokens, bearer.tokenID, "1", end: WallTime.now.wholeUnixSeconds + 25 * Self.memory)
     }
 
     /// Whether a device may renew this token after it expires: it has done so before, and cannot write a newer one.
     func isStillUsed(_ bearer: TokenBearer) -> Bool {
         guard bearer.isDevice, let entry = entry(Self.oldTokens, bearer.tokenID) else { return false }
-        return TimeOfDay.seconds < entry.version / 1_000_000 + Self.memory && !wasReplaced(bearer)
+        return WallTime.now.wholeUnixSeconds < entry.version / 1_000_000 + Self.memory && !wasReplaced(bearer)
     }
 
     /// Whether the device has exchanged a newer token than this one, so it has stored that.
@@ -162,7 +162,7 @@ struct DeviceTable: Sendable {
     /// - Parameter place: nil when the device has shown that it has storage.
     func setUnprovenPlace(_ place: String?, of name: String) {
         guard place != unprovenPlace(of: name) else { return }
-        let end = place == nil ? TimeOfDay.seconds + Self.memory : .max
+        let end = place == nil ? WallTime.now.wholeUnixSeconds + Self.memory : .max
         guard (try? reserve(Self.unproven, name)) != nil else { return }
         _ = try? node.table.write(Self.unproven, scoped(name), value: place ?? "", end: end)
     }
@@ -179,7 +179,7 @@ struct DeviceTable: Sendable {
 
     /// - Parameter name: nil when the device has returned.
     func expect(_ name: NameChange?, at place: String) throws(TableFault) {
-        let end = TimeOfDay.seconds + Self.timeToReturn
+        let end = WallTime.now.wholeUnixSeconds + Self.timeToReturn
         try reserve(Self.returns, place)
         try node.table.write(Self.returns, scoped(place), value: name?.text ?? "", end: end)
     }

@@ -105,7 +105,7 @@ final class TokenGate {
         let version = tokens.version
         if version != self.version { forget(version) }
         do throws(TokenFault) {
-            let now = TokenClock.now
+            let now = WallTime.now.unixSeconds
             // A pass does not record the tenant, so it is only valid for requests without one.
             if presented.tenant.isEmpty, let known, known.version == version,
                 known.isFor(presented.field, presented.value),

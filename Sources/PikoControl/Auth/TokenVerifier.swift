@@ -52,13 +52,3 @@ extension TokenClaims {
         scope = claims.piko?.scope
     }
 }
-
-/// The clock for the times in tokens.
-enum TokenClock {
-    /// Seconds since 1970.
-    static var now: Double {
-        var time = timespec()
-        clock_gettime(CLOCK_REALTIME, &time)
-        return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
-    }
-}

@@ -109,7 +109,7 @@ final class GossipShell {
             peer: GossipPeer(id: start.id, address: start.gossipAddress), proxyAddress: start.proxyAddress,
             adminAddress: start.adminAddress, interval: start.cluster.gossip.interval.wholeMilliseconds,
             // A restarted node thus writes higher versions than before its restart.
-            maxPacketSize: start.cluster.gossip.maxPacketSize, versionBase: TimeOfDay.microseconds,
+            maxPacketSize: start.cluster.gossip.maxPacketSize, versionBase: WallTime.now.unixMicroseconds,
             envelope: sealing == nil ? 0 : GossipEnvelope.packetSize)
         settings.memberProof = Self.randomProof()
         var system = SystemRandomNumberGenerator()

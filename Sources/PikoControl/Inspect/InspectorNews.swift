@@ -48,7 +48,7 @@ final class InspectorNews {
     }
 
     private var recorder: Recorder { inspection.recorder }
-    private var now: (nanoseconds: UInt64, seconds: Double) { (EventLoop.nanoseconds, TokenClock.now) }
+    private var now: (nanoseconds: UInt64, seconds: Double) { (EventLoop.nanoseconds, WallTime.now.unixSeconds) }
 
     func exchange(_ id: UInt64) -> RecordedExchange? { recorder.record(id).flatMap(exchange) }
 

@@ -39,7 +39,7 @@ final class InspectorSecret {
     private static func read(_ path: String) -> String? {
         var status = stat()
         guard lstat(path, &status) == 0, status.st_mode & S_IFMT == S_IFREG, status.st_mode & 0o077 == 0,
-            status.st_uid == geteuid(), status.st_mtim.tv_sec + lifetime > time(nil),
+            status.st_uid == geteuid(), status.st_mtim.tv_sec + lifetime > WallTime.now.wholeUnixSeconds,
             let bytes = FileStamp.read(path, atMost: 100)
         else { return nil }
         let text = String(decoding: bytes, as: UTF8.self).filter { $0 != "\n" }

@@ -78,7 +78,8 @@ extension ServiceWatch.Complaint {
     }
 
     fileprivate var event: JSONValue {
-        let (metadata, now) = (service.metadata, Date.now.formatted(.iso8601))
+        let metadata = service.metadata
+        let now = Date(timeIntervalSince1970: WallTime.now.unixSeconds).formatted(.iso8601)
         return .object([
             ("apiVersion", .text("v1")), ("kind", .text("Event")),
             ("metadata", .object([("name", .text(id)), ("namespace", .text(metadata.namespace))])),

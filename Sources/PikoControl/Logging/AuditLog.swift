@@ -65,7 +65,7 @@ final class AuditLog: Sendable {
 
     /// Something about a device, which it can repeat as often as it likes: written once a minute for each device.
     func device(_ name: String, _ level: LogLevel, _ message: StaticString, _ fields: (inout LogLine) -> Void) {
-        let now = TimeOfDay.seconds / 60
+        let now = WallTime.now.wholeUnixSeconds / 60
         let isNew = minute.withLock { minute in
             minute.begin(now)
             return minute.devices.insert("\(message) \(name)").inserted
@@ -86,7 +86,9 @@ final class AuditLog: Sendable {
     }
 
     private func repetitions(_ what: String) -> Int? {
-        let (count, isDropped) = repetitions.withLock { ($0.count(what, now: TimeOfDay.seconds), $0.isDropped(what)) }
+        let (count, isDropped) = repetitions.withLock {
+            ($0.count(what, now: WallTime.now.wholeUnixSeconds), $0.isDropped(what))
+        }
         if isDropped { log.reached(.auditSubjects) }
         return count
     }
@@ -113,7 +115,7 @@ final class AuditLog: Sendable {
     /// Returns the number of strangers who were refused since the last line, with this one; nil: there were enough
     /// lines in this minute.
     private func strangers() -> Int? {
-        let now = TimeOfDay.seconds / 60
+        let now = WallTime.now.wholeUnixSeconds / 60
         return minute.withLock { minute in
             minute.begin(now)
             guard minute.written < Self.refusals else {

@@ -12,14 +12,13 @@ struct LogTime {
     var milliseconds: Int
 
     static func now() -> LogTime {
-        var time = timespec()
-        clock_gettime(CLOCK_REALTIME, &time)
-        return LogTime(seconds: Int64(time.tv_sec), milliseconds: Int(time.tv_nsec) / 1_000_000)
+        let now = WallTime.now.unixMilliseconds
+        return LogTime(seconds: Int64(now / 1000), milliseconds: Int(now % 1000))
     }
 
     /// The local time of day, such as "15:04:05".
     static func clock() -> String {
-        var now = time(nil)
+        var now = time_t(WallTime.now.wholeUnixSeconds)
         var local = tm()
         localtime_r(&now, &local)
         return [local.tm_hour, local.tm_min, local.tm_sec].map { $0 < 10 ? "0\($0)" : "\($0)" }.joined(separator: ":")

@@ -40,7 +40,7 @@ final class Logins: Sendable {
     }
 
     /// Milliseconds since 1970.
-    static var now: UInt64 { UInt64(TokenClock.now * 1000) }
+    static var now: UInt64 { WallTime.now.unixMilliseconds }
 
     /// Returns who has logged in, given the value of the cookie. nil if the login is not valid, or not at this place.
     func identity(_ cookie: some Collection<UInt8>, at place: String) -> Identity? {

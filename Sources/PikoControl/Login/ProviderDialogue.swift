@@ -133,7 +133,7 @@ final class ProviderDialogue {
     ) {
         let token = Array(tokens.identity.utf8)
         let client = provider.configuration.clientID
-        switch TokenVerifier(rules: provider.rules, keys: provider.keys).judge(token, now: TokenClock.now) {
+        switch TokenVerifier(rules: provider.rules, keys: provider.keys).judge(token, now: WallTime.now.unixSeconds) {
         case .granted:
             guard var claims = JOSEText(token)?.claims(as: PersonClaims.self), claims.expires,
                 claims.nonce == proof.nonce, claims.party ?? client == client

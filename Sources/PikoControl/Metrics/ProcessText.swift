@@ -3,6 +3,7 @@
 // Reads /proc; any thread.
 
 import Glibc
+import PikoCore
 import PikoEngine
 
 extension PrometheusText {
@@ -49,6 +50,6 @@ extension PrometheusText {
         let fields = SystemLimits.contents("/proc/self/stat")?.split(separator: ")").last?.split(separator: " ") ?? []
         let ticks = fields.count > 19 ? Double(fields[19]) ?? 0 : 0
         let age = seconds(CLOCK_BOOTTIME) - ticks / Double(sysconf(Int32(_SC_CLK_TCK)))
-        return ((seconds(CLOCK_REALTIME) - age) * 100).rounded() / 100
+        return ((WallTime.now.unixSeconds - age) * 100).rounded() / 100
     }()
 }

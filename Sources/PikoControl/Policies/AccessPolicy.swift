@@ -45,7 +45,7 @@ final class AccessPolicy: Policy {
         if hasRules, request.endpoint.isEmpty { return .pass }
         let resolution = request.resolution
         let visit = Visit(request.head, resolution, from: request.client.verified)
-        let decision = AccessDecision(visit, by: resolution.rule, check.revocations, now: TokenClock.now)
+        let decision = AccessDecision(visit, by: resolution.rule, check.revocations, now: WallTime.now.unixSeconds)
         let (answer, person) = answerWithoutToken(decision, request)
         if resolution.isOpenPath {
             if case .pass(nil)? = answer { return decideAtOpenPath(visit, request) }
@@ -87,7 +87,7 @@ final class AccessPolicy: Policy {
             return follow(.pass(nil), visit, request)
         }
         let rule = request.resolution.ruleForAnyService
-        let decision = AccessDecision(visit, by: rule, check.revocations, now: TokenClock.now)
+        let decision = AccessDecision(visit, by: rule, check.revocations, now: WallTime.now.unixSeconds)
         if let answer = answerWithoutToken(decision, request).answer {
             if case .refuse = answer { return passToHTTPServices() }
             return follow(answer, visit, request)
@@ -141,12 +141,12 @@ final class AccessPolicy: Policy {
         guard checked.version == version, checked.site === request.site, let grant = checked.grant, !request.isTCP,
             let cookie = loginCookie(of: request), checked.isFor(.cookie, cookie, behind: Self.scheme.count)
         else { return false }
-        return TokenClock.now < grant.end
+        return WallTime.now.unixSeconds < grant.end
     }
 
     /// The login that a request has, if it counts for the endpoint.
     private func login(of request: any RequestFacts, _ answers: LoginAnswers, isUsual: Bool) -> CheckedToken? {
-        let now = TokenClock.now
+        let now = WallTime.now.unixSeconds
         if let presented = loginOfProgram(in: request) { return checked(for: presented, answers.logins, now) }
         let isSettled = passedOnLogin(request) != nil
         guard !request.isTCP, var place = request.site.labelForLogins(isSettled: isSettled),

@@ -63,7 +63,7 @@ struct EndpointListPolicy: Policy {
         }
         let list = EndpointList(
             for: grant, from: request.client.verified, online: offers.online, offline: offers.offline,
-            rules: check.permissions.access, check.revocations, now: TokenClock.now)
+            rules: check.permissions.access, check.revocations, now: WallTime.now.unixSeconds)
         var response = ErrorResponse(200, "endpoints")
         response.json =
             JSONValue.object([

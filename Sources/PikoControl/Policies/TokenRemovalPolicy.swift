@@ -89,7 +89,7 @@ struct FieldsForServices {
 
     /// - Parameter version: that of the port's tokens, whose keys and rules decide.
     mutating func contains(_ value: UnsafeRawBufferPointer, version: UInt64) -> Bool {
-        let now = TokenClock.now
+        let now = WallTime.now.unixSeconds
         if version != self.version || now >= end || now < end - Self.lifetime {
             hashes = []
             end = now + Self.lifetime

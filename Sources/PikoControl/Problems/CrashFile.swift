@@ -19,7 +19,7 @@ struct CrashFile {
     func recordStart() -> [Double] {
         let times = FileStamp.read(path, atMost: 1_024).map { data in
             let earlier = String(decoding: data, as: UTF8.self).split(separator: " ").compactMap { Double($0) }
-            return NodeFacts.Crashes.times(earlier, andAt: TokenClock.now.rounded())
+            return NodeFacts.Crashes.times(earlier, andAt: WallTime.now.unixSeconds.rounded())
         }
         // The table reports a disk that cannot be written.
         try? DurableFile.write(Array((times ?? []).map { "\($0)" }.joined(separator: " ").utf8), to: path)

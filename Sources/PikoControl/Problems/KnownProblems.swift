@@ -95,7 +95,7 @@ final class KnownProblems: Sendable {
 
     /// The newest facts of these nodes. Those of Piko 0.9 and of earlier versions send none.
     func facts(of nodes: [String]) -> [NodeFacts] {
-        let ahead = Self.seconds - TokenClock.now
+        let ahead = Self.seconds - WallTime.now.unixSeconds
         return state.withLock { state in
             nodes.compactMap { node in
                 var facts = state.facts[node]?.facts

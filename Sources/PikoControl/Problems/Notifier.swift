@@ -76,7 +76,9 @@ final class Notifier {
             if !hasFailed, now - unconfirmedAt >= Self.confirmationTime { store(unconfirmed) }
         }
         let listed = Set(list.all.map(\.name))
-        let expiring = entries.filter { $0.end < TimeOfDay.seconds + Self.memory / 2 && listed.contains($0.name) }
+        let expiring = entries.filter {
+            $0.end < WallTime.now.wholeUnixSeconds + Self.memory / 2 && listed.contains($0.name)
+        }
         store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.value) })
         let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []
         // Without keys, the nodes have no shared table, and each records what the sender must have sent.
@@ -109,7 +111,7 @@ final class Notifier {
     }
 
     private func store(_ records: some Sequence<(key: String, value: String)>) {
-        let end = TimeOfDay.seconds + Self.memory
+        let end = WallTime.now.wholeUnixSeconds + Self.memory
         // If the table is full, the problem stays among the waiting ones, and is not sent again.
         for (name, text) in records where (try? node.table.write(Self.kind, name, value: text, end: end)) != nil {
             unconfirmed[name] = nil
@@ -143,7 +145,9 @@ final class Notifier {
         case .success(let answer): reply = answer
         case .failure(let error): return retry(after: nil, error.reason)
         }
-        switch Webhook.outcome(status: reply.status, retryAfter: reply.fields["retry-after"], now: TimeOfDay.seconds) {
+        switch Webhook.outcome(
+            status: reply.status, retryAfter: reply.fields["retry-after"], now: WallTime.now.wholeUnixSeconds)
+        {
         case .retry(let seconds): return retry(after: seconds, "status \(reply.status)")
         case .delivered:
             resetFailure()

@@ -117,7 +117,7 @@ final class EndingTokens {
     func poll() {
         guard loop.now >= next else { return }
         next = loop.now + Self.interval
-        let now = TokenClock.now
+        let now = WallTime.now.unixSeconds
         LoopQuery.start(from: node.loops, to: loop) { loop in
             loop.tunnels.values.compactMap { tunnel -> NodeFacts.Token? in
                 guard tunnel.expiry - now < Self.notice, let bearer = tunnel.agent.bearer,

@@ -13,7 +13,7 @@ enum ProblemEvent: Sendable {
 extension KnownProblems {
     /// - Parameter owner: the name in a refused token, if its signature is valid.
     func record(_ kind: AgentEvent.Kind, of agent: AgentIdentity, at endpoint: String, owner: String? = nil) {
-        var event = AgentEvent(kind, endpoint: endpoint, time: TokenClock.now.rounded())
+        var event = AgentEvent(kind, endpoint: endpoint, time: WallTime.now.unixSeconds.rounded())
         event.agent = AgentLabel(agent, owner: owner)
         event.process = agent.process.map { String($0, radix: 16) } ?? ""
         event.owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)

@@ -29,7 +29,7 @@ final class ProblemMonitor {
     private let notifier: Notifier
     private let log: Log
     private var timer: Timer?
-    private let started = TokenClock.now
+    private let started = WallTime.now.unixSeconds
     private var nextCheck: UInt64 = 0
     private var sent: (facts: NodeFacts, at: UInt64)?
     /// The wall clock and the loop's at the last poll.
@@ -74,7 +74,7 @@ final class ProblemMonitor {
 
     private func poll() {
         timer?.arm(Self.interval)
-        let now = TokenClock.now
+        let now = WallTime.now.unixSeconds
         checkClock(now)
         gossip.post { [problems = node.problems] in problems.silentNodes = $0.nodesWithoutPackets }
         let others = node.cluster.nodes.filter { $0.id != node.id }
@@ -103,7 +103,7 @@ final class ProblemMonitor {
     /// Makes the list from the newest facts.
     private func update(_ outcomes: [(endpoint: String, outcomes: RequestOutcomes)]) {
         guard timer != nil else { return }
-        let now = TokenClock.now
+        let now = WallTime.now.unixSeconds
         let isServed = { [cluster = node.cluster] (endpoint: String) in cluster.isServed(endpoint) }
         let owners = node.agents.owners.all
         let peers = node.problems.facts(of: node.otherNodes.map(\.id))
@@ -135,7 +135,7 @@ final class ProblemMonitor {
             switch event {
             case .agent(let event): agents.record(event)
             case .nodeLeft(let id): crashes.recordLeave(of: id)
-            case .dismissed(let id): check.links.dismiss(id, now: TokenClock.now)
+            case .dismissed(let id): check.links.dismiss(id, now: WallTime.now.unixSeconds)
             }
         }
     }

@@ -46,7 +46,7 @@ final class ProblemReports: Sendable {
             guard slot != .refused else { return }
             if case .displaced(let other) = slot { kinds[about]?.entries[other] = nil }
             let old = kinds[about]?.entries[key]
-            let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? TokenClock.now.rounded(.down)
+            let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? WallTime.now.unixSeconds.rounded(.down)
             kinds[about, default: Kind()].entries[key] = Entry(
                 report: .init(about, subject, detail, since: since), end: now + duration)
         }

@@ -2,6 +2,7 @@
 // Detects changes of a file without reading it. A plain value; creating one queries the file system, which may block.
 
 import Glibc
+import PikoCore
 
 /// Identifies a file and its last modification.
 struct FileStamp: Equatable, Sendable {
@@ -27,6 +28,6 @@ struct FileStamp: Equatable, Sendable {
     /// Whether the file was changed within the last second, or, if clocks differ, in the future.
     var isYoung: Bool {
         let changed = Int64(seconds) * 1_000_000 + Int64(nanoseconds / 1000)
-        return changed + 1_000_000 > Int64(clamping: TimeOfDay.microseconds)
+        return changed + 1_000_000 > Int64(clamping: WallTime.now.unixMicroseconds)
     }
 }

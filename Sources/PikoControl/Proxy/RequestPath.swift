@@ -544,7 +544,7 @@ extension ClientConnection {
         rewrite.keepsNoLength = !speaksHTTP1
         if let home = upstream.home { rewrite.lines = home.cookieLines(after: request.attempts.agents) }
         if !response.hasDate, response.status >= 200 {
-            let date = proxy.date.text(at: Int64(TimeOfDay.seconds))
+            let date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
             rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"
         }
         if tellsLoops { rewrite.loops = proxy.phases.loops(of: request.endpoint) }
@@ -703,7 +703,7 @@ extension ClientConnection {
     func answer(_ response: ErrorResponse, closes: Bool) {
         var response = response
         response.requestID = request.id
-        response.date = proxy.date.text(at: Int64(TimeOfDay.seconds))
+        response.date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
         response.connection = connectionOption(closes: closes)
         response.omitsBody = request.traits.method == .head
         if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }

@@ -30,7 +30,7 @@ struct KnownOffers: Sendable {
             id == cluster.localID || cluster.proofs.secrets.isEmpty
         else { return }
         let current = cluster.nodes.filter { $0.status == .active }.flatMap { $0.offers(of: endpoint) }
-        let (entry, now) = (table[Self.kind, endpoint], TimeOfDay.seconds)
+        let (entry, now) = (table[Self.kind, endpoint], WallTime.now.wholeUnixSeconds)
         let value =
             current.isEmpty ? entry?.value ?? changed.text : Set(current.map(\.text)).sorted().joined(separator: " ")
         if let entry, entry.value == value, entry.end > now + Self.lifetime - Self.renewal { return }

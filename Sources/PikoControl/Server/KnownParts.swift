@@ -31,7 +31,7 @@ extension ServerNode {
     /// - Parameter isNews: otherwise its entry has ended, which only matters while there is an agent.
     func notePart(_ endpoint: String, isNews: Bool = true) {
         guard !EndpointName.part(endpoint).isEmpty else { return }
-        let (now, isServed) = (TimeOfDay.seconds, cluster.isServed(endpoint))
+        let (now, isServed) = (WallTime.now.wholeUnixSeconds, cluster.isServed(endpoint))
         let entry = table[TableEntry.parts, endpoint]
         guard isServed || isNews && entry != nil else { return }
         // The value is when its first agent came, in seconds since 1970.

@@ -81,7 +81,7 @@ extension MachineTime {
         var time = timespec()
         clock_gettime(CLOCK_BOOTTIME, &time)
         let uptime = UInt64(clamping: time.tv_sec) * 1000 + UInt64(clamping: time.tv_nsec / 1_000_000)
-        return MachineTime(wall: TimeOfDay.microseconds / 1000, bootID: currentBootID, uptime: uptime)
+        return MachineTime(wall: WallTime.now.unixMilliseconds, bootID: currentBootID, uptime: uptime)
     }
 
     /// The wall clock's time, such as 2026-01-31T12:00:00Z.

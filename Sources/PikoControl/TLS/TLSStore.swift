@@ -207,7 +207,7 @@ package final class TLSStore {
 
     /// Logs a warning for each certificate that has ended or will soon, wherever it came from.
     private func warnOfExpiry() {
-        let now = TimeOfDay.seconds
+        let now = WallTime.now.wholeUnixSeconds
         guard now >= nextLook else { return }
         nextLook = now + 60
         let own = ends.map { CertificateState($0.identity.context, of: "", key: $0.keys("cert")) }

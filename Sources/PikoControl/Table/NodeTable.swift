@@ -26,7 +26,7 @@ package final class NodeTable: Sendable {
         wasRestored = !entries.isEmpty
         var system = SystemRandomNumberGenerator()
         var table = SharedTable(run: system.next())
-        let now = TimeOfDay.seconds
+        let now = WallTime.now.wholeUnixSeconds
         for entry in entries { _ = table.merge(entry, now: now) }
         state = Mutex(table)
     }
@@ -41,7 +41,7 @@ package final class NodeTable: Sendable {
             }
             self.init(entries, unread: unread, disk: TableDisk(folder, log: log), log: log)
             // The files of those that ended while the node was away are removed.
-            let now = TimeOfDay.seconds
+            let now = WallTime.now.wholeUnixSeconds
             didChange(entries.filter { $0.end <= now })
             do throws(DurableFile.Failure) {
                 try folder.test()
@@ -103,7 +103,7 @@ package final class NodeTable: Sendable {
     ) throws(TableFault) -> TableEntry {
         let result = state.withLock { table -> Result<TableEntry, TableFault> in
             do throws(TableFault) {
-                return .success(try table.write(kind, name, value: value, end: end, now: TimeOfDay.microseconds))
+                return .success(try table.write(kind, name, value: value, end: end, now: WallTime.now.unixMicroseconds))
             } catch {
                 return .failure(error)
             }
@@ -126,7 +126,7 @@ package final class NodeTable: Sendable {
 
     /// Takes over entries of another member.
     func merge(_ entries: [TableEntry]) {
-        let now = TimeOfDay.seconds
+        let now = WallTime.now.wholeUnixSeconds
         let (changed, surplus) = state.withLock { table in
             let before = table.surplus
             return (entries.filter { table.merge($0, now: now) }, table.surplus - before)
@@ -138,7 +138,7 @@ package final class NodeTable: Sendable {
     }
 
     /// Removes what has ended. Called from time to time.
-    func removeEnded() { didChange(state.withLock { $0.removeEnded(now: TimeOfDay.seconds) }) }
+    func removeEnded() { didChange(state.withLock { $0.removeEnded(now: WallTime.now.wholeUnixSeconds) }) }
 
     private func didChange(_ entries: [TableEntry], onSaved: TableDisk.Completion? = nil) {
         guard !entries.isEmpty else { return }

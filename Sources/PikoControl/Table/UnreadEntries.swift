@@ -7,7 +7,7 @@ import PikoCore
 struct UnreadEntries: Sendable {
     /// Below the folder of the table.
     private var files: Set<String> = []
-    private let start = TokenClock.now
+    private let start = WallTime.now.unixSeconds
 
     var isEmpty: Bool { files.isEmpty }
 

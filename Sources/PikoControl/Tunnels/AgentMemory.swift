@@ -238,7 +238,7 @@ final class AgentMemory: Sendable {
 
     /// Tells all nodes that the agent's TCP connections cannot continue, so that their clients need not wait.
     func noteGone(_ listener: ListenerName) {
-        let end = TimeOfDay.seconds + Self.timeToSearch
+        let end = WallTime.now.wholeUnixSeconds + Self.timeToSearch
         guard hasRoom(Self.gone, listener.text, for: listener.endpoint) else { return }
         _ = try? table.write(Self.gone, listener.text, value: "1", end: end)
     }
@@ -246,7 +246,7 @@ final class AgentMemory: Sendable {
     /// Tells all nodes that no request need wait for the endpoint's agent, which was revoked.
     /// - Parameter timeout: milliseconds for which they would wait. Later outages are those of other agents.
     func noteRevoked(_ endpoint: String, timeout: UInt64) {
-        let end = TimeOfDay.seconds + timeout / 1000 + 2
+        let end = WallTime.now.wholeUnixSeconds + timeout / 1000 + 2
         _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: "1", end: end)
     }
 
@@ -294,7 +294,7 @@ final class AgentMemory: Sendable {
 
     /// A node says how many tunnels an endpoint has there.
     func noteTunnels(of endpoint: String, on node: ServerNode) {
-        record(endpoint, isServed: node.cluster.isServed(endpoint), now: TokenClock.now)
+        record(endpoint, isServed: node.cluster.isServed(endpoint), now: WallTime.now.unixSeconds)
     }
 
     /// - Parameter isServed: whether it has an agent now, on any node.
@@ -330,11 +330,11 @@ final class AgentMemory: Sendable {
     /// - Parameter timeout: milliseconds for which an agent may be offline.
     func mayReturn(_ endpoint: String, within timeout: UInt64, on node: ServerNode) -> Bool {
         let revocation = table[Self.gone, ListenerName(endpoint: endpoint).text]
-        if let end = revocation?.end, TimeOfDay.seconds < end { return false }
+        if let end = revocation?.end, WallTime.now.wholeUnixSeconds < end { return false }
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
-        if let goneAt { return TokenClock.now - goneAt < Double(timeout) / 1000 }
+        if let goneAt { return WallTime.now.unixSeconds - goneAt < Double(timeout) / 1000 }
         if let restartedAt = state.withLock({ $0.restartedAt }),
-            TokenClock.now - restartedAt < Double(timeout) / 1000
+            WallTime.now.unixSeconds - restartedAt < Double(timeout) / 1000
         {
             return true
         }
@@ -343,7 +343,7 @@ final class AgentMemory: Sendable {
     }
 
     /// The server has restarted, and does not know which agents will reconnect.
-    func expectAll() { state.withLock { $0.restartedAt = TokenClock.now } }
+    func expectAll() { state.withLock { $0.restartedAt = WallTime.now.unixSeconds } }
 
     private static let kind = "agents"
     /// Seconds after which an agent that connects again is written again.
@@ -359,7 +359,7 @@ final class AgentMemory: Sendable {
     /// - Parameter end: when its token expires, in seconds since 1970. A token without a name is gone with that.
     func note(_ row: AgentRow, isDevice: Bool, isOpen: Bool, end: Double) {
         guard row.name != nil else { return }
-        let now = TimeOfDay.seconds
+        let now = WallTime.now.wholeUnixSeconds
         let last = table[Self.kind, row.identity].map { $0.version / 1_000_000 } ?? 0
         let signer = renewedSigner(of: row)
         let hasNewSigner = isOpen && row.key != row.name && signer != row.signedBy

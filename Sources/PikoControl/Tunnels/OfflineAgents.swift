@@ -37,7 +37,7 @@ final class OfflineAgents: Sendable {
 
     func tunnelClosed(of agent: AgentIdentity, endpoint: String, node: String) {
         var part = FleetAgent(agent, endpoint: endpoint, node: node)
-        (part.isOnline, part.since) = (false, TimeOfDay.seconds)
+        (part.isOnline, part.since) = (false, WallTime.now.wholeUnixSeconds)
         let key = Key(endpoint: endpoint, name: part.name)
         let owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
         let isKept = state.withLock { state in

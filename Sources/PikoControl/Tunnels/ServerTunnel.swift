@@ -80,7 +80,7 @@ final class ServerTunnel: TunnelSessionHandler {
     /// The agent's address as text, which each request needs.
     private(set) lazy var address = agent.shownAddress
     /// Seconds since 1970.
-    let connectedAt = TokenClock.now
+    let connectedAt = WallTime.now.unixSeconds
     var meter = TunnelMeter()
     /// nil if the tunnel has a connection of its own.
     weak var sharedConnection: SharedConnection?

@@ -44,7 +44,7 @@ extension ServerTunnel {
     func fleetPart(node: String) -> FleetAgent {
         var part = FleetAgent(agent, endpoint: endpoint, node: node)
         part.isOnline = !isSilent
-        part.since = isSilent ? TimeOfDay.seconds : UInt64(max(connectedAt, 0))
+        part.since = isSilent ? WallTime.now.wholeUnixSeconds : UInt64(max(connectedAt, 0))
         part.load = load
         part.roundTrip = if let sharedConnection { sharedConnection.roundTrip() } else { meter.roundTrip(of: session) }
         return part

@@ -16,7 +16,7 @@ import Testing
     private func grant(_ name: String, months: UInt64 = 0) throws -> TokenGrant {
         var claims = TokenClaims()
         (claims.bearer.subject, claims.bearer.key) = (name, "token-1")
-        claims.bearer.issuedAt = Double(UInt64(TimeOfDay.seconds) - months * Self.month)
+        claims.bearer.issuedAt = Double(UInt64(WallTime.now.wholeUnixSeconds) - months * Self.month)
         claims.bearer.tokenID = "token-\(name)-\(months)"
         return try TokenRules(AuthConfiguration()).grant(claims, now: 0).get()
     }
