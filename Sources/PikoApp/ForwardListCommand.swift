@@ -35,7 +35,7 @@ struct ForwardList: KeyedCommand {
         try loaded.endIfOnlyChecked()
         let connect = loaded.configuration.forward.connect
         let json: String
-        do throws(PageFailure) {
+        do throws(HTTPClientError) {
             json = try EndpointListQuery.get(connect, names: loaded.names)
         } catch {
             throw CommandExit.failure("\(connect.url): \(error.reason)")

@@ -48,7 +48,7 @@ struct Revoke: KeyedCommand {
             let answer = try StatusAnswer.read(try AdminQuery.send(method, path, to: configuration.server))
             if let format = configuration.server.output { throw CommandExit.text(answer.printed(as: format)) }
             try Self.tell(answer, name, configuration)
-        } catch let error as PageFailure {
+        } catch let error as HTTPClientError {
             throw StatusQuery.failure(error, configuration.server)
         }
     }

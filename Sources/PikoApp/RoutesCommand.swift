@@ -31,7 +31,7 @@ struct Routes: KeyedCommand {
         let (route, server) = (configuration.release, configuration.server)
         let path = route.isEmpty ? "/status/routes" : "/routes/\(PercentEncoding.pathSegment(route))"
         let answer: String
-        do throws(PageFailure) {
+        do throws(HTTPClientError) {
             answer = try AdminQuery.send(route.isEmpty ? "GET" : "DELETE", path, to: server)
         } catch {
             throw StatusQuery.failure(error, server)

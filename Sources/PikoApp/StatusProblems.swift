@@ -28,7 +28,7 @@ struct StatusProblems: KeyedCommand {
     }
 
     private static func dismiss(_ configuration: StatusConfiguration) throws {
-        do throws(PageFailure) {
+        do throws(HTTPClientError) {
             let path = "/dismissed/\(PercentEncoding.pathSegment(configuration.dismiss))"
             _ = try AdminQuery.send("PUT", path, to: configuration)
         } catch {

@@ -64,7 +64,7 @@ struct StatusQuery {
         }
     }
 
-    static func failure(_ error: PageFailure, _ configuration: StatusConfiguration) -> CommandExit {
+    static func failure(_ error: HTTPClientError, _ configuration: StatusConfiguration) -> CommandExit {
         let advice = "; --server.url must point to the server's admin port, by default 8002"
         return .failure("\(configuration.url): \(error.reason)\(error.isWrongAddress ? advice : "")")
     }

@@ -138,7 +138,7 @@ private struct TenantQuery {
 
     func send(_ method: String, json: JSONValue? = nil) throws -> YAMLNode {
         let text: String
-        do throws(PageFailure) {
+        do throws(HTTPClientError) {
             text = try AdminQuery.send(method, id.isEmpty ? "/tenants" : "/tenants/\(id)", json: json, to: flags.server)
         } catch {
             throw StatusQuery.failure(error, flags.server)

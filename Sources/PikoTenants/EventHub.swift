@@ -23,7 +23,7 @@ final class EventHub {
     init(host: any ServerHost) { self.host = host }
 
     /// Returns why the client gets no stream.
-    func accept(_ stream: EventStream) -> AdminAnswer? {
+    func accept(_ stream: EventStream) -> HTTPResponse? {
         guard host.hasReadTable else { return TenantRoutes.unread }
         guard host.isServing else { return .error(503, "node is shutting down") }
         removeClosed()

@@ -18,7 +18,7 @@ final class TenantList {
         self.store = store
     }
 
-    func list(_ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    func list(_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard host.hasReadTable else { return answer(TenantRoutes.unread) }
         do throws(InvalidParameter) {
             let query = try ListQuery(request.query)
@@ -29,7 +29,7 @@ final class TenantList {
         }
     }
 
-    func get(_ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    func get(_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         let id = request.path[1]
         if let refusal = TenantRoutes.refusal(of: id, on: host) { return answer(refusal) }
         guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }

@@ -6,9 +6,9 @@ import PikoCore
 import PikoEngine
 
 final class TenantRoutes {
-    typealias Answer = (AdminAnswer) -> Void
+    typealias Answer = (HTTPResponse) -> Void
 
-    static var unread: AdminAnswer { .error(503, "this node has not read the shared table yet") }
+    static var unread: HTTPResponse { .error(503, "this node has not read the shared table yet") }
     /// Seconds for which gossip may still list the endpoints of a removed tenant.
     private static let timeToSpread: UInt64 = 10
 
@@ -26,7 +26,7 @@ final class TenantRoutes {
     func stop() { delayed = [:] }
 
     /// Why a request about a tenant gets no further.
-    static func refusal(of id: String, on host: any ServerHost) -> AdminAnswer? {
+    static func refusal(of id: String, on host: any ServerHost) -> HTTPResponse? {
         guard !id.isEmpty else { return .error(404, "missing id") }
         guard TenantID.isValid(id) else {
             return .error(400, InvalidParameter("id", expected: TenantID.expected, got: id).message)
@@ -56,7 +56,7 @@ final class TenantRoutes {
                 warnings.append("\(id) is revoked: 'piko server revoke \(id) --undo' restores it")
             }
             let token = token(of: tenant, issuedAt: max(now, tenant.notBefore), expiry: change.expiry)
-            var response = AdminAnswer.json(
+            var response = HTTPResponse.json(
                 .object([
                     ("id", .text(id)), ("created", .flag(old == nil)), ("token", token.map { .text($0) } ?? .null),
                     ("limits", tenant.limits.json), ("warnings", .list(warnings.map { .text($0) })),

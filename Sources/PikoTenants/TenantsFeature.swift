@@ -33,7 +33,7 @@ package final class TenantsFeature: ServerFeature {
 
     package func register(in hooks: inout ServerHooks) {
         hooks.tenants = store
-        let description = AdminAnswer(contentType: "application/json", body: PackageResources.openapi_json)
+        let description = HTTPResponse(contentType: "application/json", body: PackageResources.openapi_json)
         hooks.routes += [
             FeatureRoute(.get, ["tenants"], needs: .read, .page(list.list)),
             FeatureRoute(.get, ["tenants", "*"], needs: .read, .page(list.get)),

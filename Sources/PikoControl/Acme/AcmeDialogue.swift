@@ -20,7 +20,7 @@ final class AcmeDialogue {
     private let program: DNSProgram?
     private let loop: EventLoop
     private let pending: PendingAnswer<Result<String, AcmeFailure>>
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     private var timer: Timer?
     private var record: DNSProgram.Record?
     /// Gets the authority's time with each answer, in seconds since 1970.
@@ -119,13 +119,13 @@ final class AcmeDialogue {
     /// - Parameter body: a signed text; nil for a request without one.
     fileprivate static func fetch(
         _ text: String, _ body: String?, on loop: EventLoop, _ completion: @escaping (AcmeAnswer) -> Void
-    ) -> PageExchange? {
+    ) -> HTTPClient? {
         guard case .page(let url, let target) = KeySetLocation(text), url.scheme == .https else { return nil }
-        var request = PageRequest(url: url, target: target, timeout: timeout)
+        var request = HTTPClientRequest(url: url, target: target, timeout: timeout)
         request.longest = longest
         request.content = body.map { (type: "application/jose+json", text: $0) }
         request.proxy = (try? ProxyEnvironment.process.proxy(for: url)) ?? nil
-        let exchange = PageExchange(request, on: loop) { completion(AcmeAnswer($0, from: url.host)) }
+        let exchange = HTTPClient(request, on: loop) { completion(AcmeAnswer($0, from: url.host)) }
         exchange.start()
         return exchange
     }
@@ -133,7 +133,7 @@ final class AcmeDialogue {
 
 /// Asks the authority when to renew a certificate (RFC 9773 4). Loop-confined.
 final class RenewalQuery {
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     /// Gets the authority's time, in seconds since 1970.
     var onTime: (UInt64) -> Void = { _ in }
 
@@ -154,7 +154,7 @@ final class RenewalQuery {
 }
 
 extension AcmeAnswer {
-    fileprivate init(_ result: Result<PageReply, PageFailure>, from host: String) {
+    fileprivate init(_ result: Result<HTTPClientResponse, HTTPClientError>, from host: String) {
         switch result {
         case .failure(let failure):
             self.init(status: 0)

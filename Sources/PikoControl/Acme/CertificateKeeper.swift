@@ -32,7 +32,7 @@ final class CertificateKeeper {
     private var settings: CertificateSettings
     private var care: CertificateCare
     private let table: NodeTable
-    private let shelf: CertificateShelf
+    private let shelf: CertificateCache
     private let log: Log
     private let loop: EventLoop
     private let counter: Counter
@@ -52,7 +52,7 @@ final class CertificateKeeper {
 
     init(
         _ settings: CertificateSettings, _ care: CertificateCare.Settings, _ table: NodeTable,
-        _ shelf: CertificateShelf, log: Log, counter: Counter, on loop: EventLoop,
+        _ shelf: CertificateCache, log: Log, counter: Counter, on loop: EventLoop,
         onChange: @escaping (_ states: [CertificateState], _ hasRoomAt: UInt64) -> Void
     ) {
         self.onChange = onChange

@@ -31,7 +31,7 @@ final class Certificates: Sendable {
     /// Called when clients can no longer use HTTPS for some endpoints. Set it before `load`.
     private let onLack: @Sendable () -> Void
     private let table: NodeTable
-    private let shelf: CertificateShelf
+    private let shelf: CertificateCache
     private let log: Log
     /// The setting without which this node orders no certificates; nil if there is none.
     let missing: String?
@@ -39,7 +39,7 @@ final class Certificates: Sendable {
     private let keeper = Mutex<LoopBound<CertificateKeeper>?>(nil)
 
     init(
-        configuration: ServerConfiguration, table: NodeTable, shelf: CertificateShelf, log: Log,
+        configuration: ServerConfiguration, table: NodeTable, shelf: CertificateCache, log: Log,
         onLack: @escaping @Sendable () -> Void, isAlone: @escaping @Sendable () -> Bool,
         isServed: @escaping @Sendable (_ host: String) -> Bool
     ) {

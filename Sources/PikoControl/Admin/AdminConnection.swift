@@ -120,7 +120,7 @@ final class AdminConnection: ConnectionHandler {
 
     private func refuseMethod(allowing methods: [KnownMethod], closes: Bool) {
         port.didRefuse(405)
-        var answer = AdminAnswer.error(405, "method not allowed")
+        var answer = HTTPResponse.error(405, "method not allowed")
         answer.fields = "allow: \(methods.map { "\($0)".uppercased() }.joined(separator: ", "))\r\n"
         finish(answer, closes: closes)
     }
@@ -175,7 +175,7 @@ final class AdminConnection: ConnectionHandler {
         switch route?.handler ?? .page(port.respond) {
         case .page(let respond): respond(request) { [self] in finish($0, closes: closes) }
         case .events where request.method == .head:
-            finish(AdminAnswer(contentType: EventStream.contentType, body: []), closes: closes)
+            finish(HTTPResponse(contentType: EventStream.contentType, body: []), closes: closes)
         case .events(let accept):
             // The client reconnects after a change of keys, and is checked again then.
             let version = port.gate?.tokens.version
@@ -235,7 +235,7 @@ final class AdminConnection: ConnectionHandler {
         finish(.error(status, reason), closes: closes)
     }
 
-    private func finish(_ answer: AdminAnswer, closes: Bool) {
+    private func finish(_ answer: HTTPResponse, closes: Bool) {
         idleSince = connection.loop.now
         hasAnswered = true
         let reason = String(describing: ErrorResponse.reason(answer.status))

@@ -8,7 +8,7 @@ import PikoEngine
 /// The requests that other nodes are answering. Loop-confined.
 final class AdminForwards {
     private let loop: EventLoop
-    private var exchanges: [ObjectIdentifier: PageExchange] = [:]
+    private var exchanges: [ObjectIdentifier: HTTPClient] = [:]
 
     /// Timeout for the whole answer in milliseconds.
     static let timeout: UInt64 = 10_000
@@ -32,26 +32,26 @@ final class AdminForwards {
     /// Sends a request to the admin port at "host:port". Calls `answer` once, unless `end` is called before.
     func ask(
         _ address: String, _ request: AdminRequest, timeout: UInt64 = AdminForwards.timeout,
-        _ answer: @escaping (AdminAnswer) -> Void
+        _ answer: @escaping (HTTPResponse) -> Void
     ) {
         guard let hostPort = HostPort(address), !hostPort.host.isEmpty else {
             return answer(.error(502, "node unreachable: no address"))
         }
         guard exchanges.count < Self.limit else { return answer(.error(503, "too many questions under way")) }
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: hostPort.host, port: hostPort.port)
-        var page = PageRequest(url: url, target: request.target, timeout: timeout)
+        var page = HTTPClientRequest(url: url, target: request.target, timeout: timeout)
         page.tls = tls
         page.longest = AdminQuery.maxResponse
         page.fields = [("x-piko-forward", "true")] + request.credentials
         var key: ObjectIdentifier?
         let lease = ByteBudget.Lease(of: budget)
-        let exchange = PageExchange(page, lease: lease, on: loop) { [weak self] in
+        let exchange = HTTPClient(page, lease: lease, on: loop) { [weak self] in
             if let key { self?.exchanges[key] = nil }
             switch $0 {
             case .success(let reply):
-                var page = AdminAnswer(status: reply.status, contentType: reply.contentType, body: reply.body)
+                var page = HTTPResponse(status: reply.status, contentType: reply.contentType, body: reply.body)
                 page.lease = reply.lease
-                for name in AdminAnswer.pageFields {
+                for name in HTTPResponse.pageFields {
                     if let value = reply.fields[name] { page.fields += "\(name): \(value)\r\n" }
                 }
                 answer(page)

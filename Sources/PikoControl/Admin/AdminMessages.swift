@@ -76,7 +76,7 @@ package struct AdminRequest: Sendable {
 }
 
 /// An answer of the admin port.
-package struct AdminAnswer: Sendable {
+package struct HTTPResponse: Sendable {
     var status: UInt16
     var contentType: String
     var body: [UInt8]
@@ -91,17 +91,17 @@ package struct AdminAnswer: Sendable {
         self.body = body
     }
 
-    static func text(_ status: UInt16, _ body: String = "") -> AdminAnswer {
-        AdminAnswer(status: status, contentType: "text/plain; charset=utf-8", body: Array(body.utf8))
+    static func text(_ status: UInt16, _ body: String = "") -> HTTPResponse {
+        HTTPResponse(status: status, contentType: "text/plain; charset=utf-8", body: Array(body.utf8))
     }
 
-    static func json(_ status: UInt16, _ body: String) -> AdminAnswer {
-        AdminAnswer(status: status, contentType: "application/json; charset=utf-8", body: Array("\(body)\n".utf8))
+    static func json(_ status: UInt16, _ body: String) -> HTTPResponse {
+        HTTPResponse(status: status, contentType: "application/json; charset=utf-8", body: Array("\(body)\n".utf8))
     }
 
-    package static func json(_ value: JSONValue) -> AdminAnswer { json(200, value.text) }
+    package static func json(_ value: JSONValue) -> HTTPResponse { json(200, value.text) }
 
-    package static func error(_ status: UInt16, _ text: String) -> AdminAnswer {
+    package static func error(_ status: UInt16, _ text: String) -> HTTPResponse {
         json(status, JSONValue.object([("error", .text(text))]).text)
     }
 }

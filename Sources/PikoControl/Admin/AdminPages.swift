@@ -16,7 +16,7 @@ final class AdminPages {
     private let metricsBuilder: PageBuilder
     let agents: AgentLists
     let overview: Overview
-    private let orders: AdminOrders
+    private let orders: RevocationHandler
     let operators: Operators
     /// The port that serves these pages.
     weak var port: AdminPort?
@@ -32,7 +32,7 @@ final class AdminPages {
             loops: node.loops, cluster: node.cluster, memory: node.agents, forwards: forwards, builder: builder,
             loop: loop, registry: node.registry, readiness: node.readiness, markOldKeys: { node.markingOldKeys($0) })
         overview = Overview(node: node, builder: builder, loop: loop)
-        orders = AdminOrders(node: node, gossip: gossip, forwards: forwards, loop: loop)
+        orders = RevocationHandler(node: node, gossip: gossip, forwards: forwards, loop: loop)
         operators = Operators(node)
     }
 
@@ -43,7 +43,7 @@ final class AdminPages {
     }
 
     /// Calls `answer` once, inside this call or in a later loop turn.
-    func respond(to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    func respond(to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         if request.forward == nil, let file = WebFile.answer(to: request.path, page: .dashboard) { return answer(file) }
         switch AdminRoute(request, localID: node.id) {
         case .here(let page):
@@ -59,7 +59,7 @@ final class AdminPages {
         }
     }
 
-    private func respond(with page: AdminPage, to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void)
+    private func respond(with page: AdminPage, to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void)
         throws(InvalidParameter)
     {
         let query = request.query
@@ -95,23 +95,23 @@ final class AdminPages {
         }
     }
 
-    private func ready(_ request: AdminRequest) -> AdminAnswer {
-        var answer = AdminAnswer.text(node.readiness.isForClients(node.tokens) ? 200 : 503)
+    private func ready(_ request: AdminRequest) -> HTTPResponse {
+        var answer = HTTPResponse.text(node.readiness.isForClients(node.tokens) ? 200 : 503)
         answer.fields = PartitionCheck.fields(for: request.query, on: node)
         return answer
     }
 
     private var clock: ClockReading { ClockReading(loopNow: loop.now) }
 
-    private func clusterNode(_ id: String, _ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func clusterNode(_ id: String, _ list: StatusList, _ answer: @escaping (HTTPResponse) -> Void) {
         builder.run({ [node] in node.cluster.node(id).map(list.node) ?? .error(404, "no node \(id)") }, then: answer)
     }
 
-    private func gossipNodes(_ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func gossipNodes(_ list: StatusList, _ answer: @escaping (HTTPResponse) -> Void) {
         askGossip({ [clock] in list.gossipNodes($0?.nodes ?? [], clock: clock) }, answer)
     }
 
-    private func gossipNode(_ id: String, _ list: StatusList, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func gossipNode(_ id: String, _ list: StatusList, _ answer: @escaping (HTTPResponse) -> Void) {
         askGossip({ ($0?.state(id), $0?.entries(id) ?? []) }) { [builder, clock] found in
             guard let state = found.0 else { return answer(.error(404, "no node \(id)")) }
             builder.run({ list.gossipNode(state, entries: found.1, clock: clock) }, then: answer)
@@ -131,15 +131,15 @@ final class AdminPages {
         }
     }
 
-    private func order(_ name: String, _ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func order(_ name: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard let by = request.by else { return answer(.error(403, "orders need a token")) }
-        let order = AdminOrders.Order(
+        let order = RevocationHandler.Order(
             name: name.trimmed, revokes: request.method == .put,
             withKey: request.query["with_key"] == "true", by: by, credentials: request.credentials)
         orders.carryOut(order, answer)
     }
 
-    private func dismiss(_ id: String, _ request: AdminRequest) -> AdminAnswer {
+    private func dismiss(_ id: String, _ request: AdminRequest) -> HTTPResponse {
         guard let by = request.by, request.method == .put else { return .error(405, "method not allowed") }
         guard node.problems.list.silentNodes.contains(id) else { return .error(404, "no unreachable node \(id)") }
         node.problems.record(.dismissed(id))
@@ -151,10 +151,10 @@ final class AdminPages {
         return .json(.object([("dismissed", .flag(true))]))
     }
 
-    private func swapNames(_ name: String, _ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func swapNames(_ name: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard let by = request.by, request.method == .put else { return answer(.error(405, "method not allowed")) }
         askGossip({ $0?.sharesTable ?? false }, { [node] isShared in
-            guard isShared else { return answer(.error(409, AdminOrders.needsKeys)) }
+            guard isShared else { return answer(.error(409, RevocationHandler.needsKeys)) }
             let fault = DeviceNaming.swap(name, request.query["with"] ?? "", on: node, by: by)
             answer(fault.map { .error(409, $0) } ?? .json(.object([("swapped", .flag(true))])))
         })
@@ -162,18 +162,18 @@ final class AdminPages {
 
     private var routes: OfflineRoutes { OfflineRoutes(table: node.table, cluster: node.cluster, audit: node.audit.log) }
 
-    private func release(_ route: String, _ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func release(_ route: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard let by = request.by, request.method == .delete else { return answer(.error(405, "method not allowed")) }
         askGossip({ $0?.sharesTable ?? false }, { [routes] isShared in
-            answer(isShared ? routes.release(route, by: by) : .error(409, AdminOrders.needsKeys))
+            answer(isShared ? routes.release(route, by: by) : .error(409, RevocationHandler.needsKeys))
         })
     }
 
-    private func metrics(_ answer: @escaping (AdminAnswer) -> Void) {
+    private func metrics(_ answer: @escaping (HTTPResponse) -> Void) {
         askGossip({ $0.map(GossipReport.init) }, { [self] in metrics(with: $0, answer) })
     }
 
-    private func metrics(with gossip: GossipReport?, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func metrics(with gossip: GossipReport?, _ answer: @escaping (HTTPResponse) -> Void) {
         LoopQuery.start(from: node.loops, to: loop) {
             ($0.takeSnapshot(), $0.otherNodes.requests, $0.otherNodes.sharedRequests, $0.exhausted)
         } completion: { [self] parts in
@@ -189,7 +189,7 @@ final class AdminPages {
     private static func metrics(
         of node: ServerNode, _ parts: [(ProxySnapshot, [String: UInt64], [String: UInt64], UInt64)],
         _ gossip: GossipReport?, _ refused: Counter?, exhausted: UInt64
-    ) -> AdminAnswer {
+    ) -> HTTPResponse {
         var proxy = ProxySnapshot()
         var upstreams = UpstreamSnapshot()
         upstreams.connectedUpstreams = node.registry.tunnelCount
@@ -219,7 +219,7 @@ final class AdminPages {
         page.add(droppedLines: node.log.dropped)
         page.add([node.log.sink.limits.counter])
         page.addProcess()
-        return AdminAnswer(contentType: PrometheusText.contentType, body: Array(page.text.utf8))
+        return HTTPResponse(contentType: PrometheusText.contentType, body: Array(page.text.utf8))
     }
 }
 

@@ -23,7 +23,7 @@ final class AdminPort {
     private static let reservedClients = 256
 
     /// Produces the answer to a request. Must call `answer` once, on the control loop.
-    typealias Respond = (_ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) -> Void
+    typealias Respond = (_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) -> Void
 
     private let loop: EventLoop
     let gate: TokenGate?

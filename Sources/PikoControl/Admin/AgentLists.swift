@@ -19,7 +19,7 @@ struct AgentLists {
     /// What a peer has answered.
     private struct Reply: Sendable {
         let node: String
-        let answer: AdminAnswer
+        let answer: HTTPResponse
         /// The peer is older and has listed its tunnels instead of its agents.
         var isFallback = false
     }
@@ -27,14 +27,14 @@ struct AgentLists {
     // MARK: Tunnels
 
     /// The tunnels of this node.
-    func tunnels(_ request: AdminRequest, _ list: ListQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+    func tunnels(_ request: AdminRequest, _ list: ListQuery, _ answer: @escaping (HTTPResponse) -> Void) {
         ownTunnels(of: request.query["endpoint_id"]) { [markOldKeys] parts in
             builder.run({ Self.page(parts.flatMap { $0 }, list, request, markOldKeys) }, then: answer)
         }
     }
 
     /// The tunnels of all nodes, and the last row of each agent that has none.
-    func allTunnels(_ request: AdminRequest, _ list: ListQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+    func allTunnels(_ request: AdminRequest, _ list: ListQuery, _ answer: @escaping (HTTPResponse) -> Void) {
         let endpoint = request.query["endpoint_id"]
         let filter = endpoint.map { "?endpoint_id=\(PercentEncoding.pathSegment($0))" } ?? ""
         askPeers("/status/upstream/agents\(filter)", for: request) { replies in
@@ -73,7 +73,7 @@ struct AgentLists {
     /// Sorted by endpoint, oldest first.
     private static func page(
         _ rows: [AgentRow], _ list: ListQuery, _ request: AdminRequest, _ markOldKeys: ([AgentRow]) -> [AgentRow]
-    ) -> AdminAnswer {
+    ) -> HTTPResponse {
         let found = rows.filter { list.matches([$0.endpoint, $0.name, $0.addr, $0.version, $0.node, $0.tenant]) }
         let page = list.page(of: found) {
             "\($0.endpoint)\n\($0.since ?? "~")\n\($0.node ?? "")\n\($0.addr ?? "")\n\($0.name ?? "")"
@@ -84,7 +84,7 @@ struct AgentLists {
     // MARK: The fleet
 
     /// This node's part of the fleet, for its peers. With a stamp, they get a report; older nodes ignore it.
-    func fleetParts(since stamp: String?, _ answer: @escaping (AdminAnswer) -> Void) {
+    func fleetParts(since stamp: String?, _ answer: @escaping (HTTPResponse) -> Void) {
         if let stamp {
             return ownReport(since: stamp) { report in builder.run({ .json(report.json) }, then: answer) }
         }
@@ -94,7 +94,7 @@ struct AgentLists {
         }
     }
 
-    func fleet(_ request: AdminRequest, _ query: FleetQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+    func fleet(_ request: AdminRequest, _ query: FleetQuery, _ answer: @escaping (HTTPResponse) -> Void) {
         askPeers("/status/upstream/fleet", fallback: "/status/upstream/agents", for: request) { replies in
             ownAgents { [memory] parts in
                 builder.run({ Self.page(of: parts, replies, memory, query) }, then: answer)
@@ -117,7 +117,7 @@ struct AgentLists {
     }
 
     private static func page(of own: [[FleetAgent]], _ replies: [Reply], _ memory: AgentMemory, _ query: FleetQuery)
-        -> AdminAnswer
+        -> HTTPResponse
     {
         let (parts, silent) = Self.parts(of: own, replies, memory)
         return .json(.object(Fleet(parts).page(query, version: PikoVersion.text) + [("silent", .list(silent))]))

@@ -14,7 +14,7 @@ struct OfflineRoutes {
     var entries: [TableEntry] { table.entries(of: TableEntry.parts).filter { !cluster.isServed($0.name) } }
 
     /// Gives the paths of a route back to the rest of its endpoint, on all nodes that share the table.
-    func release(_ route: String, by admin: AdminOperator) -> AdminAnswer {
+    func release(_ route: String, by admin: AdminOperator) -> HTTPResponse {
         if cluster.isServed(route) { return .error(409, "an agent serves \(route): stop it first") }
         guard table[TableEntry.parts, route] != nil else { return .error(404, "no route \(route)") }
         do throws(TableFault) {

@@ -44,7 +44,7 @@ final class Operators {
     }
 
     /// Where no token can work, the answer says so.
-    func answer(to refusal: AdminRefusal) -> AdminAnswer {
+    func answer(to refusal: AdminRefusal) -> HTTPResponse {
         let status = refusal.isForbidden ? 403 : refusal.fault.status
         guard !takesTokens, refusal.fault == .missing else { return .error(status, refusal.text) }
         let fields: [(String, JSONValue)] = [("error", .text(refusal.text)), ("cause", .text(ErrorText.loginOnly))]
@@ -90,7 +90,7 @@ final class Operators {
     }
 
     /// Tells the dashboard where the person can agree, or exchanges the code that came back for a login.
-    func logIn(_ request: AdminRequest) -> AdminAnswer {
+    func logIn(_ request: AdminRequest) -> HTTPResponse {
         guard let answers else { return .error(404, "nobody can log in here") }
         var fields: [(String, JSONValue)]
         if let proof = request.credentials.first?.value.split(separator: " ").last {
@@ -104,7 +104,7 @@ final class Operators {
             let url = query.added(to: answers.names.url(of: .program))
             fields = [("url", .text(url)), ("verifier", .text(verifier)), ("tokens", .flag(takesTokens))]
         }
-        var answer = AdminAnswer.json(.object(fields))
+        var answer = HTTPResponse.json(.object(fields))
         answer.fields = "cache-control: no-store\r\n"
         return answer
     }

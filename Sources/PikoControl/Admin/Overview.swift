@@ -79,7 +79,7 @@ final class Overview {
     // MARK: The answer
 
     /// Calls `answer` in a later loop turn.
-    func respond(_ query: ListQuery, _ answer: @escaping (AdminAnswer) -> Void) {
+    func respond(_ query: ListQuery, _ answer: @escaping (HTTPResponse) -> Void) {
         counters { [self] counters in
             let traffic = lastMinute.traffic(until: counters)
             let facts = facts(traffic) + [("total", total(counters)), ("hour", hour.json(of: nil))]

@@ -23,13 +23,13 @@ struct PageBuilder {
     }
 }
 
-extension AdminAnswer {
+extension HTTPResponse {
     /// The header fields that describe a page. They pass through a node that forwards the request.
     static let pageFields = ["x-total-count", "link"]
 
     /// A page has the body of the whole list, so its total and its successor (RFC 8288) are header fields.
     package static func page<Row>(_ page: ListPage<Row>, for query: QueryFields, body: ([Row]) -> JSONValue)
-        -> AdminAnswer
+        -> HTTPResponse
     {
         var answer = json(body(page.rows))
         answer.fields = "x-total-count: \(page.total)\r\n"

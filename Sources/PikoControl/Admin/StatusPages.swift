@@ -17,36 +17,36 @@ struct StatusList: Sendable {
 
     /// Searches and sorts the rows by one text.
     private func page<Row>(_ rows: some Sequence<Row>, by name: (Row) -> String, body: ([Row]) -> JSONValue)
-        -> AdminAnswer
+        -> HTTPResponse
     {
         .page(list.page(of: rows.filter { list.matches([name($0)]) }, cursor: name), for: query, body: body)
     }
 
-    func endpoints(_ listeners: [String: Int]) -> AdminAnswer {
+    func endpoints(_ listeners: [String: Int]) -> HTTPResponse {
         page(listeners, by: { $0.key }, body: { JSONValue($0) })
     }
 
-    func node(_ node: ClusterNode) -> AdminAnswer {
+    func node(_ node: ClusterNode) -> HTTPResponse {
         page(node.endpoints, by: { $0.key }, body: { JSONValue(node, endpoints: $0) })
     }
 
     /// - Parameter open: the nodes that do not check access rules, although they should.
-    func nodes(_ nodes: [ClusterNode], open: [String]) -> AdminAnswer {
+    func nodes(_ nodes: [ClusterNode], open: [String]) -> HTTPResponse {
         page(nodes, by: \.id) { .list($0.map { JSONValue(summaryOf: $0, isOpen: open.contains($0.id)) }) }
     }
 
-    func gossipNodes(_ nodes: [GossipNodeState], clock: ClockReading) -> AdminAnswer {
+    func gossipNodes(_ nodes: [GossipNodeState], clock: ClockReading) -> HTTPResponse {
         page(nodes, by: \.peer.id) { .list($0.map { JSONValue($0, clock: clock) }) }
     }
 
     /// The keys are in the order of their versions.
-    func gossipNode(_ state: GossipNodeState, entries: [GossipEntry], clock: ClockReading) -> AdminAnswer {
+    func gossipNode(_ state: GossipNodeState, entries: [GossipEntry], clock: ClockReading) -> HTTPResponse {
         let page = list.page(of: entries.filter { list.matches([$0.key]) }) { ListQuery.cursor($0.version) }
         return .page(page, for: query) { JSONValue(state, entries: $0, clock: clock) }
     }
 
     /// The path routes without an agent.
-    func routes(_ entries: [TableEntry]) -> AdminAnswer {
+    func routes(_ entries: [TableEntry]) -> HTTPResponse {
         func row(_ route: TableEntry) -> JSONValue {
             .object([("route", .text(route.name)), ("reserved_until", .text(AgentRow.text(Double(route.end))))])
         }
@@ -54,7 +54,7 @@ struct StatusList: Sendable {
     }
 
     /// The revoked subjects, since when and by whom.
-    func revocations(_ entries: [TableEntry]) -> AdminAnswer {
+    func revocations(_ entries: [TableEntry]) -> HTTPResponse {
         page(entries, by: \.name) {
             // The value is an object, too.
             .list($0.map { .literal("{\"name\":\(JSONValue.text($0.name).text),\($0.value.dropFirst())") })

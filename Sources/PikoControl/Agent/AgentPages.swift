@@ -21,7 +21,7 @@ final class AgentPages {
     }
 
     /// Calls `answer` once, inside this call or in a later loop turn.
-    func respond(to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    func respond(to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         switch request.path {
         case ["health"]: answer(.text(200))
         case ["ready"]: answerReady(answer)
@@ -32,7 +32,7 @@ final class AgentPages {
 
     /// Answers 200 if every listener has a tunnel, and 503 otherwise. A Service of Kubernetes that the server refuses
     /// does not count while others are accepted: one mistake must not stop an update of all agents.
-    private func answerReady(_ answer: @escaping (AdminAnswer) -> Void) {
+    private func answerReady(_ answer: @escaping (HTTPResponse) -> Void) {
         let services = control?.services
         guard services?.isReady != false else { return answer(.error(503, "the services are not known yet")) }
         LoopQuery.start(from: loops, to: loop) {
@@ -47,11 +47,11 @@ final class AgentPages {
         }
     }
 
-    private func answerMetrics(_ answer: @escaping (AdminAnswer) -> Void) {
+    private func answerMetrics(_ answer: @escaping (HTTPResponse) -> Void) {
         LoopQuery.start(from: loops, to: loop) {
             ($0.metrics.mapValues(\.snapshot), $0.faults)
         } completion: { [self] parts in
-            answer(AdminAnswer(contentType: PrometheusText.contentType, body: Array(page(parts).utf8)))
+            answer(HTTPResponse(contentType: PrometheusText.contentType, body: Array(page(parts).utf8)))
         }
     }
 

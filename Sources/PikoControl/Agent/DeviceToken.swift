@@ -111,7 +111,7 @@ final class DeviceToken {
     private let onIdentity: (DeviceIdentity) -> Void
     private let place: String
     private var timer: Timer?
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     /// The content of `connect.token_file`, as last read.
     private var given: String
     private var isOrdinary = false
@@ -301,7 +301,7 @@ final class DeviceToken {
     private func ask(_ attempts: [Attempt]) {
         let token = if case .renew(let token) = attempts[0] { token } else { given }
         let connect = configuration.connect
-        var request = PageRequest(url: connect.url, target: DeviceTokens.path, timeout: Self.timeout)
+        var request = HTTPClientRequest(url: connect.url, target: DeviceTokens.path, timeout: Self.timeout)
         request.method = "POST"
         request.tls = tls
         request.proxy = connect.proxyURL
@@ -324,14 +324,14 @@ final class DeviceToken {
             // With an id, the folder may be in memory.
             request.fields.append(("x-piko-unsaved", "0"))
         }
-        exchange = PageExchange(request, on: loop) { [unowned self] in
+        exchange = HTTPClient(request, on: loop) { [unowned self] in
             exchange = nil
             take($0, to: attempts[0], next: Array(attempts.dropFirst()))
         }
         exchange?.start()
     }
 
-    private func take(_ answer: Result<PageReply, PageFailure>, to attempt: Attempt, next: [Attempt]) {
+    private func take(_ answer: Result<HTTPClientResponse, HTTPClientError>, to attempt: Attempt, next: [Attempt]) {
         let isFirst = attempt == .start
         var reason: String
         switch answer {

@@ -24,7 +24,7 @@ final class KeySetSource {
     private var refresh: KeySetRefresh
     private var timer: Timer?
     private var lookTimer: Timer?
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     private var stamp: FileStamp?
     private var lastText: Data?
     private var isOver = false
@@ -78,16 +78,17 @@ final class KeySetSource {
         switch source {
         case .file(let path):
             didRead(
-                Self.text(of: path).map { .success($0) } ?? .failure(PageFailure(reason: "a file that cannot be read")))
+                Self.text(of: path).map { .success($0) }
+                    ?? .failure(HTTPClientError(reason: "a file that cannot be read")))
         case .page(let url, let target):
-            var request = PageRequest(url: url, target: target, timeout: timeout)
+            var request = HTTPClientRequest(url: url, target: target, timeout: timeout)
             request.longest = Self.longest
             do throws(ConfigurationError) {
                 request.proxy = try ProxyEnvironment.process.proxy(for: url)
             } catch {
                 return fail(error.message)
             }
-            exchange = PageExchange(request, on: loop) { [weak self] in self?.didAnswer($0) }
+            exchange = HTTPClient(request, on: loop) { [weak self] in self?.didAnswer($0) }
             exchange?.start()
         }
     }
@@ -95,15 +96,15 @@ final class KeySetSource {
     /// Returns the content of a key set file; nil if it cannot be read or is too long. Any thread; blocks.
     static func text(of path: String) -> Data? { FileStamp.read(path, atMost: longest) }
 
-    private func didAnswer(_ answer: Result<PageReply, PageFailure>) {
+    private func didAnswer(_ answer: Result<HTTPClientResponse, HTTPClientError>) {
         exchange = nil
         didRead(
             answer.flatMap {
-                $0.status == 200 ? .success(Data($0.body)) : .failure(PageFailure(reason: "status \($0.status)"))
+                $0.status == 200 ? .success(Data($0.body)) : .failure(HTTPClientError(reason: "status \($0.status)"))
             })
     }
 
-    private func didRead(_ text: Result<Data, PageFailure>) {
+    private func didRead(_ text: Result<Data, HTTPClientError>) {
         switch text {
         case .success(let text) where text == lastText: tell(.read)
         case .success(let text): take(text)

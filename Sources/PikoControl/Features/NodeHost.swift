@@ -19,7 +19,7 @@ struct NodeHost: ServerHost {
     private var peers: [ClusterNode] { node.cluster.nodes.filter { $0.id != node.id && $0.status != .left } }
 
     var tableObstacle: String? {
-        configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? AdminOrders.needsKeys : nil
+        configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? RevocationHandler.needsKeys : nil
     }
 
     func report(_ peer: String, lacks feature: String) {

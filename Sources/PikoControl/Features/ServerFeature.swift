@@ -37,9 +37,9 @@ package struct ServerHooks {
 package struct FeatureRoute {
     package enum Handler {
         /// Calls `answer` once.
-        case page((_ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) -> Void)
+        case page((_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) -> Void)
         /// Returns a refusal, or keeps the stream and sends in later loop turns.
-        case events((EventStream) -> AdminAnswer?)
+        case events((EventStream) -> HTTPResponse?)
     }
 
     let method: KnownMethod

@@ -6,14 +6,16 @@ import PikoCore
 
 public enum EndpointListQuery {
     /// Returns the server's JSON. The reason of a failure ends with what the user can do.
-    public static func get(_ connect: ForwardConnectConfiguration, names: SettingNames) throws(PageFailure) -> String {
-        func failure(_ failure: DialFailure) -> PageFailure {
+    public static func get(_ connect: ForwardConnectConfiguration, names: SettingNames) throws(HTTPClientError)
+        -> String
+    {
+        func failure(_ failure: DialFailure) -> HTTPClientError {
             let hint = ForwardHints(connect: connect, names: names).hint(for: failure)
-            return PageFailure(reason: failure.description + (hint.map { "; \($0)" } ?? ""))
+            return HTTPClientError(reason: failure.description + (hint.map { "; \($0)" } ?? ""))
         }
-        var request = PageRequest(
+        var request = HTTPClientRequest(
             url: connect.url, target: EndpointList.path, timeout: connect.timeout.wholeMilliseconds)
-        request.tls = try PageQuery.identity(connect.tls, "connect.tls", towards: connect.url)
+        request.tls = try BlockingHTTPClient.identity(connect.tls, "connect.tls", towards: connect.url)
         request.proxy = connect.proxyURL
         do throws(DialFailure) {
             let credential = try ServerLink(connect, tls: nil).credential()
@@ -21,15 +23,15 @@ public enum EndpointListQuery {
         } catch {
             throw failure(error)
         }
-        let reply: PageReply
-        do throws(PageFailure) {
-            reply = try PageQuery.answer(to: request)
+        let reply: HTTPClientResponse
+        do throws(HTTPClientError) {
+            reply = try BlockingHTTPClient.answer(to: request)
         } catch {
             throw error.dial.map(failure) ?? error
         }
         if reply.status == 200 { return reply.text }
         if reply.status == 404 {
-            throw PageFailure(
+            throw HTTPClientError(
                 reason: "no list of endpoints here; upgrade the server, or correct \(names["connect.url"])")
         }
         throw failure(.refused(status: Int(reply.status), text: ErrorText.read(reply.body.prefix(1000))))

@@ -11,7 +11,8 @@ public enum AdminQuery {
 
     /// Returns the body of a 200 answer. `path` begins with a slash; `server` contains the address and the connection
     /// settings. `timeout` is in milliseconds. Do not call it on a loop's thread.
-    public static func get(_ path: String, of server: StatusConfiguration, timeout: UInt64 = 60_000) throws(PageFailure)
+    public static func get(_ path: String, of server: StatusConfiguration, timeout: UInt64 = 60_000)
+        throws(HTTPClientError)
         -> String
     {
         try send("GET", path, to: server, timeout: timeout)
@@ -21,33 +22,33 @@ public enum AdminQuery {
     public static func send(
         _ method: String, _ path: String, json: JSONValue? = nil, to server: StatusConfiguration,
         timeout: UInt64 = 15_000
-    ) throws(PageFailure) -> String {
-        var request = PageRequest(url: server.url, target: path, timeout: timeout)
+    ) throws(HTTPClientError) -> String {
+        var request = HTTPClientRequest(url: server.url, target: path, timeout: timeout)
         request.method = method
         request.content = json.map { ("application/json", $0.text) }
         request.longest = maxResponse
-        request.tls = try PageQuery.identity(server.tls, "server.tls", towards: server.url)
+        request.tls = try BlockingHTTPClient.identity(server.tls, "server.tls", towards: server.url)
         let token = try token(server)
         if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }
-        let reply = try PageQuery.answer(to: request)
+        let reply = try BlockingHTTPClient.answer(to: request)
         guard reply.status == 200 else {
             let text = ErrorText.read(reply.body.prefix(1000))
             let remedy =
                 text.hasSuffix(ErrorText.loginOnly)
                 ? "run 'piko login URL'" : "--server.token-file names a file with a token"
             let advice = reply.status == 401 && token.isEmpty ? "; \(remedy)" : ""
-            throw PageFailure(
+            throw HTTPClientError(
                 reason: "status \(reply.status)\(text.isEmpty ? "" : ": \(text)")\(advice)",
                 isWrongAddress: reply.status == 400 || text == "not found")
         }
         return reply.text
     }
 
-    private static func token(_ server: StatusConfiguration) throws(PageFailure) -> String {
+    private static func token(_ server: StatusConfiguration) throws(HTTPClientError) -> String {
         do throws(DialFailure) {
             return try TokenFile.read(server.tokenFile, otherwise: server.token, key: "server.token_file")
         } catch {
-            throw PageFailure(reason: error.description)
+            throw HTTPClientError(reason: error.description)
         }
     }
 }

@@ -85,7 +85,7 @@ final class Inspector {
     // MARK: Answers
 
     /// Calls `answer` once, inside this call or in a later loop turn.
-    private func respond(to request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func respond(to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard Self.admits(host: request.host) else { return answer(.error(421, "open this page as localhost")) }
         if request.posted == nil, let file = WebFile.answer(to: request.path, page: .inspector) { return answer(file) }
         if request.path == ["hello"], let secret {
@@ -117,7 +117,7 @@ final class Inspector {
     }
 
     /// The newest requests, those before the id `before`, or those that have changed after `since`.
-    private func list(_ request: AdminRequest, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func list(_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         let query = InspectorQuery(request.query["text"] ?? "")
         if let since = request.query["since"].flatMap({ UInt64($0) }), since > 0 {
             return news.news(query, since: since, answer)
@@ -129,10 +129,10 @@ final class Inspector {
 
     /// The body from the byte `from` on. The browser must not guess its type. With `unpack`, the browser unpacks it, as
     /// it would unpack the original: it knows more formats than a script can read.
-    private func body(_ exchange: RecordedExchange, _ side: Recorder.Side, _ request: AdminRequest) -> AdminAnswer {
+    private func body(_ exchange: RecordedExchange, _ side: Recorder.Side, _ request: AdminRequest) -> HTTPResponse {
         let payload = exchange.body(side, in: inspection.recorder).payload
         let from = request.query["from"].flatMap { Int($0) } ?? 0
-        var answer = AdminAnswer(contentType: "application/octet-stream", body: Array(payload.dropFirst(max(from, 0))))
+        var answer = HTTPResponse(contentType: "application/octet-stream", body: Array(payload.dropFirst(max(from, 0))))
         answer.fields = WebFile.protection
         if request.query["unpack"] != nil {
             guard let packing = exchange.message(side)?.packing else { return .error(409, "not compressed") }
@@ -144,7 +144,8 @@ final class Inspector {
     // MARK: Sending again
 
     /// - Parameter edited: the request to send instead; empty: the recorded one.
-    private func sendAgain(_ exchange: RecordedExchange, _ edited: [UInt8], _ answer: @escaping (AdminAnswer) -> Void) {
+    private func sendAgain(_ exchange: RecordedExchange, _ edited: [UInt8], _ answer: @escaping (HTTPResponse) -> Void)
+    {
         let sent = edited.isEmpty ? inspection.recorder.bytes(of: exchange.record.id, .received) : edited
         let request: [UInt8]
         if edited.isEmpty, let reason = exchange.refusal(exchange.body(.received, in: inspection.recorder).state) {

@@ -22,9 +22,9 @@ final class InspectorNews {
         var since: UInt64
         let deadline: UInt64
         /// Returns nil if there is nothing for it yet.
-        let answer: (_ since: UInt64) -> AdminAnswer?
-        let late: (_ since: UInt64) -> AdminAnswer
-        let then: (AdminAnswer) -> Void
+        let answer: (_ since: UInt64) -> HTTPResponse?
+        let late: (_ since: UInt64) -> HTTPResponse
+        let then: (HTTPResponse) -> Void
     }
 
     /// Milliseconds between two looks for news while somebody waits.
@@ -62,7 +62,7 @@ final class InspectorNews {
     // MARK: The list
 
     /// The newest requests that fit, and then older ones: those with smaller ids than `id`.
-    func list(_ query: InspectorQuery, before id: UInt64 = .max) -> AdminAnswer {
+    func list(_ query: InspectorQuery, before id: UInt64 = .max) -> HTTPResponse {
         let changes = recorder.changes
         let (all, first) = recorder.records(changedAfter: 0)
         let older = all.filter { $0.id < id }.sorted { $0.id > $1.id }
@@ -74,13 +74,13 @@ final class InspectorNews {
     }
 
     /// The fitting requests that have changed after `since`, as soon as there are some.
-    func news(_ query: InspectorQuery, since: UInt64, _ then: @escaping (AdminAnswer) -> Void) {
+    func news(_ query: InspectorQuery, since: UInt64, _ then: @escaping (HTTPResponse) -> Void) {
         let answer = { [unowned self] in news(query, since: $0, isLate: false) }
         if since < seen, !isBusy, let news = answer(since) { return then(news) }
         wait(since, answer, late: { [unowned self] in news(query, since: $0, isLate: true) ?? .json(.null) }, then)
     }
 
-    private func news(_ query: InspectorQuery, since: UInt64, isLate: Bool) -> AdminAnswer? {
+    private func news(_ query: InspectorQuery, since: UInt64, isLate: Bool) -> HTTPResponse? {
         let changes = recorder.changes
         let most = !query.isEmpty ? .max : isBusy ? Self.mostIfBusy : Self.most
         let (records, first) = recorder.records(changedAfter: since, atMost: most)
@@ -107,7 +107,7 @@ final class InspectorNews {
     /// - Parameter hasMore: there are older requests, or other news, that are not in the answer.
     private func answer(
         _ found: ArraySlice<RecordedExchange>, changes: UInt64, first: UInt64, hasMore: Bool
-    ) -> AdminAnswer {
+    ) -> HTTPResponse {
         let now = now
         let rows = found.map { JSONValue.object($0.summary(inspection, now: now)) }
         let endpoints = inspection.endpoints.map { endpoint in
@@ -124,8 +124,8 @@ final class InspectorNews {
     }
 
     /// The first complete request in the list that fits, with its bodies, as soon as there is one.
-    func next(_ query: InspectorQuery, _ then: @escaping (AdminAnswer) -> Void) {
-        let first = { [unowned self] (since: UInt64) -> AdminAnswer? in
+    func next(_ query: InspectorQuery, _ then: @escaping (HTTPResponse) -> Void) {
+        let first = { [unowned self] (since: UInt64) -> HTTPResponse? in
             let records = recorder.records(changedAfter: since).records.filter { $0.ended != nil }
             let found = fitting(query, in: records.sorted { $0.id < $1.id }, atMost: 1, isExact: true)
             return found.first.map { .json(.object(details(of: $0) + $0.texts(in: recorder))) }
@@ -137,8 +137,8 @@ final class InspectorNews {
     // MARK: Waiting
 
     private func wait(
-        _ since: UInt64, _ answer: @escaping (UInt64) -> AdminAnswer?, late: @escaping (UInt64) -> AdminAnswer,
-        _ then: @escaping (AdminAnswer) -> Void
+        _ since: UInt64, _ answer: @escaping (UInt64) -> HTTPResponse?, late: @escaping (UInt64) -> HTTPResponse,
+        _ then: @escaping (HTTPResponse) -> Void
     ) {
         let deadline = loop.now + Self.timeout
         waiting.append(Waiting(since: since, deadline: deadline, answer: answer, late: late, then: then))

@@ -35,8 +35,8 @@ struct PodAccount: Sendable {
     }
 
     /// Kubernetes replaces the token about each hour, so it is read for each request.
-    func request(_ target: String, timeout: UInt64, tls: TLSIdentity?) throws(DialFailure) -> PageRequest {
-        var request = PageRequest(url: server, target: target, timeout: timeout)
+    func request(_ target: String, timeout: UInt64, tls: TLSIdentity?) throws(DialFailure) -> HTTPClientRequest {
+        var request = HTTPClientRequest(url: server, target: target, timeout: timeout)
         let token = try TokenFile.read("\(Self.folder)/token", otherwise: "", key: "the pod's service account")
         request.fields = [("authorization", "Bearer \(token)")]
         request.tls = tls

@@ -21,7 +21,7 @@ final class ServiceNotes {
     /// When each complaint was told, by the loop's clock.
     private var told: [String: UInt64] = [:]
     private var waiting: [ServiceWatch.Complaint] = []
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     /// The account of the pod may not write Events.
     private var isForbidden = false
 
@@ -59,7 +59,7 @@ final class ServiceNotes {
         let target = "/api/v1/namespaces/\(account.namespace)/events"
         guard var request = try? account.request(target, timeout: Self.timeout, tls: tls) else { return }
         request.content = ("application/json", complaint.event.text)
-        let exchange = PageExchange(request, on: loop) { [unowned self] in
+        let exchange = HTTPClient(request, on: loop) { [unowned self] in
             self.exchange = nil
             if case .success(let reply) = $0, reply.status == 403 { (isForbidden, waiting) = (true, []) }
             send()

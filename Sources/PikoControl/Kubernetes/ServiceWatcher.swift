@@ -31,7 +31,7 @@ final class ServiceWatcher {
     private var listeners: [ListenerConfiguration]?
     /// The endpoints that the server does not accept, and why.
     private var refusals: [String: String] = [:]
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     private var timer: Timer?
     /// The line of the answer that has not ended yet.
     private var line: [UInt8] = []
@@ -82,7 +82,7 @@ final class ServiceWatcher {
     private func ask() {
         let isWatch = watch.hasList
         let time = isWatch ? UInt64(Self.watchTime + 10) * 1000 : Self.listTime
-        let request: PageRequest
+        let request: HTTPClientRequest
         do throws(DialFailure) {
             request = try account.request(
                 watch.request(account.namespace, seconds: Self.watchTime), timeout: time, tls: tls)
@@ -91,7 +91,7 @@ final class ServiceWatcher {
         }
         line = []
         askedAt = loop.now
-        let exchange = PageExchange(request, on: loop) { [unowned self] in
+        let exchange = HTTPClient(request, on: loop) { [unowned self] in
             self.exchange = nil
             if isWatch { watchDidEnd($0) } else { listDidArrive($0) }
         }
@@ -100,7 +100,7 @@ final class ServiceWatcher {
         exchange.start()
     }
 
-    private func listDidArrive(_ answer: Result<PageReply, PageFailure>) {
+    private func listDidArrive(_ answer: Result<HTTPClientResponse, HTTPClientError>) {
         switch answer {
         case .failure(let failure): fail(failure.reason)
         case .success(let reply):
@@ -116,7 +116,7 @@ final class ServiceWatcher {
     }
 
     /// API servers end each answer after a time, and when they restart. Only the second failure in a row is news.
-    private func watchDidEnd(_ answer: Result<PageReply, PageFailure>) {
+    private func watchDidEnd(_ answer: Result<HTTPClientResponse, HTTPClientError>) {
         if case .success(let reply) = answer, reply.status != 200 {
             // 410: too much has changed since our version.
             watch.loseTrack()
@@ -158,7 +158,7 @@ final class ServiceWatcher {
         }
     }
 
-    private func refused(_ reply: PageReply) {
+    private func refused(_ reply: HTTPClientResponse) {
         struct Status: Decodable { let message: String }
         let text = (try? JSONDecoder().decode(Status.self, from: Data(reply.body)))?.message ?? ""
         fail("status \(reply.status)\(text.isEmpty ? "" : ": \(text)")", isForbidden: reply.status == 403)

@@ -24,7 +24,7 @@ public final class CodePort: Sendable {
             let answering = AdminPort(loop: loop) { [port] request, answer in
                 guard port.value != nil else { return }
                 guard let code = request.query["code"] else { return answer(.error(404, "not found")) }
-                var page = AdminAnswer(contentType: "text/html; charset=utf-8", body: Array(Self.page.utf8))
+                var page = HTTPResponse(contentType: "text/html; charset=utf-8", body: Array(Self.page.utf8))
                 page.fields = "referrer-policy: no-referrer\r\n"
                 answer(page)
                 onCode(code)

@@ -38,12 +38,12 @@ public struct ProgramLogin: Sendable {
     private let verifier = LoginSeal.randomText() + LoginSeal.randomText()
 
     /// Asks the server whether people can log in there.
-    public init(at connect: ForwardConnectConfiguration) throws(PageFailure) {
+    public init(at connect: ForwardConnectConfiguration) throws(HTTPClientError) {
         self.connect = connect
         let reply = try Self.send("GET", "", connect)
         guard reply.status == 200, let facts = try? JSONDecoder().decode(Facts.self, from: Data(reply.body)),
             let home = ConfiguredURL(facts.url), let agents = ConfiguredURL(facts.agents)
-        else { throw PageFailure(reason: "this server has no SSO; expected the URL of a server with 'login'") }
+        else { throw HTTPClientError(reason: "this server has no SSO; expected the URL of a server with 'login'") }
         self.agents = agents
         // It was the URL of an endpoint.
         if connect.url.isBelow(home) { self.connect.url = home }
@@ -58,7 +58,7 @@ public struct ProgramLogin: Sendable {
     }
 
     /// Exchanges the code for a login. Returns nil if the code is not valid.
-    public func finish(with code: String) throws(PageFailure) -> Result? {
+    public func finish(with code: String) throws(HTTPClientError) -> Result? {
         guard !code.isEmpty, code.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else { return nil }
         let reply = try Self.send("GET", "\(verifier).\(code)", connect)
         if reply.status == 401 { return nil }
@@ -78,43 +78,43 @@ public struct ProgramLogin: Sendable {
     }
 
     /// Ends all logins of the person, also those in browsers.
-    public static func end(_ kept: KeptLogin, _ connect: ForwardConnectConfiguration) throws(PageFailure) {
+    public static func end(_ kept: KeptLogin, _ connect: ForwardConnectConfiguration) throws(HTTPClientError) {
         let reply = try send("DELETE", kept.login, connect)
         // Others have ended already.
         guard reply.status == 200 || reply.status == 401 else { throw failure(reply) }
     }
 
     /// Writes the file of the logins, which only the user can read.
-    public static func keep(_ all: [KeptLogin], in path: String) throws(PageFailure) {
+    public static func keep(_ all: [KeptLogin], in path: String) throws(HTTPClientError) {
         try keep(Array(all.map(\.text).joined().utf8), in: path)
     }
 
-    public static func keep(_ content: [UInt8], in path: String) throws(PageFailure) {
+    public static func keep(_ content: [UInt8], in path: String) throws(HTTPClientError) {
         do throws(DurableFile.Failure) {
             try DurableFile.write(content, to: path)
         } catch {
-            throw PageFailure(reason: error.description)
+            throw HTTPClientError(reason: error.description)
         }
     }
 
     private static func send(_ method: String, _ token: String, _ connect: ForwardConnectConfiguration)
-        throws(PageFailure) -> PageReply
+        throws(HTTPClientError) -> HTTPClientResponse
     {
-        var request = PageRequest(url: connect.url, target: path, timeout: timeout)
+        var request = HTTPClientRequest(url: connect.url, target: path, timeout: timeout)
         request.method = method
-        request.tls = try PageQuery.identity(connect.tls, "connect.tls", towards: connect.url)
+        request.tls = try BlockingHTTPClient.identity(connect.tls, "connect.tls", towards: connect.url)
         request.proxy = connect.proxyURL
         if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }
-        return try PageQuery.answer(to: request)
+        return try BlockingHTTPClient.answer(to: request)
     }
 
-    private static func failure(_ reply: PageReply) -> PageFailure {
+    private static func failure(_ reply: HTTPClientResponse) -> HTTPClientError {
         let reason = ErrorText.read(reply.body)
-        return PageFailure(reason: "status \(reply.status)\(reason.isEmpty ? "" : ": \(reason)")")
+        return HTTPClientError(reason: "status \(reply.status)\(reason.isEmpty ? "" : ": \(reason)")")
     }
 }
 
-extension PageFailure {
+extension HTTPClientError {
     /// Whether no trusted CA has issued the server's certificate.
     public var isUntrusted: Bool { if case .transport(let error)? = dial { error.cause == .authority } else { false } }
 }

@@ -35,7 +35,7 @@ final class ProviderDialogue {
 
     private let provider: LoginProvider
     private let loop: EventLoop
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
 
     init(_ provider: LoginProvider, on loop: EventLoop) {
         self.provider = provider
@@ -184,12 +184,12 @@ final class ProviderDialogue {
         _ answer: @escaping Answer<Data>
     ) {
         guard let (url, target) = KeySetLocation(text)?.page else { return }  // checked with the metadata
-        var request = PageRequest(url: url, target: target, timeout: Self.timeout)
+        var request = HTTPClientRequest(url: url, target: target, timeout: Self.timeout)
         request.longest = Self.longest
         request.content = form.map { (type: "application/x-www-form-urlencoded", text: $0.text) }
         request.fields = fields
         request.proxy = (try? ProxyEnvironment.process.proxy(for: url)) ?? nil
-        let exchange = PageExchange(request, on: loop) { [weak self] reply in
+        let exchange = HTTPClient(request, on: loop) { [weak self] reply in
             self?.exchange = nil
             switch reply {
             case .success(let reply) where reply.status == 200: answer(.success(Data(reply.body)))
@@ -205,7 +205,7 @@ final class ProviderDialogue {
     }
 
     /// The error of the answer (RFC 6749 5.2); empty if it has none.
-    private static func error(in reply: PageReply) -> String {
+    private static func error(in reply: HTTPClientResponse) -> String {
         struct Answer: Decodable {
             enum CodingKeys: String, CodingKey {
                 case error

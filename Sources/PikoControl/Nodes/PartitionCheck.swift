@@ -17,7 +17,7 @@ final class PartitionCheck {
     private let seeds: [String]
     private var state = PartitionState()
     private var timer: Timer?
-    private var exchanges: [PageExchange] = []
+    private var exchanges: [HTTPClient] = []
     private var ready: [PartitionState.Target: Int] = [:]
     private var roundsInMinority = 0
 
@@ -66,9 +66,9 @@ final class PartitionCheck {
         let tls = node.tls.admins
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: address.host, port: address.port)
         let query = "from=\(PercentEncoding.pathSegment(node.id))&to=\(PercentEncoding.pathSegment(target.id))"
-        var request = PageRequest(url: url, target: "/ready?\(query)", timeout: Self.interval)
+        var request = HTTPClientRequest(url: url, target: "/ready?\(query)", timeout: Self.interval)
         (request.tls, request.longest) = (tls, 4096)
-        let exchange = PageExchange(request, on: loop) { [weak self] in
+        let exchange = HTTPClient(request, on: loop) { [weak self] in
             guard case .success(let reply) = $0, reply.status == 200 else { return }
             self?.ready[target] = reply.fields[Self.sizeField].flatMap { Int($0) }
         }

@@ -29,7 +29,7 @@ final class Notifier {
     /// table, but are not stored, so that a corrected URL gets the messages.
     private var unconfirmed: [String: String] = [:]
     private var unconfirmedAt = 0.0
-    private var exchange: PageExchange?
+    private var exchange: HTTPClient?
     private var nextTry = 0.0
     private var pause = backoff.first
 
@@ -129,18 +129,18 @@ final class Notifier {
         guard exchange == nil, let hook, let planned = queue.first, let message = planned.message else { return }
         var fields = hook.fields(message, from: node.id).map { ($0.name, JSONValue.text($0.value)) }
         if hook.forbidsMentions { fields.append(("allowed_mentions", .object([("parse", .list([]))]))) }
-        var request = PageRequest(url: hook.server, target: hook.target, timeout: Self.timeout)
+        var request = HTTPClientRequest(url: hook.server, target: hook.target, timeout: Self.timeout)
         request.content = ("application/json", JSONValue.object(fields).text)
         request.proxy = (try? ProxyEnvironment.process.proxy(for: hook.server)) ?? nil
         request.longest = 1 << 16
-        let exchange = PageExchange(request, on: loop) { [weak self] in self?.didSend(planned, $0) }
+        let exchange = HTTPClient(request, on: loop) { [weak self] in self?.didSend(planned, $0) }
         self.exchange = exchange
         exchange.start()
     }
 
-    private func didSend(_ planned: PlannedMessage, _ result: Result<PageReply, PageFailure>) {
+    private func didSend(_ planned: PlannedMessage, _ result: Result<HTTPClientResponse, HTTPClientError>) {
         exchange = nil
-        let reply: PageReply
+        let reply: HTTPClientResponse
         switch result {
         case .success(let answer): reply = answer
         case .failure(let error): return retry(after: nil, error.reason)

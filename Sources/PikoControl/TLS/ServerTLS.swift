@@ -38,7 +38,7 @@ final class TLSPort: Sendable {
 
     /// Selects the certificate of this accepted connection by the server name that its client wants. Counts and logs
     /// the failure if the handshake fails.
-    func watch(_ connection: Connection, _ certificates: CertificateShelf? = nil) {
+    func watch(_ connection: Connection, _ certificates: CertificateCache? = nil) {
         let peer = connection.peerAddress
         connection.onHandshake = { [self] connection, event in
             switch event {
@@ -64,7 +64,7 @@ final class TLSPort: Sendable {
 struct ServerTLS: Sendable {
     var proxy: TLSPort?
     /// The certificates of the proxy port by host name. Other names get the certificate of `proxy.tls`.
-    let certificates = CertificateShelf()
+    let certificates = CertificateCache()
     var upstream: TLSPort?
     var admin: TLSPort?
     /// For the proxy ports of other nodes; nil if they do not use TLS.

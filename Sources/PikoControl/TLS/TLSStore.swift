@@ -19,7 +19,7 @@ package final class TLSStore {
         /// The host name whose clients get the certificate; nil for the identity of a port or a client.
         var host: String?
 
-        func lend(on shelf: CertificateShelf) {
+        func lend(on shelf: CertificateCache) {
             if let host { shelf.put(identity.context, for: [host]) }
         }
 
@@ -45,7 +45,7 @@ package final class TLSStore {
     /// While `renew` runs: the identities of the old configuration, which the new one can use again.
     private var previous: [End] = []
     /// Where the certificates of host names are.
-    private var shelf: CertificateShelf?
+    private var shelf: CertificateCache?
     private var warnings = ExpiryWarnings()
     /// When to look for certificates that end, in seconds since 1970.
     private var nextLook: UInt64 = 0
@@ -78,7 +78,7 @@ package final class TLSStore {
 
     /// Lends the certificates of host names to the clients that want these, also when the files change. If one cannot
     /// be used, nothing changes.
-    func lend(_ hosts: [HostConfiguration], on shelf: CertificateShelf) throws(ConfigurationError) {
+    func lend(_ hosts: [HostConfiguration], on shelf: CertificateCache) throws(ConfigurationError) {
         let old = Dictionary(ends.compactMap { end in end.host.map { ($0, end.identity) } }) { first, _ in first }
         var new: [End] = []
         for (index, host) in hosts.enumerated() where !host.tls.cert.isEmpty {

@@ -22,7 +22,7 @@ enum WebFile {
         """
 
     /// Returns nil if the path is not one of a page's files.
-    static func answer(to path: [String], page: Page) -> AdminAnswer? {
+    static func answer(to path: [String], page: Page) -> HTTPResponse? {
         switch (path, page) {
         case ([], .inspector): file("text/html", PackageResources.inspector_html)
         case (["inspector.css"], .inspector): file("text/css", PackageResources.inspector_css)
@@ -50,8 +50,8 @@ enum WebFile {
         "text.js": { PackageResources.text_js },
     ]
 
-    private static func file(_ type: String, _ content: [UInt8]) -> AdminAnswer {
-        var answer = AdminAnswer(contentType: "\(type); charset=utf-8", body: content)
+    private static func file(_ type: String, _ content: [UInt8]) -> HTTPResponse {
+        var answer = HTTPResponse(contentType: "\(type); charset=utf-8", body: content)
         answer.fields = protection
         return answer
     }

@@ -36,7 +36,7 @@ final class LocalNode {
     let number: Int
     let ports: LocalNodePorts
     let process: ChildProcess
-    private var probe: PageExchange?
+    private var probe: HTTPClient?
 
     /// Timeout for an answer in milliseconds.
     private static let timeout: UInt64 = 2_000
@@ -75,7 +75,7 @@ final class LocalNode {
     func askReady(on loop: EventLoop, completion: @escaping (Bool) -> Void) {
         guard probe == nil else { return }
         let url = ConfiguredURL(host: ports.admin.host, port: ports.admin.port)
-        probe = PageExchange(PageRequest(url: url, target: "/ready", timeout: Self.timeout), on: loop) {
+        probe = HTTPClient(HTTPClientRequest(url: url, target: "/ready", timeout: Self.timeout), on: loop) {
             [weak self] answer in
             self?.probe = nil
             completion((try? answer.get())?.status == 200)

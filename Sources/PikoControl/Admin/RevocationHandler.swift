@@ -14,7 +14,7 @@ package struct AdminOperator: Sendable {
 }
 
 /// Carries out orders. Loop-confined.
-final class AdminOrders {
+final class RevocationHandler {
     private let node: ServerNode
     private let gossip: LoopBound<GossipShell>
     private let forwards: AdminForwards
@@ -44,7 +44,7 @@ final class AdminOrders {
     private typealias Outcome = TableBroadcast.Outcome
 
     /// Calls `answer` once, in a later loop turn.
-    func carryOut(_ order: Order, _ answer: @escaping (AdminAnswer) -> Void) {
+    func carryOut(_ order: Order, _ answer: @escaping (HTTPResponse) -> Void) {
         guard order.name.utf8.count <= TableEntry.maxName else {
             return answer(.error(400, "name longer than \(TableEntry.maxName) bytes"))
         }
@@ -62,7 +62,7 @@ final class AdminOrders {
         findKeys(order, answer)
     }
 
-    private func findKeys(_ order: Order, _ answer: @escaping (AdminAnswer) -> Void) {
+    private func findKeys(_ order: Order, _ answer: @escaping (HTTPResponse) -> Void) {
         let name = BearerName(order.name)
         LoopQuery.start(from: node.loops, to: loop) { server in
             server.tunnels.values.compactMap { tunnel in
@@ -90,7 +90,7 @@ final class AdminOrders {
     }
 
     private func write(
-        _ order: Order, keys: [String], isKnown: Bool, _ answer: @escaping (AdminAnswer) -> Void
+        _ order: Order, keys: [String], isKnown: Bool, _ answer: @escaping (HTTPResponse) -> Void
     ) {
         let wasLockedOut = isLockedOut(order.name)
         let (names, value) = (entries(order, keys), order.revokes ? text(of: order) : "")
@@ -162,7 +162,7 @@ final class AdminOrders {
 
     private func report(
         _ order: Order, _ keys: [String], isKnown: Bool, changes: Bool, _ outcome: Outcome, _ traces: Visitors.Traces
-    ) -> AdminAnswer {
+    ) -> HTTPResponse {
         func list(_ texts: [String]) -> JSONValue { .list(texts.map { .text($0) }) }
         return .json(
             .object([

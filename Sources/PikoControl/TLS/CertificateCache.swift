@@ -6,7 +6,7 @@ import PikoEngine
 import Synchronization
 
 /// The certificates of the proxy port by host name.
-final class CertificateShelf: Sendable {
+final class CertificateCache: Sendable {
     /// Gets a name without a certificate, in lower case, and a closure for the answer.
     typealias Missing = @Sendable (String, @escaping @Sendable (TLSContext?) -> Void) -> Void
 

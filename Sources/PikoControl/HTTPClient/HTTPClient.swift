@@ -8,7 +8,7 @@ import PikoCore
 import PikoEngine
 
 /// Why a page could not be fetched.
-public struct PageFailure: Error, Sendable {
+public struct HTTPClientError: Error, Sendable {
     /// A single line of text.
     public var reason: String
     /// Whether the address probably belongs to no server, or to another port of one.
@@ -18,7 +18,7 @@ public struct PageFailure: Error, Sendable {
 }
 
 /// The answer to a request.
-package struct PageReply: Sendable {
+package struct HTTPClientResponse: Sendable {
     package var status: UInt16
     var contentType: String
     /// The header fields with their names in lower case. If a field stands several times, the last one counts.
@@ -31,7 +31,7 @@ package struct PageReply: Sendable {
 }
 
 /// The parameters of a request.
-package struct PageRequest: Sendable {
+package struct HTTPClientRequest: Sendable {
     /// The server. The URL's path is prepended to `target`.
     var url: ConfiguredURL
     package var method = "GET"
@@ -58,15 +58,15 @@ package struct PageRequest: Sendable {
 
 /// A request and its answer. Loop-confined; its dial and its connection keep it alive. The completion runs once, in a
 /// later loop turn.
-package final class PageExchange: ConnectionHandler {
-    package typealias Completion = (Result<PageReply, PageFailure>) -> Void
+package final class HTTPClient: ConnectionHandler {
+    package typealias Completion = (Result<HTTPClientResponse, HTTPClientError>) -> Void
 
     private static let probeIdle: UInt64 = 30
 
-    private let request: PageRequest
+    private let request: HTTPClientRequest
     private let lease: ByteBudget.Lease?
     private let loop: EventLoop
-    private let pending: PendingAnswer<Result<PageReply, PageFailure>>
+    private let pending: PendingAnswer<Result<HTTPClientResponse, HTTPClientError>>
     private var dial: ServerDial?
     private var connection: Connection?
     private var scanner = HeadScanner()
@@ -79,7 +79,8 @@ package final class PageExchange: ConnectionHandler {
 
     /// - Parameter lease: reserves the memory for the answer; nil if it is not limited.
     package init(
-        _ request: PageRequest, lease: ByteBudget.Lease? = nil, on loop: EventLoop, completion: @escaping Completion
+        _ request: HTTPClientRequest, lease: ByteBudget.Lease? = nil, on loop: EventLoop,
+        completion: @escaping Completion
     ) {
         self.request = request
         self.lease = lease
@@ -99,7 +100,7 @@ package final class PageExchange: ConnectionHandler {
             case .success(let connection): didConnect(connection)
             case .failure(let error):
                 let isRefused = if case .transport(let error) = error { error.cause == .refused } else { false }
-                finish(.failure(PageFailure(reason: error.description, isWrongAddress: isRefused, dial: error)))
+                finish(.failure(HTTPClientError(reason: error.description, isWrongAddress: isRefused, dial: error)))
             }
         }
     }
@@ -111,7 +112,7 @@ package final class PageExchange: ConnectionHandler {
     }
 
     private func late() {
-        finish(.failure(PageFailure(reason: EngineError.timeout.description)))
+        finish(.failure(HTTPClientError(reason: EngineError.timeout.description)))
         stop()
     }
 
@@ -180,7 +181,7 @@ package final class PageExchange: ConnectionHandler {
     }
 
     private func giveUp(_ reason: String, _ bytes: UnsafeRawBufferPointer, _ connection: Connection) -> Int {
-        finish(.failure(PageFailure(reason: reason)))
+        finish(.failure(HTTPClientError(reason: reason)))
         connection.abort()
         return bytes.count
     }
@@ -191,7 +192,7 @@ package final class PageExchange: ConnectionHandler {
 
     package func connectionDidClose(_ connection: Connection, error: EngineError?) {
         self.connection = nil
-        finish(.failure(PageFailure(reason: error?.description ?? "closed before the response")))
+        finish(.failure(HTTPClientError(reason: error?.description ?? "closed before the response")))
     }
 
     private func finish(on connection: Connection) {
@@ -202,11 +203,12 @@ package final class PageExchange: ConnectionHandler {
         }
         let whole = head.traits.framing == .chunked ? chunks.payload : body
         let type = fields["content-type"] ?? "text/plain"
-        finish(.success(PageReply(status: status, contentType: type, fields: fields, body: whole, lease: lease)))
+        finish(
+            .success(HTTPClientResponse(status: status, contentType: type, fields: fields, body: whole, lease: lease)))
         connection.close()
     }
 
-    private func finish(_ result: Result<PageReply, PageFailure>) {
+    private func finish(_ result: Result<HTTPClientResponse, HTTPClientError>) {
         pending.give(result)
     }
 }

@@ -7,11 +7,11 @@ import PikoCore
 import PikoEngine
 import Synchronization
 
-enum PageQuery {
-    static func answer(to request: PageRequest) throws(PageFailure) -> PageReply {
+enum BlockingHTTPClient {
+    static func answer(to request: HTTPClientRequest) throws(HTTPClientError) -> HTTPClientResponse {
         let loop = try startedLoop()
         let answer = AnswerSlot()
-        loop.post { PageExchange(request, on: loop) { answer.fill($0) }.start() }
+        loop.post { HTTPClient(request, on: loop) { answer.fill($0) }.start() }
         let result = answer.wait()
         loop.stop()
         loop.join()
@@ -20,7 +20,7 @@ enum PageQuery {
 
     /// The TLS settings for a request to `url`. Errors name their `section`.
     static func identity(_ tls: ClientTLSConfiguration, _ section: String, towards url: ConfiguredURL)
-        throws(PageFailure) -> TLSIdentity?
+        throws(HTTPClientError) -> TLSIdentity?
     {
         do throws(ConfigurationError) {
             return try TLSStore.once(log: Log(sink: LogSink(configuration: LogConfiguration()))) {
@@ -28,17 +28,17 @@ enum PageQuery {
                 try store.client(tls, section, towards: [url])
             }
         } catch {
-            throw PageFailure(reason: error.message)
+            throw HTTPClientError(reason: error.message)
         }
     }
 
-    private static func startedLoop() throws(PageFailure) -> EventLoop {
+    private static func startedLoop() throws(HTTPClientError) -> EventLoop {
         do throws(EngineError) {
             let loop = try EventLoop(name: "query")
             try loop.start()
             return loop
         } catch {
-            throw PageFailure(reason: error.description)
+            throw HTTPClientError(reason: error.description)
         }
     }
 }
@@ -46,15 +46,15 @@ enum PageQuery {
 /// Passes the answer from the loop to the waiting thread.
 private final class AnswerSlot: Sendable {
     private let ready = DispatchSemaphore(value: 0)
-    private let answer = Mutex<Result<PageReply, PageFailure>?>(nil)
+    private let answer = Mutex<Result<HTTPClientResponse, HTTPClientError>?>(nil)
 
-    func fill(_ result: Result<PageReply, PageFailure>) {
+    func fill(_ result: Result<HTTPClientResponse, HTTPClientError>) {
         answer.withLock { $0 = result }
         ready.signal()
     }
 
-    func wait() -> Result<PageReply, PageFailure> {
+    func wait() -> Result<HTTPClientResponse, HTTPClientError> {
         ready.wait()
-        return answer.withLock { $0 } ?? .failure(PageFailure(reason: "no answer"))
+        return answer.withLock { $0 } ?? .failure(HTTPClientError(reason: "no answer"))
     }
 }

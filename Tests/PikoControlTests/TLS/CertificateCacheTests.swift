@@ -11,7 +11,7 @@ import Testing
 
 @testable import PikoControl
 
-@Suite struct CertificateShelfTests {
+@Suite struct CertificateCacheTests {
     /// Certificate and key as PEM text, and the path of the certificate.
     private struct Made {
         let path = NSTemporaryDirectory() + "shelf-\(UUID().uuidString).pem"
@@ -48,7 +48,7 @@ import Testing
     func fitting() throws {
         let (shop, all) = (try Made("shop.example.com"), try Made("*.example.com"))
         defer { for made in [shop, all] { made.remove() } }
-        let shelf = CertificateShelf()
+        let shelf = CertificateCache()
         shelf.put(shop.context, for: ["Shop.example.com"])
         shelf.put(all.context, for: ["*.example.com", "example.com"])
         #expect(shelf.context(for: "shop.EXAMPLE.com") === shop.context)
@@ -63,7 +63,7 @@ import Testing
     func precedence() throws {
         let (own, made) = (try Made("shop.example.com"), try Made("*.example.com"))
         defer { for one in [own, made] { one.remove() } }
-        let shelf = CertificateShelf()
+        let shelf = CertificateCache()
         shelf.put(own.context, for: ["shop.example.com"])
         for name in ["shop.example.com", "*.example.com"] { shelf.set(made.context, ordered: name) }
         #expect(shelf.context(for: "shop.example.com") === own.context)
@@ -76,7 +76,7 @@ import Testing
     func ordered() throws {
         let made = try Made("new.example.com")
         defer { made.remove() }
-        let shelf = CertificateShelf()
+        let shelf = CertificateCache()
         shelf.onMissing = { name, answer in
             #expect(name == "new.example.com")
             DispatchQueue.global().async { answer(made.context) }
@@ -116,7 +116,7 @@ import Testing
 
     @Test("certificates: a name is asked for once, however many clients want it")
     func once() throws {
-        let shelf = CertificateShelf()
+        let shelf = CertificateCache()
         let asked = Mutex<[String]>([])
         shelf.onMissing = { name, _ in asked.withLock { $0.append(name) } }
         try withLoop { loop in
