@@ -5,8 +5,7 @@ import PikoControl
 import PikoTenants
 
 enum Features {
-    static var server: FeatureList {
-        let tenants: FeatureList.Factory = { TenantsFeature(host: $0) }
-        return FeatureList([(name: TenantsFeature.name, make: tenants)])
-    }
+    static let server: FeatureList = [
+        TenantsFeature.self
+    ]
 }

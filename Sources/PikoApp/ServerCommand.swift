@@ -73,6 +73,7 @@ struct ServerRun: KeyedCommand {
             loaded.configuration.completeDomain()
         }
         try loaded.configuration.check()
+        try Features.server.check(loaded.configuration)
         try ServerProcess.check(loaded.configuration)
         loaded.warnings += loaded.configuration.warnings
         return loaded

@@ -81,7 +81,7 @@ final class TenantRoutes {
 
     /// Why a new tenant would not have its names for itself.
     private func conflict(of id: String, now: UInt64) -> String? {
-        let older = host.peers(without: TenantsFeature.name)
+        let older = host.peers(without: .tenants)
         guard older.isEmpty else {
             return "\(older.joined(separator: ", ")) would not enforce tenants: too old, or without cluster.gossip.keys"
         }
@@ -166,7 +166,7 @@ final class TenantRoutes {
         for node in outcome?.reach.silent ?? [] {
             warnings.append("no answer from \(node), which gets the change when it is reachable again")
         }
-        return warnings + host.peers(without: TenantsFeature.name).map { "\($0) does not enforce tenants" }
+        return warnings + host.peers(without: .tenants).map { "\($0) does not enforce tenants" }
     }
 
     private func record(_ message: StaticString, _ id: String, _ request: AdminRequest) {

@@ -30,8 +30,8 @@ final class TenantWatch {
     private func checkPeers(_ store: TenantStore) {
         peerCheck?.arm(Self.peerInterval)
         let before = olderPeers
-        olderPeers = host.peers(without: TenantsFeature.name)
+        olderPeers = host.peers(without: .tenants)
         guard !olderPeers.isEmpty, !store.withLedger(\.isEmpty) else { return }
-        for peer in olderPeers where before.contains(peer) { host.report(peer, lacks: TenantsFeature.name) }
+        for peer in olderPeers where before.contains(peer) { host.report(peer, lacks: .tenants) }
     }
 }

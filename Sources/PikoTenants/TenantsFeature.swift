@@ -8,7 +8,7 @@ import PikoEngine
 
 package final class TenantsFeature: ServerFeature {
     /// A tenant can be added only while all peers announce this name.
-    package static let name = "tenants"
+    package static let name = FeatureName.tenants
 
     private let store: TenantStore
     private let routes: TenantRoutes
@@ -18,7 +18,7 @@ package final class TenantsFeature: ServerFeature {
     /// The store reports changes from any thread.
     private let mail: LoopBound<TenantsFeature>
 
-    package init(host: any ServerHost) {
+    package init(_ configuration: ServerConfiguration, host: any ServerHost) {
         let mail = LoopBound<TenantsFeature>(on: host.loop)
         self.mail = mail
         hub = EventHub(host: host)

@@ -6,11 +6,14 @@ import PikoEngine
 
 struct NodeHost: ServerHost {
     let node: ServerNode
-    let agents: AgentLists
+    /// nil on a node without an admin port, which gets no admin requests.
+    let agents: AgentLists?
     let gossip: LoopBound<GossipShell>
     let loop: EventLoop
 
     var configuration: ServerConfiguration { node.configuration }
+    var nodeID: String { node.id }
+    var log: Log { node.log }
     var audit: Log { node.audit.log }
     var isServing: Bool { node.readiness.isServing.load(ordering: .relaxed) }
     var table: NodeTable { node.table }
@@ -22,15 +25,17 @@ struct NodeHost: ServerHost {
         configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? RevocationHandler.needsKeys : nil
     }
 
-    func report(_ peer: String, lacks feature: String) {
-        node.problems.reports.add("unenforced", peer, feature, for: 5)
+    func report(_ peer: String, lacks feature: FeatureName) {
+        node.problems.reports.add("unenforced", peer, feature.rawValue, for: 5)
     }
 
     func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void) {
         TableBroadcast.write(kind, [name], value: value, to: node.table, gossip: gossip, from: loop, completion)
     }
 
-    func peers(without feature: String) -> [String] { peers.filter { !$0.features.contains(feature) }.map(\.id) }
+    func peers(without feature: FeatureName) -> [String] {
+        peers.filter { !$0.features.contains(feature.rawValue) }.map(\.id)
+    }
 
     func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
 
@@ -52,12 +57,12 @@ struct NodeHost: ServerHost {
     }
 
     func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent], _ silent: [String]) -> Void) {
-        agents.all(for: request, completion)
+        agents?.all(for: request, completion)
     }
 
     func onlineAgents(
         for request: AdminRequest, since stamps: [String: String], _ completion: @escaping ([AgentReport]) -> Void
     ) {
-        agents.reports(for: request, since: stamps, completion)
+        agents?.reports(for: request, since: stamps, completion)
     }
 }

@@ -60,11 +60,12 @@ extension ControlLoop {
             guard let host = HostPort($0)?.host else { return }
             reports.add("gossip", host, "", for: 25)
         }
-        shell.announce(features: node.features.names)
+        shell.announce(features: node.features.announced)
         shell.onTableRead = { node.tenants.didReadTable() }
         shell.run {
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
             node.certificates?.start()
+            for hook in node.hooks.onJoin { hook() }
         } onFailure: {
             joinFailed(node)
         }
@@ -91,6 +92,7 @@ extension ControlLoop {
             if node.table.wasRestored { node.tenants.didReadTable() }
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
             node.certificates?.start()
+            for hook in node.hooks.onJoin { hook() }
         }
     }
 

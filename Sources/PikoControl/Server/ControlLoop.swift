@@ -14,7 +14,7 @@ final class ControlLoop: EndingControl {
     private let problems: ProblemMonitor
     private let pages: AdminPages
     private let loginCheck: ProviderDialogue?
-    private let features: [any ServerFeature]
+    private let features = ActiveFeatures()
     let loop: EventLoop
     let node: ServerNode
     /// Gossip has a loop of its own, because health checks must not wait while it handles a large message. No value
@@ -31,13 +31,6 @@ final class ControlLoop: EndingControl {
         let pages = AdminPages(node: node, gossip: gossip, loop: loop)
         self.pages = pages
         port = AdminPort(loop: loop, gate: TokenGate(node.tokens.admin, on: loop)) { pages.respond(to: $0, $1) }
-        let host = NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop)
-        features = node.features.make(on: host)
-        var hooks = ServerHooks()
-        for feature in features { feature.register(in: &hooks) }
-        node.tenants.use(hooks.tenants)
-        node.cluster.require(node.features.names) { [tenants = node.tenants] in tenants.owner(of: $0) != nil }
-        port.routes = hooks.routes
         pages.port = port
         port.operators = pages.operators
         port.onRefusedOrder = { [audit = node.audit] in
@@ -50,6 +43,12 @@ final class ControlLoop: EndingControl {
         node.tokens.start(on: loop)
         port.hosts = Self.hosts(node.configuration.admin)
         port.trustedProxies = TrustedProxies(node.configuration.proxy.trustedProxies)
+    }
+
+    /// Call it before the worker loops start.
+    func startFeatures() throws {
+        let hooks = try features.start(on: NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop))
+        port.routes = hooks.routes
     }
 
     /// Serves the admin port at this address.
@@ -69,6 +68,7 @@ final class ControlLoop: EndingControl {
         port.trustedProxies = TrustedProxies(configuration.proxy.trustedProxies)
         pages.operators.configure(configuration)
         rebalancer.configure(configuration.upstream.rebalance)
+        features.reload(configuration)
         gossip.post {
             $0.use(configuration.cluster.gossip)
             $0.setChecksAccess(!configuration.access.isEmpty)
@@ -80,7 +80,7 @@ final class ControlLoop: EndingControl {
     /// Stops everything on the loop, and gossip.
     func end() {
         signals.end()
-        for feature in features { feature.stop() }
+        features.stop()
         loginCheck?.cancel()
         _ = gossip.sync { $0.end() }
         gossip.stop()

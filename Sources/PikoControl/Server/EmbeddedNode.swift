@@ -11,6 +11,8 @@ package final class EmbeddedNode: Sendable {
     private static let searchInterval: UInt64 = 250
 
     private let node: ServerNode
+    /// The one loop is also their control loop.
+    private let features: LoopBound<ActiveFeatures>
     private let searchTimer: LoopBound<Timer>
     /// "127.0.0.1:PORT" of the port for clients.
     package let proxy: String
@@ -19,7 +21,7 @@ package final class EmbeddedNode: Sendable {
 
     /// Starts on free ports.
     /// - Parameter key: the secret of tokens (HMAC), which both ports then ask for; empty for no tokens.
-    package init(key: String) throws {
+    package init(key: String, features list: FeatureList = []) throws {
         var configuration = ServerConfiguration()
         configuration.engine.loops = 1
         configuration.proxy.accessLog.disable = true
@@ -27,14 +29,22 @@ package final class EmbeddedNode: Sendable {
         configuration.upstream.auth.hmacSecretKey = key
         let log = Log.quiet
         node = try ServerNode(
-            configuration: configuration, tokens: try NodeTokens(configuration, log: log), log: log,
-            mainThread: MainThread())
+            configuration: configuration, tokens: try NodeTokens(configuration, log: log), features: list,
+            log: log, mainThread: MainThread())
         let node = self.node
         let member = node.loops.members[0]
-        member.loop.sync { member.value = ServerLoop(node: node, index: 0) }
+        let features = LoopBound<ActiveFeatures>(on: member.loop)
+        self.features = features
+        let started = member.loop.sync {
+            let host = NodeHost(node: node, agents: nil, gossip: LoopBound(on: member.loop), loop: member.loop)
+            features.value = ActiveFeatures()
+            defer { member.value = ServerLoop(node: node, index: 0) }
+            return Result { _ = try features.value?.start(on: host) }
+        }
         searchTimer = LoopBound(on: member.loop)
         let address = HostPort(host: "127.0.0.1", port: 0)
-        do throws(BindFailure) {
+        do {
+            try started?.get()
             proxy = try Binding.listen(at: address, key: "proxy", on: node.loops) {
                 server, free throws(EngineError) in try server.listenForClients(at: free)
             }[0].description
@@ -42,7 +52,7 @@ package final class EmbeddedNode: Sendable {
                 server, free throws(EngineError) in try server.listenForUpstreams(at: free)
             }[0].description
         } catch {
-            Self.end(node)
+            Self.end(node, features)
             throw error
         }
         node.cluster.apply(.added(id: node.id))
@@ -66,10 +76,11 @@ package final class EmbeddedNode: Sendable {
     /// Ends all connections and waits for the loop's thread.
     package func end() {
         searchTimer.loop.post { [searchTimer] in searchTimer.value = nil }
-        Self.end(node)
+        Self.end(node, features)
     }
 
-    private static func end(_ node: ServerNode) {
+    private static func end(_ node: ServerNode, _ features: LoopBound<ActiveFeatures>) {
+        features.postOnce { $0.stop() }
         node.loops.post {
             $0.drain()
             $0.end()

@@ -34,6 +34,7 @@ struct ServerDrain {
         }
         // Another node, or the next start, goes on with its orders.
         node.certificates?.end()
+        for hook in node.hooks.onDrain { hook() }
         while true {
             for step in steps {
                 carryOut(step, load, isGraceOver: Self.now &- signalledAt >= grace)

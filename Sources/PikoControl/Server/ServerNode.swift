@@ -32,6 +32,8 @@ final class ServerNode: Sendable {
     let revocations: Revocations
     var tenants: TenantDirectory { revocations.tenants }
     let features: FeatureList
+    /// Written once, before the worker loops and gossip start. So readers need no lock.
+    nonisolated(unsafe) private(set) var hooks = SharedHooks()
     /// nil if nobody can log in.
     let logins: Logins?
     let tls: ServerTLS
@@ -49,7 +51,7 @@ final class ServerNode: Sendable {
 
     init(
         configuration: ServerConfiguration, tokens: NodeTokens, tls: ServerTLS = ServerTLS(),
-        errorPage: ErrorPage = .standard, table: NodeTable? = nil, features: FeatureList = FeatureList([]), log: Log,
+        errorPage: ErrorPage = .standard, table: NodeTable? = nil, features: FeatureList = [], log: Log,
         mainThread: MainThread
     ) throws(EngineError) {
         self.features = features
@@ -99,6 +101,8 @@ final class ServerNode: Sendable {
         watchPassed()
         watchParts()
     }
+
+    func install(_ hooks: SharedHooks) { self.hooks = hooks }
 
     /// A copy of the current configuration.
     var configuration: ServerConfiguration { live.withLock { $0.configuration } }

@@ -123,7 +123,7 @@ public final class ServerProcess {
         try replacePorts(node, by: configuration.ports)
         node.tls.upstream?.shareTickets(configuration.cluster.gossip.keys)
         node.configure(configuration, errorPage: errorPage)
-        control.post { $0.configure(configuration) }
+        _ = control.sync { $0.configure(configuration) }
     }
 
     /// Opens the public ports that are new. Those that would be in their way close first.
@@ -158,6 +158,7 @@ public final class ServerProcess {
     }
 
     private func start(_ node: ServerNode, _ control: LoopBound<ControlLoop>) throws {
+        try control.sync { control in Result { try control.startFeatures() } }?.get()
         for (index, member) in node.loops.members.enumerated() {
             member.loop.sync { member.value = ServerLoop(node: node, index: index) }
         }

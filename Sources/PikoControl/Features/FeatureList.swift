@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: MIT
+// Which features a program has, and which ones a configuration needs. Pure.
+
+import PikoCore
+
+package enum FeatureName: String, CaseIterable, Sendable {
+    case acme, devices, diagnostics, login, tenants
+
+    /// Whether nodes gossip the name: peers must know who enforces the feature's entries of the shared table.
+    var isAnnounced: Bool { self == .tenants }
+
+    /// The key that makes the configuration depend on this feature, and what for; nil if it works without.
+    fileprivate func requirement(in configuration: ServerConfiguration) -> (key: String, purpose: String)? {
+        switch self {
+        case .acme: nil
+        case .devices, .tenants: nil
+        case .diagnostics: nil
+        case .login: nil
+        }
+    }
+}
+
+/// The features of a program, in the order in which they start.
+package struct FeatureList: Sendable, ExpressibleByArrayLiteral {
+    let types: [any ServerFeature.Type]
+
+    package init(arrayLiteral types: any ServerFeature.Type...) { self.types = types }
+
+    /// The names that peers learn by gossip.
+    var announced: [String] { types.map { $0.name }.filter(\.isAnnounced).map(\.rawValue) }
+
+    /// - Throws: if the configuration needs a feature that the program does not have.
+    package func check(_ configuration: ServerConfiguration) throws(ConfigurationError) {
+        for name in FeatureName.allCases where !types.contains(where: { $0.name == name }) {
+            guard let (key, purpose) = name.requirement(in: configuration) else { continue }
+            throw ConfigurationError(
+                "\(key): needs \(purpose), but this program was built without the feature \(name.rawValue)")
+        }
+    }
+}

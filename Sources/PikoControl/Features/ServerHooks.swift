@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: MIT
+// What features add to the server. All hooks are fixed before the worker loops start.
+
+/// The hooks that the control loop calls.
+package struct ServerHooks {
+    package var routes: [FeatureRoute] = []
+    /// Asked at the admission of each tunnel and client with a tenant, and again after `recheckAccess`.
+    package var tenants: (any TenantSource)?
+    package var shared = SharedHooks()
+}
+
+/// The hooks that any thread can call, as `ServerNode.hooks`.
+package struct SharedHooks: Sendable {
+    /// The node has joined its cluster, or has given up and runs alone.
+    package var onJoin: [@Sendable () -> Void] = []
+    /// The shutdown has begun. Runs on the main thread, and may block.
+    package var onDrain: [@Sendable () -> Void] = []
+}

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: MIT
+// The narrow view of the server that a feature gets. Control loop only; the Sendable values that it returns can be used
+// on any thread.
+
+import PikoCore
+import PikoEngine
+
+/// What the server does for a feature.
+package protocol ServerHost {
+    var loop: EventLoop { get }
+    var configuration: ServerConfiguration { get }
+    var nodeID: String { get }
+    var log: Log { get }
+    var audit: Log { get }
+    /// False while the node starts or drains.
+    var isServing: Bool { get }
+
+    var table: NodeTable { get }
+    /// Whether the node has the entries of its cluster, or is its first node.
+    var hasReadTable: Bool { get }
+    /// Why peers would not get an entry; nil if they would.
+    var tableObstacle: String? { get }
+    /// Writes an entry, and waits for the disk and for the peers.
+    func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void)
+    /// The peers that do not announce a feature, including unreachable ones.
+    func peers(without feature: FeatureName) -> [String]
+    /// Lists such a peer as a problem, for some seconds.
+    func report(_ peer: String, lacks feature: FeatureName)
+
+    func isRevoked(_ name: String) -> Bool
+    /// Ends the tunnels and clients that are no longer permitted. The closure can be called on any thread.
+    var recheckAccess: @Sendable () -> Void { get }
+
+    /// The selected endpoints that have an agent on any node.
+    func servedEndpoints(where isWanted: (String) -> Bool) -> [String]
+    /// The agents that served a selected endpoint before and are not revoked, as the shared table remembers them.
+    func formerAgents(where isWanted: (String) -> Bool) -> [FleetAgent]
+    /// All agents of the cluster, including offline ones, and the peers that have not answered. Peers check the
+    /// token of the request.
+    func fleet(for request: AdminRequest, _ completion: @escaping ([FleetAgent], _ silent: [String]) -> Void)
+    /// The connected agents of each active node. `completion` runs in a later loop turn.
+    /// - Parameter stamps: those of the last reports, by node.
+    func onlineAgents(
+        for request: AdminRequest, since stamps: [String: String], _ completion: @escaping ([AgentReport]) -> Void)
+}
