@@ -3,6 +3,7 @@
 // not enforce tenants are reported. Control loop only.
 
 import PikoControl
+import PikoCore
 import PikoEngine
 
 final class TenantWatch {
@@ -32,6 +33,8 @@ final class TenantWatch {
         let before = olderPeers
         olderPeers = host.peers(without: .tenants)
         guard !olderPeers.isEmpty, !store.withLedger(\.isEmpty) else { return }
-        for peer in olderPeers where before.contains(peer) { host.report(peer, lacks: .tenants) }
+        for peer in olderPeers where before.contains(peer) {
+            host.reports.add(.featureNotEnforced, peer, FeatureName.tenants.rawValue, for: 5)
+        }
     }
 }

@@ -16,6 +16,7 @@ struct NodeHost: ServerHost {
     var log: Log { node.log }
     var audit: Log { node.audit.log }
     var isServing: Bool { node.readiness.isServing.load(ordering: .relaxed) }
+    var reports: ProblemReports { node.problems.reports }
     var table: NodeTable { node.table }
     var hasReadTable: Bool { node.tenants.hasReadTable }
 
@@ -23,10 +24,6 @@ struct NodeHost: ServerHost {
 
     var tableObstacle: String? {
         configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? RevocationHandler.needsKeys : nil
-    }
-
-    func report(_ peer: String, lacks feature: FeatureName) {
-        node.problems.reports.add("unenforced", peer, feature.rawValue, for: 5)
     }
 
     func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void) {

@@ -12,6 +12,7 @@ package protocol ServerHost {
     var nodeID: String { get }
     var log: Log { get }
     var audit: Log { get }
+    var reports: ProblemReports { get }
     /// False while the node starts or drains.
     var isServing: Bool { get }
 
@@ -24,8 +25,6 @@ package protocol ServerHost {
     func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void)
     /// The peers that do not announce a feature, including unreachable ones.
     func peers(without feature: FeatureName) -> [String]
-    /// Lists such a peer as a problem, for some seconds.
-    func report(_ peer: String, lacks feature: FeatureName)
 
     func isRevoked(_ name: String) -> Bool
     /// Ends the tunnels and clients that are no longer permitted. The closure can be called on any thread.

@@ -175,10 +175,10 @@ final class Notifier {
     }
 
     /// The problem lasts until a message arrives.
-    private func reportFailure(_ text: String) { node.problems.reports.add("notify", "", text, for: .infinity) }
+    private func reportFailure(_ text: String) { node.problems.reports.add(.webhookFailed, "", text, for: .infinity) }
 
     private func resetFailure() {
         (nextTry, pause) = (0, Self.backoff.first)
-        node.problems.reports.remove("notify", "")
+        node.problems.reports.remove(.webhookFailed, "")
     }
 }

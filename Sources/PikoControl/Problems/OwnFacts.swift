@@ -53,28 +53,29 @@ struct ReachedLimits {
                 refusals.connections["connections_per_ip"]
             ), ("proxy.limits.requests_per_second_per_ip", "clients with too many requests", refusals.requests[]),
         ]
-        note(limits, as: "limit", at: node)
-        note(quotas, as: "quota", at: node)
+        note(limits, as: .limitReached, at: node)
+        note(quotas, as: .quotaReached, at: node)
         let files = node.tls.refusals?[] ?? 0
         if files > counts.updateValue(files, forKey: "tls") ?? 0 {
-            node.problems.reports.add("files", "certificate", "", for: 15 * Self.duration)
+            node.problems.reports.add(.invalidCertificateFiles, "certificate", "", for: 15 * Self.duration)
         }
         // A node without a disk may get its certificates from others.
         if let missing = node.certificates?.missing, node.readiness.hasCluster.load(ordering: .relaxed),
             missing != "state_dir" || node.otherNodes.isEmpty
         {
-            node.problems.reports.add("orders", missing, "", for: 10)
+            node.problems.reports.add(.cannotOrderCertificates, missing, "", for: 10)
         }
-        if let fault = node.table.diskFault { node.problems.reports.add("disk", "state_dir", fault, for: 10) }
+        if let fault = node.table.diskFault { node.problems.reports.add(.diskFull, "state_dir", fault, for: 10) }
     }
 }
 
 extension ReachedLimits {
     private mutating func note(
-        _ limits: [(name: String, refused: String, count: UInt64)], as about: String, at node: ServerNode
+        _ limits: [(name: String, refused: String, count: UInt64)], as cause: ProblemReport.Cause,
+        at node: ServerNode
     ) {
         for (name, refused, count) in limits where count > counts.updateValue(count, forKey: name) ?? 0 {
-            node.problems.reports.add(about, name, refused, for: Self.duration)
+            node.problems.reports.add(cause, name, refused, for: Self.duration)
         }
     }
 }
@@ -90,7 +91,7 @@ struct MissingKeys {
         for port in node.tokens.all {
             let count = node.tokens.counters.failures[port.port]
             guard count > failures.updateValue(count, forKey: port.port) ?? 0 else { continue }
-            node.problems.reports.add(port.haveKeys ? "old keys" : "keys", port.port, "", for: Self.duration)
+            node.problems.reports.add(port.haveKeys ? .staleKeySet : .missingKeySet, port.port, "", for: Self.duration)
         }
     }
 }

@@ -145,7 +145,7 @@ final class ProblemMonitor {
         own.isAway = node.readiness.isServing.load(ordering: .relaxed) ? nil : true
         own.certificates = node.endingCertificates(own.time)
         own.reports = node.problems.reports.current
-        if configuration.hasOpenUpstreamPort { own.reports.append(.init("open upstream", "", "", since: started)) }
+        if configuration.hasOpenUpstreamPort { own.reports.append(.init(.openUpstreamPort, "", "", since: started)) }
         own.notifies = !configuration.notify.url.isEmpty
         addFingerprints(of: configuration, to: &own)
     }

@@ -7,12 +7,12 @@ import PikoEngine
 import Synchronization
 
 /// The reports of a node.
-final class ProblemReports: Sendable {
+package final class ProblemReports: Sendable {
     /// Maximum number of expiring reports of one kind, because strangers cause some of them.
     private static let maxPerKind = 200
 
     private struct Entry {
-        var report: NodeFacts.Report
+        var report: ProblemReport
         /// In seconds of a monotonic clock.
         var end: Double
     }
@@ -28,43 +28,45 @@ final class ProblemReports: Sendable {
         }
     }
 
-    private let kinds = Mutex<[String: Kind]>([:])
+    private let kinds = Mutex<[ProblemReport.Cause: Kind]>([:])
 
     /// - Parameters:
-    ///   - about: the kind, such as "disk"; ReportedProblems.swift has the text of each.
     ///   - key: tells it apart from others with the same subject.
     ///   - duration: seconds for which it lasts; infinite: until `remove`.
-    func add(
-        _ about: String, _ subject: String, _ detail: String, key: String? = nil, owner: ShareOwner = .unknown,
+    package func add(
+        _ cause: ProblemReport.Cause, _ subject: String, _ detail: String, key: String? = nil,
+        owner: ShareOwner = .unknown,
         for duration: Double
     ) {
         let (now, key) = (Self.now, key ?? subject)
         kinds.withLock { kinds in
             let slot =
                 duration.isInfinite
-                ? .added : kinds[about, default: Kind()].slots.admit(key, of: owner, limit: Self.maxPerKind)
+                ? .added : kinds[cause, default: Kind()].slots.admit(key, of: owner, limit: Self.maxPerKind)
             guard slot != .refused else { return }
-            if case .displaced(let other) = slot { kinds[about]?.entries[other] = nil }
-            let old = kinds[about]?.entries[key]
+            if case .displaced(let other) = slot { kinds[cause]?.entries[other] = nil }
+            let old = kinds[cause]?.entries[key]
             let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? WallTime.now.unixSeconds.rounded(.down)
-            kinds[about, default: Kind()].entries[key] = Entry(
-                report: .init(about, subject, detail, since: since), end: now + duration)
+            kinds[cause, default: Kind()].entries[key] = Entry(
+                report: .init(cause, subject, detail, since: since), end: now + duration)
         }
     }
 
-    func remove(_ about: String, _ key: String) { kinds.withLock { $0[about]?.remove(key) } }
+    func remove(_ cause: ProblemReport.Cause, _ key: String) { kinds.withLock { $0[cause]?.remove(key) } }
 
     private static var now: Double { Double(EventLoop.nanoseconds) / 1e9 }
 
     /// Those that have not expired.
-    var current: [NodeFacts.Report] {
+    var current: [ProblemReport] {
         let now = Self.now
         let current = kinds.withLock { kinds in
-            for (about, kind) in kinds {
-                for (key, entry) in kind.entries where entry.end <= now { kinds[about]?.remove(key) }
+            for (cause, kind) in kinds {
+                for (key, entry) in kind.entries where entry.end <= now { kinds[cause]?.remove(key) }
             }
             return kinds.values.map(\.entries)
         }
-        return current.flatMap(\.values).map(\.report).sorted { ($0.about, $0.subject) < ($1.about, $1.subject) }
+        return current.flatMap(\.values).map(\.report).sorted {
+            ($0.cause.rawValue, $0.subject) < ($1.cause.rawValue, $1.subject)
+        }
     }
 }

@@ -552,7 +552,7 @@ final class UpstreamHandshake: ConnectionHandler {
     /// Puts a device key that ends soon on the list of what is wrong: new devices need it.
     private func noteKey() {
         guard let grant, !grant.bearer.isDevice, grant.end - WallTime.now.unixSeconds < 7 * 86_400 else { return }
-        server.node.problems.reports.add("key", grant.bearer.name, String(grant.end), for: 86_400)
+        server.node.problems.reports.add(.deviceKeyExpires, grant.bearer.name, String(grant.end), for: 86_400)
     }
 
     private func sendElsewhere(_ connection: Connection, _ count: Int) -> Int {

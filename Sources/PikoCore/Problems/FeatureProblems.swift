@@ -3,8 +3,8 @@
 
 extension Problems {
     /// The report's subject is that node, and its detail is the feature.
-    static func ofFeatures(_ report: NodeFacts.Report) -> Problem? {
-        guard report.about == "unenforced" else { return nil }
+    static func ofFeatures(_ report: ProblemReport) -> Problem? {
+        guard report.cause == .featureNotEnforced else { return nil }
         let (node, feature) = (report.subject, report.detail)
         var problem = Problem(.versionsDiffer, "\(node) \(feature)", .critical, "\(node) does not enforce \(feature).")
         problem.why =

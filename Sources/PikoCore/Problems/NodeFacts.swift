@@ -61,19 +61,6 @@ public struct NodeFacts: Codable, Equatable, Sendable {
         }
     }
 
-    /// Something that a part of the node has reported.
-    public struct Report: Codable, Equatable, Sendable {
-        /// Such as "disk". ReportedProblems.swift has all of them.
-        public var about: String
-        public var subject: String
-        public var detail: String
-        public var since: Double
-
-        public init(_ about: String, _ subject: String, _ detail: String, since: Double) {
-            (self.about, self.subject, self.detail, self.since) = (about, subject, detail, since)
-        }
-    }
-
     /// An endpoint that has lost its last agent.
     public struct Loss: Codable, Equatable, Sendable {
         public var endpoint: String
@@ -170,7 +157,7 @@ public struct NodeFacts: Codable, Equatable, Sendable {
     /// The nodes that do not know parts of endpoints, if there are any parts.
     @Listed public var older: [String]
     @Listed public var certificates: [Certificate]
-    @Listed public var reports: [Report]
+    @Listed public var reports: [ProblemReport]
     @Listed public var tokens: [Token]
     @Listed public var lost: [Loss]
     /// nil without gossip keys, and for older versions. It travels in `sealed`.
@@ -244,7 +231,7 @@ public struct NodeFacts: Codable, Equatable, Sendable {
         }
         for index in facts.refused.indices { facts.refused[index].endpoints = prefix(facts.refused[index].endpoints) }
         facts.reports = []
-        for (_, group) in Dictionary(grouping: reports, by: \.about).sorted(by: { $0.key < $1.key }) {
+        for (_, group) in Dictionary(grouping: reports, by: \.cause.rawValue).sorted(by: { $0.key < $1.key }) {
             if group.count > limit, let kind = Problems.kind(of: group[0]) { kinds.insert(kind) }
             let byAgent = group.interleaved { $0.service?.process }
             facts.reports += prefix(byAgent.interleaved { owner($0.service?.endpoint) })

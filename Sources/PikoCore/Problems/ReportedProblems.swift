@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: MIT
 // Problems that parts of a node report: a full disk, a reached limit, an unhealthy service. Pure.
 
-extension NodeFacts.Report {
+extension ProblemReport {
     /// For an unhealthy service: its endpoint, the id of the agent's process, and the agent's name for people.
     var service: (endpoint: String, process: String, agent: String)? {
         let names = subject.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
-        return about == "ill" && names.count == 3 ? (names[0], names[1], names[2]) : nil
+        return cause == .unhealthyService && names.count == 3 ? (names[0], names[1], names[2]) : nil
     }
 }
 
@@ -15,7 +15,7 @@ extension Problems {
         let all = nodes.sorted { $0.id < $1.id }.flatMap { node in
             node.reports.compactMap { report in
                 problem(report, on: node.id, node.time).map {
-                    (cause: [report.about, report.subject], entry: (name: node.id, problem: $0))
+                    (cause: [report.cause.rawValue, report.subject], entry: (name: node.id, problem: $0))
                 }
             }
         }
@@ -26,12 +26,12 @@ extension Problems {
         }
     }
 
-    static func kind(of report: NodeFacts.Report) -> Problem.Kind? {
+    static func kind(of report: ProblemReport) -> Problem.Kind? {
         report.service == nil ? problem(report, on: "", 0)?.kind : .serviceUnhealthy
     }
 
     /// Returns nil for the reports of a newer version, and for unhealthy services.
-    private static func problem(_ report: NodeFacts.Report, on node: String, _ now: Double) -> Problem? {
+    private static func problem(_ report: ProblemReport, on node: String, _ now: Double) -> Problem? {
         var problem = ofMachine(report, on: node) ?? ofKeys(report, on: node, now) ?? ofAgents(report)
         problem = problem ?? ofTenant(report, on: node)
         problem = problem ?? ofFeatures(report)
@@ -68,45 +68,45 @@ extension Problems {
     }
 
     /// What a node cannot do any more.
-    private static func ofMachine(_ report: NodeFacts.Report, on node: String) -> Problem? {
-        switch report.about {
-        case "disk":
+    private static func ofMachine(_ report: ProblemReport, on node: String) -> Problem? {
+        switch report.cause {
+        case .diskFull:
             var problem = Problem(.diskFull, node, .critical, "\(node) cannot write to its disk.")
             problem.why = "\(report.subject): \(report.detail)."
             problem.advice =
                 "Free disk space, or make this folder writable. Until then, a restart of all nodes loses revocations."
             return problem
-        case "limit":
+        case .limitReached:
             var problem = Problem(
                 .limitReached, "\(node) \(report.subject)", .critical, "\(node) refuses \(report.detail).")
             problem.why = "It has reached \(report.subject)."
             problem.advice = "\(report.subject.contains(".") ? "Raise this limit" : "See its log"), or add a node."
             return problem
-        case "quota":
+        case .quotaReached:
             var problem = Problem(
                 .limitReached, "\(node) \(report.subject)", .warning, "\(node) refuses \(report.detail).")
             problem.why = "They have reached \(report.subject)."
             problem.advice = "If many clients share one IP address, raise this limit."
             return problem
-        case "packets":
+        case .amplificationLimit:
             var problem = Problem(
                 .limitReached, "\(node) \(report.subject)", .warning,
                 "\(node) drops packets on the UDP port \(report.subject).")
             problem.why = "They exceed an amplification limit."
             problem.advice = "If a firewall keeps this port private, set \(report.detail) to false."
             return problem
-        case "notify":
+        case .webhookFailed:
             var problem = Problem(.notifyFails, node, .warning, "\(node) cannot deliver alerts to notify.url.")
             problem.why = sentence(report.detail)
             problem.advice = "Check this URL, and the network path to it. Until then, alerts do not arrive."
             problem.delivery = .never
             return problem
-        case "files":
+        case .invalidCertificateFiles:
             var problem = Problem(.filesRefused, node, .warning, "\(node) cannot use its new certificate files.")
             problem.why = "They are damaged, or certificate and key do not match, so it still uses the old ones."
             problem.advice = "See its log, and replace the files."
             return problem
-        case "node":
+        case .duplicateNodeID:
             var problem = Problem(
                 .identityShared, report.subject, .critical, "Two nodes have the id \(report.subject).")
             problem.why = "The other one is at \(report.detail)."
@@ -117,10 +117,10 @@ extension Problems {
     }
 
     /// Keys that an operator must replace or correct.
-    private static func ofKeys(_ report: NodeFacts.Report, on node: String, _ now: Double) -> Problem? {
-        switch report.about {
-        case "keys", "old keys":
-            let hasOld = report.about == "old keys"
+    private static func ofKeys(_ report: ProblemReport, on node: String, _ now: Double) -> Problem? {
+        switch report.cause {
+        case .missingKeySet, .staleKeySet:
+            let hasOld = report.cause == .staleKeySet
             var problem = Problem(
                 .tokenKeysMissing, "\(node) \(report.subject)", hasOld ? .warning : .critical,
                 "\(node) cannot read its JSON Web Key Set.")
@@ -129,7 +129,7 @@ extension Problems {
                 + (hasOld ? "tokens with newer keys are refused." : "all tokens are refused.")
             problem.advice = "Start the issuer, or correct this address. The log of \(node) has the reason."
             return problem
-        case "gossip":
+        case .gossipKeysDiffer:
             // Strangers can cause it, too.
             var problem = Problem(
                 .gossipKeysDiffer, report.subject, .warning,
@@ -137,12 +137,12 @@ extension Problems {
             problem.why = "They cannot decrypt each other's gossip, so they form two clusters."
             problem.advice = "Give all nodes the same cluster.gossip.keys. If no node is there, close the port to it."
             return problem
-        case "orders":
+        case .cannotOrderCertificates:
             var problem = Problem(.certificateEnds, "\(node) orders", .critical, "\(node) orders no certificates.")
             problem.why = "It has no \(report.subject)."
             problem.advice = "Set it, so that clients can use HTTPS."
             return problem
-        case "key":
+        case .deviceKeyExpires:
             guard let end = Double(report.detail) else { return nil }
             var problem = Problem(
                 .tokenEnds, report.subject, .warning,
@@ -154,9 +154,9 @@ extension Problems {
         }
     }
 
-    private static func ofTenant(_ report: NodeFacts.Report, on node: String) -> Problem? {
+    private static func ofTenant(_ report: ProblemReport, on node: String) -> Problem? {
         let words = report.subject.split(separator: " ", maxSplits: 1)
-        guard report.about == "tenant", words.count == 2 else { return nil }
+        guard report.cause == .tenantLimitReached, words.count == 2 else { return nil }
         var problem = Problem(
             .limitReached, "\(node) \(report.subject)", .warning,
             "\(node) refuses \(words[0]) of the tenant \(words[1]).")
@@ -167,21 +167,21 @@ extension Problems {
     }
 
     /// Agents and their tokens.
-    private static func ofAgents(_ report: NodeFacts.Report) -> Problem? {
-        switch report.about {
-        case "open upstream":
+    private static func ofAgents(_ report: ProblemReport) -> Problem? {
+        switch report.cause {
+        case .openUpstreamPort:
             var problem = Problem(.accessOpen, "upstream.auth", .warning, "Agents need no token.")
             problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
             problem.advice = "Set a key in upstream.auth that differs from proxy.auth, and give each agent a token."
             return problem
-        case "device id":
+        case .missingDeviceID:
             var problem = Problem(.deviceRefused, "", .critical, "Devices without persistent storage are refused.")
             problem.why = "They have no connect.device_id. The last one connected from \(report.detail)."
             problem.advice =
                 "Set connect.device_id on each. If you cannot reach them, set upstream.allow_devices_without_id on all "
                 + "nodes. Any holder of the device key who knows their hardware can then take their names."
             return problem
-        case "twins":
+        case .duplicateDevice:
             var problem = Problem(
                 .identityShared, report.subject, .warning, "Two machines use the token of \(report.subject).")
             problem.why = report.detail.isEmpty ? "" : "They connect from \(report.detail)."

@@ -13,7 +13,7 @@ import Testing
     }
 
     private static func limits(_ names: [String]) -> Problems {
-        list { $0.reports = names.map { .init("limit", $0, $0, since: 1) } }
+        list { $0.reports = names.map { .init(.limitReached, $0, $0, since: 1) } }
     }
 
     private static func offline(_ endpoints: [String], failed: UInt64 = 0) -> Problems {
@@ -83,7 +83,7 @@ import Testing
         var sender = Sender()
         let list = Self.list {
             $0.reports =
-                (0..<39).map { .init("limit", "\($0)", "clients", since: 1) } + [.init("files", "", "", since: 1)]
+                (0..<39).map { .init(.limitReached, "\($0)", "clients", since: 1) } + [.init(.invalidCertificateFiles, "", "", since: 1)]
         }
         let messages = sender.run(list, 100...200)
         #expect(messages.count == 11 && messages.last == "30 more")
@@ -131,7 +131,7 @@ import Testing
     @Test func nothingIsResolvedByAShortenedListOrByADeadNode() {
         var sender = Sender(sent: ["limit_reached node z": "node refuses z.", "disk_full rome": "rome cannot write."])
         let list = Self.list {
-            $0.reports = ["a", "z"].map { .init("limit", $0, $0, since: 1) }
+            $0.reports = ["a", "z"].map { .init(.limitReached, $0, $0, since: 1) }
             $0.links = [.init(to: "rome", port: "gossip", since: 999)]
             $0 = $0.limited(to: 1)
         }

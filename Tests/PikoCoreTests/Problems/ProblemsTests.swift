@@ -60,8 +60,8 @@ import Testing
     @Test func aSharedNodeIDAndAKeyThatEndsAreEntries() {
         let texts = Self.texts {
             $0[0].reports = [
-                .init("node", "berlin", "10.0.0.7:8003", since: Self.now),
-                .init("key", "device-*", String(Self.now + 3 * 86_400), since: Self.now),
+                .init(.duplicateNodeID, "berlin", "10.0.0.7:8003", since: Self.now),
+                .init(.deviceKeyExpires, "device-*", String(Self.now + 3 * 86_400), since: Self.now),
             ]
         }
         #expect(texts == ["Two nodes have the id berlin.", "The device key device-* expires in 3 days."])
@@ -70,8 +70,9 @@ import Testing
     @Test func missingAndOtherKeysAreEntries() {
         let list = Self.list {
             $0[0].reports = [
-                .init("keys", "upstream", "", since: 1), .init("old keys", "proxy", "", since: 1),
-                .init("orders", "cluster.gossip.keys", "", since: 1), .init("gossip", "10.0.0.9", "", since: 1),
+                .init(.missingKeySet, "upstream", "", since: 1), .init(.staleKeySet, "proxy", "", since: 1),
+                .init(.cannotOrderCertificates, "cluster.gossip.keys", "", since: 1),
+                .init(.gossipKeysDiffer, "10.0.0.9", "", since: 1),
             ]
         }
         #expect(
@@ -135,17 +136,18 @@ import Testing
     @Test func whatANodeNoticesIsNamed() {
         let texts = Self.texts {
             $0[0].reports = [
-                .init("disk", "state_dir", "the disk is full", since: 1),
-                .init("limit", "a.limit", "clients", since: 2),
-                .init("quota", "a.limit_per_client", "clients with too many requests", since: 2),
-                .init("files", "certificate", "", since: 3), .init("of a newer node", "", "", since: 4),
+                .init(.diskFull, "state_dir", "the disk is full", since: 1),
+                .init(.limitReached, "a.limit", "clients", since: 2),
+                .init(.quotaReached, "a.limit_per_client", "clients with too many requests", since: 2),
+                .init(.invalidCertificateFiles, "certificate", "", since: 3),
+                .init(.init(rawValue: "of a newer node"), "", "", since: 4),
             ]
             for index in 0..<2 {
                 $0[index].reports += [
-                    .init("twins", "camera-1", "10.0.0.1 and 10.0.0.2", since: 5),
+                    .init(.duplicateDevice, "camera-1", "10.0.0.1 and 10.0.0.2", since: 5),
                     // One agent with a tunnel to each node, and another one beside it.
-                    .init("ill", "my shop\n1f\n10.0.0.1:400\(index)", "no answer", since: 5),
-                    .init("ill", "my shop\n2f\nann at 10.0.0.1:4009", "no answer", since: 5),
+                    .init(.unhealthyService, "my shop\n1f\n10.0.0.1:400\(index)", "no answer", since: 5),
+                    .init(.unhealthyService, "my shop\n2f\nann at 10.0.0.1:4009", "no answer", since: 5),
                 ]
             }
         }
@@ -209,16 +211,19 @@ import Testing
 
     @Test func theSameReportOfSeveralNodesIsOneEntry() {
         let texts = Self.texts {
-            for index in 0..<3 { $0[index].reports = [.init("limit", "a.limit", "clients", since: 1)] }
+            for index in 0..<3 { $0[index].reports = [.init(.limitReached, "a.limit", "clients", since: 1)] }
         }
         #expect(texts == ["berlin refuses clients. The same on oslo and paris."])
     }
 
     @Test func noKindCrowdsOutAnother() {
         var node = NodeFacts(id: "a", version: "1", time: Self.now)
-        node.reports = (0..<150).map { .init("limit", "limit.\($0)", "clients", since: 1) }
-        node.reports += (0..<150).map { .init("ill", "box-\($0)\n1f\nacme", "no answer", since: 1) }
-        node.reports += [.init("ill", "shop\n2f\nann", "no answer", since: 1), .init("files", "", "", since: 1)]
+        node.reports = (0..<150).map { .init(.limitReached, "limit.\($0)", "clients", since: 1) }
+        node.reports += (0..<150).map { .init(.unhealthyService, "box-\($0)\n1f\nacme", "no answer", since: 1) }
+        node.reports += [
+            .init(.unhealthyService, "shop\n2f\nann", "no answer", since: 1),
+            .init(.invalidCertificateFiles, "", "", since: 1),
+        ]
         let list = Problems(of: [node], now: Self.now)
         #expect(list.entries.count == Problems.maxEntries && list.omitted == 53)
         #expect(list.entries.suffix(3).map(\.kind) == [.filesRefused, .serviceUnhealthy, .serviceUnhealthy])

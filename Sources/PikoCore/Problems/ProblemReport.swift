@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: MIT
+// What a part of a node reports for the list of problems. Nodes gossip it. A plain value.
+
+public struct ProblemReport: Codable, Equatable, Sendable {
+    /// Not an enum, because a newer peer may send a cause that this version does not know.
+    public struct Cause: RawRepresentable, Codable, Hashable, Sendable {
+        public let rawValue: String
+
+        public init(rawValue: String) { self.rawValue = rawValue }
+
+        /// Subject: the key of the folder. Detail: the error.
+        public static let diskFull = Self(rawValue: "disk")
+        /// Subject: the limit. Detail: what is refused.
+        public static let limitReached = Self(rawValue: "limit")
+        /// Like `limitReached`, for a limit that one client can reach alone.
+        public static let quotaReached = Self(rawValue: "quota")
+        /// Subject: the limit and the tenant, separated by a space.
+        public static let tenantLimitReached = Self(rawValue: "tenant")
+        /// Subject: the UDP port. Detail: the key that turns the limit off.
+        public static let amplificationLimit = Self(rawValue: "packets")
+        /// Detail: the error.
+        public static let webhookFailed = Self(rawValue: "notify")
+        /// New certificate files are not used.
+        public static let invalidCertificateFiles = Self(rawValue: "files")
+        /// Subject: the key that is not set.
+        public static let cannotOrderCertificates = Self(rawValue: "orders")
+        /// Subject: the id. Detail: the other node's address.
+        public static let duplicateNodeID = Self(rawValue: "node")
+        /// Subject: the other node's host.
+        public static let gossipKeysDiffer = Self(rawValue: "gossip")
+        /// Subject: the port whose JSON Web Key Set cannot be read.
+        public static let missingKeySet = Self(rawValue: "keys")
+        /// Like `missingKeySet`, but the port has an earlier key set.
+        public static let staleKeySet = Self(rawValue: "old keys")
+        /// Agents need no token.
+        public static let openUpstreamPort = Self(rawValue: "open upstream")
+        /// Subject: the endpoint, the agent's process and its name, one per line. Detail: the reason.
+        public static let unhealthyService = Self(rawValue: "ill")
+        /// Subject: its name. Detail: its expiry in seconds since 1970.
+        public static let deviceKeyExpires = Self(rawValue: "key")
+        /// Detail: the device's address.
+        public static let missingDeviceID = Self(rawValue: "device id")
+        /// Subject: the device. Detail: the machines' addresses.
+        public static let duplicateDevice = Self(rawValue: "twins")
+        /// Subject: the peer. Detail: the feature.
+        public static let featureNotEnforced = Self(rawValue: "unenforced")
+    }
+
+    private enum CodingKeys: String, CodingKey {
+        case cause = "about"
+        case subject, detail, since
+    }
+
+    public var cause: Cause
+    public var subject: String
+    public var detail: String
+    public var since: Double
+
+    public init(_ cause: Cause, _ subject: String, _ detail: String, since: Double) {
+        (self.cause, self.subject, self.detail, self.since) = (cause, subject, detail, since)
+    }
+}
