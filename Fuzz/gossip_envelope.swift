@@ -5,8 +5,8 @@
 // record may exceed its maximum size. Single-threaded.
 // fuzz-sources: Sources/PikoCore/Gossip/*.swift Sources/PikoCore/Proxy/TokenBucket.swift
 // fuzz-sources: Sources/PikoCore/Cluster/AgentSearch.swift Sources/PikoCore/Table/SharedTable.swift
-// fuzz-sources: Sources/PikoCore/Table/OrderHistory.swift Sources/PikoCore/Config/HostPort.swift
-// fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/Outbound/NumericAddress.swift
+// fuzz-sources: Sources/PikoCore/Table/OrderHistory.swift Sources/PikoCore/Net/HostPort.swift
+// fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/Net/NumericAddress.swift
 // fuzz-sources: Sources/PikoCore/Routing/ServiceProtocol.swift
 // fuzz-seeds: gossip_envelope.hex gossip.hex
 

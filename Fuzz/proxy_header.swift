@@ -2,7 +2,7 @@
 // Fuzzes the header of the PROXY protocol that a load balancer sends. Holds: a header is not longer than the input, its
 // beginnings are incomplete, and what follows changes nothing; a header that names a client survives writing and reading.
 // fuzz-sources: Sources/PikoCore/Proxy/ProxyHeader.swift Sources/PikoCore/Proxy/ProxyProtocol.swift
-// fuzz-sources: Sources/PikoCore/Outbound/NumericAddress.swift Sources/PikoCore/Config/HostPort.swift
+// fuzz-sources: Sources/PikoCore/Net/NumericAddress.swift Sources/PikoCore/Net/HostPort.swift
 // fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/HTTP/ByteClass.swift
 // fuzz-seeds: proxy_header.hex
 

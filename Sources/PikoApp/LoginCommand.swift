@@ -75,7 +75,7 @@ struct Login: KeyedCommand {
     private static func url(_ text: String) throws -> ConfiguredURL {
         // Browsers keep a login without TLS on this machine only.
         let url = ConfiguredURL(server: text, usualPort: 8000)
-        guard let url = url ?? (text.contains("://") ? nil : ConfiguredURL("https://\(text)")) else {
+        guard let url = url ?? (URLParts(text).scheme != nil ? nil : ConfiguredURL("https://\(text)")) else {
             let shown = ShownText.value(text)
             throw CommandExit.failure("URL: expected a URL such as https://piko.example.com, got \"\(shown)\"")
         }

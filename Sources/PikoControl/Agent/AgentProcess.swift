@@ -166,7 +166,7 @@ public final class AgentProcess {
 
     /// The address for a browser on this machine.
     private static func shown(_ address: HostPort) -> HostPort {
-        ["", "0.0.0.0", "::"].contains(address.host) ? HostPort(host: "localhost", port: address.port) : address
+        HostKind.isWildcard(address.host) ? HostPort(host: "localhost", port: address.port) : address
     }
 
     private func occupy(_ loops: LoopGroup<AgentLoop>, _ tls: AgentTLS) {

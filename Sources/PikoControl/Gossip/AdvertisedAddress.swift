@@ -18,7 +18,7 @@ enum AdvertisedAddress {
     {
         let port = configured.flatMap { $0.port == 0 ? nil : $0.port } ?? bound.port
         if let configured, !configured.host.isEmpty { return HostPort(host: configured.host, port: port).description }
-        let isAny = bound.host == "0.0.0.0" || bound.host == "::"
+        let isAny = HostKind.isWildcard(bound.host)
         return HostPort(host: isAny ? machine() : bound.host, port: port).description
     }
 }
@@ -29,42 +29,25 @@ enum MachineAddress {
         let interface: String
         /// The numeric address.
         let host: String
-        let isIPv6: Bool
+
+        var address: NumericAddress? { NumericAddress(ignoringZone: host) }
     }
 
     /// Prefers a private IPv4 address, if possible that of the default route's interface. Returns 127.0.0.1 if the
     /// machine only has loopback addresses.
     static func choose(_ candidates: [Candidate], defaultInterface: String?) -> String {
-        let usable = candidates.filter { !isLocal($0) }
+        let usable = candidates.filter { $0.address.map { !$0.isLoopback && !$0.isLinkLocal } ?? false }
         return usable.min { rank($0, defaultInterface) < rank($1, defaultInterface) }?.host ?? "127.0.0.1"
     }
 
     private static func rank(_ candidate: Candidate, _ defaultInterface: String?) -> Int {
-        let kind = candidate.isIPv6 ? 4 : isPrivate(candidate.host) ? 0 : 2
+        let kind = candidate.address.map { !$0.isIPv4 ? 4 : $0.isPrivate ? 0 : 2 } ?? 4
         return kind + (candidate.interface == defaultInterface ? 0 : 1)
     }
 
-    /// Loopback and link-local addresses, which other machines cannot use.
-    private static func isLocal(_ candidate: Candidate) -> Bool {
-        if !candidate.isIPv6 { return candidate.host.hasPrefix("127.") || candidate.host.hasPrefix("169.254.") }
-        return candidate.host == "::1" || candidate.host.hasPrefix("fe80:")
-    }
-
-    private static func isPrivate(_ host: String) -> Bool {
-        let parts = host.split(separator: ".").compactMap { UInt8($0) }
-        guard parts.count == 4 else { return false }
-        switch (parts[0], parts[1]) {
-        case (10, _), (192, 168), (172, 16...31), (100, 64...127): return true
-        default: return false
-        }
-    }
-
-    /// Whether a numeric address is reachable from the internet.
+    /// Whether a host is reachable from the internet. Names are not resolved; one with four labels counts as public.
     static func isPublic(_ host: String) -> Bool {
-        let candidate = Candidate(interface: "", host: host, isIPv6: host.contains(":"))
-        if candidate.isIPv6 { return host.hasPrefix("2") || host.hasPrefix("3") }
-        let isForDocumentation = ["192.0.2.", "198.51.100.", "203.0.113."].contains(where: host.hasPrefix)  // RFC 5737
-        return !isLocal(candidate) && !isPrivate(host) && !isForDocumentation && host.split(separator: ".").count == 4
+        NumericAddress(ignoringZone: host)?.isPublic ?? (host.split(separator: ".").count == 4)
     }
 
     /// The current public addresses of this machine.
@@ -96,7 +79,7 @@ enum MachineAddress {
             return nil
         }
         let host = String(decoding: text.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
-        return Candidate(interface: String(cString: entry.ifa_name), host: host, isIPv6: family == AF_INET6)
+        return Candidate(interface: String(cString: entry.ifa_name), host: host)
     }
 
     /// The interface of the IPv4 default route, from the kernel's routing table.

@@ -27,7 +27,7 @@ final class PartitionCheck {
         // The nodes of a cluster usually have the same admin port, unless they share a machine.
         let configuration = node.configuration
         seeds = configuration.cluster.join.map { HostPort($0)?.host ?? $0 }
-            .filter { $0 != "localhost" && NumericAddress($0)?.isLoopback != true }
+            .filter { !HostKind.isLoopback($0) }
             .map { HostPort(host: $0, port: configuration.admin.bindAddr.port).description }
         timer = Timer(on: loop) { [unowned self] in nextRound() }
         timer?.arm(Self.interval)

@@ -39,7 +39,7 @@ public enum OpenPorts {
         ]
         return ports.compactMap { address, isProtected, key in
             guard !isProtected else { return nil }
-            let isEverywhere = ["", "0.0.0.0", "::"].contains(address.host)
+            let isEverywhere = HostKind.isWildcard(address.host)
             let host = isEverywhere ? publicHost : MachineAddress.isPublic(address.host) ? address.host : nil
             return host.map { Port(address: HostPort(host: $0, port: address.port).description, key: key) }
         }

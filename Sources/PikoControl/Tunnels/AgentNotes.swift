@@ -30,9 +30,8 @@ extension ServerNode {
     /// The URL for clients on this machine, if the agent is there too.
     private func localURL(for peer: SocketAddress) -> PublicURL? {
         let proxy = configuration.proxy
-        let hosts = ["", "0.0.0.0", "::", "127.0.0.1", "::1", "localhost"]
-        guard peer.host == "127.0.0.1" || peer.host == "::1", proxy.domains.isEmpty, proxy.bindAddr.port > 0,
-            hosts.contains(proxy.bindAddr.host)
+        guard HostKind.isLocalhost(peer.host), proxy.domains.isEmpty, proxy.bindAddr.port > 0,
+            HostKind.coversLocalhost(proxy.bindAddr.host)
         else { return nil }
         return PublicURL(localPort: proxy.bindAddr.port, scheme: proxy.tls.cert.isEmpty ? .http : .https)
     }
@@ -49,7 +48,7 @@ extension ServerConfiguration {
     fileprivate func publicAddresses(of endpoint: String, forUDP: Bool) -> [String] {
         let own = ports.filter { $0.endpointID == endpoint && ($0.protocol == .udp) == forUDP }
         return own.filter { objection(to: $0) == nil }.map { port in
-            let isEverywhere = ["", "0.0.0.0", "::"].contains(port.addr.host)
+            let isEverywhere = HostKind.isWildcard(port.addr.host)
             let host = isEverywhere ? proxy.publicURL?.host(of: endpoint) ?? "" : port.addr.host
             return HostPort(host: host, port: port.addr.port).description
         }

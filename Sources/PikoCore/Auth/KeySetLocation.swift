@@ -11,11 +11,10 @@ public enum KeySetLocation: Equatable, Sendable {
     /// for a file on another host.
     public init?(_ text: String) {
         guard text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F && $0 != UInt8(ascii: "#") }) else { return nil }
-        guard let mark = text.firstIndex(of: ":"), text[mark...].hasPrefix("://") else { return nil }
-        let rest = text[mark...].dropFirst(3)
-        let slash = rest.firstIndex { $0 == "/" || $0 == "?" } ?? rest.endIndex
-        let (host, target) = (rest[..<slash], rest[slash...])
-        if text[..<mark].lowercased() == "file" {
+        let parts = URLParts(text)
+        let scheme = parts.scheme?.lowercased()
+        if scheme == "file" {
+            let (host, target) = (parts.authority, parts.target)
             guard host.isEmpty || host == "localhost", target.count > 1, target.hasPrefix("/") else { return nil }
             guard let bytes = PercentEncoding.decode(target.utf8), !bytes.contains(0),
                 let path = String(validating: bytes, as: UTF8.self)
@@ -23,9 +22,7 @@ public enum KeySetLocation: Equatable, Sendable {
             self = .file(path: path)
             return
         }
-        guard ["http", "https"].contains(text[..<mark].lowercased()), let url = ConfiguredURL(text[..<slash]) else {
-            return nil
-        }
-        self = .page(url, target: target.hasPrefix("/") ? String(target) : "/\(target)")
+        guard scheme == "http" || scheme == "https", let url = ConfiguredURL(parts.origin) else { return nil }
+        self = .page(url, target: parts.requestTarget)
     }
 }

@@ -129,7 +129,8 @@ public struct ListenerConfiguration: Equatable, Sendable {
     /// check rejects, and for a network listener.
     public var service: ConfiguredURL? {
         if `protocol` == .network { return nil }
-        let addr = `protocol` != .http && addr.hasPrefix("tcp://") ? String(addr.dropFirst(6)) : addr
+        let parts = URLParts(addr)
+        let addr = `protocol` != .http && parts.scheme == "tcp" ? String(parts.afterScheme) : addr
         if let socket = HostPort(socket: addr) { return ConfiguredURL(host: socket.host, port: 0) }
         if let hostPort = HostPort(addr, portAloneOn: "localhost") {
             return ConfiguredURL(host: hostPort.host.isEmpty ? "localhost" : hostPort.host, port: hostPort.port)

@@ -41,7 +41,7 @@ public struct ClientCommand: Equatable, Sendable {
     /// The host at which the command reaches a port. It is numeric, because MySQL takes `localhost` for a Unix socket.
     /// - Parameter bound: the numeric hosts that the port listens on.
     public static func host(among bound: [String]) -> String {
-        let hasLoopback = bound.contains { ["127.0.0.1", "0.0.0.0", "::"].contains($0) }
+        let hasLoopback = bound.contains { $0 == "127.0.0.1" || HostKind.isWildcard($0) }
         return hasLoopback ? "127.0.0.1" : bound.first ?? "127.0.0.1"
     }
 }

@@ -171,12 +171,9 @@ extension AgentConfiguration {
 }
 
 extension InspectConfiguration {
-    /// Hosts of this machine, and all interfaces.
-    private static let hosts: Set<String> = ["localhost", "127.0.0.1", "::1", "", "0.0.0.0", "::"]
-
     /// The page refuses all names but those of this machine.
     fileprivate func check(_ name: String) throws(ConfigurationError) {
-        guard !Self.hosts.contains(bindAddr.host) else { return }
+        guard !HostKind.coversLocalhost(bindAddr.host) else { return }
         throw .expected("localhost or no host", at: "\(name).bind_addr", got: bindAddr.description)
     }
 }

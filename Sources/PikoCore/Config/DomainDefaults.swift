@@ -25,7 +25,7 @@ extension ServerConfiguration {
         }
         // A server that is alone needs no admin port for other machines, and tokens must not cross a network as text.
         let gossip = cluster.gossipAddress.host
-        if cluster.join.isEmpty, gossip == "localhost" || NumericAddress(gossip)?.isLoopback ?? false {
+        if cluster.join.isEmpty, HostKind.isLoopback(gossip) {
             defaults.admin.bindAddr.host = "127.0.0.1"
         }
         return defaults

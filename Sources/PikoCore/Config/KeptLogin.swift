@@ -51,7 +51,7 @@ public struct KeptLogin: Equatable, Sendable {
 
 extension ConfiguredURL {
     /// Whether the host is this machine.
-    public var isOnThisMachine: Bool { host == "localhost" || NumericAddress(host)?.isLoopback ?? false }
+    public var isOnThisMachine: Bool { HostKind.isLoopback(host) }
 
     /// Whether this is the URL of an endpoint of the server at `home`, such as https://web.piko.example.com.
     public func isBelow(_ home: ConfiguredURL) -> Bool {

@@ -10,10 +10,10 @@ public enum ShownText {
     /// Returns the text without a URL's user, password, query and fragment (RFC 3986 3). An unencoded password may
     /// contain any of "/?#@", so everything before the last "@" is removed.
     public static func masked(_ text: String) -> String {
-        let scheme = text.firstRange(of: "://")
-        let begin = scheme?.upperBound ?? text.startIndex
-        var rest = text[begin...]
-        var shown = String(text[..<begin])
+        let parts = URLParts(text)
+        let scheme = parts.scheme
+        var rest = parts.afterScheme
+        var shown = String(parts.beforeAuthority)
         if let at = rest.lastIndex(of: "@"), scheme != nil || rest[..<at].contains(":") {
             shown += mask
             rest = rest[at...]

@@ -252,7 +252,7 @@ extension ValueType<[String]> {
     /// Names of hosts. What people copy with them does not belong to the name: a scheme, a port, a path, a final dot.
     static func domains(_ expected: String) -> Self {
         let name: (Substring) -> String = { text in
-            let rest = text[(text.firstRange(of: "://")?.upperBound ?? text.startIndex)...].prefix { $0 != "/" }
+            let rest = URLParts(text).afterScheme.prefix { $0 != "/" }
             // An IPv6 address has more than one colon.
             let host = rest.count { $0 == ":" } == 1 ? rest.prefix { $0 != ":" } : rest
             return ForeignName.ascii(host.last == "." ? host.dropLast() : host)

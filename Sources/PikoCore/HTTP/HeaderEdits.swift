@@ -45,7 +45,8 @@ public struct HeaderEdits: Equatable, Sendable {
     /// Whether a text begins with a name and a colon, and is no URL.
     static func beginsLine(_ text: some Collection<UInt8>) -> Bool {
         let rest = text.drop(while: ByteClass.isToken)
-        return rest.startIndex != text.startIndex && rest.first == ByteClass.colon && !rest.starts(with: "://".utf8)
+        let isURL = URLParts(text).scheme?.endIndex == rest.startIndex
+        return rest.startIndex != text.startIndex && rest.first == ByteClass.colon && !isURL
     }
 
     /// Whether a configuration may add this line.

@@ -28,7 +28,7 @@ struct HostValue {
     /// dot.
     var endpoint: UnsafeRawBufferPointer? {
         guard let dot = name.firstIndex(of: ByteClass.dot), name.first != UInt8(ascii: "[") else { return nil }
-        return dot == 0 || HostValue.isIPv4(name) ? nil : UnsafeRawBufferPointer(rebasing: name[0..<dot])
+        return dot == 0 || NumericAddress.isIPv4(text: name) ? nil : UnsafeRawBufferPointer(rebasing: name[0..<dot])
     }
 
     /// Returns the length of the name before the port, or 0 if it is malformed. Empty labels are rejected, except after
@@ -65,25 +65,6 @@ struct HostValue {
             total = total &* 10 &+ Int(byte &- 0x30)
         }
         return total <= 65535
-    }
-
-    /// Whether the name consists of four numbers of 0 to 255 separated by dots.
-    private static func isIPv4(_ name: UnsafeRawBufferPointer) -> Bool {
-        var labels = 1, digits = 0, number = 0
-        for byte in name {
-            if byte == ByteClass.dot {
-                guard digits > 0 else { return false }
-                labels &+= 1
-                digits = 0
-                number = 0
-                continue
-            }
-            guard ByteClass.isDigit(byte), digits < 3 else { return false }
-            digits &+= 1
-            number = number &* 10 &+ Int(byte &- 0x30)
-            guard number <= 255 else { return false }
-        }
-        return labels == 4 && digits > 0
     }
 }
 

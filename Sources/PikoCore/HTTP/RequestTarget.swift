@@ -26,25 +26,13 @@ struct RequestTarget {
             guard target.count == 1, method == .options else { throw .badTarget }
             (path, authority, form) = (RequestTarget.nothing(of: target), nil, .asterisk)
         } else {
-            let start = try RequestTarget.schemeEnd(target)
-            defaultPort = start == 7 ? "80" : "443"
-            let end = target[start...].firstIndex { $0 == ByteClass.slash || $0 == UInt8(ascii: "?") } ?? target.count
-            guard let value = HostValue(UnsafeRawBufferPointer(rebasing: target[start..<end])) else { throw .badTarget }
-            (path, authority, form) = (UnsafeRawBufferPointer(rebasing: target[end...]), value, .absolute)
+            let url = URLParts(target)
+            guard url.isHTTP || url.isHTTPS, url.target.first != UInt8(ascii: "#"),
+                let value = HostValue(UnsafeRawBufferPointer(rebasing: url.authority))
+            else { throw .badTarget }
+            defaultPort = url.isHTTP ? "80" : "443"
+            (path, authority, form) = (UnsafeRawBufferPointer(rebasing: url.target), value, .absolute)
         }
-    }
-
-    /// Returns the length of "http://" or "https://" at the start of the target.
-    private static func schemeEnd(_ target: UnsafeRawBufferPointer) throws(HeadFault) -> Int {
-        if starts(target, with: "http://") { return 7 }
-        if starts(target, with: "https://") { return 8 }
-        throw .badTarget
-    }
-
-    private static func starts(_ target: UnsafeRawBufferPointer, with scheme: StaticString) -> Bool {
-        let count = scheme.utf8CodeUnitCount
-        return target.count > count
-            && TokenList.element(UnsafeRawBufferPointer(rebasing: target[0..<count]), is: scheme)
     }
 
     private static func nothing(of target: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {

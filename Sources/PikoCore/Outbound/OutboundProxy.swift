@@ -35,25 +35,20 @@ public struct OutboundProxy: Hashable, Sendable, CustomStringConvertible {
     /// Reads `http://user:password@host:port`. The default scheme is http, the port defaults to that of the scheme, and
     /// user and password are percent-encoded. Returns nil for another scheme, a path other than "/", or a missing host.
     public init?(_ text: some StringProtocol) {
-        let text = String(text)
-        let url = Self.schemeEnd(text) == nil ? "http://\(text)" : text
-        guard let start = Self.schemeEnd(url) else { return nil }
-        let begin = url.utf8.index(start, offsetBy: 3)
-        let at = url.utf8.lastIndex(of: UInt8(ascii: "@"))
-        let authority = url[(at.map { url.utf8.index(after: $0) } ?? begin)...]
-        guard let scheme = Scheme(url[..<start].lowercased()),
+        let parts = URLParts(String(text).utf8)
+        let rest = Substring(parts.afterScheme)
+        // An unencoded password may contain "/", so the user ends at the last "@" of the whole text.
+        let at = rest.utf8.lastIndex(of: UInt8(ascii: "@"))
+        let authority = rest[(at.map { rest.utf8.index(after: $0) } ?? rest.startIndex)...]
+        guard let scheme = Scheme(parts.scheme.map { Substring($0).lowercased() } ?? "http"),
             let read = ConfiguredURL("\(scheme == .https ? "https" : "http")://\(authority)"), read.path.isEmpty
         else { return nil }
         let hasPort = HostPort(authority.last == "/" ? authority.dropLast() : authority) != nil
         self.init(scheme: scheme, host: read.host, port: scheme == .socks5 && !hasPort ? Self.socksPort : read.port)
         guard let at else { return }
-        guard at >= begin, let (user, password) = Self.credentials(url[begin..<at]) else { return nil }
+        guard let (user, password) = Self.credentials(rest[..<at]) else { return nil }
         self.user = user
         self.password = password
-    }
-
-    private static func schemeEnd(_ text: String) -> String.Index? {
-        text.utf8.indices.first { text.utf8[$0...].starts(with: "://".utf8) }
     }
 
     private static func credentials(_ text: Substring) -> (String, String)? {

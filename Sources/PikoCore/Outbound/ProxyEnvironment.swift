@@ -80,7 +80,7 @@ struct ProxyExemptions {
     func cover(host: String, port: UInt16) -> Bool {
         var host = host.lowercased()
         if host.hasSuffix(".") { host.removeLast() }
-        let address = NumericAddress(host.prefix { $0 != "%" })
+        let address = NumericAddress(ignoringZone: host)
         return rules.contains { rule in
             switch rule {
             case .all: true

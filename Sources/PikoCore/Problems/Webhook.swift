@@ -27,13 +27,12 @@ public struct Webhook: Equatable, Sendable {
     /// Returns nil if the text is no http or https URL.
     public init?(_ text: String) {
         let text = text.trimmed
-        let begin = text.firstRange(of: "://")?.upperBound ?? text.endIndex
-        let slash = text[begin...].firstIndex { $0 == "/" || $0 == "?" } ?? text.endIndex
-        guard let server = ConfiguredURL(text[..<slash]), !text.contains("#"),
-            text[slash...].utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F })
+        let parts = URLParts(text)
+        guard let server = ConfiguredURL(parts.origin), !text.contains("#"),
+            parts.target.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F })
         else { return nil }
         self.server = server
-        target = text[slash...].hasPrefix("/") ? String(text[slash...]) : "/\(text[slash...])"
+        target = parts.requestTarget
         let host = ".\(server.host.lowercased())"
         let isDiscord = host.hasSuffix(".discord.com") || host.hasSuffix(".discordapp.com")
         service = host == ".hooks.slack.com" ? .slack : isDiscord ? .discord : .other

@@ -74,7 +74,7 @@ struct ServiceAddresses: Equatable, Sendable {
         guard let (authority, rest) = Self.split(url) else {
             return url.first == ByteClass.slash ? clientPath(url, client) : nil
         }
-        let isSecure = Self.folded(url.prefix(6)).elementsEqual("https:".utf8)
+        let isSecure = URLParts(url).isHTTPS
         let isService = Self.areSame(authority, host) || Self.areSame(authority, Array(service.authority.utf8))
         let isOwn =
             !host.isEmpty && isSecure == (service.scheme == .https) && isService
@@ -94,7 +94,7 @@ struct ServiceAddresses: Equatable, Sendable {
     /// the port.
     func isDemand(_ url: ArraySlice<UInt8>, _ client: Client) -> Bool {
         guard !host.isEmpty, service.scheme == .http, client.isSecure,
-            Self.folded(url.prefix(8)).elementsEqual("https://".utf8), let (authority, _) = Self.split(url)
+            URLParts(url).isHTTPS, let (authority, _) = Self.split(url)
         else { return false }
         return Self.areSame(authority, host) || Self.areSame(authority, Array(Self.withoutPort(host[...])))
     }
@@ -104,7 +104,7 @@ struct ServiceAddresses: Equatable, Sendable {
     private func isOwnPort(_ url: ArraySlice<UInt8>, _ authority: ArraySlice<UInt8>, _ client: Client) -> Bool {
         let name = Self.withoutPort(authority)
         guard Self.folded(name) == Self.folded(Self.withoutPort(client.host[...])) else { return false }
-        let isSecure = Self.folded(url.prefix(6)).elementsEqual("https:".utf8)
+        let isSecure = URLParts(url).isHTTPS
         guard isSecure == (service.scheme == .https) else { return false }
         if name.count == authority.count || Self.areSame(authority, client.host) { return !isSecure || client.isSecure }
         return authority.dropFirst(name.count + 1).elementsEqual("\(service.port)".utf8)
@@ -191,13 +191,8 @@ struct ServiceAddresses: Equatable, Sendable {
 
     /// Splits an absolute http or https URL after its authority.
     private static func split(_ url: ArraySlice<UInt8>) -> (authority: ArraySlice<UInt8>, rest: ArraySlice<UInt8>)? {
-        let schemes = ["https://", "http://"].map { Array($0.utf8) }
-        guard let scheme = schemes.first(where: { folded(url.prefix($0.count)) == $0 }) else { return nil }
-        let behind = url.dropFirst(scheme.count)
-        let authority = behind.prefix {
-            $0 != ByteClass.slash && $0 != UInt8(ascii: "?") && $0 != UInt8(ascii: "#")
-        }
-        return (authority, behind[authority.endIndex...])
+        let parts = URLParts(url)
+        return parts.isHTTP || parts.isHTTPS ? (parts.authority, parts.target) : nil
     }
 
     /// Compares two hosts without regard to case. The default ports may be written or not.

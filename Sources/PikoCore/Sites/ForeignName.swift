@@ -7,12 +7,10 @@ enum ForeignName {
     /// what no host name can contain.
     static func ascii(_ text: some StringProtocol) -> String {
         guard !text.utf8.allSatisfy({ $0 < 0x80 }) else { return String(text) }
-        let text = String(text)
-        let start = text.firstRange(of: "://")?.upperBound ?? text.startIndex
-        let end = text[start...].firstIndex { "/?#".contains($0) } ?? text.endIndex
+        let parts = URLParts(String(text))
         var host = ""
         var label = ""
-        for character in text[start..<end] {
+        for character in parts.authority {
             if character.isASCII, !character.isLetter, !character.isNumber, character != "-", character != "_" {
                 host += Self.label(label)
                 host.append(character)
@@ -24,7 +22,7 @@ enum ForeignName {
                 label.append(character)
             }
         }
-        return "\(text[..<start])\(host)\(Self.label(label))\(text[end...])"
+        return "\(parts.beforeAuthority)\(host)\(Self.label(label))\(parts.target)"
     }
 
     private static func label(_ text: String) -> String {

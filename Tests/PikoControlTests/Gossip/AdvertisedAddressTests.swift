@@ -36,7 +36,7 @@ import Testing
 
     private func choose(_ hosts: [(String, String)], route: String? = nil) -> String {
         MachineAddress.choose(
-            hosts.map { MachineAddress.Candidate(interface: $0.0, host: $0.1, isIPv6: $0.1.contains(":")) },
+            hosts.map { MachineAddress.Candidate(interface: $0.0, host: $0.1) },
             defaultInterface: route)
     }
 

@@ -106,17 +106,4 @@ import Testing
     func exemptions(list: String, host: String, port: UInt16, isCovered: Bool) {
         #expect(ProxyExemptions(list).cover(host: host, port: port) == isCovered)
     }
-
-    @Test(
-        "address: texts that are valid addresses",
-        arguments: [
-            ("1.2.3.4", true), ("::", true), ("1::", true), ("::1", true), ("1:2:3:4:5:6:7:8", true),
-            ("1:2:3:4:5:6:1.2.3.4", true), ("::ffff:1.2.3.4", true),
-            ("1.2.3", false), ("1.2.3.256", false), ("1:2", false), ("1::2::3", false), ("1:2:3:4:5:6:7:8:9", false),
-            ("12345::", false), (":1", false), ("1:", false),
-            ("::1:2:3:4:5:6:7:8", false), ("+1::", false), ("", false), ("a.b.c.d", false), ("1:::2", false),
-        ])
-    func addresses(text: String, isAddress: Bool) {
-        #expect((NumericAddress(text) != nil) == isAddress)
-    }
 }

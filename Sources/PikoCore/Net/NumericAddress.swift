@@ -26,6 +26,9 @@ public struct NumericAddress: Hashable, Sendable, CustomStringConvertible {
         self = address
     }
 
+    /// Also accepts the zone of an IPv6 address, as in "fe80::1%eth0", and drops it.
+    public init?(ignoringZone text: some StringProtocol) { self.init(text.prefix { $0 != "%" }) }
+
     init?(text: UnsafeRawBufferPointer) {
         if let value = Self.version4(text[...]) {
             self.init(high: 0, low: Self.mapped | value)
@@ -59,7 +62,8 @@ public struct NumericAddress: Hashable, Sendable, CustomStringConvertible {
         return sides.map { $0.joined(separator: ":") }.joined(separator: "::")
     }
 
-    public var isLoopback: Bool { isIPv4 ? low >> 24 & 0xFF == 127 : value == 1 }
+    /// Whether the text consists of four numbers of 0 to 255 separated by dots.
+    static func isIPv4(text: UnsafeRawBufferPointer) -> Bool { version4(text[...]) != nil }
 
     private static func version4(_ text: Slice<UnsafeRawBufferPointer>) -> UInt64? {
         var (value, part, digits, dots) = (UInt64(0), UInt64(0), 0, 0)
@@ -98,6 +102,29 @@ public struct NumericAddress: Hashable, Sendable, CustomStringConvertible {
         }
         return rest.isEmpty ? (value, count) : nil
     }
+}
+
+extension NumericAddress {
+    public var isLoopback: Bool { isIPv4 ? low >> 24 & 0xFF == 127 : value == 1 }
+
+    public var isLinkLocal: Bool { isIPv4 ? low >> 16 & 0xFFFF == 0xA9FE : high >> 48 == 0xFE80 }
+
+    /// Whether it is an IPv4 address of a private network (RFC 1918) or of a carrier's NAT (RFC 6598).
+    public var isPrivate: Bool { isIn(Self.privateBlocks) }
+
+    /// Whether it is reachable from the internet.
+    public var isPublic: Bool {
+        isIPv4 ? !isLoopback && !isLinkLocal && !isPrivate && !isIn(Self.documentationBlocks) : high >> 61 == 1
+    }
+
+    private func isIn(_ blocks: [AddressBlock]) -> Bool { blocks.contains { $0.contains(self) } }
+
+    private static let privateBlocks = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"]
+        .compactMap { AddressBlock($0) }
+
+    /// RFC 5737.
+    private static let documentationBlocks = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"]
+        .compactMap { AddressBlock($0) }
 }
 
 /// All addresses that begin with the same bits.

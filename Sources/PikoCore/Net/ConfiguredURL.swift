@@ -27,12 +27,11 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
     public init?(_ text: some StringProtocol) {
         let text = Substring(ForeignName.ascii(text))
         guard text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F && !Self.refused.contains($0) }) else { return nil }
-        guard let (scheme, rest) = Self.scheme(text) else { return nil }
-        let slash = rest.utf8.firstIndex(of: UInt8(ascii: "/")) ?? rest.endIndex
-        guard let authority = Self.authority(rest[..<slash], scheme), !authority.host.isEmpty,
-            HostPort.port(rest[..<slash]) == nil
+        let parts = URLParts(text)
+        guard let scheme = Self.scheme(parts), let authority = Self.authority(parts.authority, scheme),
+            !authority.host.isEmpty, HostPort.port(parts.authority) == nil
         else { return nil }
-        self.init(scheme: scheme, host: authority.host, port: authority.port, path: Self.prefix(rest[slash...]))
+        self.init(scheme: scheme, host: authority.host, port: authority.port, path: Self.prefix(parts.target))
     }
 
     /// Reads the URL of a server. Without a scheme, only texts with a single meaning are accepted: an address on this
@@ -45,8 +44,8 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
             self = url
             return
         }
-        let authority = text.prefix { $0 != "/" }
-        guard !text.contains("://"), let address = HostPort(authority, portAloneOn: "", defaultPort: 0) else {
+        let parts = URLParts(String(text))
+        guard parts.scheme == nil, let address = HostPort(parts.authority, portAloneOn: "", defaultPort: 0) else {
             return nil
         }
         let host = address.host.isEmpty ? "localhost" : address.host
@@ -61,17 +60,16 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
         default: return nil
         }
         let port = address.port > 0 ? address.port : isLocal ? usualPort : Self.defaultPort(scheme)
-        self.init("\(scheme.rawValue)://\(HostPort(host: host, port: port))\(text[authority.endIndex...])")
+        self.init("\(scheme.rawValue)://\(HostPort(host: host, port: port))\(parts.target)")
     }
 
     /// Reads the address of a service without a scheme, such as "localhost:3000/api" or "localhost".
     init?(service text: some StringProtocol) {
-        let authority = text.prefix { $0 != "/" }
-        guard !text.contains("://"), let address = HostPort(authority, portAloneOn: "localhost", defaultPort: 80) else {
-            return nil
-        }
+        let parts = URLParts(String(text))
+        guard parts.scheme == nil, let address = HostPort(parts.authority, portAloneOn: "localhost", defaultPort: 80)
+        else { return nil }
         let host = address.host.isEmpty ? "localhost" : address.host
-        self.init("http://\(HostPort(host: host, port: address.port))\(text[authority.endIndex...])")
+        self.init("http://\(HostPort(host: host, port: address.port))\(parts.target)")
     }
 
     /// The value of a Host header: without the scheme's default port, and without an IPv6 zone, which has a meaning on
@@ -88,21 +86,19 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
 
     private static let refused: [UInt8] = Array("@?#\\\"<>^`{|}".utf8)
 
-    private static func scheme(_ text: Substring) -> (Scheme, Substring)? {
-        guard let colon = text.utf8.firstIndex(of: UInt8(ascii: ":")) else { return nil }
-        let rest = text[colon...]
-        guard rest.utf8.starts(with: "://".utf8) else { return nil }
-        switch text[..<colon].lowercased() {
-        case "http", "ws": return (.http, rest.dropFirst(3))
-        case "https", "wss": return (.https, rest.dropFirst(3))
-        default: return nil
+    private static func scheme(_ parts: URLParts<Substring>) -> Scheme? {
+        switch parts.scheme?.lowercased() {
+        case "http", "ws": .http
+        case "https", "wss": .https
+        default: nil
         }
     }
 
     /// What somebody probably means who writes a port without a host: https://localhost:8443 for https://8443.
     static func onThisMachine(_ text: String) -> String? {
-        guard let (scheme, port) = scheme(text[...]), HostPort.port(port) != nil else { return nil }
-        return "\(scheme.rawValue)://localhost:\(port)"
+        let parts = URLParts(text[...])
+        guard let scheme = scheme(parts), HostPort.port(parts.afterScheme) != nil else { return nil }
+        return "\(scheme.rawValue)://localhost:\(parts.afterScheme)"
     }
 
     /// In a URL, the "%" before the zone of an IPv6 address is written as "%25" (RFC 6874 2).
@@ -118,7 +114,7 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
     }
 
     private static func isOnThisMachine(_ host: String) -> Bool {
-        ["localhost", "127.0.0.1", "::1"].contains(host) || host.hasSuffix(".localhost")
+        HostKind.isLocalhost(host) || host.hasSuffix(".localhost")
     }
 
     /// Whether others on the way can read what is sent to this address.
