@@ -6,6 +6,7 @@ import PikoTenants
 
 enum Features {
     static let server: FeatureList = [
-        TenantsFeature.self
+        LoginFeature.self,
+        TenantsFeature.self,
     ]
 }

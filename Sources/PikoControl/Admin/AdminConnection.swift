@@ -202,7 +202,7 @@ final class AdminConnection: ConnectionHandler {
     /// the request is rejected, and with nil if it is accepted without a token.
     private func admit(_ request: AdminRequest, _ then: @escaping (Result<TokenGrant?, AdminRefusal>) -> Void) {
         guard let gate = port.gate, gate.tokens.areAsked, request.needsToken else { return then(.success(nil)) }
-        if let operators = port.operators, let login = try? head.presentedToken().token, Logins.isLogin(login) {
+        if let operators = port.operators, let login = try? head.presentedToken().token, LoginToken.isLogin(login) {
             return then(operators.admit(login))
         }
         switch gate.admit(head) {

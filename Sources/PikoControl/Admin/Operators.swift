@@ -27,7 +27,7 @@ final class Operators {
     private let node: ServerNode
     private var access: AccessCheck
     /// nil if `admin.allow` names nobody.
-    private var answers: LoginAnswers?
+    private var names: LoginNames?
     /// Whether `admin.auth` has a key.
     private var takesTokens = true
 
@@ -39,7 +39,7 @@ final class Operators {
 
     func configure(_ configuration: ServerConfiguration) {
         access = AccessCheck(configuration, node.revocations)
-        answers = configuration.admin.allow.isEmpty ? nil : LoginAnswers(node.logins, configuration.proxy.publicURL)
+        names = configuration.admin.allow.isEmpty ? nil : configuration.proxy.publicURL.map(LoginNames.init)
         takesTokens = configuration.admin.auth.isEnabled
     }
 
@@ -53,10 +53,10 @@ final class Operators {
 
     /// Returns who has logged in, if this person may operate the server.
     func admit(_ login: UnsafeRawBufferPointer) -> Result<TokenGrant?, AdminRefusal> {
-        guard let answers else {
+        guard names != nil, let authenticator = node.hooks.authenticator else {
             return .failure(AdminRefusal(.notPermitted, "token required: admin.allow is not set"))
         }
-        guard let identity = answers.logins.identity(ofProgram: login) else {
+        guard let identity = authenticator.identity(ofProgram: login) else {
             return .failure(AdminRefusal(.expired, "the login has ended: log in again"))
         }
         return admit(TokenGrant(identity))
@@ -91,17 +91,17 @@ final class Operators {
 
     /// Tells the dashboard where the person can agree, or exchanges the code that came back for a login.
     func logIn(_ request: AdminRequest) -> HTTPResponse {
-        guard let answers else { return .error(404, "nobody can log in here") }
+        guard let names, let authenticator = node.hooks.authenticator else {
+            return .error(404, "nobody can log in here")
+        }
         var fields: [(String, JSONValue)]
         if let proof = request.credentials.first?.value.split(separator: " ").last {
-            guard let identity = Array(proof.utf8).withUnsafeBytes({ answers.identity(bringing: $0) }) else {
+            guard let login = Array(proof.utf8).withUnsafeBytes(authenticator.finishDashboardLogin) else {
                 return .error(401, "invalid code")
             }
-            fields = answers.login(forProgram: identity)
+            fields = login
         } else {
-            let verifier = LoginSeal.randomText() + LoginSeal.randomText()
-            let query: QueryFields = ["challenge": LoginAnswers.challenge(of: verifier.utf8), "for": "dashboard"]
-            let url = query.added(to: answers.names.url(of: .program))
+            let (url, verifier) = authenticator.beginDashboardLogin(names)
             fields = [("url", .text(url)), ("verifier", .text(verifier)), ("tokens", .flag(takesTokens))]
         }
         var answer = HTTPResponse.json(.object(fields))

@@ -6,7 +6,7 @@ import PikoCore
 import Synchronization
 
 /// Those who are locked out, and those who have logged out.
-final class Revocations: Exclusions, Sendable {
+final class Revocations: Exclusions, Logouts {
     static let kind = TableEntry.lockouts
     /// The value is the time in milliseconds since 1970.
     static let logouts = "logout"

@@ -15,7 +15,7 @@ package enum FeatureName: String, CaseIterable, Sendable {
         case .acme: nil
         case .devices, .tenants: nil
         case .diagnostics: nil
-        case .login: nil
+        case .login: configuration.login.isEnabled ? ("login.issuer", "single sign-on (SSO)") : nil
         }
     }
 }

@@ -34,6 +34,8 @@ struct NodeHost: ServerHost {
         peers.filter { !$0.features.contains(feature.rawValue) }.map(\.id)
     }
 
+    var logouts: any Logouts { node.revocations }
+
     func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
 
     var recheckAccess: @Sendable () -> Void {

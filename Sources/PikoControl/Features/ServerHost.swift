@@ -26,6 +26,7 @@ package protocol ServerHost {
     /// The peers that do not announce a feature, including unreachable ones.
     func peers(without feature: FeatureName) -> [String]
 
+    var logouts: any Logouts { get }
     func isRevoked(_ name: String) -> Bool
     /// Ends the tunnels and clients that are no longer permitted. The closure can be called on any thread.
     var recheckAccess: @Sendable () -> Void { get }

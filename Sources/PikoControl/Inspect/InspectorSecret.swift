@@ -12,7 +12,7 @@ final class InspectorSecret {
     /// Nil if nothing can be stored.
     private let path: String?
     /// New at each start, so that nobody can repeat what a page has sent before.
-    let run = LoginSeal.randomText()
+    let run = RandomText.make()
 
     private static let letters = "abcdefghijkmnpqrstuvwxyz23456789"
     private static let length = 26

@@ -5,19 +5,12 @@
 import PikoCore
 import PikoEngine
 
-/// A class, because every request uses it and a copy would have to count many references.
-final class LoginAnswers {
+struct LoginAnswers {
     /// Milliseconds for which a code is valid.
     private static let codeLifetime: UInt64 = 60_000
 
     let logins: Logins
     let names: LoginNames
-
-    init?(_ logins: Logins?, _ url: PublicURL?) {
-        guard let logins, let url else { return nil }
-        self.logins = logins
-        names = LoginNames(url)
-    }
 
     // MARK: Browsers
 
@@ -32,7 +25,7 @@ final class LoginAnswers {
     /// can log in with several tabs at once.
     func recognize(_ head: RequestHead) -> (mark: String, line: String) {
         if let known = mark(of: head) { return (known, "") }
-        let browser = LoginSeal.randomText()
+        let browser = RandomText.make()
         return (mark(of: browser), Logins.line(OwnCookies.browser, browser))
     }
 
@@ -78,7 +71,7 @@ final class LoginAnswers {
             return Self.redirect(to: names.url.home + goal.path, lines)
         }
         let code = LoginCode(
-            id: LoginSeal.randomText(), end: Logins.now + Self.codeLifetime, goal: goal, identity: identity)
+            id: RandomText.make(), end: Logins.now + Self.codeLifetime, goal: goal, identity: identity)
         let query: QueryFields = ["code": logins.seal.close(code.text, for: .code, at: goal.endpoint)]
         return Self.redirect(to: query.added(to: endpoint + LoginPath.enter.rawValue), lines)
     }

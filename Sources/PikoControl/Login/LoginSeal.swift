@@ -27,7 +27,7 @@ struct LoginSeal: Sendable {
     /// - Parameter place: the host name where the text counts: its first label, or empty for the name where people log
     ///   in.
     func close(_ text: String, for purpose: Purpose, at place: String) -> String {
-        let salt = Self.random(Self.saltSize)
+        let salt = RandomText.bytes(Self.saltSize)
         // Each text has a key of its own, so the nonce need not change.
         let sealed = key(purpose, salt).seal(Array(text.utf8)[...], nonce: 0, head: Array(place.utf8)[...])
         return Base64URL.encode(salt + sealed)
@@ -49,13 +49,5 @@ struct LoginSeal: Sendable {
     /// A value that belongs to another one, and reveals nothing about it.
     func derived(from text: String, for purpose: String) -> String {
         Base64URL.encode(Digest.sha256.authenticate(Array("\(purpose)\n\(text)".utf8), secret: secret))
-    }
-
-    /// A new random text for a URL or a cookie.
-    static func randomText() -> String { Base64URL.encode(random(16)) }
-
-    private static func random(_ count: Int) -> [UInt8] {
-        var system = SystemRandomNumberGenerator()
-        return (0..<count).map { _ in .random(in: .min ... .max, using: &system) }
     }
 }

@@ -7,9 +7,6 @@ import PikoEngine
 import Synchronization
 
 final class Logins: Sendable {
-    /// How long a login is valid, in milliseconds: a working day.
-    static let lifetime: UInt64 = 12 * 3_600_000
-
     /// Names with the time until which they are kept, in milliseconds since 1970.
     private struct Notes {
         private var all: [String: UInt64] = [:]
@@ -28,15 +25,14 @@ final class Logins: Sendable {
     let seal: LoginSeal
     let provider: LoginProvider
     private let usedCodes = Mutex(Notes())
-    /// Says who has logged out.
-    private let revocations: Revocations
+    private let logouts: any Logouts
 
     /// Returns nil if nobody can log in.
-    init?(_ configuration: LoginConfiguration, _ revocations: Revocations, log: Log) {
+    init?(_ configuration: LoginConfiguration, _ logouts: any Logouts, log: Log) {
         guard configuration.isEnabled else { return nil }
         seal = LoginSeal(configuration)
         provider = LoginProvider(configuration, log: log.named("auth"))
-        self.revocations = revocations
+        self.logouts = logouts
     }
 
     /// Milliseconds since 1970.
@@ -49,34 +45,29 @@ final class Logins: Sendable {
 
     private func valid(_ text: String?) -> Identity? {
         guard let text, let identity = Identity(text: text), Self.now < identity.end else { return nil }
-        return revocations.hasLoggedOut(identity) ? nil : identity
+        return logouts.hasLoggedOut(identity) ? nil : identity
     }
 
     /// When a person has logged out last, in milliseconds since 1970; 0: never.
-    func lastLogout(of subject: String) -> UInt64 { revocations.lastLogout(of: subject) }
+    func lastLogout(of subject: String) -> UInt64 { logouts.lastLogout(of: subject) }
 
     /// Whether the login of a cookie has ended early: the person has logged out, perhaps with another browser.
     func hasEnded(_ cookie: some Collection<UInt8>, at place: String) -> Bool {
         let identity = seal.open(cookie, for: .login, at: place).flatMap { Identity(text: $0) }
-        return identity.map { Self.now < $0.end && revocations.hasLoggedOut($0) } ?? false
+        return identity.map { Self.now < $0.end && logouts.hasLoggedOut($0) } ?? false
     }
 
     // MARK: Programs
 
-    /// What the logins of programs begin with. They are sent like tokens.
-    private static let mark = "login_"
-
-    /// Whether a program has sent a login, and no token.
-    static func isLogin(_ token: UnsafeRawBufferPointer) -> Bool { token.starts(with: mark.utf8) }
-
     /// Returns who has logged in on the command line; nil if the login is not valid.
     func identity(ofProgram login: UnsafeRawBufferPointer) -> Identity? {
-        Self.isLogin(login) ? valid(seal.open(login[Self.mark.utf8.count...], for: .program, at: "")) : nil
+        guard LoginToken.isLogin(login) else { return nil }
+        return valid(seal.open(login[LoginToken.prefix.utf8.count...], for: .program, at: ""))
     }
 
     /// Returns a login for a program.
     func login(forProgram identity: Identity) -> String {
-        Self.mark + seal.close(identity.text, for: .program, at: "")
+        LoginToken.prefix + seal.close(identity.text, for: .program, at: "")
     }
 
     // MARK: Ends
@@ -91,7 +82,7 @@ final class Logins: Sendable {
         // The login may come from a node whose clock is ahead.
         let now = max(Self.now, identity.start)
         do throws(TableFault) {
-            try revocations.logOut(identity.subject, at: now, until: (now + Self.lifetime) / 1000 + 1)
+            try logouts.logOut(identity.subject, at: now, until: (now + LoginToken.lifetime) / 1000 + 1)
         } catch {
             provider.log.error("a logout has ended the login of one browser only") {
                 $0.add("user", identity.account)

@@ -35,7 +35,7 @@ public struct ProgramLogin: Sendable {
     private var connect: ForwardConnectConfiguration
     private let agents: ConfiguredURL
     /// Only the program that knows this text can use the code (RFC 7636).
-    private let verifier = LoginSeal.randomText() + LoginSeal.randomText()
+    private let verifier = RandomText.make() + RandomText.make()
 
     /// Asks the server whether people can log in there.
     public init(at connect: ForwardConnectConfiguration) throws(HTTPClientError) {
@@ -52,7 +52,7 @@ public struct ProgramLogin: Sendable {
     /// The page on which the person lets this program log in.
     /// - Parameter port: of this program on 127.0.0.1, where the browser brings the code; nil: the page shows the code.
     public func page(port: UInt16?) -> String {
-        var query: QueryFields = ["challenge": LoginAnswers.challenge(of: verifier.utf8)]
+        var query: QueryFields = ["challenge": Logins.challenge(of: verifier.utf8)]
         if let port { query.append("port", String(port)) }
         return query.added(to: "\(connect.url)\(LoginPath.program.rawValue)")
     }

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: MIT
 // `access` and `proxy.auth`: who may use an endpoint. A login lets people in, and so does a token, also as the password
 // of Basic authentication. A login counts for the endpoint of its host name only, because every endpoint belongs to
-// somebody else. AccessDecision decides; this finds the login and the token. LoginPolicy has the pages with which
-// people log in.
+// somebody else. AccessDecision decides; this finds the login and the token. The Authenticator reads logins.
 
 import PikoCore
 import PikoEngine
@@ -16,7 +15,9 @@ final class AccessPolicy: Policy {
     /// Whether `access` has rules for endpoints. Otherwise, `proxy.auth` is one for all requests.
     private let hasRules: Bool
     private let gate: TokenGate
-    private let answers: LoginAnswers?
+    /// Both are nil without single sign-on.
+    private let authenticator: (any Authenticator)?
+    private let names: LoginNames?
     private let log: Log
     /// Logins that were decrypted before, by cookie and place.
     private var cache = TokenCache()
@@ -26,17 +27,20 @@ final class AccessPolicy: Policy {
     /// Tokens at open paths that failed verification. They are usually for the service.
     private var foreignTokens = FieldsForServices()
 
-    /// - Parameter answers: nil if nobody can log in.
-    init(_ check: AccessCheck, hasRules: Bool, gate: TokenGate, answers: LoginAnswers?, log: Log) {
+    init(
+        _ configuration: ServerConfiguration, _ check: AccessCheck, gate: TokenGate,
+        authenticator: (any Authenticator)?, log: Log
+    ) {
         self.check = check
-        self.hasRules = hasRules
+        hasRules = !configuration.access.isEmpty
         self.gate = gate
-        self.answers = answers
+        names = authenticator == nil ? nil : configuration.proxy.publicURL.map(LoginNames.init)
+        self.authenticator = names == nil ? nil : authenticator
         self.log = log
     }
 
     func decide(about request: any RequestFacts) -> PolicyDecision {
-        if answers != nil { request.edits.removesLogin = true }
+        if authenticator != nil { request.edits.removesLogin = true }
         if !hasRules, !gate.tokens.areAsked {
             keepForNodes(request)
             return .pass
@@ -61,14 +65,13 @@ final class AccessPolicy: Policy {
         -> (answer: AccessAnswer?, person: Identity?)
     {
         if let answer = decision.answer { return (answer, nil) }
-        guard let answers, decision.readsLogin else { return (nil, nil) }
+        guard let authenticator, decision.readsLogin else { return (nil, nil) }
         noteChanges()
         // A login that was admitted before is known for the rule of its site, not for that of another path.
         let isUsual = decision.rule === request.site.rule
         let known = isUsual ? repeatedLogin(request) : nil
-        guard let checked = known ?? login(of: request, answers, isUsual: isUsual), let grant = checked.grant else {
-            return (nil, nil)
-        }
+        guard let checked = known ?? login(of: request, authenticator, isUsual: isUsual), let grant = checked.grant
+        else { return (nil, nil) }
         request.user = grant.name
         let answer = decision.answer(toLogin: grant, isKnown: known != nil)
         switch answer {
@@ -145,15 +148,17 @@ final class AccessPolicy: Policy {
     }
 
     /// The login that a request has, if it counts for the endpoint.
-    private func login(of request: any RequestFacts, _ answers: LoginAnswers, isUsual: Bool) -> CheckedToken? {
+    private func login(of request: any RequestFacts, _ authenticator: any Authenticator, isUsual: Bool)
+        -> CheckedToken?
+    {
         let now = WallTime.now.unixSeconds
-        if let presented = loginOfProgram(in: request) { return checked(for: presented, answers.logins, now) }
+        if let presented = loginOfProgram(in: request) { return checked(for: presented, authenticator, now) }
         let isSettled = passedOnLogin(request) != nil
         guard !request.isTCP, var place = request.site.labelForLogins(isSettled: isSettled),
             let cookie = loginCookie(of: request)
         else { return nil }
         var grant = place.withUTF8 { cache.find(cookie, tenant: UnsafeRawBufferPointer($0), now: now) }
-        if grant == nil, let identity = answers.logins.identity(cookie, at: place) {
+        if grant == nil, let identity = authenticator.identity(ofCookie: cookie, at: place) {
             let new = TokenGrant(identity)
             cache.keep(Array(cookie), tenant: Array(place.utf8), new)
             gate.tokens.visitors.note(new.bearer)
@@ -166,16 +171,17 @@ final class AccessPolicy: Policy {
 
     /// The login that `piko forward` has sent like a token. It counts for TCP only, where no service gets it.
     private func loginOfProgram(in request: any RequestFacts) -> PresentedToken? {
-        guard request.isTCP, let presented = try? request.head.presentedToken(), Logins.isLogin(presented.token) else {
-            return nil
-        }
+        guard request.isTCP, let presented = try? request.head.presentedToken(), LoginToken.isLogin(presented.token)
+        else { return nil }
         return presented
     }
 
-    private func checked(for presented: PresentedToken, _ logins: Logins, _ now: Double) -> CheckedToken? {
+    private func checked(for presented: PresentedToken, _ authenticator: any Authenticator, _ now: Double)
+        -> CheckedToken?
+    {
         let nowhere = UnsafeRawBufferPointer(start: nil, count: 0)
         var grant = cache.find(presented.token, tenant: nowhere, now: now)
-        if grant == nil, let identity = logins.identity(ofProgram: presented.token) {
+        if grant == nil, let identity = authenticator.identity(ofProgram: presented.token) {
             let new = TokenGrant(identity)
             cache.keep(Array(presented.token), tenant: [], new)
             gate.tokens.visitors.note(new.bearer)
@@ -254,9 +260,9 @@ final class AccessPolicy: Policy {
                 gate.tokens.count(fault)
                 return .refuse(ProxyError(fault))
             }
-            if rule?.admitsPeople ?? false, visit.head.opensPage, let answers,
-                let redirect = answers.redirect(to: visit.head, at: request.site, insteadOf: loginCookie(of: request))
-                    ?? answers.redirect(to: visit.head, at: request.site)
+            if rule?.admitsPeople ?? false, visit.head.opensPage, let authenticator, let names,
+                let redirect = authenticator.redirect(
+                    visit.head, at: request.site, insteadOf: loginCookie(of: request), names)
             {
                 return .answer(redirect)
             }
@@ -264,7 +270,7 @@ final class AccessPolicy: Policy {
         }
         if refusal == .unknownNetwork { logUnknownNetwork(visit) }
         if refusal == .otherNetwork { logOtherNetwork(visit) }
-        switch refusal.reply(to: visit, by: rule, answers?.names) {
+        switch refusal.reply(to: visit, by: rule, names) {
         case .error(let error): return .refuse(error)
         case .response(let response): return .answer(response)
         }

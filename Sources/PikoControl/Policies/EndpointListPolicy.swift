@@ -9,7 +9,7 @@ struct EndpointListPolicy: Policy {
     let check: AccessCheck
     let gate: TokenGate
     /// nil without single sign-on.
-    let logins: Logins?
+    let authenticator: (any Authenticator)?
 
     func decide(about request: any RequestFacts) -> PolicyDecision {
         let head = request.head
@@ -18,14 +18,14 @@ struct EndpointListPolicy: Policy {
             !request.site.isForeign
         else { return .pass }
         let presented = try? head.presentedToken()
-        if let presented, Logins.isLogin(presented.token) {
-            return logins?.identity(ofProgram: presented.token).map { list(for: TokenGrant($0), request) }
+        if let presented, LoginToken.isLogin(presented.token) {
+            return authenticator?.identity(ofProgram: presented.token).map { list(for: TokenGrant($0), request) }
                 ?? .answer(loginRequired)
         }
         guard gate.tokens.areAsked else {
-            return .answer(logins == nil ? ErrorResponse(403, Self.noAuthentication) : loginRequired)
+            return .answer(authenticator == nil ? ErrorResponse(403, Self.noAuthentication) : loginRequired)
         }
-        if presented == nil, logins != nil { return .answer(loginRequired) }
+        if presented == nil, authenticator != nil { return .answer(loginRequired) }
         if let verdict = request.finding(TokenGate.Verdict.self, of: self) { return follow(verdict, request) }
         switch gate.admit(head) {
         case .granted(let checked): return follow(.success(checked), request)

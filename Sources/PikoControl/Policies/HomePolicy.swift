@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The bare name of `domain`, which no agent can serve: a short page. People log in there, too (LoginPolicy).
+// The bare name of `domain`, which no agent can serve: a short page. People log in there, too.
 
 import PikoCore
 
@@ -19,7 +19,7 @@ struct HomePolicy: Policy {
         guard path.elementsEqual("/".utf8) else { return .refuse(.notFound) }
         var response = ErrorResponse(200, "home")
         response.document = HomePage.text(domain)
-        response.lines = LoginPage.lines
+        response.lines = HomePage.lines
         return .answer(response)
     }
 }

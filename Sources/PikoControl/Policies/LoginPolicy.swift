@@ -26,18 +26,15 @@ final class LoginPolicy: Policy {
         var count = 0
     }
 
-    /// Returns nil if nobody can log in.
-    init?(
-        _ answers: LoginAnswers?, _ permissions: Permissions, agents: String, on loop: EventLoop, refusals: Refusals,
-        log: Log
-    ) {
-        guard let answers else { return nil }
-        self.answers = answers
-        self.permissions = permissions
-        self.agents = agents
-        self.loop = loop
-        self.refusals = refusals
-        self.log = log
+    /// Returns nil without `proxy.public_url`.
+    init?(_ logins: Logins, _ context: PolicyContext) {
+        guard let url = context.configuration.proxy.publicURL else { return nil }
+        answers = LoginAnswers(logins: logins, names: LoginNames(url))
+        permissions = context.permissions
+        agents = context.configuration.agentsURL
+        loop = context.loop
+        refusals = context.refusals
+        log = logins.provider.log
     }
 
     func decide(about request: any RequestFacts) -> PolicyDecision {
@@ -83,7 +80,7 @@ final class LoginPolicy: Policy {
             return .answer(open(code.goal, request.head, lines))
         case .ask(let goal, let asksWho):
             let attempt = LoginAttempt(
-                id: LoginSeal.randomText(), browser: visit.browser, start: visit.now, goal: goal, asksWho: asksWho)
+                id: RandomText.make(), browser: visit.browser, start: visit.now, goal: goal, asksWho: asksWho)
             return ask(attempt, line, request)
         case .askAgain(let attempt): return ask(attempt, line, request)
         case .identify(let attempt, let code): return identify(attempt, code, visit, request)
@@ -164,7 +161,7 @@ final class LoginPolicy: Policy {
         let now = max(Logins.now, logins.lastLogout(of: claims.subject) &+ 1)
         var hint: String?
         let identity = claims.identity(
-            logins.provider.configuration, rules, from: now, to: now + Logins.lifetime, hint: &hint)
+            logins.provider.configuration, rules, from: now, to: now + LoginToken.lifetime, hint: &hint)
         guard let identity else {
             return failed(LoginFailure(reason: "the provider sent an unusable name"), attempt.goal)
         }

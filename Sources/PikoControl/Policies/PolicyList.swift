@@ -8,27 +8,31 @@ extension ServerLoop {
     /// The policies of the port for clients.
     func policies(_ configuration: ServerConfiguration) -> [any Policy] {
         let proxy = configuration.proxy
-        let answers = LoginAnswers(node.logins, proxy.publicURL)
-        let log = node.log.named("auth")
-        let hasRules = !configuration.access.isEmpty
-        let list: [(any Policy)?] = [
-            // First, because verifying a token is the most expensive work that a stranger can cause.
-            RatePolicy(
-                node.rates, perSecond: proxy.limits.requestsPerSecondPerIP, refusals: node.refusals.requests),
-            ProofPolicy(configuration, node.certificates, node.sites),
-            RedirectPolicy(proxy),
-            LoginPolicy(
-                answers, access.permissions, agents: configuration.agentsURL, on: loop, refusals: node.refusals,
-                log: log),
-            HomePolicy(configuration.domain),
+        let authenticator = node.hooks.authenticator
+        let context = PolicyContext(
+            configuration: configuration, permissions: access.permissions, loop: loop, refusals: node.refusals)
+        var list: [(any Policy)?] = []
+        func add(_ policy: (any Policy)?) { list.append(policy) }
+        func add(stage: PolicyStage) {
+            for hook in node.hooks.policies where hook.stage == stage { add(hook.make(context)) }
+        }
+        // First, because verifying a token is the most expensive work that a stranger can cause.
+        add(RatePolicy(node.rates, perSecond: proxy.limits.requestsPerSecondPerIP, refusals: node.refusals.requests))
+        add(ProofPolicy(configuration, node.certificates, node.sites))
+        add(stage: .challenge)
+        add(RedirectPolicy(proxy))
+        add(stage: .login)
+        add(HomePolicy(configuration.domain))
+        add(
             EndpointListPolicy(
                 offers: KnownOffers(cluster: node.cluster, table: node.table), check: access, gate: proxyGate,
-                logins: node.logins),
-            AccessPolicy(access, hasRules: hasRules, gate: proxyGate, answers: answers, log: log),
-            hasRules ? TokenRemovalPolicy(proxyGate, node.logins) : nil,
-            proxy.domains.isEmpty ? nil : DomainPolicy(),
-            OriginPolicy(allowed: proxy.allowedOrigins),
-        ]
+                authenticator: authenticator))
+        add(
+            AccessPolicy(
+                configuration, access, gate: proxyGate, authenticator: authenticator, log: node.log.named("auth")))
+        add(configuration.access.isEmpty ? nil : TokenRemovalPolicy(proxyGate, authenticator))
+        add(proxy.domains.isEmpty ? nil : DomainPolicy())
+        add(OriginPolicy(allowed: proxy.allowedOrigins))
         return list.compactMap(\.self)
     }
 }

@@ -13,7 +13,7 @@ extension LoginPolicy {
     /// - Parameter url: where the program waits for it; nil: the page shows it.
     func give(_ program: LoginPage.Program, _ identity: Identity, challenge: String, to url: String?) -> ErrorResponse {
         let code = LoginCode(
-            id: LoginSeal.randomText(), end: Logins.now + Self.codeLifetime, goal: LoginGoal(), identity: identity)
+            id: RandomText.make(), end: Logins.now + Self.codeLifetime, goal: LoginGoal(), identity: identity)
         let sealed = answers.logins.seal.close(code.text, for: .programCode, at: challenge)
         guard let url else { return ErrorResponse(.code(sealed, for: program)) }
         return LoginAnswers.redirect(to: "\(url)?code=\(sealed)")
@@ -34,9 +34,9 @@ extension LoginPolicy {
             let names = permissions.names(for: TokenGrant(identity))
             return answer(facts + [("names", .list(names.map { .text($0) }))])
         }
-        guard let identity = answers.identity(bringing: token) else { return Self.invalid }
+        guard let identity = answers.logins.identity(bringing: token) else { return Self.invalid }
         log.named("audit").info("logged in on the command line") { $0.add("user", identity.account) }
-        return answer(answers.login(forProgram: identity))
+        return answer(answers.logins.fields(forProgram: identity))
     }
 
     private var facts: [(String, JSONValue)] {
@@ -54,7 +54,7 @@ extension LoginPolicy {
     }
 }
 
-extension LoginAnswers {
+extension Logins {
     /// What the page for a program gets, so that only the program that knows the verifier can use the code (RFC 7636).
     static func challenge(of verifier: some Sequence<UInt8>) -> String {
         Base64URL.encode(Digest.sha256.hash(Array(verifier)))
@@ -65,17 +65,17 @@ extension LoginAnswers {
     func identity(bringing proof: UnsafeRawBufferPointer) -> Identity? {
         let parts = proof.split(separator: UInt8(ascii: "."), maxSplits: 1)
         guard parts.count == 2,
-            let text = logins.seal.open(parts[1], for: .programCode, at: Self.challenge(of: parts[0])),
-            let code = LoginCode(text: text), logins.use(code)
+            let text = seal.open(parts[1], for: .programCode, at: Self.challenge(of: parts[0])),
+            let code = LoginCode(text: text), use(code)
         else { return nil }
         return code.identity
     }
 
     /// What a program gets for its code.
-    func login(forProgram identity: Identity) -> [(String, JSONValue)] {
+    func fields(forProgram identity: Identity) -> [(String, JSONValue)] {
         [
             ("user", .text(identity.account)), ("end", .number(identity.end / 1000)),
-            ("login", .text(logins.login(forProgram: identity))),
+            ("login", .text(login(forProgram: identity))),
         ]
     }
 }

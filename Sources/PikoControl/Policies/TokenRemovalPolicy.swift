@@ -7,12 +7,12 @@ import PikoCore
 /// Made anew after each reload. Loop-confined.
 final class TokenRemovalPolicy: Policy {
     private let gate: TokenGate
-    private let logins: Logins?
+    private let authenticator: (any Authenticator)?
     private var others = FieldsForServices()
 
-    init(_ gate: TokenGate, _ logins: Logins?) {
+    init(_ gate: TokenGate, _ authenticator: (any Authenticator)?) {
         self.gate = gate
-        self.logins = logins
+        self.authenticator = authenticator
     }
 
     func decide(about request: any RequestFacts) -> PolicyDecision {
@@ -25,7 +25,9 @@ final class TokenRemovalPolicy: Policy {
             request.edits.removesAuthorization = true
             return .pass
         }
-        if let token = try? PresentedToken(value, in: .authorization).token, logins?.identity(ofProgram: token) != nil {
+        if let token = try? PresentedToken(value, in: .authorization).token,
+            authenticator?.identity(ofProgram: token) != nil
+        {
             request.edits.removesAuthorization = true
             return .pass
         }
@@ -43,7 +45,7 @@ final class TokenRemovalPolicy: Policy {
     private static func mayBeForPiko(_ value: UnsafeRawBufferPointer) -> Bool {
         if TokenPassword(value, in: .authorization) != nil { return true }
         guard let token = try? PresentedToken(value, in: .authorization).token else { return false }
-        return isSigned(token) || Logins.isLogin(token)
+        return isSigned(token) || LoginToken.isLogin(token)
     }
 
     /// Whether it is a JSON Web Token. Others need not be verified.

@@ -13,7 +13,6 @@ final class ControlLoop: EndingControl {
     private let partition: PartitionCheck
     private let problems: ProblemMonitor
     private let pages: AdminPages
-    private let loginCheck: ProviderDialogue?
     private let features = ActiveFeatures()
     let loop: EventLoop
     let node: ServerNode
@@ -39,7 +38,6 @@ final class ControlLoop: EndingControl {
         rebalancer = Rebalancer(node, on: loop)
         partition = PartitionCheck(node, on: loop)
         problems = ProblemMonitor(node, gossip: gossip, refusedOperators: port.refused, on: loop)
-        loginCheck = node.logins.map { LoginCheck.ask($0.provider, on: loop) }
         node.tokens.start(on: loop)
         port.hosts = Self.hosts(node.configuration.admin)
         port.trustedProxies = TrustedProxies(node.configuration.proxy.trustedProxies)
@@ -81,7 +79,6 @@ final class ControlLoop: EndingControl {
     func end() {
         signals.end()
         features.stop()
-        loginCheck?.cancel()
         _ = gossip.sync { $0.end() }
         gossip.stop()
         node.tokens.end()

@@ -34,8 +34,6 @@ final class ServerNode: Sendable {
     let features: FeatureList
     /// Written once, before the worker loops and gossip start. So readers need no lock.
     nonisolated(unsafe) private(set) var hooks = SharedHooks()
-    /// nil if nobody can log in.
-    let logins: Logins?
     let tls: ServerTLS
     /// What all members of the cluster know.
     let table: NodeTable
@@ -63,7 +61,6 @@ final class ServerNode: Sendable {
         self.mainThread = mainThread
         self.tokens = tokens
         revocations = Revocations(self.table)
-        logins = Logins(configuration.login, revocations, log: log)
         let name = configuration.cluster.nodeID
         id = name.isEmpty ? configuration.cluster.nodeIDPrefix + NodeName.random() : name
         cluster = Cluster(localID: id, sites: sites)

@@ -30,7 +30,7 @@ struct UnreadEntries: Sendable {
     func entry(_ kind: String, _ name: String) -> TableEntry? {
         guard !files.isEmpty, files.contains(TableFolder.file(of: kind, name)) else { return nil }
         if kind == Revocations.logouts {
-            let end = UInt64(start * 1000) + Logins.lifetime
+            let end = UInt64(start * 1000) + LoginToken.lifetime
             return TableEntry(kind: kind, name: name, value: String(UInt64(start * 1000)), version: 1, end: end / 1000)
         }
         let order: JSONValue = .object([

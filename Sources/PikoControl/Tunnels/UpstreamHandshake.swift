@@ -85,9 +85,9 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         let asksForToken = head.pathAndQuery.elementsEqual(DeviceTokens.path.utf8)
         if server.upstreamGate.tokens.areAsked, grant == nil, let login = try? head.presentedToken(),
-            Logins.isLogin(login.token)
+            LoginToken.isLogin(login.token)
         {
-            guard let identity = server.node.logins?.identity(ofProgram: login.token) else {
+            guard let identity = server.node.hooks.authenticator?.identity(ofProgram: login.token) else {
                 return refuse(connection, 401, "login required", bytes.count)
             }
             grant = TokenGrant(identity)

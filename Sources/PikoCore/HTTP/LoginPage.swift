@@ -23,17 +23,7 @@ public struct LoginPage: Equatable, Sendable {
         case copy
     }
 
-    /// Keeps other pages from showing this one in a frame, where people could press its button without knowing. The URL
-    /// of the page can have a code, so services must not get it as Referer.
-    public static let lines = """
-        content-security-policy: default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'; \
-        script-src 'sha256-23dVRmJ8q3aZtCa0tL0y5YhxFdbT7LAeHoRpAx3gRYM='\r
-        cache-control: no-store\r
-        referrer-policy: strict-origin\r
-
-        """
-
-    /// Its hash is in `lines`: no other script runs.
+    /// Its hash is in `HomePage.lines`: no other script runs.
     static let script = """
         const next = document.querySelector("[data-next]")
         if (next) {
@@ -146,7 +136,7 @@ extension ErrorResponse {
     public init(_ page: LoginPage, _ status: UInt16 = 200, _ text: StaticString = "login") {
         self.init(status, text)
         document = page.text
-        lines = LoginPage.lines
+        lines = HomePage.lines
         isPrivate = true
     }
 }

@@ -25,7 +25,7 @@ struct LoginSealTests {
         try #require(
             Identity(
                 subject: subject, account: "ann@example.com", hasAddress: true,
-                groups: (0..<100).map { "group \($0)" }, mark: 1, start: start, end: start + Logins.lifetime))
+                groups: (0..<100).map { "group \($0)" }, mark: 1, start: start, end: start + LoginToken.lifetime))
     }
 
     @Test("a sealed text opens with the same secret, for the same purpose and place only, and never looks the same")
@@ -94,7 +94,7 @@ struct LoginSealTests {
             let goal = LoginGoal(endpoint: label, path: path, browser: mark, retries: 3, isInTab: true)
             #expect(goal.path == path)
             let attempt = LoginAttempt(
-                id: LoginSeal.randomText(), browser: mark, start: .max, goal: goal, asksWho: true)
+                id: RandomText.make(), browser: mark, start: .max, goal: goal, asksWho: true)
             let state = LoginSeal(configuration()).close(attempt.text, for: .attempt, at: "")
             #expect(state.utf8.count < 1000)
         }
@@ -103,7 +103,7 @@ struct LoginSealTests {
     @Test("the pages of a login run their own script only")
     func script() {
         let hash = Digest.sha256.hash(Array(LoginPage.script.utf8))
-        #expect(LoginPage.lines.contains("script-src 'sha256-\(Data(hash).base64EncodedString())'"))
+        #expect(HomePage.lines.contains("script-src 'sha256-\(Data(hash).base64EncodedString())'"))
     }
 
     @Test("hash: SHA-256 of the example in RFC 7636, appendix B")

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: MIT
+// The hook for single sign-on: it turns a cookie or a login into an identity. Without one, no request has an identity,
+// so a rule that needs a login admits nobody. Any thread.
+
+import PikoCore
+
+protocol Authenticator: AnyObject, Sendable {
+    /// The user of a browser; nil if the cookie is not valid, or not at this host name.
+    /// - Parameter place: the first label of the host name.
+    func identity(ofCookie cookie: UnsafeRawBufferPointer, at place: String) -> Identity?
+    /// The user of a program, which sends its login like a token; nil if that is not valid.
+    func identity(ofProgram login: UnsafeRawBufferPointer) -> Identity?
+
+    /// Sends a browser to the login; nil if there is none for this host name.
+    /// - Parameter cookie: the one that this node has rejected.
+    func redirect(_ head: RequestHead, at site: Site, insteadOf cookie: UnsafeRawBufferPointer?, _ names: LoginNames)
+        -> ErrorResponse?
+
+    /// The page at which an operator allows the dashboard to log in, and the PKCE verifier for the resulting code.
+    func beginDashboardLogin(_ names: LoginNames) -> (url: String, verifier: String)
+    /// Exchanges a verifier and its code for the JSON fields of a login; nil if the code is invalid or was used before.
+    func finishDashboardLogin(proof: UnsafeRawBufferPointer) -> [(String, JSONValue)]?
+}
+
+/// The logouts of the cluster. The server keeps them, because it checks open connections against them.
+package protocol Logouts: Sendable {
+    func hasLoggedOut(_ identity: Identity) -> Bool
+    /// In milliseconds since 1970; 0: never.
+    func lastLogout(of subject: String) -> UInt64
+    /// Ends the logins that began until `time` (milliseconds). The entry expires at `end` (seconds).
+    func logOut(_ subject: String, at time: UInt64, until end: UInt64) throws(TableFault)
+}

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: MIT
+// Single sign-on with OpenID Connect as a feature of the server: its pages are a policy, and it is the authenticator.
+
+import PikoCore
+import PikoEngine
+
+package final class LoginFeature: ServerFeature {
+    package static let name = FeatureName.login
+
+    private let logins: Logins
+    private let loop: EventLoop
+    private var check: ProviderDialogue?
+
+    package init?(_ configuration: ServerConfiguration, host: any ServerHost) {
+        guard let logins = Logins(configuration.login, host.logouts, log: host.log) else { return nil }
+        self.logins = logins
+        loop = host.loop
+    }
+
+    package func register(in hooks: inout ServerHooks) {
+        hooks.shared.authenticator = logins
+        hooks.shared.policies.append(PolicyHook(at: .login) { [logins] in LoginPolicy(logins, $0) })
+    }
+
+    package func start() { check = LoginCheck.ask(logins.provider, on: loop) }
+
+    package func stop() { check?.cancel() }
+}
