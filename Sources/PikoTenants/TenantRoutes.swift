@@ -41,7 +41,7 @@ final class TenantRoutes {
         if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         let change: TenantChange
         do throws(InvalidParameter) {
-            change = try TenantChange(body: request.posted ?? [])
+            change = try TenantChange(body: request.body ?? [])
         } catch {
             return answer(.error(400, error.message))
         }

@@ -39,7 +39,7 @@ final class AdminForwards {
         }
         guard exchanges.count < Self.limit else { return answer(.error(503, "too many questions under way")) }
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: hostPort.host, port: hostPort.port)
-        var page = HTTPClientRequest(url: url, target: request.target, timeout: timeout)
+        var page = HTTPClientRequest(url: url, target: request.http.target, timeout: timeout)
         page.tls = tls
         page.longest = AdminQuery.maxResponse
         page.fields = [("x-piko-forward", "true")] + request.credentials

@@ -9,7 +9,7 @@ import PikoEngine
 final class AdminPages {
     private let node: ServerNode
     private let loop: EventLoop
-    private let forwards: AdminForwards
+    let forwards: AdminForwards
     private let gossip: LoopBound<GossipShell>
     private let builder: PageBuilder
     /// Scrapes do not wait for lists.
@@ -19,7 +19,7 @@ final class AdminPages {
     private let orders: RevocationHandler
     let operators: Operators
     /// The port that serves these pages.
-    weak var port: AdminPort?
+    weak var port: HTTPServer?
 
     init(node: ServerNode, gossip: LoopBound<GossipShell>, loop: EventLoop) {
         self.node = node
@@ -42,57 +42,51 @@ final class AdminPages {
         overview.end()
     }
 
-    /// Calls `answer` once, inside this call or in a later loop turn.
-    func respond(to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
-        if request.forward == nil, let file = WebFile.answer(to: request.path, page: .dashboard) { return answer(file) }
-        switch AdminRoute(request, localID: node.id) {
-        case .here(let page):
-            do throws(InvalidParameter) {
-                try respond(with: page, to: request, answer)
-            } catch {
-                answer(.error(400, error.message))
-            }
-        case .nowhere(let reason): answer(.error(404, reason))
-        case .node(let id):
-            guard let other = node.cluster.node(id) else { return answer(.error(404, "no node \(id)")) }
-            forwards.ask(other.adminAddress, request, timeout: AdminForwards.timeout(of: other), answer)
+    var routes: [FeatureRoute] {
+        var routes = DashboardFiles.routes
+        func page(_ path: String, needs action: AdminAction? = .read, _ page: @escaping FeatureRoute.Page) {
+            routes.append(
+                FeatureRoute([.get, .head], path.split(separator: "/").map(String.init), needs: action, page: page))
         }
-    }
-
-    private func respond(with page: AdminPage, to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void)
-        throws(InvalidParameter)
-    {
-        let query = request.query
-        switch page {
-        case .health: answer(.text(200))
-        case .ready: answer(ready(request))
-        case .metrics: metrics(answer)
-        case .login: answer(operators.logIn(request))
-        case .problems: answer(.json(JSONValue(node.problems.list)))
-        case .dismissal(let id): answer(dismiss(id, request))
-        case .revocation(let name): order(name, request, answer)
-        case .names(let name): swapNames(name, request, answer)
-        case .release(let route): release(route, request, answer)
-        case .routes:
-            let list = try StatusList(query)
-            builder.run({ [routes] in list.routes(routes.entries) }, then: answer)
-        case .visitors: orders.traces(request) { answer(.json($0.json)) }
-        case .overview: overview.respond(try ListQuery(query), answer)
-        case .agents: agents.tunnels(request, try ListQuery(query), answer)
-        case .allAgents: agents.allTunnels(request, try ListQuery(query), answer)
-        case .fleet: agents.fleet(request, try FleetQuery(query), answer)
-        case .fleetParts: agents.fleetParts(since: query["since"], answer)
-        case .revoked:
-            let list = try StatusList(query)
-            builder.run({ [node] in list.revocations(node.table.entries(of: Revocations.kind)) }, then: answer)
-        case .endpoints:
-            let list = try StatusList(query)
-            builder.run({ [node] in list.endpoints(node.registry.listeners) }, then: answer)
-        case .clusterNodes: answer(try StatusList(query).nodes(node.cluster.nodes, open: node.openNodes))
-        case .clusterNode(let id): clusterNode(id == "local" ? node.id : id, try StatusList(query), answer)
-        case .gossipNodes: gossipNodes(try StatusList(query), answer)
-        case .gossipNode(let id): gossipNode(id, try StatusList(query), answer)
+        func order(_ root: String, _ page: @escaping FeatureRoute.Page) {
+            routes.append(FeatureRoute([.put, .delete], [root, "*"], needs: .order, page: page))
         }
+        page("health", needs: nil) { $1(.text(200)) }
+        page("ready", needs: nil) { [self] in $1(ready($0)) }
+        page("metrics") { [self] in metrics($1) }
+        page("login", needs: nil) { [self] in $1(operators.logIn($0)) }
+        page("status/problems") { [self] in $1(.json(JSONValue(node.problems.list))) }
+        order("dismissed") { [self] in $1(dismiss($0.path[1], $0)) }
+        page("status/overview") { [self] in overview.respond(try ListQuery($0.query), $1) }
+        order("revoked") { [self] in revoke($0.path[1], $0, $1) }
+        order("names") { [self] in swapNames($0.path[1], $0, $1) }
+        order("routes") { [self] in release($0.path[1], $0, $1) }
+        page("status/visitors") { [self] request, answer in orders.traces(request) { answer(.json($0.json)) } }
+        page("status/agents") { [self] in agents.allTunnels($0, try ListQuery($0.query), $1) }
+        page("status/fleet") { [self] in agents.fleet($0, try FleetQuery($0.query), $1) }
+        page("status/upstream/agents") { [self] in agents.tunnels($0, try ListQuery($0.query), $1) }
+        page("status/upstream/fleet") { [self] in agents.fleetParts(since: $0.query["since"], $1) }
+        page("status/routes") { [self] in
+            let list = try StatusList($0.query)
+            builder.run({ [offlineRoutes] in list.routes(offlineRoutes.entries) }, then: $1)
+        }
+        page("revoked") { [self] in
+            let list = try StatusList($0.query)
+            builder.run({ [node] in list.revocations(node.table.entries(of: Revocations.kind)) }, then: $1)
+        }
+        page("status/upstream/endpoints") { [self] in
+            let list = try StatusList($0.query)
+            builder.run({ [node] in list.endpoints(node.registry.listeners) }, then: $1)
+        }
+        page("status/cluster/nodes") { [self] in
+            $1(try StatusList($0.query).nodes(node.cluster.nodes, open: node.openNodes))
+        }
+        page("status/cluster/nodes/*") { [self] in
+            clusterNode($0.path[3] == "local" ? node.id : $0.path[3], try StatusList($0.query), $1)
+        }
+        page("status/gossip/nodes") { [self] in gossipNodes(try StatusList($0.query), $1) }
+        page("status/gossip/nodes/*") { [self] in gossipNode($0.path[3], try StatusList($0.query), $1) }
+        return routes
     }
 
     private func ready(_ request: AdminRequest) -> HTTPResponse {
@@ -131,7 +125,7 @@ final class AdminPages {
         }
     }
 
-    private func order(_ name: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
+    private func revoke(_ name: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard let by = request.by else { return answer(.error(403, "orders need a token")) }
         let order = RevocationHandler.Order(
             name: name.trimmed, revokes: request.method == .put,
@@ -160,11 +154,13 @@ final class AdminPages {
         })
     }
 
-    private var routes: OfflineRoutes { OfflineRoutes(table: node.table, cluster: node.cluster, audit: node.audit.log) }
+    private var offlineRoutes: OfflineRoutes {
+        OfflineRoutes(table: node.table, cluster: node.cluster, audit: node.audit.log)
+    }
 
     private func release(_ route: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard let by = request.by, request.method == .delete else { return answer(.error(405, "method not allowed")) }
-        askGossip({ $0?.sharesTable ?? false }, { [routes] isShared in
+        askGossip({ $0?.sharesTable ?? false }, { [routes = offlineRoutes] isShared in
             answer(isShared ? routes.release(route, by: by) : .error(409, RevocationHandler.needsKeys))
         })
     }

@@ -1,118 +1,149 @@
 // SPDX-License-Identifier: MIT
-// A port for operators, with its listeners and client connections. Control loop only. The owner provides the answers.
+// The server's admin port: an HTTPServer whose routes check the operator's token first. Control loop only.
 
 import PikoCore
 import PikoEngine
 
-/// The host names that an admin port answers to.
-struct AdminHosts {
-    let names: ServedHosts
-    /// Whether they hold for `/metrics`, too. Scrapers use other names until somebody configures some.
-    let coverMetrics: Bool
-
-    /// Load balancers check the health of a node under any name.
-    func admit(_ host: UnsafeRawBufferPointer, _ request: AdminRequest) -> Bool {
-        request.isForProbes || !coverMetrics && request.isForMonitors || names.contains(host)
-    }
-}
-
-/// Serves pages to operators. Loop-confined.
 final class AdminPort {
-    private static let maximumClients = 256
-    /// Additional connections beyond the maximum. Each gets one answer, and only for `/health`, `/ready` or `/metrics`.
-    private static let reservedClients = 256
-
-    /// Produces the answer to a request. Must call `answer` once, on the control loop.
-    typealias Respond = (_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) -> Void
-
-    private let loop: EventLoop
-    let gate: TokenGate?
-    let respond: Respond
-    private var listeners: [Listener] = []
-    private var clients: [ObjectIdentifier: AdminConnection] = [:]
-    /// They take precedence over `respond`.
-    var routes: [FeatureRoute] = []
-    /// Decides who may operate the server; nil on ports without tokens.
-    var operators: Operators?
-    /// The host names that requests may use; nil for any.
-    var hosts: AdminHosts?
+    let server: HTTPServer
+    private let node: ServerNode
+    private let gate: TokenGate
+    private let operators: Operators
+    private let forwards: AdminForwards
     /// Load balancers that name the operator's address for the audit log.
-    var trustedProxies = TrustedProxies()
-    /// Maximum size of the body of a POST request. 0: only GET and HEAD are allowed.
-    var longestBody = 0
-    /// Whether a request may send its body. Others are answered without it, so that strangers use no memory.
-    var admitsBody: (AdminRequest) -> Bool = { _ in true }
-    /// Somebody who may not do it has tried to give an order.
-    var onRefusedOrder: (_ request: AdminRequest, _ refusal: AdminRefusal, _ address: String) -> Void = { _, _, _ in }
-    let refused = Counter(
-        "piko_admin_requests_refused_total",
-        "Requests and connections that the admin port refused, by status code.", by: ["status"])
+    private var trustedProxies = TrustedProxies()
 
-    /// - Parameter gate: verifies tokens; nil if none are required.
-    init(loop: EventLoop, gate: TokenGate? = nil, respond: @escaping Respond) {
-        self.loop = loop
-        self.gate = gate
-        self.respond = respond
+    init(_ node: ServerNode, operators: Operators, forwards: AdminForwards, loop: EventLoop) {
+        (self.node, self.operators, self.forwards) = (node, operators, forwards)
+        gate = TokenGate(node.tokens.admin, on: loop)
+        server = HTTPServer(loop: loop)
+        server.isEssential = { $0.forward == nil && $0.isMonitoring }
+        configure(node.configuration)
     }
 
-    /// `tls`: nil for a port without TLS.
-    func listen(at address: SocketAddress, tls: TLSPort? = nil) throws(EngineError) {
-        listeners.append(
-            try Listener.listen(
-                at: address, tls: tls?.source,
-                surplus: (.operators, { [unowned self] in
-                    tls?.watch($0)
-                    accept($0, isSurplus: true)
-                }), on: loop
-            ) { [unowned self] in
-                tls?.watch($0)
-                accept($0)
-            })
+    func serve(_ routes: [FeatureRoute]) {
+        // Only operators learn which paths exist.
+        let unknown = FeatureRoute(.get, [], needs: .read, .page { _, answer in answer(.error(404, "not found")) })
+        server.table = RouteTable(routes.map { ($0.pattern, handler(of: $0)) }, fallback: handler(of: unknown))
+        // An order has one argument.
+        for root in AdminRequest.orderRoots { server.add(RoutePattern([], [root, "*", "*", "**"])) { _, _ in } }
     }
 
-    /// The number of connections that were closed because no descriptor was left.
-    var exhausted: UInt64 { listeners.refused }
-
-    /// - Parameter isSurplus: hardly any file descriptor is left.
-    private func accept(_ connection: Connection, isSurplus: Bool = false) {
-        let isFull = clients.count >= Self.maximumClients + Self.reservedClients
-        if isSurplus || isFull, !makeRoom(evenOfSilent: isFull), isFull {
-            refused.add("503")
-            return connection.abort()
+    func configure(_ configuration: ServerConfiguration) {
+        trustedProxies = TrustedProxies(configuration.proxy.trustedProxies)
+        // The usual names within a machine, a network or a Kubernetes cluster, and the advertised host, always work.
+        let admin = configuration.admin
+        let names = ["localhost", "svc", "local"] + (admin.advertiseAddr.map { [$0.host] } ?? []) + admin.hosts
+        let hosts = AdminHosts(names: ServedHosts(names), coverMetrics: !admin.hosts.isEmpty)
+        server.refusal = { request, head in
+            guard let host = head.host, !hosts.admit(host, request) else { return nil }
+            return .error(421, "host not served: name it in admin.hosts")
         }
-        // Health checks are answered even if all regular connections are in use.
-        let isExtra = isSurplus || clients.count >= Self.maximumClients
-        let client = AdminConnection(connection, at: self, isExtra: isExtra)
-        clients[ObjectIdentifier(client)] = client
-        client.start()
     }
 
-    func didRefuse(_ status: UInt16) { refused.add(String(status)) }
-
-    func didClose(_ client: AdminConnection) { clients[ObjectIdentifier(client)] = nil }
-
-    /// Closes the connection that has been idle for the longest time since its last answer, of the IP address with the
-    /// most such connections. Never closes one whose request is under way. Returns false if there is none to close.
-    /// - Parameter evenOfSilent: also closes one that has not sent a request yet, if there is no other.
-    private func makeRoom(evenOfSilent: Bool) -> Bool {
-        let isSilent = { (client: AdminConnection) in evenOfSilent && client.idleSince != nil }
-        guard let client = longestIdle(\.isAtRest) ?? longestIdle(isSilent) else { return false }
-        refused.add("408")
-        clients[ObjectIdentifier(client)] = nil
-        client.abort()
-        return true
+    func listen(at address: SocketAddress) throws(EngineError) {
+        let tls = node.tls.admin
+        try server.listen(at: address, tls: tls?.source) { tls?.watch($0) }
     }
 
-    private func longestIdle(_ isCandidate: (AdminConnection) -> Bool) -> AdminConnection? {
-        let byAddress = Dictionary(grouping: clients.values.filter(isCandidate)) { $0.address }
-        let crowd = byAddress.values.max { $0.count < $1.count } ?? []
-        return crowd.min { $0.idleSince ?? .max < $1.idleSince ?? .max }
+    func stop() {
+        server.stop()
+        server.table = RouteTable { _, _ in }  // the handlers hold this port
     }
 
-    /// Stops listening and aborts all client connections.
-    func end() {
-        for listener in listeners { listener.close() }
-        listeners = []
-        for client in Array(clients.values) { client.abort() }
+    private func handler(of route: FeatureRoute) -> HTTPServer.Handler {
+        { [self] http, client in
+            let isForwarded = client.head.fields.value(of: .xPikoForward) != nil
+            let request = AdminRequest(http: http, isForwarded: isForwarded, action: route.action(for: http))
+            if request.isOrder, !gate.tokens.takesOrders {
+                return client.refuse(.error(403, "orders need admin.auth: give it a key"))
+            }
+            authenticate(request, client) { [self] in
+                switch $0 {
+                case .success(let grant): authorize(request, by: grant, route, client)
+                case .failure(let refusal): refuse(request, refusal, client)
+                }
+            }
+        }
+    }
+
+    /// Checks the request's token or login. Calls `then` inside this call or in a later loop turn: with the reason if
+    /// the request is rejected, and with nil if it is accepted without a token.
+    private func authenticate(
+        _ request: AdminRequest, _ client: HTTPServerConnection,
+        _ then: @escaping (Result<TokenGrant?, AdminRefusal>) -> Void
+    ) {
+        guard gate.tokens.areAsked, request.action != nil else { return then(.success(nil)) }
+        if let login = try? client.head.presentedToken().token, LoginToken.isLogin(login) {
+            return then(operators.admit(login))
+        }
+        switch gate.admit(client.head) {
+        case .granted(let token): then(grant(of: token))
+        case .refused(let fault): then(.failure(AdminRefusal(fault)))
+        case .unverified(let token):
+            let ticket = gate.ask(token) { [self] in then($0.mapError { AdminRefusal($0) }.flatMap(grant(of:))) }
+            client.onClose = { [gate] in gate.cancel(ticket) }
+        }
+    }
+
+    private func grant(of checked: CheckedToken) -> Result<TokenGrant?, AdminRefusal> {
+        checked.grant.map { operators.admit($0) } ?? .success(nil)
+    }
+
+    private func authorize(
+        _ request: AdminRequest, by grant: TokenGrant?, _ route: FeatureRoute, _ client: HTTPServerConnection
+    ) {
+        if let grant, let refusal = operators.refusal(of: request, by: grant) {
+            return refuse(request, refusal, client)
+        }
+        var request = request
+        request.by = grant.map {
+            AdminOperator(bearer: $0.bearer, address: address(of: client), isForTenantsOnly: $0.scope == .tenants)
+        }
+        switch route.destination(of: request, localID: node.id) {
+        case .here: respond(to: request, by: grant, route.handler, client)
+        case .nowhere(let reason): client.respond(.error(404, reason))
+        case .node(let id):
+            guard let peer = node.cluster.node(id) else { return client.respond(.error(404, "no node \(id)")) }
+            forwards.ask(peer.adminAddress, request, timeout: AdminForwards.timeout(of: peer), client.respond)
+        }
+    }
+
+    private func respond(
+        to request: AdminRequest, by grant: TokenGrant?, _ handler: FeatureRoute.Handler, _ client: HTTPServerConnection
+    ) {
+        switch handler {
+        case .page(let page):
+            do {
+                try page(request, client.respond)
+            } catch {
+                client.respond((error as? InvalidParameter).map { .error(400, $0.message) } ?? .error(500, "\(error)"))
+            }
+        case .events where request.method == .head:
+            client.respond(HTTPResponse(contentType: EventStream.contentType, body: []))
+        case .events(let accept):
+            // The client reconnects after a change of keys, and is checked again then.
+            let (version, isChunked) = (gate.tokens.version, client.head.traits.version == .http11)
+            let stream = EventStream(client.connection, request, isChunked: isChunked) { [gate, operators] in
+                gate.tokens.version == version && grant.map(operators.isAdmitted) ?? true
+            }
+            if let refusal = accept(stream) { return client.respond(refusal) }
+            (client.onEnd, client.onClose) = (stream.close, stream.didClose)
+            stream.start()
+        }
+    }
+
+    private func refuse(_ request: AdminRequest, _ refusal: AdminRefusal, _ client: HTTPServerConnection) {
+        gate.tokens.count(refusal.fault)
+        if request.isOrder {
+            let name = refusal.name ?? gate.owner(of: client.head, refusedFor: refusal.fault)
+            node.audit.refused(request.path.joined(separator: " "), refusal.text, name: name, from: address(of: client))
+        }
+        client.respond(operators.answer(to: refusal))
+    }
+
+    /// The operator's address, also behind a trusted proxy.
+    private func address(of client: HTTPServerConnection) -> String {
+        ClientAddress(peer: client.connection.peerAddress, client.head.fields, trustedProxies).text
     }
 }

@@ -1,85 +1,70 @@
 // SPDX-License-Identifier: MIT
-// Decides which node answers a request to the admin port, and with which page. Pure.
+// A route of the admin port: its requests, its permission, and the node that answers. Pure.
 
-/// A page of a node's admin port.
-enum AdminPage: Equatable {
-    case health, ready, metrics, login, overview, problems, endpoints, agents, clusterNodes, gossipNodes
-    /// The agents of all nodes, and those that were here before.
-    case allAgents
-    /// One row for each agent of the cluster, and this node's part of these rows.
-    case fleet, fleetParts
-    /// What the node knows about a name that was locked out.
-    case visitors
-    /// Those who are locked out, and an order about one of them.
-    case revoked, revocation(String)
-    /// An order that two devices swap their names.
-    case names(String)
-    /// The path routes without an agent, and the release of one.
-    case routes, release(String)
-    /// An order that an unreachable node is no problem any more.
-    case dismissal(String)
-    /// The id `local` stands for this node.
-    case clusterNode(String)
-    case gossipNode(String)
+import PikoCore
 
-    init?(_ path: [String]) {
-        switch path.count {
-        case 1: self.init(root: path[0])
-        case 2 where path == ["status", "overview"]: self = .overview
-        case 2 where path == ["status", "problems"]: self = .problems
-        case 2 where path == ["status", "agents"]: self = .allAgents
-        case 2 where path == ["status", "fleet"]: self = .fleet
-        case 2 where path == ["status", "visitors"]: self = .visitors
-        case 2 where path[0] == "revoked": self = .revocation(path[1])
-        case 2 where path[0] == "names": self = .names(path[1])
-        case 2 where path == ["status", "routes"]: self = .routes
-        case 2 where path[0] == "routes": self = .release(path[1])
-        case 2 where path[0] == "dismissed": self = .dismissal(path[1])
-        case 3: self.init(list: path)
-        case 4 where path.starts(with: ["status", "cluster", "nodes"]): self = .clusterNode(path[3])
-        case 4 where path.starts(with: ["status", "gossip", "nodes"]): self = .gossipNode(path[3])
-        default: return nil
-        }
+package struct FeatureRoute {
+    /// Calls `answer` once. An `InvalidParameter` becomes a 400.
+    package typealias Page = (_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) throws -> Void
+
+    package enum Handler {
+        case page(Page)
+        /// Returns a refusal, or keeps the stream and sends in later loop turns.
+        case events((EventStream) -> HTTPResponse?)
     }
 
-    private init?(root: String) {
-        switch root {
-        case "health": self = .health
-        case "ready": self = .ready
-        case "metrics": self = .metrics
-        case "login": self = .login
-        case "revoked": self = .revoked
-        default: return nil
-        }
+    /// What the parameter `forward` does.
+    enum Forwarding { case ignored, followed, notFound }
+
+    enum Destination: Equatable {
+        case here
+        /// Another node, by its id.
+        case node(String)
+        /// No node; the text is the reason in the 404 answer.
+        case nowhere(String)
     }
 
-    private init?(list: [String]) {
-        switch list {
-        case ["status", "upstream", "endpoints"]: self = .endpoints
-        case ["status", "upstream", "agents"]: self = .agents
-        case ["status", "upstream", "fleet"]: self = .fleetParts
-        case ["status", "cluster", "nodes"]: self = .clusterNodes
-        case ["status", "gossip", "nodes"]: self = .gossipNodes
-        default: return nil
-        }
+    /// The body is read before the token is checked.
+    private static let maxBody = 4_096
+
+    let pattern: RoutePattern
+    private let action: AdminAction?
+    private let forwarding: Forwarding
+    let handler: Handler
+
+    /// A route of an API: a PUT has a body, and `forward` is ignored.
+    /// - Parameters:
+    ///   - path: its segments; `*` matches any.
+    ///   - action: what the caller must be allowed to do; nil if the route needs no token.
+    package init(_ method: KnownMethod, _ path: [String], needs action: AdminAction?, _ handler: Handler) {
+        pattern = RoutePattern([method], path, maxBody: Self.maxBody, matchesEmptySegment: true)
+        (self.action, forwarding, self.handler) = (action, .ignored, handler)
     }
-}
 
-/// The node that answers a request.
-enum AdminRoute: Equatable {
-    case here(AdminPage)
-    /// Another node, by its id.
-    case node(String)
-    /// No node; the text is the reason in the 404 answer.
-    case nowhere(String)
+    /// A status page, which operators can get from any node with `forward`, or an order. No body is read.
+    package init(
+        _ methods: [KnownMethod] = [.get, .head], _ path: [String], needs action: AdminAction?, page: @escaping Page
+    ) {
+        pattern = RoutePattern(methods, path)
+        (self.action, forwarding, handler) = (action, .followed, .page(page))
+    }
 
-    init(_ request: AdminRequest, localID: String) {
-        if let id = request.forward, id != localID, !request.isOrder, AdminPage(request.path) != nil {
-            // The forwarding node expected another node here. Forwarding the request again could create an endless
-            // loop.
-            self = request.isForwarded ? .nowhere("this node is \(localID), not \(id)") : .node(id)
-        } else {
-            self = AdminPage(request.path).map { .here($0) } ?? .nowhere("not found")
-        }
+    /// A file without data, which needs no token.
+    package init(file path: [String], _ response: @escaping () -> HTTPResponse) {
+        pattern = RoutePattern([.get, .head], path)
+        (action, forwarding, handler) = (nil, .notFound, .page { _, answer in answer(response()) })
+    }
+
+    /// Anyone may use a public page of this node, but only operators may query other nodes.
+    func action(for request: HTTPRequest) -> AdminAction? {
+        action ?? (forwarding != .ignored && request.forward != nil ? .read : nil)
+    }
+
+    func destination(of request: AdminRequest, localID: String) -> Destination {
+        guard let id = request.http.forward, forwarding != .ignored else { return .here }
+        guard forwarding == .followed else { return .nowhere("not found") }
+        guard id != localID, !request.isOrder else { return .here }
+        // The forwarding node expected another node here. Forwarding the request again could create an endless loop.
+        return request.isForwarded ? .nowhere("this node is \(localID), not \(id)") : .node(id)
     }
 }

@@ -214,8 +214,7 @@ struct AgentLists {
         var replies: [Reply] = []
         let count = peers.count
         func ask(_ id: String, at address: String, timeout: UInt64, for page: String) {
-            var lookup = AdminRequest(page)
-            lookup.credentials = request.credentials
+            let lookup = AdminRequest(page, credentials: request.credentials)
             forwards.ask(address, lookup, timeout: timeout) { answer in
                 if answer.status == 404, let fallback, page != fallback {
                     return ask(id, at: address, timeout: timeout, for: fallback)

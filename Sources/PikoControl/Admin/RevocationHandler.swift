@@ -131,9 +131,8 @@ final class RevocationHandler {
 
     /// Asks all nodes what they know about the name. Those that know of the order have ended its connections by now.
     private func follow(_ order: Order, _ outcome: Outcome, _ completion: @escaping (Visitors.Traces) -> Void) {
-        var lookup = AdminRequest(
-            Visitors.lookup(about: order.name, order.revokes ? outcome.versions : []))
-        lookup.credentials = order.credentials
+        let lookup = AdminRequest(
+            Visitors.lookup(about: order.name, order.revokes ? outcome.versions : []), credentials: order.credentials)
         let others = node.otherNodes
         var sum = Visitors.Traces()
         var missing = others.count + 1

@@ -9,7 +9,7 @@ import PikoEngine
 final class AgentControl: EndingControl {
     private let signals: ProcessSignals
     private let details: StatusDetails
-    private let port: AdminPort
+    private let port: HTTPServer
     /// nil if the agent records nothing.
     private let inspector: Inspector?
     /// nil if the agent has an ordinary token, or none.
@@ -35,8 +35,8 @@ final class AgentControl: EndingControl {
             }
         }
         let pages = AgentPages(loops: loops, loop: loop, log: log)
-        port = AdminPort(loop: loop) { pages.respond(to: $0, $1) }
-        pages.port = port
+        port = HTTPServer(loop: loop)
+        pages.addRoutes(to: port)
         pages.control = self
     }
 
@@ -70,6 +70,6 @@ final class AgentControl: EndingControl {
         details.end()
         signals.end()
         inspector?.end()
-        port.end()
+        port.stop()
     }
 }

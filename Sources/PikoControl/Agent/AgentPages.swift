@@ -11,7 +11,7 @@ final class AgentPages {
     private let loop: EventLoop
     private let log: Log
     /// The port that serves these pages.
-    weak var port: AdminPort?
+    private weak var port: HTTPServer?
     weak var control: AgentControl?
 
     init(loops: LoopGroup<AgentLoop>, loop: EventLoop, log: Log) {
@@ -20,14 +20,11 @@ final class AgentPages {
         self.log = log
     }
 
-    /// Calls `answer` once, inside this call or in a later loop turn.
-    func respond(to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
-        switch request.path {
-        case ["health"]: answer(.text(200))
-        case ["ready"]: answerReady(answer)
-        case ["metrics"]: answerMetrics(answer)
-        default: answer(.error(404, "not found"))
-        }
+    func addRoutes(to server: HTTPServer) {
+        port = server
+        server.add(RoutePattern([.get, .head], ["health"])) { $1.respond(.text(200)) }
+        server.add(RoutePattern([.get, .head], ["ready"])) { [self] in answerReady($1.respond) }
+        server.add(RoutePattern([.get, .head], ["metrics"])) { [self] in answerMetrics($1.respond) }
     }
 
     /// Answers 200 if every listener has a tunnel, and 503 otherwise. A Service of Kubernetes that the server refuses

@@ -25,27 +25,3 @@ extension ServerFeature {
     package func reload(_ configuration: ServerConfiguration) {}
     package func stop() {}
 }
-
-/// A route of the admin port.
-package struct FeatureRoute {
-    package enum Handler {
-        /// Calls `answer` once.
-        case page((_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) -> Void)
-        /// Returns a refusal, or keeps the stream and sends in later loop turns.
-        case events((EventStream) -> HTTPResponse?)
-    }
-
-    let method: KnownMethod
-    private let path: [String]
-    let action: AdminAction?
-    let handler: Handler
-
-    /// - Parameters:
-    ///   - path: its segments; `*` matches any.
-    ///   - action: what the caller must be allowed to do; nil if the route needs no token.
-    package init(_ method: KnownMethod, _ path: [String], needs action: AdminAction?, _ handler: Handler) {
-        (self.method, self.path, self.action, self.handler) = (method, path, action, handler)
-    }
-
-    func matches(_ other: [String]) -> Bool { path.elementsEqual(other) { $0 == "*" || $0 == $1 } }
-}

@@ -14,7 +14,7 @@ final class Inspector {
     private let inspection: Inspection
     private let loops: LoopGroup<AgentLoop>
     private let loop: EventLoop
-    private let port: AdminPort
+    private let port: HTTPServer
     private var refresh: Timer?
     private let news: InspectorNews
     /// The requests that were sent again, by those that came of it.
@@ -30,15 +30,12 @@ final class Inspector {
         self.loops = loops
         self.loop = loop
         news = InspectorNews(inspection, loop: loop)
-        let answering = Answering()
-        port = AdminPort(loop: loop) { answering.inspector?.respond(to: $0, $1) }
-        port.longestBody = Self.longestRequest
-        port.admitsBody = { answering.inspector?.knowsSecret($0) ?? false }
-        answering.inspector = self
+        port = HTTPServer(loop: loop)
+        port.add(RoutePattern([.get, .head, .post], ["**"], maxBody: Self.longestRequest)) { [weak self] in
+            self?.respond(to: $0, $1.respond)
+        }
+        port.admitsBody = { [weak self] in self?.knowsSecret($0) ?? false }
     }
-
-    /// The port exists before the object that answers for it.
-    private final class Answering { weak var inspector: Inspector? }
 
     private static let refreshed: UInt64 = 3_600_000
 
@@ -61,7 +58,7 @@ final class Inspector {
         refresh = nil
         secret?.refresh()
         news.end()
-        port.end()
+        port.stop()
     }
 
     // MARK: Who gets in
@@ -77,7 +74,7 @@ final class Inspector {
         }
     }
 
-    private func knowsSecret(_ request: AdminRequest) -> Bool {
+    private func knowsSecret(_ request: HTTPRequest) -> Bool {
         let value = request.credentials.first { $0.name == "authorization" }?.value
         return value.map { secret?.isShown(by: $0) ?? false } ?? false
     }
@@ -85,9 +82,9 @@ final class Inspector {
     // MARK: Answers
 
     /// Calls `answer` once, inside this call or in a later loop turn.
-    private func respond(to request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
+    private func respond(to request: HTTPRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         guard Self.admits(host: request.host) else { return answer(.error(421, "open this page as localhost")) }
-        if request.posted == nil, let file = WebFile.answer(to: request.path, page: .inspector) { return answer(file) }
+        if request.body == nil, let file = InspectorFiles.response(to: request.path) { return answer(file) }
         if request.path == ["hello"], let secret {
             let proof = secret.greeting(request.query["nonce"] ?? "")
             return answer(.json(.object([("run", .text(secret.run)), ("proof", .text(proof))])))
@@ -96,7 +93,7 @@ final class Inspector {
         guard knowsSecret(request) else { return answer(.error(401, "expected the secret from the terminal")) }
         inspection.noteLook()
         let rest = request.path.dropFirst()
-        switch (rest.first, request.posted) {
+        switch (rest.first, request.body) {
         case (nil, nil): return list(request, answer)
         case ("next", nil): return news.next(InspectorQuery(request.query["text"] ?? ""), answer)
         case ("clear", _?):
@@ -107,7 +104,7 @@ final class Inspector {
         guard let id = rest.first.flatMap({ UInt64($0) }), let exchange = news.exchange(id) else {
             return answer(.error(404, "no such request"))
         }
-        switch (rest.dropFirst().first, request.posted) {
+        switch (rest.dropFirst().first, request.body) {
         case (nil, nil): answer(.json(.object(news.details(of: exchange) + [("from", origin(of: id))])))
         case ("request", nil): answer(body(exchange, .received, request))
         case ("response", nil): answer(body(exchange, .sent, request))
@@ -117,7 +114,7 @@ final class Inspector {
     }
 
     /// The newest requests, those before the id `before`, or those that have changed after `since`.
-    private func list(_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
+    private func list(_ request: HTTPRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         let query = InspectorQuery(request.query["text"] ?? "")
         if let since = request.query["since"].flatMap({ UInt64($0) }), since > 0 {
             return news.news(query, since: since, answer)
@@ -129,7 +126,7 @@ final class Inspector {
 
     /// The body from the byte `from` on. The browser must not guess its type. With `unpack`, the browser unpacks it, as
     /// it would unpack the original: it knows more formats than a script can read.
-    private func body(_ exchange: RecordedExchange, _ side: Recorder.Side, _ request: AdminRequest) -> HTTPResponse {
+    private func body(_ exchange: RecordedExchange, _ side: Recorder.Side, _ request: HTTPRequest) -> HTTPResponse {
         let payload = exchange.body(side, in: inspection.recorder).payload
         let from = request.query["from"].flatMap { Int($0) } ?? 0
         var answer = HTTPResponse(contentType: "application/octet-stream", body: Array(payload.dropFirst(max(from, 0))))

@@ -19,14 +19,14 @@ public final class CodePort: Sendable {
         else { return nil }
         number = address.port
         // The browser may come back for an icon, so the port lives as long as the process: its answers keep it.
-        let port = LoopBound<AdminPort>(on: loop)
+        let port = LoopBound<HTTPServer>(on: loop)
         let isOpen = loop.sync {
-            let answering = AdminPort(loop: loop) { [port] request, answer in
+            let answering = HTTPServer(loop: loop) { [port] request, client in
                 guard port.value != nil else { return }
-                guard let code = request.query["code"] else { return answer(.error(404, "not found")) }
+                guard let code = request.query["code"] else { return client.respond(.error(404, "not found")) }
                 var page = HTTPResponse(contentType: "text/html; charset=utf-8", body: Array(Self.page.utf8))
                 page.fields = "referrer-policy: no-referrer\r\n"
-                answer(page)
+                client.respond(page)
                 onCode(code)
             }
             port.value = answering

@@ -29,41 +29,26 @@ final class ControlLoop: EndingControl {
         self.gossip = gossip
         let pages = AdminPages(node: node, gossip: gossip, loop: loop)
         self.pages = pages
-        port = AdminPort(loop: loop, gate: TokenGate(node.tokens.admin, on: loop)) { pages.respond(to: $0, $1) }
-        pages.port = port
-        port.operators = pages.operators
-        port.onRefusedOrder = { [audit = node.audit] in
-            audit.refused($0.path.joined(separator: " "), $1.text, name: $1.name, from: $2)
-        }
+        port = AdminPort(node, operators: pages.operators, forwards: pages.forwards, loop: loop)
+        pages.port = port.server
         rebalancer = Rebalancer(node, on: loop)
         partition = PartitionCheck(node, on: loop)
-        problems = ProblemMonitor(node, gossip: gossip, refusedOperators: port.refused, on: loop)
+        problems = ProblemMonitor(node, gossip: gossip, refusedOperators: port.server.refused, on: loop)
         node.tokens.start(on: loop)
-        port.hosts = Self.hosts(node.configuration.admin)
-        port.trustedProxies = TrustedProxies(node.configuration.proxy.trustedProxies)
     }
 
     /// Call it before the worker loops start.
     func startFeatures() throws {
         let hooks = try features.start(on: NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop))
-        port.routes = hooks.routes
+        port.serve(hooks.routes + pages.routes)
     }
 
     /// Serves the admin port at this address.
-    func listen(at address: SocketAddress) throws(EngineError) { try port.listen(at: address, tls: node.tls.admin) }
-
-    /// Host names that admin requests may use: the usual names within a machine, a network or a Kubernetes cluster, the
-    /// advertised host, and those in the configuration.
-    private static func hosts(_ admin: AdminConfiguration) -> AdminHosts {
-        let own = admin.advertiseAddr.map { [$0.host] } ?? []
-        return AdminHosts(
-            names: ServedHosts(["localhost", "svc", "local"] + own + admin.hosts), coverMetrics: !admin.hosts.isEmpty)
-    }
+    func listen(at address: SocketAddress) throws(EngineError) { try port.listen(at: address) }
 
     /// Applies a new configuration to the parts on this loop.
     func configure(_ configuration: ServerConfiguration) {
-        port.hosts = Self.hosts(configuration.admin)
-        port.trustedProxies = TrustedProxies(configuration.proxy.trustedProxies)
+        port.configure(configuration)
         pages.operators.configure(configuration)
         rebalancer.configure(configuration.upstream.rebalance)
         features.reload(configuration)
@@ -85,7 +70,7 @@ final class ControlLoop: EndingControl {
         pages.end()
         partition.stop()
         problems.end()
-        port.end()
+        port.stop()
         node.certificates?.end()
         node.table.finish()
     }

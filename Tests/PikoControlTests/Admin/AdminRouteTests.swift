@@ -7,40 +7,30 @@ import Testing
 @testable import PikoControl
 
 @Suite struct AdminRouteTests {
-    private func route(_ target: String, isForwarded: Bool = false) -> AdminRoute {
-        AdminRoute(AdminRequest(target, isForwarded: isForwarded), localID: "me")
+    private let page = FeatureRoute([.get], ["ready"], needs: nil) { _, _ in }
+
+    private func route(_ target: String, isForwarded: Bool = false) -> FeatureRoute.Destination {
+        page.destination(of: AdminRequest(http: HTTPRequest(target), isForwarded: isForwarded), localID: "me")
     }
 
-    @Test(
-        "each page has its path",
-        arguments: [
-            ("/health", .health), ("/ready", .ready), ("/metrics", .metrics),
-            ("/status/upstream/endpoints", .endpoints), ("/status/upstream/agents", .agents),
-            ("/status/cluster/nodes", .clusterNodes), ("/status/cluster/nodes/", .clusterNodes),
-            ("/status/cluster/nodes/local", .clusterNode("local")),
-            ("/status/cluster/nodes/a%2fb", .clusterNode("a/b")),
-            ("/status/gossip/nodes?x=1", .gossipNodes), ("/status/gossip/nodes/n%zz", .gossipNode("n%zz")),
-        ] as [(String, AdminPage)])
-    func pages(target: String, page: AdminPage) { #expect(route(target) == .here(page)) }
-
-    @Test(
-        "unknown paths have no page",
-        arguments: ["/", "/x", "/status", "/status/cluster", "/status/cluster/nodes/a/b", "/health/x"])
-    func nowhere(target: String) { #expect(route(target) == .nowhere("not found")) }
-
-    @Test("forward: only existing pages are requested from another node")
+    @Test("forward: pages are requested from another node, but orders are not")
     func forward() {
         #expect(route("/status/gossip/nodes?forward=n1") == .node("n1"))
         #expect(route("/metrics?x=1&forward=n%201") == .node("n 1") && route("/metrics?forward=n+1") == .node("n 1"))
-        #expect(route("/nothing?forward=n1") == .nowhere("not found"))
         #expect(route("/ready?forward=") == .node(""))
-        #expect(route("/ready?forwarder=n1") == .here(.ready))
+        #expect(route("/ready?forwarder=n1") == .here && route("/revoked?forward=n1") == .here)
+    }
+
+    @Test("forward: a public page of another node needs a token")
+    func token() {
+        #expect(page.action(for: HTTPRequest("/ready")) == nil)
+        #expect(page.action(for: HTTPRequest("/ready?forward=n1")) == .read)
     }
 
     @Test("forward: a request for this node is answered here")
     func itself() {
-        #expect(route("/ready?forward=me") == .here(.ready))
-        #expect(route("/ready?forward=me", isForwarded: true) == .here(.ready))
+        #expect(route("/ready?forward=me") == .here)
+        #expect(route("/ready?forward=me", isForwarded: true) == .here)
     }
 
     @Test("forward: a forwarded request is not forwarded again")
@@ -50,7 +40,7 @@ import Testing
     func hosts() {
         func admits(_ host: String, _ target: String, configured: Bool) -> Bool {
             let hosts = AdminHosts(names: ServedHosts(["admin.test"]), coverMetrics: configured)
-            return Array(host.utf8).withUnsafeBytes { hosts.admit($0, AdminRequest(target)) }
+            return Array(host.utf8).withUnsafeBytes { hosts.admit($0, HTTPRequest(target)) }
         }
         for target in ["/health", "/ready"] { #expect(admits("evil.test", target, configured: true)) }
         #expect(admits("evil.test", "/metrics", configured: false))

@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: MIT
+// Checks the files that an agent's configuration names. Main thread, because reading files may block.
+
+import PikoCore
+
+extension NamedFiles {
+    public static func check(_ configuration: AgentConfiguration, log: Log) throws(ConfigurationError) {
+        _ = try AgentTLS(configuration, TLSStore(log: log))
+        try checkTokens(configuration)
+    }
+
+    /// Checks only the token file, and only if `current` names another one.
+    public static func checkTokens(_ configuration: AgentConfiguration, insteadOf current: AgentConfiguration? = nil)
+        throws(ConfigurationError)
+    {
+        try check(token: configuration.connect.tokenFile, insteadOf: current?.connect.tokenFile)
+    }
+}
