@@ -128,7 +128,7 @@ struct AgentLine {
         }
         let secrets = configuration.current.inspect.enabled ? UserFolder.inspectors : nil
         let process = AgentProcess(
-            configuration: configuration, findsServices: findsServices, secrets: secrets,
+            configuration: configuration, features: Features.agent(findsServices: findsServices, secrets: secrets),
             switchFile: path.isEmpty || InputFile.isKept(path) ? nil : SwitchFile(beside: path))
         throw CommandExit.code(process.run())
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The one list of the server's optional features.
+// The one list of the optional features.
 
 import PikoControl
 import PikoTenants
@@ -9,4 +9,15 @@ enum Features {
         LoginFeature.self,
         TenantsFeature.self,
     ]
+
+    /// - Parameters:
+    ///   - findsServices: whether the agent also serves the Services of Kubernetes.
+    ///   - secrets: the folder of the inspector's secrets.
+    static func agent(findsServices: Bool, secrets: String?) -> [AgentFeatureFactory] {
+        [
+            { findsServices ? try KubernetesFeature(host: $0) : nil },
+            { try OwnDevice(host: $0) },
+            { InspectorFeature(host: $0, secrets: secrets, findsListeners: findsServices) },
+        ]
+    }
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The part of an agent that lives on the control loop: signal handling, the HTTP port for metrics and health checks,
-// the inspector, and a device's token. Loop-confined.
+// and the features. Loop-confined.
 
 import PikoCore
 import PikoEngine
@@ -10,21 +10,17 @@ final class AgentControl: EndingControl {
     private let signals: ProcessSignals
     private let details: StatusDetails
     private let port: HTTPServer
-    /// nil if the agent records nothing.
-    private let inspector: Inspector?
-    /// nil if the agent has an ordinary token, or none.
-    private var device: DeviceToken?
     /// nil if the agent has no configuration file.
     var switchWatcher: SwitchWatcher?
-    /// nil unless the agent finds its services by itself.
-    private(set) var services: ServiceWatcher?
+    var features: [any AgentFeature] = []
+    /// Release the features' values on this loop.
+    var releases: [() -> Void] = []
+    /// nil if the agent uses the configured token, or none.
+    var credentials: (any CredentialSource)?
+    /// nil if the agent has only the configured listeners.
+    var listeners: (any ListenerSource)?
 
-    /// - Parameter secrets: the folder of the inspector's secrets; nil: they are not kept.
-    init(
-        loop: EventLoop, loops: LoopGroup<AgentLoop>, inspection: Inspection?, secrets: String?, log: Log,
-        mainThread: MainThread
-    ) throws(EngineError) {
-        inspector = inspection.map { Inspector($0, secrets: secrets, loops: loops, loop: loop) }
+    init(loop: EventLoop, loops: LoopGroup<AgentLoop>, log: Log, mainThread: MainThread) throws(EngineError) {
         signals = try ProcessSignals(on: loop, mainThread: mainThread)
         details = try StatusDetails(on: loop) { done in
             LoopQuery.start(from: loops, to: loop) {
@@ -40,36 +36,19 @@ final class AgentControl: EndingControl {
         pages.control = self
     }
 
+    deinit { for release in releases { release() } }
+
     /// Serves `/metrics` at this address.
     func listen(at address: SocketAddress) throws(EngineError) { try port.listen(at: address) }
-
-    /// Serves the inspector at this address.
-    func inspect(at address: SocketAddress) throws(EngineError) { secret = try inspector?.listen(at: address) ?? "" }
-
-    /// The secret of the inspector.
-    private(set) var secret = ""
-
-    func start(_ device: DeviceToken) {
-        self.device = device
-        device.start()
-    }
-
-    /// A node has accepted or refused the device's token.
-    func receive(_ outcome: DialOutcome) { device?.receive(outcome) }
-
-    func start(_ services: ServiceWatcher) {
-        self.services = services
-        services.start()
-    }
 
     /// Stops handling signals and closes the ports.
     func end() {
         switchWatcher = nil
-        services?.end()
-        device?.end()
+        listeners?.stop()
+        credentials?.stop()
         details.end()
         signals.end()
-        inspector?.end()
+        for feature in features { feature.stop() }
         port.stop()
     }
 }

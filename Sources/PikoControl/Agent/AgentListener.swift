@@ -189,7 +189,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         let server = ServerLink(connect, tls: owner.tls.server?.source)
         var settings = UpstreamTunnelSettings(endpointID: configuration.endpointID, server)
         settings.tenantID = connect.tenantID
-        settings.place = owner.device?.place ?? ""
+        settings.place = owner.credential?.machineID ?? ""
         settings.tunnels = connect.tunnels
         settings.lanes = connect.lanes
         settings.listeners = connect.share ? 1 : owner.configuration.listeners.count
@@ -216,7 +216,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// The number of open HTTP streams. TCP streams are counted by the loop.
     var openCount: Int { service.count }
 
-    func openCount(begunBy time: UInt64) -> Int { (service as? HTTPService)?.count(begunBy: time) ?? 0 }
+    func openCount(begunBy time: UInt64) -> Int { httpService?.count(begunBy: time) ?? 0 }
 
     /// Whether requests can reach the service.
     var isConnected: Bool { (tunnels?.servingCount ?? 0) > 0 }
@@ -279,10 +279,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
     }
 
-    /// Sends a request to the service if this is the listener of the endpoint. Returns the id of its record.
-    func sendAgain(_ request: [UInt8], to endpoint: Int) -> UInt64? {
-        (service as? HTTPService)?.sendAgain(request, to: endpoint)
-    }
+    var httpService: HTTPService? { service as? HTTPService }
 
     /// The other nodes hear of the new tunnel within a second.
     private func replaceOld() {
@@ -312,7 +309,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             $0.add("tunnels", tunnels.servingCount + 1)
         }
         let url = node.publicURL?[configuration.endpointID]
-        if let url { (service as? HTTPService)?.learn(url) }
+        if let url { httpService?.learn(url) }
         publicHosts = node.hosts + [url.flatMap { ConfiguredURL($0)?.authority }].compactMap(\.self)
         health?.publicHosts = publicHosts
         if let reason = node.missingCertificate { tellOfCertificate(reason) }

@@ -14,9 +14,9 @@ final class AgentLoop: EndingLoop {
     private(set) var configuration: AgentConfiguration
     /// What the user has configured, with `*` for the name of the device.
     private var patterns: (configuration: AgentConfiguration, listeners: [ListenerConfiguration])
-    /// The device that the agent runs on; nil if it has an ordinary token.
-    private(set) var device: DeviceIdentity?
-    /// A node has accepted or refused the device's token.
+    /// nil if the agent uses the configured token.
+    private(set) var credential: (any AgentCredential)?
+    /// A node has accepted or refused the credential.
     var onDial: (DialOutcome) -> Void = { _ in }
     /// The server does not let the agent serve this endpoint, and why; nil: it does now.
     var onRefusal: (_ endpoint: String, _ reason: String?) -> Void = { _, _ in }
@@ -24,8 +24,7 @@ final class AgentLoop: EndingLoop {
     let heads: ByteBudget
     private(set) var tls: AgentTLS
     let log: Log
-    /// Records the requests; nil without an inspector.
-    let inspection: Inspection?
+    let observer: (any StreamObserver)?
     /// How the user names the settings.
     let names: SettingNames
     /// The open TCP streams.
@@ -51,13 +50,13 @@ final class AgentLoop: EndingLoop {
 
     init(
         loop: EventLoop, index: Int, configuration: AgentConfiguration, heads: ByteBudget, tls: AgentTLS, log: Log,
-        names: SettingNames, faults: AgentFaults, inspection: Inspection?, status: StatusFile,
+        names: SettingNames, faults: AgentFaults, observer: (any StreamObserver)?, status: StatusFile,
         switchReport: SwitchReport, mainThread: MainThread
     ) {
         self.switchReport = switchReport
         self.status = status
         self.faults = faults
-        self.inspection = inspection
+        self.observer = observer
         self.names = names
         self.heads = heads
         self.tls = tls
@@ -81,9 +80,9 @@ final class AgentLoop: EndingLoop {
         isConfigured = true
     }
 
-    /// The device has another token, and perhaps another name.
-    func use(_ device: DeviceIdentity) {
-        self.device = device
+    /// The agent has another token, and perhaps another name.
+    func use(_ credential: any AgentCredential) {
+        self.credential = credential
         if isConfigured { apply() }
     }
 
@@ -106,11 +105,11 @@ final class AgentLoop: EndingLoop {
 
     private func apply() {
         guard !isStopping, !isDraining else { return }
-        configuration = device?.applied(to: patterns.configuration) ?? patterns.configuration
+        configuration = credential?.applied(to: patterns.configuration) ?? patterns.configuration
         var others = listeners.filter { !$0.isLeaving }
         var former = listeners.filter(\.isLeaving)
         for pattern in patterns.listeners {
-            let wanted = device?.applied(to: pattern) ?? pattern
+            let wanted = credential?.applied(to: pattern) ?? pattern
             if let index = others.firstIndex(where: { $0.configuration.isSame(as: wanted) }) {
                 others.remove(at: index).configure(wanted, pattern: pattern)
             } else {
@@ -150,12 +149,11 @@ final class AgentLoop: EndingLoop {
         return counters
     }
 
-    /// Sends a request to the service of an endpoint. Returns the id of its record; nil if no listener of this loop
-    /// serves the endpoint.
-    /// - Parameter endpoint: its number in the inspection.
-    func sendAgain(_ request: [UInt8], to endpoint: Int) -> UInt64? {
+    /// Passes a stream to the listener with this tap label. Returns the id of its record; nil if this loop has no such
+    /// listener.
+    func inject(into tap: UInt32, as label: UInt32, open: (EventLoop) -> Connection?) -> UInt64? {
         for listener in listeners where !listener.isLeaving {
-            if let id = listener.sendAgain(request, to: endpoint) { return id }
+            if let id = listener.httpService?.inject(into: tap, as: label, open: open) { return id }
         }
         return nil
     }

@@ -30,7 +30,7 @@ final class AgentPages {
     /// Answers 200 if every listener has a tunnel, and 503 otherwise. A Service of Kubernetes that the server refuses
     /// does not count while others are accepted: one mistake must not stop an update of all agents.
     private func answerReady(_ answer: @escaping (HTTPResponse) -> Void) {
-        let services = control?.services
+        let services = control?.listeners
         guard services?.isReady != false else { return answer(.error(503, "the services are not known yet")) }
         LoopQuery.start(from: loops, to: loop) {
             ($0.missingEndpoints, $0.isConnected, $0.isConfigured)

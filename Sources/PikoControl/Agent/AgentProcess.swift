@@ -8,85 +8,76 @@ import PikoEngine
 import Synchronization
 
 /// The agent command.
-public final class AgentProcess {
+package final class AgentProcess {
     private let live: LiveConfiguration<AgentConfiguration>
     /// The configuration at startup.
     private let configuration: AgentConfiguration
     private let log: Log
     private let mainThread = MainThread()
-    /// Whether the agent also serves the Services of Kubernetes that ask for it.
-    private let findsServices: Bool
-    /// Must outlive the loops; nil without an inspector.
-    private let inspection: Inspection?
-    private let secrets: String?
-    private let device = OwnDevice()
+    private let factories: [AgentFeatureFactory]
+    /// Must outlive the loops.
+    private var features: [any AgentFeature] = []
+    private var hooks = AgentHooks()
     private let status = StatusFile(of: .agent)
     private let switchFile: SwitchFile?
     private let switchReport: SwitchReport
 
-    /// - Parameters:
-    ///   - secrets: the folder of the inspector's secrets, which exists; nil: they are not kept.
-    ///   - switchFile: nil if there is no configuration file.
-    public init(
-        configuration: LiveConfiguration<AgentConfiguration>, findsServices: Bool = false, secrets: String? = nil,
+    /// - Parameter switchFile: nil if there is no configuration file.
+    package init(
+        configuration: LiveConfiguration<AgentConfiguration>, features: [AgentFeatureFactory],
         switchFile: SwitchFile? = nil
     ) {
         self.switchFile = switchFile
         switchReport = SwitchReport(configuration: switchFile?.configuration ?? "")
-        self.findsServices = findsServices
+        factories = features
         live = configuration
-        self.secrets = secrets
         self.configuration = configuration.current
         log = configuration.log
-        let servesHTTP = findsServices || self.configuration.listeners.contains { $0.protocol == .http }
-        let isSeen = self.configuration.inspect.enabled && servesHTTP
-        inspection = isSeen ? Recorder().map { Inspection($0) } : nil
     }
 
     /// Blocks until SIGTERM or SIGINT arrives, or until a first dial has failed permanently. Returns the exit status: 0
     /// after a signal, otherwise 1.
-    public func run() -> Int32 {
+    package func run() -> Int32 {
         let frame = ProcessFrame<AgentLoop, AgentControl>(
             failed: .agentFailed, log: log, gracePeriod: { [live] in live.current.gracePeriod },
             mainThread: mainThread, file: live.file)
         return frame.status {
             live.show()
-            let account = findsServices ? try PodAccount() : nil
             let loops = try LoopGroup<AgentLoop>(count: configuration.engine.loops, name: "agent")
             let placement = AgentPlacement(loops)
-            let (mainThread, log, inspection, secrets) = (mainThread, log, inspection, secrets)
+            let (mainThread, log) = (mainThread, log)
             let store = TLSStore(log: log)
             let tls = try AgentTLS(configuration, store)
-            let accountTLS = try account.map { try store.client($0.tls, "kubernetes") }
+            var host: ProcessHost?
             return try frame.serve(on: loops, tls: store) { loop throws(EngineError) in
-                try AgentControl(
-                    loop: loop, loops: loops, inspection: inspection, secrets: secrets, log: log,
-                    mainThread: mainThread)
+                try AgentControl(loop: loop, loops: loops, log: log, mainThread: mainThread)
             } start: { control in
+                let newHost = ProcessHost(
+                    control: control, loops: loops, configuration: configuration, tls: tls, store: store, log: log)
+                host = newHost
+                try addFeatures(on: newHost, control)
                 // The port must open after this, because a request for metrics queries all loops.
                 occupy(loops, tls)
                 watchSwitch(control, loops)
                 listen(control)
-                guard try device.isReady(configuration, tls, log, control, loops, mainThread) else { return }
+                guard awaitCredential(control, loops) else { return }
                 log.write(.info, .agentStarted) {
                     $0.add("listeners", configuration.listeners.count)
                     $0.add("url", configuration.connect.url.description)
                 }
                 // Before the tunnels, so that the last line in a terminal is the link that people look for.
-                if inspection != nil { inspect(control) }
-                if let account { find(account, accountTLS, control, loops, placement) }
+                for feature in features { feature.start() }
+                findListeners(control, loops, placement)
                 placement.configure(configuration, tls)
             } reload: { control in
                 live.reload { plan throws(ConfigurationError) in
                     let tls = try store.renew { store throws(ConfigurationError) in
-                        _ = try account.map { account throws(ConfigurationError) in
-                            try store.client(account.tls, "kubernetes")
-                        }
+                        try host?.keepClientTLS(in: store)
                         return try AgentTLS(plan.configuration, store)
                     }
                     placement.configure(plan.configuration, tls)
                     let taken = Set(plan.configuration.listeners.map(\.endpointID))
-                    control.post { $0.services?.configure(besides: taken) }
+                    control.post { $0.listeners?.configure(besides: taken) }
                 }
             } drain: { _ in
                 frame.finish(loops, interrupted: .milliseconds(500))
@@ -105,25 +96,55 @@ public final class AgentProcess {
         }
     }
 
-    /// Serves what the Services of the namespace ask for.
-    private func find(
-        _ account: PodAccount, _ tls: TLSIdentity?, _ control: LoopBound<AgentControl>, _ loops: LoopGroup<AgentLoop>,
-        _ placement: AgentPlacement
+    private func addFeatures(on host: ProcessHost, _ control: LoopBound<AgentControl>) throws {
+        for make in factories {
+            guard let feature = try make(host) else { continue }
+            features.append(feature)
+            feature.register(in: &hooks)
+            control.post { $0.features.append(feature) }
+        }
+    }
+
+    /// Blocks until the credential source, if any, has a credential. Returns false if the process ends meanwhile.
+    private func awaitCredential(_ control: LoopBound<AgentControl>, _ loops: LoopGroup<AgentLoop>) -> Bool {
+        guard let make = hooks.credentials else { return true }
+        let (mainThread, connect) = (mainThread, configuration.connect)
+        let isPublished = Atomic(false)
+        loops.post { $0.onDial = { outcome in control.post { $0.credentials?.receive(outcome) } } }
+        control.post {
+            $0.credentials = make { credential in
+                loops.post { $0.use(credential) }
+                isPublished.store(true, ordering: .releasing)
+                mainThread.wake()
+            }
+            $0.credentials?.start()
+        }
+        let isEnding = { mainThread.signalCount > 0 || mainThread.hasFailed }
+        let isOver = { isPublished.load(ordering: .acquiring) || isEnding() }
+        if !mainThread.wait(atMost: connect.once ? connect.timeout.wholeMilliseconds : nil, until: isOver) {
+            mainThread.fail()
+        }
+        return !isEnding()
+    }
+
+    /// Starts the listener source, if any.
+    private func findListeners(
+        _ control: LoopBound<AgentControl>, _ loops: LoopGroup<AgentLoop>, _ placement: AgentPlacement
     ) {
-        let (log, status, loop) = (log, status, control.loop)
+        guard let (subject, make) = hooks.listeners else { return }
         let taken = Set(configuration.listeners.map(\.endpointID))
-        status.note(["the services of Kubernetes"], on: -1)
+        status.note([subject], on: -1)
         loops.post {
             $0.onRefusal = { endpoint, reason in
-                control.post { $0.services?.endpoint(endpoint, isRefused: reason) }
+                control.post { $0.listeners?.endpoint(endpoint, isRefused: reason) }
             }
         }
-        control.post {
-            let services = ServiceWatcher(account, tls: tls, besides: taken, log: log, on: loop) {
+        control.post { [status] in
+            $0.listeners = make(taken) {
                 placement.serve($0)
                 status.note([], on: -1)
             }
-            $0.start(services)
+            $0.listeners?.start()
         }
     }
 
@@ -139,46 +160,16 @@ public final class AgentProcess {
         }
     }
 
-    /// How many ports after the usual one are tried, for several agents on one machine.
-    private static let portsForAgents: UInt16 = 50
-
-    /// Serves the inspector, and shows its address. The tunnels matter more, so an error does not stop the agent.
-    private func inspect(_ control: LoopBound<AgentControl>) {
-        var address = configuration.inspect.bindAddr
-        let isUsual = address == InspectConfiguration().bindAddr
-        let last = isUsual ? address.port + Self.portsForAgents : address.port
-        while true {
-            do throws(BindFailure) {
-                let bound = try Binding.listen(at: address, key: "inspect.bind_addr", on: control) {
-                    control, address throws(EngineError) in try control.inspect(at: address)
-                }
-                address.port = bound[0].port
-                let secret = control.sync { $0.secret } ?? ""
-                return log.write(.info, .inspecting) { $0.add("url", "http://\(Self.shown(address))/#\(secret)") }
-            } catch {
-                guard address.port < last else {
-                    return log.warn("cannot serve the inspector") { $0.add("error", error.description) }
-                }
-                address.port += 1
-            }
-        }
-    }
-
-    /// The address for a browser on this machine.
-    private static func shown(_ address: HostPort) -> HostPort {
-        HostKind.isWildcard(address.host) ? HostPort(host: "localhost", port: address.port) : address
-    }
-
     private func occupy(_ loops: LoopGroup<AgentLoop>, _ tls: AgentTLS) {
         let (configuration, log, mainThread, names) = (configuration, log, mainThread, live.names)
-        let (inspection, status, switchReport) = (inspection, status, switchReport)
+        let (observer, status, switchReport) = (hooks.streams, status, switchReport)
         let heads = ByteBudget(bytes: SystemLimits.current.heads)
         let faults = AgentFaults()
         for (index, member) in loops.members.enumerated() {
             member.loop.sync {
                 member.value = AgentLoop(
                     loop: member.loop, index: index, configuration: configuration, heads: heads, tls: tls, log: log,
-                    names: names, faults: faults, inspection: inspection, status: status, switchReport: switchReport,
+                    names: names, faults: faults, observer: observer, status: status, switchReport: switchReport,
                     mainThread: mainThread)
             }
         }

@@ -10,14 +10,14 @@ import PikoCore
 import PikoEngine
 
 /// The device's name and token.
-struct DeviceIdentity: Equatable, Sendable {
+struct DeviceIdentity: AgentCredential, Equatable {
     var name: String
     /// nil if an operator has given the device another token, in `connect.token_file`.
     var token: String?
     /// The operator's file. A reload may name another one.
     let file: String
     /// Tells the machine from others with a copy of the token.
-    let place: String
+    let machineID: String
 
     /// Returns the configuration with the device's name and token: `*` in an endpoint id stands for the part of the
     /// name that no other device has.
@@ -36,17 +36,8 @@ struct DeviceIdentity: Equatable, Sendable {
     }
 }
 
-/// What a node has answered to a dial with the device's token.
-enum DialOutcome: Equatable, Sendable {
-    case accepted
-    /// 401: the token is invalid or has expired, at least for this node.
-    case refused
-    /// 410: the device needs a new token, and perhaps a new name, for this endpoint.
-    case outdated(endpoint: String)
-}
-
 /// Gets and renews the token.
-final class DeviceToken {
+final class DeviceToken: CredentialSource {
     /// What a token says about its use. Only the server can verify it.
     struct Claims {
         /// The device that the token is for; nil: none.
@@ -158,7 +149,7 @@ final class DeviceToken {
         look()
     }
 
-    func end() {
+    func stop() {
         timer = nil
         exchange?.cancel()
         exchange = nil
@@ -395,7 +386,7 @@ final class DeviceToken {
     }
 
     private func tell(name: String, token: String?) {
-        let new = DeviceIdentity(name: name, token: token, file: file, place: place)
+        let new = DeviceIdentity(name: name, token: token, file: file, machineID: place)
         guard new != identity else { return }
         if let identity, identity.name != name {
             log.warn("this device has another name now") {

@@ -20,8 +20,7 @@ final class HTTPService: AgentService {
     private let sessions: ListenerSessions
     var outages: OutageMonitor?
     private var parts: Parts?
-    /// The number of the endpoint in the inspection.
-    private let inspected: Int?
+    private let tap: StreamTap?
 
     /// `tls`: for a service with an https URL.
     /// `isForChecks`: it serves health checks instead of clients.
@@ -34,7 +33,7 @@ final class HTTPService: AgentService {
         self.configuration = configuration
         self.url = url
         self.owner = owner
-        inspected = isForChecks ? nil : owner.inspection?.number(of: configuration)
+        tap = isForChecks ? nil : owner.observer?.tap(for: configuration)
     }
 
     /// Serves a stream of a health check like a client, but no policy, log or metric knows of it.
@@ -120,35 +119,29 @@ final class HTTPService: AgentService {
     }
 
     func serve(_ stream: Connection, header: SessionHeader?) {
-        serve(stream, isAgain: false, namesCaller: header != nil)
+        if let tap { _ = tap.recorder.start(stream, label: tap.label) }
+        accept(stream, namesCaller: header != nil)
     }
 
-    /// Returns the id of the stream's record; nil without an inspector.
-    @discardableResult
-    private func serve(_ stream: Connection, isAgain: Bool, namesCaller: Bool = false) -> UInt64? {
-        var record: UInt64?
-        if let inspected {
-            let origin = Inspection.Origin(endpoint: inspected, isAgain: isAgain)
-            record = owner.inspection?.recorder.start(stream, label: origin.label)
-        }
+    private func accept(_ stream: Connection, namesCaller: Bool) {
         let parts = parts ?? makeParts()
         self.parts = parts
         let client = parts.proxy.add(ClientConnection(stream, proxy: parts.proxy, isTunnelStream: true))
         client.namesCaller = namesCaller
         client.start()
-        return record
     }
 
-    /// Sends a request from the inspector if it is for this endpoint. Returns the id of its record.
-    func sendAgain(_ request: [UInt8], to endpoint: Int) -> UInt64? {
-        guard endpoint == inspected, let inspection = owner.inspection else { return nil }
-        let stream = try? RepeatedRequest.send(request, on: owner.loop) { inspection.unwatched }
-        return stream.flatMap { serve($0, isAgain: true) }
+    /// Serves a stream of the observer, if `listener` is the label of this tap. Returns the id of its record.
+    func inject(into listener: UInt32, as label: UInt32, open: (EventLoop) -> Connection?) -> UInt64? {
+        guard let tap, tap.label == listener, let stream = open(owner.loop) else { return nil }
+        let record = tap.recorder.start(stream, label: label)
+        accept(stream, namesCaller: false)
+        return record
     }
 
     /// Remembers where clients reach the endpoint.
     func learn(_ url: String) {
-        if let inspected { owner.inspection?.learn(url, of: inspected) }
+        if let tap { owner.observer?.setPublicURL(url, for: tap.label) }
     }
 
     func drain() { parts?.proxy.drain() }

@@ -1,23 +1,18 @@
 // SPDX-License-Identifier: MIT
-// Lets an agent on a device wait for its name before it opens tunnels. The main thread waits; the control loop gets the
-// token (DeviceToken).
+// Gives an agent on a device its name and token (DeviceToken).
 
 import PikoClient
 import PikoCore
 import PikoEngine
-import Synchronization
 
 /// The device that the agent runs on, if its token says so.
-final class OwnDevice: Sendable {
-    /// nil for an agent with an ordinary token.
-    private let known = Mutex<DeviceIdentity?>(nil)
+package final class OwnDevice: AgentFeature {
+    private let makeToken: AgentHooks.CredentialSourceFactory
 
-    /// Waits until the device has its name. Returns false if the process ends meanwhile. Main thread only.
+    /// Returns nil for an agent with an ordinary token.
     /// - Throws: if the configuration needs a device's token and has another one.
-    func isReady(
-        _ configuration: AgentConfiguration, _ tls: AgentTLS, _ log: Log, _ control: LoopBound<AgentControl>,
-        _ loops: LoopGroup<AgentLoop>, _ mainThread: MainThread
-    ) throws(ConfigurationError) -> Bool {
+    package init?(host: any AgentHost) throws(ConfigurationError) {
+        let configuration = host.configuration
         let connect = configuration.connect
         if DeviceToken.Claims(connect.token)?.isKey == true {
             throw ConfigurationError("connect.token: expected connect.token_file, where the device keeps its own token")
@@ -32,26 +27,16 @@ final class OwnDevice: Sendable {
                 throw ConfigurationError(
                     "\(listener.endpointID): expected connect.token_file with a token of 'piko token --device'")
             }
-            return true
+            return nil
         }
         if !connect.deviceID.isEmpty, !DeviceSecret.isRandom(Machine.withoutFacts(connect.deviceID)) {
             throw ConfigurationError(
                 "connect.device_id: expected random characters, got an id of this machine, which others may know")
         }
-        let (server, loop) = (tls.server, control.loop)
-        loops.post { $0.onDial = { outcome in control.post { $0.receive(outcome) } } }
-        control.post { [self] control in
-            let device = DeviceToken(token, configuration, tls: server, log: log, on: loop) { [self] new in
-                known.withLock { $0 = new }
-                loops.post { $0.use(new) }
-                mainThread.wake()
-            }
-            control.start(device)
+        makeToken = { [tls = host.serverTLS, log = host.log, loop = host.loop] publish in
+            DeviceToken(token, configuration, tls: tls, log: log, on: loop, onIdentity: publish)
         }
-        let isOver = { self.known.withLock { $0 != nil } || mainThread.signalCount > 0 || mainThread.hasFailed }
-        if !mainThread.wait(atMost: connect.once ? connect.timeout.wholeMilliseconds : nil, until: isOver) {
-            mainThread.fail()
-        }
-        return mainThread.signalCount == 0 && !mainThread.hasFailed
     }
+
+    package func register(in hooks: inout AgentHooks) { hooks.credentials = makeToken }
 }

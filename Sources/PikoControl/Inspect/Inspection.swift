@@ -6,7 +6,7 @@ import PikoEngine
 import Synchronization
 
 /// The records of an agent, and what they belong to.
-final class Inspection: Sendable {
+final class Inspection: StreamObserver {
     /// An endpoint that the agent serves over HTTP.
     struct Endpoint: Sendable {
         let id: String
@@ -40,6 +40,10 @@ final class Inspection: Sendable {
 
     var endpoints: [Endpoint] { all.withLock { $0 } }
 
+    func tap(for listener: ListenerConfiguration) -> StreamTap {
+        StreamTap(recorder, label: Origin(endpoint: number(of: listener), isAgain: false).label)
+    }
+
     /// Returns the number of an endpoint, which is new if its service is.
     func number(of endpoint: ListenerConfiguration) -> Int {
         let new = Endpoint(id: endpoint.endpointID, service: endpoint.shownService)
@@ -56,6 +60,5 @@ final class Inspection: Sendable {
     /// Milliseconds since a page asked.
     var unwatched: UInt64 { (EventLoop.nanoseconds &- lastLook.load(ordering: .relaxed)) / 1_000_000 }
 
-    /// Remembers where clients reach an endpoint.
-    func learn(_ url: String, of endpoint: Int) { all.withLock { $0[endpoint].url = url } }
+    func setPublicURL(_ url: String, for label: UInt32) { all.withLock { $0[Origin(label: label).endpoint].url = url } }
 }

@@ -12,7 +12,7 @@ final class Inspector {
     private var secret: InspectorSecret?
     private let folder: String?
     private let inspection: Inspection
-    private let loops: LoopGroup<AgentLoop>
+    private let injector: StreamInjector
     private let loop: EventLoop
     private let port: HTTPServer
     private var refresh: Timer?
@@ -24,10 +24,10 @@ final class Inspector {
     static let longestRequest = 1_200_000
 
     /// - Parameter folder: where its secrets are kept; nil: nowhere.
-    init(_ inspection: Inspection, secrets folder: String?, loops: LoopGroup<AgentLoop>, loop: EventLoop) {
+    init(_ inspection: Inspection, secrets folder: String?, injector: StreamInjector, loop: EventLoop) {
         self.inspection = inspection
         self.folder = folder
-        self.loops = loops
+        self.injector = injector
         self.loop = loop
         news = InspectorNews(inspection, loop: loop)
         port = HTTPServer(loop: loop)
@@ -39,8 +39,10 @@ final class Inspector {
 
     private static let refreshed: UInt64 = 3_600_000
 
-    /// Returns the secret for the page.
-    func listen(at address: SocketAddress) throws(EngineError) -> String {
+    /// The secret for the page.
+    var secretText: String { secret?.text ?? "" }
+
+    func listen(at address: SocketAddress) throws(EngineError) {
         try port.listen(at: address)
         // "localhost" can have two addresses with one port.
         let secret = secret ?? InspectorSecret(port: address.port, in: folder)
@@ -51,7 +53,6 @@ final class Inspector {
         }
         timer.arm(Self.refreshed)
         refresh = timer
-        return secret.text
     }
 
     func end() {
@@ -159,24 +160,16 @@ final class Inspector {
             note(id, from: exchange.record.id)
             answer(.json(.object([("id", .number(id))])))
         }
-        Self.send(request, to: endpoint, over: loops.members[...]) { id in waiting.postOnce { $0(id) } }
+        let label = { Inspection.Origin(endpoint: endpoint, isAgain: $0).label }
+        injector.inject(into: label(false), as: label(true)) { [inspection] loop in
+            try? RepeatedRequest.send(request, on: loop) { inspection.unwatched }
+        } completion: { id in
+            waiting.postOnce { $0(id) }
+        }
     }
 
     private func note(_ id: UInt64, from origin: UInt64) {
         if origins.count >= 1000 { origins = origins.filter { inspection.recorder.record($0.key) != nil } }
         origins[id] = origin
-    }
-
-    /// Asks the loops in turn, because several can have a listener for the endpoint. Calls `then` on one of them with
-    /// the id of the record; with nil if there is no listener.
-    private static func send(
-        _ request: [UInt8], to endpoint: Int, over loops: ArraySlice<LoopBound<AgentLoop>>,
-        then: @escaping @Sendable (UInt64?) -> Void
-    ) {
-        guard let next = loops.first else { return then(nil) }
-        next.post {
-            if let id = $0.sendAgain(request, to: endpoint) { return then(id) }
-            send(request, to: endpoint, over: loops.dropFirst(), then: then)
-        }
     }
 }

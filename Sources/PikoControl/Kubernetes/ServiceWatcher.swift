@@ -8,7 +8,7 @@ import PikoCore
 import PikoEngine
 
 /// Finds the services of an agent.
-final class ServiceWatcher {
+final class ServiceWatcher: ListenerSource {
     /// Seconds after which the API server ends an answer with changes.
     private static let watchTime = 300
     /// Milliseconds for a whole list.
@@ -66,7 +66,7 @@ final class ServiceWatcher {
         ask()
     }
 
-    func end() {
+    func stop() {
         timer = nil
         exchange?.cancel()
         exchange = nil

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: MIT
+// Records the requests of an agent's HTTP listeners, and serves them on a port of its own.
+
+import PikoCore
+import PikoEngine
+
+package final class InspectorFeature: AgentFeature {
+    private let inspection: Inspection
+    private let inspector: LoopBound<Inspector>
+    private let bindAddr: HostPort
+    private let log: Log
+
+    /// Returns nil if the inspector is disabled, or if there is nothing to record.
+    /// - Parameters:
+    ///   - secrets: the folder of the inspector's secrets, which exists; nil: they are not kept.
+    ///   - findsListeners: whether HTTP listeners can appear that are not in the configuration.
+    package init?(host: any AgentHost, secrets: String?, findsListeners: Bool) {
+        let configuration = host.configuration
+        let servesHTTP = findsListeners || configuration.listeners.contains { $0.protocol == .http }
+        guard configuration.inspect.enabled, servesHTTP, let recorder = Recorder() else { return nil }
+        let inspection = Inspection(recorder)
+        self.inspection = inspection
+        bindAddr = configuration.inspect.bindAddr
+        log = host.log
+        inspector = host.makeOnLoop { [injector = host.injector, loop = host.loop] in
+            Inspector(inspection, secrets: secrets, injector: injector, loop: loop)
+        }
+    }
+
+    package func register(in hooks: inout AgentHooks) { hooks.streams = inspection }
+
+    package func stop() { inspector.value?.end() }
+
+    /// How many ports after the usual one are tried, for several agents on one machine.
+    private static let portsForAgents: UInt16 = 50
+
+    /// Serves the inspector, and shows its address. The tunnels matter more, so an error does not stop the agent.
+    package func start() {
+        var address = bindAddr
+        let isUsual = address == InspectConfiguration().bindAddr
+        let last = isUsual ? address.port + Self.portsForAgents : address.port
+        while true {
+            do throws(BindFailure) {
+                let bound = try Binding.listen(at: address, key: "inspect.bind_addr", on: inspector) {
+                    inspector, address throws(EngineError) in try inspector.listen(at: address)
+                }
+                address.port = bound[0].port
+                let secret = inspector.sync { $0.secretText } ?? ""
+                return log.write(.info, .inspecting) { $0.add("url", "http://\(Self.shown(address))/#\(secret)") }
+            } catch {
+                guard address.port < last else {
+                    return log.warn("cannot serve the inspector") { $0.add("error", error.description) }
+                }
+                address.port += 1
+            }
+        }
+    }
+
+    /// The address for a browser on this machine.
+    private static func shown(_ address: HostPort) -> HostPort {
+        HostKind.isWildcard(address.host) ? HostPort(host: "localhost", port: address.port) : address
+    }
+}

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: MIT
+// Serves the Services of the pod's namespace that ask for an endpoint.
+
+import PikoCore
+import PikoEngine
+
+package final class KubernetesFeature: AgentFeature {
+    private let makeWatcher: AgentHooks.ListenerSourceFactory
+
+    package init(host: any AgentHost) throws(ConfigurationError) {
+        let account = try PodAccount()
+        let tls = try host.clientTLS(account.tls, section: "kubernetes")
+        makeWatcher = { [log = host.log, loop = host.loop] taken, publish in
+            ServiceWatcher(account, tls: tls, besides: taken, log: log, on: loop, onChange: publish)
+        }
+    }
+
+    package func register(in hooks: inout AgentHooks) { hooks.listeners = ("the services of Kubernetes", makeWatcher) }
+}
