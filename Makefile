@@ -122,7 +122,7 @@ integration: programs compiled processes
 
 # What the integration tests start, from the build of the unit tests. `make test-all` starts the optimized program.
 programs:
-	@$(SWIFT) build --quiet --product piko $(DEBUG) $(TESTS)
+	@$(SWIFT) build --quiet --product piko $(DEBUG) $(TESTS) --explicit-target-dependency-import-check error
 	@$(SWIFT) build --quiet --product HeadDump $(DEBUG) $(TESTS)
 
 processes:
