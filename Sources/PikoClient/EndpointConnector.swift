@@ -216,7 +216,7 @@ public final class EndpointConnector {
             return completion(nil)
         }
         request.fields.append((String(describing: ResumptionTicket.field), ticket.fieldValue))
-        request.fields.append(("x-piko-listener", listener))
+        request.handshake.listener = listener
         request.timeout = timeout
         dial = WebSocketDial.dial(request, on: loop) { [self] result in
             let isHeld = dial?.node.listener == listener

@@ -44,8 +44,8 @@ public struct EndpointDial: Sendable {
     public func request(for endpoint: String) throws(DialFailure) -> WebSocketRequest {
         let path = target.map { ReservedPath.path(to: endpoint, target: $0) }
         var request = try server.request(path ?? ReservedPath.path(to: endpoint, service), timeout: timeout)
-        request.offersHalfClose = true
-        if service == .udp { request.fields.append(("x-piko-datagrams", "1")) }
+        request.handshake.offersHalfClose = true
+        request.handshake.offersDatagrams = service == .udp
         if let affinity {
             request.fields.append(("\(AgentPreference.field)", affinity.preference(for: endpoint).fieldValue))
         }

@@ -14,9 +14,6 @@ struct HandshakeAnswer {
         case failed(DialFailure)
     }
 
-    /// The client offers this field and the server repeats it, between our own processes only: an empty binary message
-    /// then ends one direction.
-    static let halfCloseField = "x-piko-half-close"
     private static let request: RequestTraits = {
         var traits = RequestTraits()
         traits.method = .get
@@ -47,10 +44,7 @@ struct HandshakeAnswer {
             if let fault = head.parse(UnsafeRawBufferPointer(rebasing: bytes[..<count]), answering: Self.request) {
                 return .failed(.malformed(String(describing: fault.text)))
             }
-            node = AnsweringNode(
-                name: head.fields.value(named: "x-piko-node"), nodes: head.fields.value(named: "x-piko-nodes"))
-            node.address = peerAddress
-            node.readNotes(head.fields, localAddress: localAddress)
+            node = AnsweringNode(HandshakeResponse(head.fields), at: peerAddress, localAddress: localAddress)
             return decide(count, body: UnsafeRawBufferPointer(rebasing: bytes[count...]), key: key)
         }
     }
@@ -60,7 +54,7 @@ struct HandshakeAnswer {
         guard head.traits.isUpgrade, let accept = head.fields.value(of: .secWebSocketAccept),
             WebSocketHandshake.accept(for: key).map({ Array($0.utf8) == Array(accept) }) == true
         else { return .failed(.malformed("101 without a valid Sec-WebSocket-Accept")) }
-        agreesToHalfClose = head.fields.value(named: "x-piko-half-close") != nil
+        agreesToHalfClose = node.acceptsHalfClose
         return .upgraded(count)
     }
 

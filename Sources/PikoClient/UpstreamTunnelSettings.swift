@@ -80,9 +80,9 @@ public struct UpstreamTunnelSettings: Sendable {
     /// - Throws: `DialFailure.token`.
     func sharedRequest(id: UInt64, connected: [String], timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
         var request = try request("", timeout: timeout)
-        request.fields.append(("x-piko-listener", String(id, radix: 16)))
-        request.fields.append(("x-piko-lost-timeout", String(lostTimeout)))
-        if !connected.isEmpty { request.fields.append(("x-piko-connected", connected.joined(separator: ","))) }
+        request.handshake.listener = String(id, radix: 16)
+        request.handshake.lostTimeout = lostTimeout
+        request.handshake.connected = connected
         return request
     }
 
@@ -90,16 +90,16 @@ public struct UpstreamTunnelSettings: Sendable {
     /// - Throws: `DialFailure.token`.
     func laneRequest(secret: String) throws(DialFailure) -> WebSocketRequest {
         var request = try request("", timeout: attemptTimeout)
-        request.fields.append(("x-piko-lane", secret))
+        request.handshake.lane = secret
         return request
     }
 
     private func request(_ endpointID: String, timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
         // Servers that do not know parts of endpoints refuse such a path.
         let names = endpointID.split(separator: "/").map { PercentEncoding.pathSegment(String($0)) }
-        let path = "/piko/v1/upstream/\(names.joined(separator: "/"))"
+        let path = AgentRequest.prefix + names.joined(separator: "/")
         var request = try server.request(path, timeout: timeout)
-        if !tenantID.isEmpty { request.fields.append(("x-piko-tenant-id", tenantID)) }
+        request.handshake.tenant = tenantID
         return request
     }
 
@@ -115,26 +115,22 @@ public struct UpstreamTunnelSettings: Sendable {
         -> WebSocketRequest
     {
         var request = try request(endpointID, timeout: timeout)
-        var fields = request.fields
-        fields.append(("x-piko-listener", String(listener, radix: 16)))
-        fields.append(("x-piko-agent", Self.agent))
-        fields.append(("x-piko-notes", "1"))
-        fields.append(("x-piko-certificate-notes", "1"))
-        if !place.isEmpty { fields.append(("x-piko-place", place)) }
-        if isExclusive { fields.append(("x-piko-exclusive", "1")) }
-        if isSticky { fields.append(("x-piko-sticky", serviceID)) }
-        if !allow.isEmpty { fields.append(("x-piko-allow", AllowedClients.fieldValue(allow))) }
-        if !visited.isEmpty { fields.append(("x-piko-visited", visited.joined(separator: ","))) }
-        fields.append(("x-piko-protocol", service.rawValue))
-        fields.append(("x-piko-lost-timeout", String(lostTimeout)))
-        if service.hasConnections, resumeTimeout > 0 { fields.append(("x-piko-resume", "2")) }
-        if wantsCallers { fields.append(("x-piko-callers", "1")) }
-        if service == .udp { fields.append(("x-piko-channel", "1")) }
-        if let proxyProtocol { fields.append(("x-piko-proxy-protocol", proxyProtocol.rawValue)) }
-        if !connected.isEmpty { fields.append(("x-piko-connected", connected.joined(separator: ","))) }
-        request.fields = fields
+        var handshake = request.handshake
+        (handshake.listener, handshake.process) = (String(listener, radix: 16), Self.agent)
+        (handshake.connected, handshake.visited) = (connected, visited)
+        (handshake.takesNotes, handshake.takesCertificateNotes) = (true, true)
+        if !place.isEmpty { handshake.machineID = place }
+        handshake.isExclusive = isExclusive
+        if isSticky { handshake.stickyService = serviceID }
+        if !allow.isEmpty { handshake.allow = AllowedClients.fieldValue(allow) }
+        handshake.serviceName = service.rawValue
+        handshake.lostTimeout = lostTimeout
+        if service.hasConnections, resumeTimeout > 0 { handshake.resumption = .returnsSoon }
+        handshake.wantsCallers = wantsCallers
+        handshake.proxyProtocol = proxyProtocol
         // A channel has lanes of its own kind.
-        if service != .udp { request.lanes = lanes }
+        if service == .udp { handshake.offersChannel = true } else { handshake.lanes = lanes }
+        request.handshake = handshake
         return request
     }
 }

@@ -269,9 +269,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         }
         // A report in the tunnel would come too late for the first requests.
         let isUnchecked = health != .well
-        if isUnchecked { request.fields.append(("x-piko-unchecked", "1")) }
+        request.handshake.isUnchecked = isUnchecked
         request.last = tunnels.compactMap(\.address) + occupied
-        let completion: WebSocketDial.Completion = { [self, lanes = request.lanes] result in
+        let completion: WebSocketDial.Completion = { [self, lanes = request.handshake.lanes] result in
             let node = dialling?.node ?? AnsweringNode()
             dialDidEnd()
             switch result {
@@ -289,7 +289,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func request(forLaneOf channel: UInt32) -> WebSocketRequest? {
         var request = try? settings.request(
             listener: listener, connected: plan.connectedNodes, visited: visited, timeout: settings.attemptTimeout)
-        request?.fields.append(("x-piko-lane", String(channel)))
+        request?.handshake.lane = String(channel)
         return request
     }
 

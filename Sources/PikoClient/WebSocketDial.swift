@@ -13,10 +13,8 @@ public struct WebSocketRequest: Sendable {
     public var path: String
     /// Additional header fields.
     public var fields: [(name: String, value: String)]
-    /// Whether to offer that an empty binary message ends one direction (between our own processes only).
-    public var offersHalfClose: Bool
-    /// The number of lanes to offer, unless the server is on this machine.
-    var lanes = 0
+    /// Lanes are offered only if the server is on another machine.
+    public var handshake = HandshakeRequest()
     /// If false, the server only says why it would refuse the upgrade, or that it expects one.
     var isUpgrade = true
     /// Without an upgrade: if the server expects one, the result is the connection, ready for the next request.
@@ -33,13 +31,12 @@ public struct WebSocketRequest: Sendable {
     public var serverName: String?
 
     public init(
-        url: ConfiguredURL, path: String, fields: [(name: String, value: String)] = [], offersHalfClose: Bool = false,
-        proxy: OutboundProxy? = nil, timeout: UInt64
+        url: ConfiguredURL, path: String, fields: [(name: String, value: String)] = [], proxy: OutboundProxy? = nil,
+        timeout: UInt64
     ) {
         self.url = url
         self.path = path
         self.fields = fields
-        self.offersHalfClose = offersHalfClose
         self.proxy = proxy
         self.timeout = timeout
     }
@@ -209,9 +206,11 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     private func requestHead() -> String {
         var head = "GET \(request.url.path)\(request.path) HTTP/1.1\r\nHost: \(request.url.authority)\r\n"
         for (name, value) in request.fields { head += "\(name): \(value)\r\n" }
+        var handshake = request.handshake
+        if isLoopback { handshake.lanes = 0 }
+        if !request.isUpgrade { handshake.offersHalfClose = false }
+        head += handshake.lines
         guard request.isUpgrade else { return head + (request.keepsConnection ? "\r\n" : "Connection: close\r\n\r\n") }
-        if request.lanes > 0, !isLoopback { head += "x-piko-lanes: \(request.lanes)\r\n" }
-        if request.offersHalfClose { head += "\(HandshakeAnswer.halfCloseField): 1\r\n" }
         return head
             + "Connection: Upgrade\r\nUpgrade: websocket\r\n"
             + "Sec-WebSocket-Key: \(key)\r\nSec-WebSocket-Version: 13\r\n\r\n"
@@ -243,7 +242,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
 
     private func upgrade(_ connection: Connection) {
         if isStream { return handOver(connection) }
-        let halfClose = request.offersHalfClose && answer.agreesToHalfClose
+        let halfClose = request.handshake.offersHalfClose && answer.agreesToHalfClose
         do throws(EngineError) {
             let socket = try connection.upgradeToWebSocket(client: true, halfClose: halfClose)
             self.connection = nil

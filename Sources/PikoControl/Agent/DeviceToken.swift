@@ -298,8 +298,9 @@ final class DeviceToken: CredentialSource {
         request.proxy = connect.proxyURL
         request.longest = 64 << 10
         request.fields = [("authorization", "Bearer \(token)"), ("content-length", "0")]
-        if !connect.tenantID.isEmpty { request.fields.append(("x-piko-tenant-id", connect.tenantID)) }
-        request.fields.append(("x-piko-place", place))
+        var handshake = HandshakeRequest()
+        (handshake.tenant, handshake.machineID) = (connect.tenantID, place)
+        request.fields += handshake.fields
         if attempts[0] != .confirm, let endpoint = refusals.endpoint {
             request.fields.append(("x-piko-taken", endpoint))
             refusals.endpoint = nil

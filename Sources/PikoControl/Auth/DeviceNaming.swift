@@ -18,9 +18,6 @@ struct DeviceNaming: Sendable {
         let endpoint: String
         /// The address of another machine with the name; empty: unknown.
         var address = ""
-
-        /// An older agent does not ask for a name of its own. It gets in, so that somebody can reach and upgrade it.
-        var sharesName: Bool { agent.device != nil && !agent.saysPlace }
     }
 
     let node: ServerNode
@@ -357,27 +354,5 @@ extension DeviceNaming {
             $0.add("peer", by.address)
         }
         return nil
-    }
-}
-
-extension ServerLoop {
-    /// Milliseconds until changes of names are carried out. Many devices may start at once.
-    private static let pause: UInt64 = 1_000
-
-    /// Ends the tunnels of devices that have another name by now, or whose name another machine has. They connect again
-    /// and learn of it.
-    func checkNames() {
-        guard nameCheck == nil else { return }
-        nameCheck = Timer(on: loop) { [weak self] in self?.endOldNames() }
-        nameCheck?.arm(Self.pause)
-    }
-
-    private func endOldNames() {
-        nameCheck = nil
-        for tunnel in Array(tunnels.values) {
-            guard let bearer = tunnel.agent.bearer else { continue }
-            let naming = DeviceNaming(node: node, tenant: tunnel.agent.tenant)
-            if !naming.isCurrent(bearer, tunnel.endpoint, at: tunnel.agent.ownPlace) { tunnel.abort() }
-        }
     }
 }

@@ -35,7 +35,7 @@ final class MemberSessions {
         guard let peer = connection.peerAddress else { return .refused(.overloaded) }
         // Sent at the end of this event loop iteration.
         connection.write(
-            WebSocketUpgrade.answer(to: WebSocketUpgrade.key(of: head), halfClose: false, node: server.node.id),
+            WebSocketUpgrade.answer(to: head, HandshakeResponse(nodeID: server.node.id)),
             more: true)
         begin(on: connection, peer, proof: head.fields.value(of: .xPikoMember).map(Array.init) ?? [])
         return .opened

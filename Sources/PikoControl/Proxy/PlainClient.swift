@@ -86,12 +86,13 @@ extension ClientConnection {
                 Sec-WebSocket-Version: 13\r
                 Sec-WebSocket-Key: cGlrbyBwdWJsaWMgcG9ydA==\r
                 X-Forwarded-For: \(request.client.text)\r
-                x-piko-half-close: 1\r
                 x-piko-forward: true\r
                 x-request-id: \(request.id)\r
 
                 """)
-        if request.carries == .udp { writer.append("x-piko-datagrams: 1\r\n") }
+        var handshake = HandshakeRequest()
+        (handshake.offersHalfClose, handshake.offersDatagrams) = (true, request.carries == .udp)
+        writer.append(string: handshake.lines)
         proxy.phases.writeFields(of: self, forNode: node, to: writer)
         writer.append("Connection: Upgrade\r\n\r\n")
         connection.write(writer.bytes)
@@ -101,7 +102,7 @@ extension ClientConnection {
     func joinThroughNode() {
         guard upstream.response.isUpgrade, let connection = upstream.connection,
             let socket = try? connection.upgradeToWebSocket(
-                client: true, halfClose: proxy.responseHead.fields.value(named: "x-piko-half-close") != nil)
+                client: true, halfClose: HandshakeResponse(proxy.responseHead.fields).acceptsHalfClose)
         else { return handle(.upstreamDeclined(.refusedByAgent)) }
         if request.carries == .udp { downstream.expectDatagrams(at: socket.peerAddress) }
         upstream.connection = socket

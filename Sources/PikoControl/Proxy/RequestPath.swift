@@ -554,7 +554,7 @@ extension ClientConnection {
         }
         proxy.responseHead.write(rewrite, responseChanges(view), to: writer)
         if response.isUpgrade, request.tcp != nil {
-            request.attempts.isResumable = proxy.responseHead.fields.value(named: "x-piko-listener") != nil
+            request.attempts.isResumable = HandshakeResponse(proxy.responseHead.fields).listener != nil
         }
         recordResponse(response)
         let length = inlineLength

@@ -98,7 +98,7 @@ final class ServerPhases: RequestPhases {
             head.pathAndQuery.starts(with: "/piko/v1/".utf8)
         else { return false }
         let isRedirected = client.lacksTLS && client.proxy.settings.redirectsToTLS
-        return !isRedirected && (isOfAgent(head) || head.pathAndQuery.elementsEqual(DeviceTokens.path.utf8))
+        return !isRedirected && (isOfAgent(head) || server?.node.upstreamRoute(for: head) != nil)
     }
 
     func openTunnel(on connection: Connection) {

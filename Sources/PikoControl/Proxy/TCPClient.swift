@@ -30,12 +30,13 @@ final class TCPClient: Sendable {
         self.refusals = refusals
         key = WebSocketUpgrade.key(of: head)
         target = ReservedPath.network(head.pathAndQuery)?.target
-        offersHalfClose = head.fields.value(named: "x-piko-half-close") != nil
+        let handshake = HandshakeRequest(head.fields)
+        offersHalfClose = handshake.offersHalfClose
         address = request.client.end
         localAddress = client.downstream.localAddress
         ticket = ResumptionTicket(head.fields.value(named: ResumptionTicket.field))
-        holder = ListenerName.held(by: head.fields.value(named: "x-piko-listener"), endpoint: request.endpoint)
-        takesDatagrams = head.fields.value(named: "x-piko-datagrams") != nil
+        holder = ListenerName.held(by: handshake.listener, endpoint: request.endpoint)
+        takesDatagrams = handshake.offersDatagrams
     }
 
     /// A client that speaks no HTTP. It gets no answer, and cannot resume its connection.
@@ -65,10 +66,9 @@ final class TCPClient: Sendable {
     fileprivate func resumes(at tunnel: ServerTunnel?) -> ListenerName? { ticket == nil ? nil : tunnel?.resumes }
 
     fileprivate func answer(of node: String, resumes listener: ListenerName?, mark: AgentMark?) -> String {
-        WebSocketUpgrade.answer(
-            to: key, halfClose: offersHalfClose, node: node,
-            notes: (listener.map { "x-piko-listener: \($0.id)\r\n" } ?? "")
-                + (mark.map { "x-piko-mark: \($0)\r\n" } ?? ""))
+        var response = HandshakeResponse(nodeID: node)
+        (response.acceptsHalfClose, response.listener, response.mark) = (offersHalfClose, listener?.id, mark)
+        return WebSocketUpgrade.answer(to: key, response)
     }
 
     fileprivate func upgrade(_ connection: Connection) throws(EngineError) -> Connection {

@@ -36,8 +36,8 @@ final class ServerLoop: EndingLoop {
     private(set) lazy var closingTunnels = ClosingTunnels(on: loop)
     private(set) lazy var shedder = ConnectionShedder(node.share, loops: node.loops, on: loop)
     private(set) lazy var usage = TenantUsage(node.tenantLoads, limits: node.tenants.limits(of:))
-    /// Runs while names of devices have changed.
-    var nameCheck: Timer?
+    /// Runs after `recheckTunnels`.
+    var tunnelRecheck: Timer?
     /// Checks the tokens of agents.
     private(set) lazy var upstreamGate = TokenGate(node.tokens.upstream, on: loop)
     /// Checks the tokens of clients.

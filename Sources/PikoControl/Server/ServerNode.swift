@@ -92,7 +92,7 @@ final class ServerNode: Sendable {
             self.table.watch(kind) { [loops] _ in loops.post { $0.endRefused() } }
         }
         for kind in [DeviceTable.machines, DeviceTable.changes] {
-            self.table.watch(kind) { [loops] _ in loops.post { $0.checkNames() } }
+            self.table.watch(kind) { [loops] _ in loops.post { $0.recheckTunnels() } }
         }
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)
         watchPassed()

@@ -44,26 +44,26 @@ struct AgentIdentity: Sendable {
     init() {}
 
     /// - Parameter fields: those of the agent's request, which has `User-Agent: piko/VERSION`.
-    init(_ fields: HeadFields, _ grant: TokenGrant?, from address: SocketAddress?, client: ClientAddress = .unknown) {
-        func text(_ name: StaticString) -> String? {
-            fields.value(named: name).map { String(decoding: $0.prefix(4096), as: UTF8.self) }
-        }
+    init(
+        _ request: HandshakeRequest, _ fields: HeadFields, _ grant: TokenGrant?, from address: SocketAddress?,
+        client: ClientAddress = .unknown
+    ) {
         self.address = address
         self.client = client
         self.grant = grant
         if let name = fields.value(named: "user-agent"), name.starts(with: "piko/".utf8) {
             version = String(decoding: name.dropFirst(5).prefix(32), as: UTF8.self)
         }
-        process = text("x-piko-agent").flatMap { UInt64($0, radix: 16) }
-        if grant?.identity == nil { tenant = grant?.bearer.tenant ?? text("x-piko-tenant-id") ?? "" }
-        isUDP = text("x-piko-protocol").flatMap(ServiceProtocol.init) == .udp
-        isExclusive = text("x-piko-exclusive") == "1"
-        takesNotes = text("x-piko-notes") == "1"
-        takesCertificateNotes = text("x-piko-certificate-notes") == "1"
-        saysPlace = text("x-piko-place") != nil
-        place = text("x-piko-place") ?? text("x-piko-agent")
+        process = request.process.flatMap { UInt64($0, radix: 16) }
+        if grant?.identity == nil { tenant = grant?.bearer.tenant ?? request.tenant }
+        isUDP = request.service == .udp
+        isExclusive = request.isExclusive
+        takesNotes = request.takesNotes
+        takesCertificateNotes = request.takesCertificateNotes
+        saysPlace = request.machineID != nil
+        place = request.machineID ?? request.process
         device = bearer?.isDevice == true ? bearer?.subject : nil
-        visited = text("x-piko-visited")?.split(separator: ",").map(String.init) ?? []
+        visited = request.visited
     }
 
     /// `endpoint`: nil if the request names none.

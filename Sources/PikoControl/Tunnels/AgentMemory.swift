@@ -409,23 +409,22 @@ extension ListenerName {
     fileprivate var place: ListenerName { endpoint.isEmpty ? self : ListenerName(endpoint: endpoint) }
 
     /// Reads what an agent sends; nil if it is missing or invalid.
-    static func named(_ text: UnsafeRawBufferPointer?, endpoint: String) -> ListenerName? {
-        guard let text, !text.isEmpty, text.count <= 16 else { return nil }
-        let id = String(decoding: text, as: UTF8.self)
+    static func named(_ id: String?, endpoint: String) -> ListenerName? {
+        guard let id, id.utf8.count <= 16 else { return nil }
         return UInt64(id, radix: 16) == nil ? nil : ListenerName(id: id, endpoint: endpoint)
     }
 
     /// Reads a `publicName` that a forward sends; nil if it sends none.
-    static func held(by text: UnsafeRawBufferPointer?, endpoint: String) -> ListenerName? {
-        guard let text, !text.isEmpty, text.count <= 32 else { return nil }
-        return ListenerName(id: String(decoding: text, as: UTF8.self), endpoint: endpoint)
+    static func held(by id: String?, endpoint: String) -> ListenerName? {
+        guard let id, !id.isEmpty, id.utf8.count <= 32 else { return nil }
+        return ListenerName(id: id, endpoint: endpoint)
     }
 
     /// Names the agent in the cookies of clients that return to it.
     /// - Parameter service: what the agent calls its service. Older agents all send 1.
-    func mark(service: UnsafeRawBufferPointer) -> AgentMark? {
+    func mark(service: String) -> AgentMark? {
         func digest(_ text: String) -> String { WebSocketHandshake.accept(for: "piko mark \(text)") ?? "" }
-        let service = service.count > 1 ? String(decoding: service.prefix(64), as: UTF8.self) : id
+        let service = service.utf8.count > 1 ? service : id
         return AgentMark(process: digest(id), route: digest(endpoint), service: digest(service))
     }
 

@@ -5,26 +5,24 @@ import PikoCore
 import PikoEngine
 
 extension ServerNode {
-    /// The fields of the answer that tell an agent where clients reach its endpoint, and who else serves it.
-    func notes(for agent: AgentIdentity, _ endpoint: String) -> String {
-        var lines = "x-piko-health: 3\r\n"
-        let hosts = configuration.customDomains(of: endpoint)
-        if !hosts.isEmpty { lines += "x-piko-hosts: \(hosts.joined(separator: ","))\r\n" }
-        if let url = configuration.proxy.publicURL {
-            lines += "x-piko-public-url: \(url)\r\n"
-        } else if let peer = agent.address, let url = localURL(for: peer) {
+    /// Names this node and the size of its cluster.
+    var handshakeResponse: HandshakeResponse {
+        HandshakeResponse(nodeID: id, nodeCount: max(1, cluster.nodes.count { $0.status == .active }))
+    }
+
+    /// Also reports where clients reach the endpoint, and which other agent serves it.
+    func handshakeResponse(for agent: AgentIdentity, _ endpoint: String) -> HandshakeResponse {
+        var response = handshakeResponse
+        response.hosts = configuration.customDomains(of: endpoint)
+        response.publicURL = configuration.proxy.publicURL
+        if response.publicURL == nil, let peer = agent.address, let url = localURL(for: peer) {
             // The agent knows its own address. If it is another one, there is a proxy in between, and the URL is wrong.
-            lines += "x-piko-public-url: \(url)\r\nx-piko-seen-as: \(peer)\r\n"
+            (response.publicURL, response.seenAs) = (url, peer.description)
         }
-        let ports = configuration.publicAddresses(of: endpoint, forUDP: agent.isUDP)
-        if !ports.isEmpty { lines += "x-piko-ports: \(ports.joined(separator: ","))\r\n" }
-        if let reason = certificates?.obstacle(for: endpoint) {
-            lines += "x-piko-no-certificate: \(reason.rawValue)\r\n"
-        }
-        if let other = agents.other(than: agent, endpoint, on: self) {
-            lines += "x-piko-shared: \(other.address ?? "?")\r\n"
-        }
-        return lines
+        response.ports = configuration.publicAddresses(of: endpoint, forUDP: agent.isUDP)
+        response.missingCertificate = certificates?.obstacle(for: endpoint)
+        response.otherAgent = agents.other(than: agent, endpoint, on: self).map { $0.address ?? "?" }
+        return response
     }
 
     /// The URL for clients on this machine, if the agent is there too.
@@ -45,12 +43,12 @@ extension ServerConfiguration {
     }
 
     /// The addresses that lead clients to an endpoint. Without a host if it is the server's and has no known name.
-    fileprivate func publicAddresses(of endpoint: String, forUDP: Bool) -> [String] {
+    fileprivate func publicAddresses(of endpoint: String, forUDP: Bool) -> [HostPort] {
         let own = ports.filter { $0.endpointID == endpoint && ($0.protocol == .udp) == forUDP }
         return own.filter { objection(to: $0) == nil }.map { port in
             let isEverywhere = HostKind.isWildcard(port.addr.host)
             let host = isEverywhere ? proxy.publicURL?.host(of: endpoint) ?? "" : port.addr.host
-            return HostPort(host: host, port: port.addr.port).description
+            return HostPort(host: host, port: port.addr.port)
         }
     }
 }

@@ -11,19 +11,12 @@ final class LanePermit {
     let node: NodeLanes
 
     /// Returns nil unless the agent's request offers lanes.
-    init?(_ head: RequestHead, _ tunnel: TunnelID, _ node: NodeLanes) {
-        guard let value = head.fields.value(named: "x-piko-lanes"),
-            let offered = Int(String(decoding: value.prefix(8), as: UTF8.self)), offered > 0
-        else { return nil }
+    init?(offered: Int, _ tunnel: TunnelID, _ node: NodeLanes) {
+        guard offered > 0 else { return nil }
         var random = SystemRandomNumberGenerator()
         secret = LaneSecret(for: tunnel, using: &random)
         maxLanes = UInt8(min(offered, TunnelSession.maxLanes))
         self.node = node
-    }
-
-    /// For the answer to the agent.
-    static func line(_ permit: LanePermit?) -> String {
-        permit.map { "x-piko-lanes: \($0.secret.fieldValue)\r\n" } ?? ""
     }
 }
 
@@ -33,8 +26,6 @@ struct LaneRequest: Sendable {
     let agent: AgentIdentity
     /// Its `Sec-WebSocket-Key`.
     let key: String
-    /// The number of active nodes.
-    let nodes: Int
 }
 
 extension ServerLoop {
@@ -43,7 +34,7 @@ extension ServerLoop {
         guard let lane = try? moving.land(on: loop) else { return }
         func refuse(_ status: UInt16, _ text: StaticString) {
             var response = ErrorResponse(status, text)
-            response.lines = "x-piko-node: \(node.id)\r\nx-piko-nodes: \(request.nodes)\r\n"
+            response.lines = node.handshakeResponse.lines
             lane.write(response)
             lane.close()
         }
@@ -59,14 +50,14 @@ extension ServerLoop {
         guard !isDraining, session.hasRoomForLane, node.lanes.enter(room: roomForLanes, now: loop.now) else {
             return refuse(503, "enough lanes")
         }
-        lane.write(WebSocketUpgrade.answer(to: request.key, halfClose: false, node: node.id, notes: Self.laneLine))
+        var response = HandshakeResponse(nodeID: node.id)
+        response.confirmsLane = true
+        lane.write(WebSocketUpgrade.answer(to: request.key, response))
         let socket = try? lane.upgradeToWebSocket(client: false, halfClose: false)
         if let socket, session.add(lane: socket) { return }
         lane.abort()
         node.lanes.leave(isBroken: true)
     }
-
-    private static let laneLine = "x-piko-lane: 1\r\n"
 
     /// What the tunnels leave of `upstream.limits.sessions`.
     private var roomForLanes: Int {

@@ -12,21 +12,17 @@ enum WebSocketUpgrade {
     }
 
     /// The complete 101 response.
-    /// - Parameters:
-    ///   - halfClose: accepts that an empty binary message ends one direction.
-    ///   - node: this node's id.
-    ///   - nodes: number of active nodes that this node knows, including itself; nil to omit the field.
-    ///   - notes: further fields, each with its line end.
-    static func answer(
-        to key: String, halfClose: Bool, node: String, nodes: Int? = nil, notes: String = ""
-    ) -> String {
+    static func answer(to head: RequestHead, _ response: HandshakeResponse) -> String {
+        answer(to: key(of: head), response)
+    }
+
+    static func answer(to key: String, _ response: HandshakeResponse) -> String {
         """
         HTTP/1.1 101 Switching Protocols\r
         Upgrade: websocket\r
         Connection: Upgrade\r
         Sec-WebSocket-Accept: \(WebSocketHandshake.accept(for: key) ?? "")\r
-        x-piko-node: \(node)\r
-        \(nodes.map { "x-piko-nodes: \($0)\r\n" } ?? "")\(halfClose ? "x-piko-half-close: 1\r\n" : "")\(notes)\r
+        \(response.lines)\r
 
         """
     }

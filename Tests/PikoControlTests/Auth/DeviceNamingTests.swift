@@ -24,7 +24,7 @@ import Testing
     private func open(_ grant: TokenGrant, at place: String, on node: ServerNode) {
         let head = RequestHead(limits: HeadLimits())
         #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\nx-piko-place: \(place)\r\n\r\n") { head.parse($0) } == nil)
-        let agent = AgentIdentity(head.fields, grant, from: nil)
+        let agent = AgentIdentity(HandshakeRequest(head.fields), head.fields, grant, from: nil)
         DeviceNaming(node: node).note(agent, at: grant.bearer.name)
         DeviceTable(node: node, tenant: "").recordToken(of: agent)
     }

@@ -52,14 +52,4 @@ import Testing
         #expect(read(web, Self.upgrade + "Origin: https://evil.test\r\n") == "403")
         #expect(read(web, Self.upgrade + "Origin: https://good.test\r\n") == "web")
     }
-
-    @Test("agent request: it names the nodes to which the agent is connected")
-    func connected() {
-        let (head, _) = parseRequest("GET / HTTP/1.1\r\nHost: a\r\nX-Piko-Connected: one, two,three\r\n\r\n")
-        let other = parseRequest("GET / HTTP/1.1\r\nHost: a\r\n\r\n").head
-        withExtendedLifetime((head, other)) {
-            for id in ["one", "two", "three"] { #expect(AgentRequest.isConnected(head, to: id)) }
-            #expect(!AgentRequest.isConnected(head, to: "tw") && !AgentRequest.isConnected(other, to: "one"))
-        }
-    }
 }

@@ -42,10 +42,4 @@ public enum AgentRequest {
         }
         return String(decoding: name, as: UTF8.self)
     }
-
-    /// Whether the agent wants a tunnel to another node, because it has one to the node with this id.
-    public static func isConnected(_ head: RequestHead, to id: String) -> Bool {
-        head.fields.value(named: "x-piko-connected")?.split { $0 == UInt8(ascii: ",") || $0 <= 0x20 }
-            .contains { $0.elementsEqual(id.utf8) } ?? false
-    }
 }

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: MIT
+// Admits the tunnels of devices: one machine for each name, with a token of the present key. Any thread.
+
+import PikoCore
+
+struct DeviceGuard: TunnelGuard {
+    let node: ServerNode
+
+    func admit(_ request: UpstreamPortRequest, to endpoint: String) -> TunnelAdmission {
+        let (naming, agent) = (DeviceNaming(node: node, tenant: request.tenant), request.agent)
+        guard let bearer = agent.bearer, agent.device != nil else { return .accept }
+        guard naming.isCurrent(bearer, endpoint, at: nil) else {
+            return .refuse(HandshakeRefusal(410, "this device has a new name"))
+        }
+        if agent.place != nil, !request.conflicts.isTolerated, let rivals = naming.rivals(of: agent, at: endpoint) {
+            if request.conflicts.waits(rivals.agent, at: rivals.endpoint) { return .wait }
+            naming.report(rivals, agent.client)
+            // An older agent does not ask for a name of its own. It is accepted, so that an operator can upgrade it.
+            if agent.saysPlace { return .refuse(HandshakeRefusal(410, "another machine has the name of this device")) }
+            request.conflicts.isTolerated = true
+        }
+        naming.note(agent, at: endpoint)
+        // Agents that send a place ask for a new token after a 410. Older ones renew theirs monthly.
+        guard agent.saysPlace, !request.isLane, node.demandsRenewal(of: bearer, tenant: agent.tenant) else {
+            return .accept
+        }
+        return .refuse(HandshakeRefusal(410, "the token key was rotated: renew the token"))
+    }
+
+    func didOpenTunnel(of agent: AgentIdentity) { DeviceTable(node: node, tenant: agent.tenant).recordToken(of: agent) }
+
+    /// A device with a new name, or whose name another machine has, learns of it when it reconnects.
+    func keepsTunnel(of agent: AgentIdentity, to endpoint: String) -> Bool {
+        guard let bearer = agent.bearer else { return true }
+        return DeviceNaming(node: node, tenant: agent.tenant).isCurrent(bearer, endpoint, at: agent.ownPlace)
+    }
+
+    func current(_ bearer: TokenBearer, tenant: String) -> TokenBearer {
+        DeviceNaming(node: node, tenant: tenant).present(bearer)
+    }
+}

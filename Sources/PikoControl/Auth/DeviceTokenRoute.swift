@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// The route on which a device asks for a token of its own, or for a newer one. Any thread.
+
+import PikoCore
+
+struct DeviceTokenRoute: UpstreamRoute {
+    let node: ServerNode
+
+    var path: String { DeviceTokens.path }
+
+    func authenticate(_ request: UpstreamPortRequest, fault: TokenFault, expired: TokenGrant?)
+        -> Result<TokenGrant, HandshakeRefusal>
+    {
+        let naming = DeviceNaming(node: node, tenant: request.tenant)
+        switch naming.admission(of: .init(request.head, request.agent), fault: fault, former: expired) {
+        case .granted(let grant): return .success(grant)
+        case .refused: return .failure(HandshakeRefusal(fault))
+        case .undecided: return .failure(HandshakeRefusal(503, DeviceNaming.undecided))
+        }
+    }
+
+    func respond(to request: UpstreamPortRequest) -> UpstreamReply {
+        guard request.head.traits.method == .post else { return .refuse(HandshakeRefusal(405, "method not allowed")) }
+        let reply = DeviceNaming(node: node, tenant: request.tenant).answer(.init(request.head, request.agent)) {
+            request.conflicts.waits($0.agent, at: $0.endpoint)
+        }
+        switch reply {
+        case .wait: return .wait
+        case .refused(let refusal): return .refuse(HandshakeRefusal(refusal.status, refusal.text))
+        case .lockedOut: return .refuse(HandshakeRefusal(.revoked))
+        case .token(let name, let token):
+            if let grant = request.agent.grant { reportExpiry(of: grant) }
+            return .json(.object([("name", .text(name)), ("token", .text(token))]))
+        }
+    }
+
+    /// Lists a device key that expires soon as a problem: new devices need it.
+    private func reportExpiry(of grant: TokenGrant) {
+        guard !grant.bearer.isDevice, grant.end - WallTime.now.unixSeconds < 7 * 86_400 else { return }
+        node.problems.reports.add(.deviceKeyExpires, grant.bearer.name, String(grant.end), for: 86_400)
+    }
+}

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// Delays a handshake while it is unclear whether a conflicting agent is alive: that one may have lost its power.
+// Loop-confined, one for each handshake.
+
+import PikoCore
+import PikoEngine
+
+final class ConflictProbe {
+    /// Milliseconds. Enough for gossip from another node, whose agent does not answer a ping.
+    private static let timeout: UInt64 = 6_000
+    private static let interval: UInt64 = 100
+
+    /// A feature has accepted the agent despite a conflict, and need not probe again.
+    var isTolerated = false
+    /// Decides the request again.
+    var resume: (() -> Void)?
+    private let server: ServerLoop
+    private var startedAt: UInt64?
+    private var timer: Timer?
+
+    init(on server: ServerLoop) { self.server = server }
+
+    /// Pings the other agents of the endpoint. Returns true if the request must wait, false if one of them is alive.
+    func waits(_ agent: AgentIdentity, at endpoint: String) -> Bool {
+        guard resume != nil else { return false }
+        let (node, loop) = (server.node, server.loop)
+        if let startedAt {
+            guard loop.now &- startedAt < Self.timeout, node.agents.mayBeAlone(agent, endpoint, on: node) else {
+                return false
+            }
+        } else {
+            startedAt = loop.now
+            node.agents.ask(about: endpoint, now: loop.now)
+        }
+        node.loops.post { $0.askAgents(of: endpoint) }
+        timer = timer ?? Timer(on: loop) { [weak self] in self?.resume?() }
+        timer?.arm(Self.interval)
+        return true
+    }
+
+    func stop() { (timer, resume) = (nil, nil) }
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: MIT
+// Answers an accepted handshake with 101, and starts the tunnel or the shared connection on its loop.
+
+import PikoCore
+import PikoEngine
+
+struct TunnelOpener {
+    let server: ServerLoop
+    /// Reserved in the registry. It is released if the start fails.
+    let tunnelID: TunnelID
+    let head: RequestHead
+    let request: HandshakeRequest
+    let agent: AgentIdentity
+    /// The tenant that the token names, or whose keys have verified it.
+    let tenant: String?
+    /// The connection that carries this one; nil if the agent opened it directly.
+    let shared: SharedConnection?
+
+    /// Starts a session in which the agent opens tunnels.
+    func openShared(on connection: Connection) {
+        let name = ListenerName.named(request.listener, endpoint: "")
+        let shared = SharedConnection(id: tunnelID, name: name, agent, tenant: tenant, server: server)
+        connection.write(WebSocketUpgrade.answer(to: head, server.node.handshakeResponse), more: true)
+        var settings = server.node.tunnelSettings
+        settings.maxStreams = 0  // the limit is for the requests of a tunnel; the registry limits tunnels
+        settings.wait(for: request.lostTimeout, log: server.upstreamLog)
+        var carrier = connection
+        do throws(EngineError) {
+            carrier = try connection.upgradeToWebSocket(client: false, halfClose: false)
+            try shared.start(on: carrier, settings: settings)
+        } catch {
+            carrier.abort()
+            server.node.registry.leave(tunnelID)
+        }
+    }
+
+    /// Returns whether the tunnel has started.
+    func open(_ endpoint: String, on connection: Connection) -> Bool {
+        let isOurs = head.fields.value(named: "user-agent").map { $0.starts(with: "piko".utf8) } ?? false
+        let listener = ListenerName.named(request.listener, endpoint: endpoint)
+        let lanes = LanePermit(offered: request.lanes, tunnelID, server.node.lanes)
+        let resumes = isOurs && request.resumption != nil ? listener?.publicName : nil
+        var response = server.node.handshakeResponse(for: agent, endpoint)
+        response.confirm(request, isOurAgent: isOurs, rules: server.access.permissions.access)
+        (response.sendsPreambles, response.laneSecret) = (resumes != nil, lanes?.secret.fieldValue)
+        // Sent at the end of this event loop iteration, when the tunnel is already registered. So once the agent has
+        // the answer, its endpoint can be requested.
+        guard connection.write(WebSocketUpgrade.answer(to: head, response), more: true) else {
+            server.node.registry.leave(tunnelID)
+            connection.abort()
+            return false
+        }
+        // A Piko 0.9 agent exits after a graceful close and reconnects after a reset.
+        if !isOurs { connection.resetWhenClosed() }
+        let tunnel = ServerTunnel(
+            id: tunnelID, endpoint: endpoint, registry: server.node.registry, log: server.upstreamLog,
+            faults: server.node.refusals.agentFaults, speaksGoAway: isOurs,
+            expiry: agent.grant?.disconnect ?? .infinity
+        ) { [server, tunnelID] in
+            server.node.agents.leave(tunnelID, of: ListenerName(endpoint: endpoint))
+            server.didClose($0, $1)
+        }
+        (tunnel.resumes, tunnel.agent, tunnel.lanes) = (resumes, agent, lanes)
+        tunnel.sharedConnection = shared
+        tunnel.permit = TunnelPermit(tenant: tenant, allowed: request.allowedClients)
+        if isOurs { describeService(of: tunnel, listener) }
+        var settings = server.node.tunnelSettings
+        (settings.maxLanes, settings.peerServesLate) = (lanes?.maxLanes ?? 0, isOurs)
+        if isOurs { settings.wait(for: request.lostTimeout, log: server.upstreamLog) }
+        if !isOurs { settings.lostTimeout = TunnelSettings.originalLostTimeout }
+        var carrier = connection
+        do throws(EngineError) {
+            if shared == nil { carrier = try connection.upgradeToWebSocket(client: false, halfClose: false) }
+            // Before the tunnel can be selected, so that the next agent always learns of this one.
+            let entry = AgentMemory.Tunnel(
+                id: tunnelID, agent: agent, listener: listener, resumes: resumes, connection: shared?.name)
+            let others = server.node.agents.enter(entry, endpoint)
+            if let alone = others.alone { server.node.post(to: alone) { $0.noteSharing() } }
+            try tunnel.start(on: carrier, settings: settings)
+            server.didOpen(tunnel)
+            if let former = others.former { replace(former) }
+            return true
+        } catch {
+            carrier.handler = nil
+            carrier.abort()
+            server.node.agents.leave(tunnelID, of: ListenerName(endpoint: endpoint))
+            server.node.registry.leave(tunnelID)
+            server.upstreamLog.warn("upstream not accepted") {
+                $0.add("endpoint_id", endpoint)
+                $0.add("peer", agent.client.textWithPort)
+                $0.add("error", error.description)
+            }
+            return false
+        }
+    }
+
+    private func describeService(of tunnel: ServerTunnel, _ listener: ListenerName?) {
+        tunnel.service.returnsSoon = request.resumption == .returnsSoon
+        tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
+        tunnel.service.speaks = request.service
+        tunnel.service.wantsCallers = request.getsCallers
+        if request.usesChannel { tunnel.service.channel = ServerChannel(of: tunnel, on: server) }
+        tunnel.service.mark = request.stickyService.flatMap { listener?.mark(service: $0) }
+        if request.isUnchecked { tunnel.condition.take(.unchecked) }
+        tunnel.service.proxyProtocol = request.proxyProtocol
+    }
+
+    /// Replaces the listener's previous tunnel. That one is dead, and only this node has not noticed: otherwise the
+    /// agent would not have connected again. If it was already removed from selection, its open streams continue.
+    private func replace(_ former: TunnelID) {
+        guard server.node.registry.isListed(former) else { return }
+        server.node.registry.retire(former)
+        server.node.post(to: former) { $0.wasReplaced() }
+    }
+}
+
+extension ServerNode {
+    /// Runs `work` on the tunnel's loop, if the tunnel is still open then.
+    func post(to id: TunnelID, _ work: @escaping @Sendable (ServerTunnel) -> Void) {
+        loops.members[id.loop].post { (server: ServerLoop) in server.tunnels[id.session].map(work) }
+    }
+}
+
+extension TunnelSettings {
+    /// Maximum milliseconds for which an agent can keep a dead tunnel.
+    private static let longestLostTimeout = UInt64(FixedLimit.lostTimeout.value) * 1_000
+    /// Milliseconds for agents of Piko 0.9. Its own server waits 10 s for the answer to a ping.
+    fileprivate static let originalLostTimeout: UInt64 = 15_000
+
+    /// Waits for a silent agent as long as the agent waits for this node. Piko 0.9 agents do not announce that timeout.
+    fileprivate mutating func wait(for timeout: UInt64?, log: Log) {
+        guard let timeout else { return }
+        if timeout > Self.longestLostTimeout { log.reached(.lostTimeout) }
+        lostTimeout = min(timeout, Self.longestLostTimeout)
+        // The agent sends the pings of an idle tunnel. This node only pings to detect an agent that has stopped.
+        idlePingInterval = max(lostTimeout - min(lostTimeout / 2, 5000), 2400)
+    }
+}

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: MIT
+// What a feature gets and returns when it takes part in a request on the upstream port.
+
+import PikoCore
+import PikoEngine
+
+/// A request on the upstream port. Valid during the call, on the loop of its connection.
+struct UpstreamPortRequest {
+    let head: RequestHead
+    let agent: AgentIdentity
+    /// The tenant that the agent or its token names, perhaps unverified; empty for none.
+    let tenant: String
+    let isLane: Bool
+    /// What lasts while the request waits, or moves to another loop.
+    let conflicts: ConflictProbe
+}
+
+/// Admits tunnels, and the lanes of channels. Any thread.
+protocol TunnelGuard: Sendable {
+    /// Called after the node's own checks, and again after a wait or a move to another loop.
+    func admit(_ request: UpstreamPortRequest, to endpoint: String) -> TunnelAdmission
+    func didOpenTunnel(of agent: AgentIdentity)
+    /// Asked for each open tunnel after `recheckTunnels`. If false, the tunnel is aborted.
+    func keepsTunnel(of agent: AgentIdentity, to endpoint: String) -> Bool
+    /// The bearer under the name that it has today, which is the one that revocations apply to.
+    func current(_ bearer: TokenBearer, tenant: String) -> TokenBearer
+}
+
+/// A path of the upstream port that opens no tunnel. The agent needs the same token as for a tunnel. Any thread.
+protocol UpstreamRoute: Sendable {
+    var path: String { get }
+    /// Decides about a token that the port has rejected.
+    /// - Parameter expired: what the token permitted until it expired; nil if it has another fault.
+    func authenticate(_ request: UpstreamPortRequest, fault: TokenFault, expired: TokenGrant?)
+        -> Result<TokenGrant, HandshakeRefusal>
+    func respond(to request: UpstreamPortRequest) -> UpstreamReply
+}
+
+enum UpstreamReply {
+    case json(JSONValue)
+    case refuse(HandshakeRefusal)
+    /// The request stays unread until its ConflictProbe resumes it.
+    case wait
+}
+
+extension ServerNode {
+    var tunnelGuards: [any TunnelGuard] { [DeviceGuard(node: self)] }
+
+    func upstreamRoute(for head: RequestHead) -> (any UpstreamRoute)? {
+        [DeviceTokenRoute(node: self)].first { head.pathAndQuery.elementsEqual($0.path.utf8) }
+    }
+}
+
+extension ServerLoop {
+    /// Milliseconds until the tunnels are checked. Many changes may come at once.
+    private static let recheckDelay: UInt64 = 1_000
+
+    /// Aborts the tunnels that a TunnelGuard no longer keeps.
+    func recheckTunnels() {
+        guard tunnelRecheck == nil else { return }
+        tunnelRecheck = Timer(on: loop) { [weak self] in self?.abortRejectedTunnels() }
+        tunnelRecheck?.arm(Self.recheckDelay)
+    }
+
+    private func abortRejectedTunnels() {
+        tunnelRecheck = nil
+        let guards = node.tunnelGuards
+        for tunnel in Array(tunnels.values) {
+            if !guards.allSatisfy({ $0.keepsTunnel(of: tunnel.agent, to: tunnel.endpoint) }) { tunnel.abort() }
+        }
+    }
+}

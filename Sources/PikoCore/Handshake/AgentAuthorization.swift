@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: MIT
+// Checks an authenticated agent against the permissions, and words the refusal. Pure.
+
+public struct AgentAuthorization {
+    /// Maximum number of endpoints in a refusal, which has room for 200 characters.
+    private static let maxListedEndpoints = 3
+
+    let permissions: Permissions
+    private let agent: Asker
+    private let tenant: String?
+    private let exclusions: any Exclusions
+    private let now: Double
+    /// The server's host name, for messages.
+    public var host: String?
+
+    /// - Parameters:
+    ///   - tenant: the one that the token names, or whose keys have verified it.
+    ///   - now: seconds since 1970.
+    public init(
+        of agent: Asker, tenant: String?, _ permissions: Permissions, _ exclusions: any Exclusions, now: Double
+    ) {
+        self.agent = agent
+        self.tenant = tenant
+        self.permissions = permissions
+        self.exclusions = exclusions
+        self.now = now
+    }
+
+    /// Returns nil if the agent may serve the endpoint, or without one, open a shared connection.
+    func refusal(toServe endpoint: String?) -> HandshakeRefusal? {
+        guard let objection = objection(toServe: endpoint) else { return nil }
+        guard let identity = agent.grant?.identity, objection != .lockedOut else {
+            return HandshakeRefusal(fault(for: objection))
+        }
+        if objection == .loggedOut || objection == .expired { return .loginRequired }
+        let names = permissions.names(for: TokenGrant(identity)).prefix(Self.maxListedEndpoints)
+        let others = names.isEmpty ? "" : ", only \(names.joined(separator: ", "))"
+        let advice = "ask the operator of \(host ?? "this server")"
+        return HandshakeRefusal(
+            403, "not allowed", detail: "\(identity.account) cannot serve \(endpoint ?? "")\(others): \(advice)")
+    }
+
+    /// Returns nil if the agent may use a feature's route. An expired token gets here only if the route accepted it.
+    public func refusalOfRoute() -> HandshakeRefusal? {
+        guard let objection = objection(toServe: nil), objection != .expired else { return nil }
+        return HandshakeRefusal(fault(for: objection))
+    }
+
+    private func objection(toServe endpoint: String?) -> Objection? {
+        permissions.objection(to: agent, .serve(endpoint, tenant: tenant), exclusions, now: now)
+    }
+
+    /// Unlike a revoked agent, that of a removed tenant may return with a new key.
+    private func fault(for objection: Objection) -> TokenFault {
+        guard objection == .lockedOut, let grant = agent.grant, grant.bearer.tenant != nil,
+            !exclusions.isLockedOut(agent.names ?? grant.names)
+        else { return TokenFault(objection) }
+        return .removedTenant
+    }
+}

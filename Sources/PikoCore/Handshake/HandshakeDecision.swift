@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: MIT
+// What a node does with the upgrade request of an authenticated agent. Pure: the node's state comes as facts.
+
+/// A feature's verdict on a tunnel.
+public enum TunnelAdmission: Sendable {
+    case accept
+    case refuse(HandshakeRefusal)
+    /// The request stays unread and is decided again.
+    case wait
+}
+
+public enum HandshakeDecision {
+    case openTunnel(String)
+    case openSharedConnection
+    /// The secret is nil if it is unreadable.
+    case addLane(LaneSecret?)
+    case addChannelLane(endpoint: String, channel: UInt32?)
+    /// The agent wants a tunnel to another node.
+    case alreadyConnected
+    /// Another agent has this endpoint, and one of the two is exclusive. It may be dead, so the node probes it.
+    case conflict(endpoint: String)
+    case shuttingDown(endpoint: String?)
+    case refuse(HandshakeRefusal)
+    case wait
+
+    /// The node's state. The functions take an endpoint, and are called only if all earlier checks have passed.
+    public struct Facts {
+        public var nodeID: String
+        public var isDraining = false
+        /// Returns the endpoint of an agent that conflicts with this one.
+        public var conflict: (String) -> String? = { _ in nil }
+        public var admission: (String) -> TunnelAdmission = { _ in .accept }
+        /// Whether the listener has a tunnel here that is still selected, or without an endpoint, a shared connection.
+        /// nil if the request names no listener.
+        public var isConnected: (String?) -> Bool? = { _ in nil }
+
+        public init(nodeID: String) { self.nodeID = nodeID }
+    }
+
+    public init(
+        _ target: AgentRequest, _ request: HandshakeRequest, _ authorization: AgentAuthorization, _ facts: Facts
+    ) {
+        switch target {
+        case .refused(let status, let text): self = .refuse(HandshakeRefusal(status, text))
+        case .connection: self = Self.decide(nil, request, authorization, facts)
+        case .endpoint(let endpoint): self = Self.decide(endpoint, request, authorization, facts)
+        }
+    }
+
+    private static func decide(
+        _ endpoint: String?, _ request: HandshakeRequest, _ authorization: AgentAuthorization, _ facts: Facts
+    ) -> Self {
+        if let refusal = authorization.refusal(toServe: endpoint) { return .refuse(refusal) }
+        if let endpoint {
+            let rule = authorization.permissions.access.rule(for: endpoint)
+            if let refusal = refusal(of: request, isPublic: rule?.admitsEveryone ?? true) { return .refuse(refusal) }
+            if let taken = facts.conflict(endpoint) { return .conflict(endpoint: taken) }
+        }
+        if facts.isDraining { return .shuttingDown(endpoint: endpoint) }
+        switch endpoint.map(facts.admission) ?? .accept {
+        case .accept: break
+        case .refuse(let refusal): return .refuse(refusal)
+        case .wait: return .wait
+        }
+        if let lane = request.lane {
+            guard let endpoint else { return .addLane(LaneSecret(fieldValue: lane.utf8)) }
+            return .addChannelLane(endpoint: endpoint, channel: UInt32(lane))
+        }
+        if request.connected.contains(facts.nodeID), facts.isConnected(endpoint) ?? true { return .alreadyConnected }
+        return endpoint.map { .openTunnel($0) } ?? .openSharedConnection
+    }
+
+    /// - Parameter isPublic: no rule asks the endpoint's clients to authenticate.
+    private static func refusal(of request: HandshakeRequest, isPublic: Bool) -> HandshakeRefusal? {
+        if request.serviceName != nil, request.service == nil {
+            return HandshakeRefusal(400, "unknown protocol: this server is older than the agent")
+        }
+        guard isPublic else { return nil }
+        // No client would log in, so the agent's list would deny all of them.
+        if request.allow != nil { return HandshakeRefusal(403, "no access rule asks who opens this endpoint") }
+        return request.service == .network ? HandshakeRefusal(403, ProxyError.anonymous.text) : nil
+    }
+}

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: MIT
+// Why a node refuses a request on its upstream port. A plain value.
+
+public struct HandshakeRefusal: Error, Sendable {
+    public let status: UInt16
+    /// For the log, and for the agent unless there is a `detail`.
+    public let text: StaticString
+    /// What the agent gets instead of the text.
+    public var detail: String?
+    /// Counts the refusal among the rejected tokens.
+    public private(set) var fault: TokenFault?
+
+    public init(_ status: UInt16, _ text: StaticString, detail: String? = nil) {
+        self.status = status
+        self.text = text
+        self.detail = detail
+    }
+
+    public init(_ fault: TokenFault) {
+        self.init(fault.status, fault.text)
+        self.fault = fault
+    }
+
+    public static let loginRequired = Self(401, "login required")
+    public static let endpointTaken = Self(423, "another agent serves this endpoint")
+    public static let shuttingDown = Self(503, "node is shutting down")
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: MIT
+// What an agent or a forward sends in its WebSocket upgrade. The client writes it and the node reads it. A plain
+// value; the default is the request of Piko 0.9.
+
+public struct HandshakeRequest: Equatable, Sendable {
+    /// How an agent resumes TCP sessions.
+    public enum Resumption: String, Sendable {
+        case supported = "1"
+        /// The agent also reconnects soon after it has lost a tunnel.
+        case returnsSoon = "2"
+    }
+
+    /// Empty for none.
+    public var tenant = ""
+    /// From an agent: the ID of its listener or of its shared connections, so that a node recognizes a reconnect. From
+    /// a forward: the listener that holds the session to resume.
+    public var listener: String?
+    /// Random for each agent process, so that it does not conflict with itself.
+    public var process: String?
+    /// Whether the agent understands `GoAwayCode.shared`, and the codes about certificates.
+    public var takesNotes = false
+    public var takesCertificateNotes = false
+    /// Distinguishes the machine of a device from others with a copy of its disk.
+    public var machineID: String?
+    /// The agent refuses to share its endpoint.
+    public var isExclusive = false
+    /// The ID of the service, if clients are to return to this agent.
+    public var stickyService: String?
+    /// The field value of AllowedClients; nil: all clients that the node's rules allow.
+    public var allow: String?
+    /// The nodes that had a tunnel of this listener.
+    public var visited: [String] = []
+    /// The service's protocol by name, because a newer agent may send one that this node does not know.
+    public var serviceName: String?
+    /// Milliseconds for which the agent waits for a silent node.
+    public var lostTimeout: UInt64?
+    public var resumption: Resumption?
+    /// The node is to name the caller of each stream.
+    public var wantsCallers = false
+    /// The agent accepts one channel for all UDP clients.
+    public var offersChannel = false
+    public var proxyProtocol: ProxyProtocol?
+    /// The nodes that already have a tunnel of this listener. They refuse the request.
+    public var connected: [String] = []
+    /// The service is unhealthy, or was not checked yet.
+    public var isUnchecked = false
+    /// Makes the connection a lane: a LaneSecret, or with an endpoint the number of a UDP channel.
+    public var lane: String?
+    /// The number of lanes that the agent offers.
+    public var lanes = 0
+    /// A forward can send UDP packets as datagrams.
+    public var offersDatagrams = false
+    /// An empty binary message may end one direction.
+    public var offersHalfClose = false
+
+    public init() {}
+
+    public init(_ fields: HeadFields) {
+        tenant = fields.text(.tenant) ?? ""
+        listener = fields.text(.listener)
+        process = fields.text(.agent)
+        takesNotes = fields.text(.notes) == "1"
+        takesCertificateNotes = fields.text(.certificateNotes) == "1"
+        machineID = fields.text(.machineID)
+        isExclusive = fields.text(.exclusive) == "1"
+        stickyService = fields.text(.sticky, limit: 64)
+        allow = fields.text(.allow, limit: .max)
+        visited = fields.text(.visited)?.split(separator: ",").map(String.init) ?? []
+        serviceName = fields.text(.service, limit: 16)
+        lostTimeout = fields.text(.lostTimeout, limit: 16).flatMap { UInt64($0) }
+        resumption = fields.text(.resume).map { Resumption(rawValue: $0) ?? .supported }
+        wantsCallers = fields.has(.callers)
+        offersChannel = fields.has(.channel)
+        proxyProtocol = fields.text(.proxyProtocol, limit: 8).flatMap(ProxyProtocol.init(rawValue:))
+        let nodes = fields.value(named: HandshakeField.connected.name)?.split { $0 == UInt8(ascii: ",") || $0 <= 0x20 }
+        connected = nodes?.map { String(decoding: $0, as: UTF8.self) } ?? []
+        isUnchecked = fields.has(.unchecked)
+        lane = fields.text(.lane)
+        lanes = max(0, fields.text(.lanes, limit: 8).flatMap { Int($0) } ?? 0)
+        offersDatagrams = fields.has(.datagrams)
+        offersHalfClose = fields.has(.halfClose)
+    }
+
+    public var fields: [(name: String, value: String)] { writer.fields }
+
+    /// The fields, each with its line end.
+    public var lines: String { writer.lines }
+
+    private var writer: HandshakeWriter {
+        var writer = HandshakeWriter()
+        writer.add(.tenant, tenant.isEmpty ? nil : tenant)
+        writer.add(.datagrams, if: offersDatagrams)
+        writer.add(.listener, listener)
+        writer.add(.agent, process)
+        writer.add(.notes, if: takesNotes)
+        writer.add(.certificateNotes, if: takesCertificateNotes)
+        writer.add(.machineID, machineID)
+        writer.add(.exclusive, if: isExclusive)
+        writer.add(.sticky, stickyService)
+        writer.add(.allow, allow)
+        writer.add(.visited, list: visited)
+        writer.add(.service, serviceName)
+        writer.add(.lostTimeout, lostTimeout)
+        writer.add(.resume, resumption?.rawValue)
+        writer.add(.callers, if: wantsCallers)
+        writer.add(.channel, if: offersChannel)
+        writer.add(.proxyProtocol, proxyProtocol?.rawValue)
+        writer.add(.connected, list: connected)
+        writer.add(.unchecked, if: isUnchecked)
+        writer.add(.lane, lane)
+        writer.add(.lanes, lanes > 0 ? lanes : nil)
+        writer.add(.halfClose, if: offersHalfClose)
+        return writer
+    }
+
+    /// nil if the agent sends none, or an unknown one.
+    public var service: ServiceProtocol? { serviceName.flatMap(ServiceProtocol.init(rawValue:)) }
+    public var allowedClients: AllowedClients? { allow.map { AllowedClients(fieldValue: $0.utf8) } }
+    public var usesChannel: Bool { service == .udp && offersChannel }
+    /// Without a channel, a UDP session has no room for the caller.
+    public var getsCallers: Bool { wantsCallers && (service != .udp || usesChannel) }
+}

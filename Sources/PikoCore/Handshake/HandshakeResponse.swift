@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: MIT
+// What a node sends in its response to a WebSocket upgrade. The node writes it and the client reads it. A plain value;
+// the default is the response of Piko 0.9. The client uses it only to choose its next dial and to inform the user.
+
+/// Why clients cannot use HTTPS for an endpoint.
+public enum MissingCertificate: String, Sendable {
+    /// Names that piko has made up get no certificate of their own.
+    case randomName = "random-name"
+    /// Authorities issue none for a name with such characters.
+    case name
+    /// The authority issues no more certificates this week.
+    case limit
+    /// The server has asked for a certificate and got none.
+    case refused
+}
+
+public struct HandshakeResponse: Equatable, Sendable {
+    /// 1: ServiceHealth. 2: also ServiceOutage. 3: all reasons of ServiceHealth, with a stop apart from them.
+    public static let currentHealthVersion = 3
+    private static let maxNodeIDLength = 256
+    private static let maxNodes = 100_000
+
+    public var nodeID: String?
+    /// The number of active nodes in the cluster, including this one.
+    public var nodeCount: Int?
+    /// An empty binary message ends one direction.
+    public var acceptsHalfClose = false
+    /// The health reports that the node understands; nil: none.
+    public var healthVersion: Int?
+    /// Custom domains of the endpoint.
+    public var hosts: [String] = []
+    /// Where clients reach endpoints.
+    public var publicURL: PublicURL?
+    /// The agent's address as the node sees it. If set, `publicURL` is valid only on the node's own machine.
+    public var seenAs: String?
+    /// Addresses that lead clients to a TCP or UDP endpoint. Those without a host are ports of the server.
+    public var ports: [HostPort] = []
+    /// nil if clients can use HTTPS.
+    public var missingCertificate: MissingCertificate?
+    /// The address of another agent that serves the endpoint, or "?" if the node withholds it.
+    public var otherAgent: String?
+    /// Each stream begins with a StreamPreamble, so that sessions can be resumed.
+    public var sendsPreambles = false
+    /// The node opens a channel for UDP clients, not a stream for each.
+    public var hasChannels = false
+    /// The node names the caller of each stream: in a SessionHeader, or for HTTP in `x-piko-caller`.
+    public var namesCallers = false
+    /// The node knows network listeners, and opens them only to clients with a token or a login.
+    public var confirmsNetwork = false
+    /// `AllowedClients.answer`; nil if the node does not enforce the agent's list.
+    public var allow: String?
+    /// The LaneSecret of the tunnel; nil: it can have no lanes.
+    public var laneSecret: String?
+    /// The connection has become a lane of a tunnel.
+    public var confirmsLane = false
+    /// To a forward: the listener that holds the session; nil if it cannot be resumed.
+    public var listener: String?
+    /// To a forward: the agent that serves it, if that is sticky.
+    public var mark: AgentMark?
+
+    public init(nodeID: String? = nil, nodeCount: Int? = nil) {
+        self.nodeID = nodeID
+        self.nodeCount = nodeCount
+    }
+
+    /// Ignores implausible values.
+    public init(_ fields: HeadFields) {
+        // The ID is sent back in a comma-separated list.
+        let id = fields.printable(.node, limit: Self.maxNodeIDLength) ?? ""
+        nodeID = id.isEmpty || id.contains(",") ? nil : id
+        nodeCount = fields.text(.nodes, limit: 8).flatMap { Int($0) }.map { min(max($0, 1), Self.maxNodes) }
+        acceptsHalfClose = fields.has(.halfClose)
+        healthVersion = fields.printable(.health).map { Int($0) ?? 1 }
+        hosts = fields.printable(.hosts)?.split(separator: ",").prefix(3).map(String.init) ?? []
+        publicURL = fields.printable(.publicURL).flatMap { PublicURL($0) }
+        seenAs = fields.printable(.seenAs)
+        ports = fields.printable(.ports)?.split(separator: ",").compactMap { HostPort($0) } ?? []
+        missingCertificate = fields.printable(.noCertificate).flatMap(MissingCertificate.init)
+        otherAgent = fields.printable(.shared)
+        sendsPreambles = fields.printable(.resume) != nil
+        hasChannels = fields.printable(.channel) != nil
+        namesCallers = fields.printable(.callers) != nil
+        confirmsNetwork = namesCallers && fields.printable(.service) == ServiceProtocol.network.rawValue
+        allow = fields.printable(.allow)
+        laneSecret = fields.printable(.lanes)
+        confirmsLane = fields.printable(.lane) != nil
+        listener = fields.printable(.listener)
+        mark = fields.printable(.mark).flatMap { AgentMark($0) }
+    }
+
+    /// The fields, each with its line end.
+    public var lines: String {
+        var writer = HandshakeWriter()
+        writer.add(.node, nodeID)
+        writer.add(.nodes, nodeCount)
+        writer.add(.halfClose, if: acceptsHalfClose)
+        writer.add(.health, healthVersion)
+        writer.add(.hosts, list: hosts)
+        writer.add(.publicURL, publicURL)
+        writer.add(.seenAs, seenAs)
+        writer.add(.ports, list: ports)
+        writer.add(.noCertificate, missingCertificate?.rawValue)
+        writer.add(.shared, otherAgent)
+        writer.add(.resume, if: sendsPreambles)
+        writer.add(.channel, if: hasChannels)
+        writer.add(.callers, if: namesCallers)
+        writer.add(.service, confirmsNetwork ? ServiceProtocol.network.rawValue : nil)
+        writer.add(.allow, allow)
+        writer.add(.lanes, laneSecret)
+        writer.add(.lane, if: confirmsLane)
+        writer.add(.listener, listener)
+        writer.add(.mark, mark)
+        return writer.lines
+    }
+
+    /// Confirms the options of a tunnel. Only our own agents get those that change the bytes of its streams.
+    /// - Parameter rules: those of `access`.
+    public mutating func confirm(_ request: HandshakeRequest, isOurAgent: Bool, rules: AccessRules) {
+        healthVersion = Self.currentHealthVersion
+        allow = request.allowedClients?.answer(by: rules)
+        hasChannels = isOurAgent && request.usesChannel
+        namesCallers = isOurAgent && request.getsCallers
+        confirmsNetwork = namesCallers && request.service == .network
+    }
+
+    public var takesHealth: Bool { healthVersion != nil }
+    public var takesOutages: Bool { healthVersion ?? 0 >= 2 }
+    public var takesReasons: Bool { healthVersion ?? 0 >= 3 }
+    public var checksAllow: Bool { allow != nil }
+    /// The groups of the agent's list that no rule of the server names.
+    public var unknownGroups: [String] { allow.map(AllowedClients.unknownGroups) ?? [] }
+}

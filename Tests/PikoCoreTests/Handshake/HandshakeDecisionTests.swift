@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: MIT
+// What a node does with an agent's upgrade request, and the order of its checks.
+
+import Testing
+
+@testable import PikoCore
+
+private struct Revoked: Exclusions {
+    var names: Set<BearerName> = []
+    var isLoggedOut = false
+
+    func isLockedOut(_ names: [BearerName]) -> Bool { !self.names.isDisjoint(with: names) }
+    func hasLoggedOut(_ identity: Identity) -> Bool { isLoggedOut }
+}
+
+/// An agent with a token for `web` and `db`, at a node where only `db` asks its clients to authenticate.
+private struct Dial {
+    var target = AgentRequest.endpoint("web")
+    var request = HandshakeRequest()
+    var facts = HandshakeDecision.Facts(nodeID: "n1")
+    var agent: Asker
+    var revoked = Revoked()
+    var now = 0.0
+
+    init() throws {
+        var claims = TokenClaims()
+        (claims.endpoints, claims.bearer.subject, claims.expiry) = (["web", "db"], "robot", 1000)
+        agent = Asker(try TokenRules().grant(claims, now: 0).get())
+    }
+
+    var authorization: AgentAuthorization {
+        func rule(_ endpoint: String, _ allow: String) -> AccessRule {
+            var rule = AccessRule()
+            (rule.endpoints, rule.allow) = ([endpoint], [allow])
+            return rule
+        }
+        var server = ServerConfiguration()
+        server.upstream.auth.hmacSecretKey = "secret"
+        server.access = [rule("web", "everyone"), rule("db", "token")]
+        server.serve = [rule("blog", "ann@example.com")]
+        return AgentAuthorization(of: agent, tenant: nil, Permissions(server), revoked, now: now)
+    }
+
+    var outcome: String {
+        switch HandshakeDecision(target, request, authorization, facts) {
+        case .openTunnel(let endpoint): "tunnel \(endpoint)"
+        case .openSharedConnection: "shared"
+        case .addLane(let secret): "lane \(secret?.fieldValue ?? "?")"
+        case .addChannelLane(let endpoint, let channel): "lane \(endpoint) \(channel.map { "\($0)" } ?? "?")"
+        case .alreadyConnected: "elsewhere"
+        case .conflict(let endpoint): "conflict \(endpoint)"
+        case .shuttingDown: "shutting down"
+        case .refuse(let refusal): "\(refusal.status) \(refusal.detail ?? "\(refusal.text)")"
+        case .wait: "wait"
+        }
+    }
+
+    func outcome(_ change: (inout Dial) -> Void) -> String {
+        var dial = self
+        change(&dial)
+        return dial.outcome
+    }
+}
+
+@Suite struct HandshakeDecisionTests {
+    @Test("handshake decision: each check comes before all later ones")
+    func order() throws {
+        let faults: [((inout Dial) -> Void, String)] = [
+            ({ _ in }, "tunnel web"),
+            ({ $0.request.connected = ["n0", "n1"] }, "elsewhere"),
+            ({ $0.request.lane = "7" }, "lane web 7"),
+            ({ $0.facts.admission = { _ in .wait } }, "wait"),
+            ({ $0.facts.admission = { _ in .refuse(HandshakeRefusal(410, "renamed")) } }, "410 renamed"),
+            ({ $0.facts.isDraining = true }, "shutting down"),
+            ({ $0.facts.conflict = { $0.uppercased() } }, "conflict WEB"),
+            ({ $0.request.serviceName = "network" }, "403 \(ProxyError.anonymous.text)"),
+            ({ $0.request.allow = "token" }, "403 no access rule asks who opens this endpoint"),
+            ({ $0.request.serviceName = "quic" }, "400 unknown protocol: this server is older than the agent"),
+            ({ $0.target = .endpoint("other") }, "401 endpoint not permitted"),
+            ({ $0.revoked.names = [BearerName("robot")] }, "401 revoked token"),
+            ({ $0.target = .refused(status: 404, "not found") }, "404 not found"),
+        ]
+        var dial = try Dial()
+        for (add, expected) in faults {
+            add(&dial)
+            #expect(dial.outcome == expected)
+        }
+    }
+
+    @Test("handshake decision: a feature never sees a request that the node refuses")
+    func featuresComeLast() throws {
+        var dial = try Dial()
+        var asked: [String] = []
+        dial.facts.admission = {
+            asked.append($0)
+            return .accept
+        }
+        #expect(dial.outcome { $0.facts.isDraining = true } == "shutting down")
+        #expect(dial.outcome { $0.now = 2000 } == "401 expired token")
+        #expect(dial.outcome { $0.target = .connection } == "shared")
+        #expect(dial.outcome == "tunnel web" && asked == ["web"])
+    }
+
+    @Test("handshake decision: an endpoint that authenticates its clients can have a list, or be a network")
+    func protectedEndpoint() throws {
+        var dial = try Dial()
+        (dial.target, dial.request.allow, dial.request.serviceName) = (.endpoint("db"), "token", "network")
+        #expect(dial.outcome == "tunnel db")
+    }
+
+    @Test("handshake decision: an agent is sent elsewhere only while its tunnel here still serves")
+    func connected() throws {
+        var dial = try Dial()
+        dial.facts.isConnected = { _ in true }
+        #expect(dial.outcome { $0.request.connected = ["n10"] } == "tunnel web")
+        dial.request.connected = ["n1"]
+        #expect(dial.outcome == "elsewhere")
+        #expect(dial.outcome { $0.facts.isConnected = { _ in false } } == "tunnel web")
+    }
+
+    @Test("handshake decision: a request with a lane field never becomes a tunnel")
+    func lanes() throws {
+        var dial = try Dial()
+        dial.request.lane = "0.1.a.b"
+        #expect(dial.outcome == "lane web ?")
+        dial.target = .connection
+        #expect(dial.outcome == "lane 0.1.a.b")
+        #expect(dial.outcome { $0.request.lane = "" } == "lane ?")
+    }
+
+    @Test("handshake decision: a user who is denied learns which endpoints are allowed")
+    func login() throws {
+        var dial = try Dial()
+        let identity = Identity(
+            subject: "id-1", account: "ann@example.com", hasAddress: true, groups: [], mark: 0, start: 0, end: 9000)
+        dial.agent = Asker(TokenGrant(try #require(identity)))
+        #expect(dial.outcome == "403 ann@example.com cannot serve web, only blog: ask the operator of this server")
+        #expect(dial.outcome { $0.target = .endpoint("blog") } == "tunnel blog")
+        #expect(dial.outcome { $0.revoked.isLoggedOut = true } == "401 login required")
+        #expect(dial.outcome { $0.revoked.names = [BearerName("id-1")] } == "401 revoked token")
+    }
+
+    @Test("handshake decision: a route takes an expired token, but no revoked one, also under a new name")
+    func routes() throws {
+        var dial = try Dial()
+        dial.now = 2000
+        #expect(dial.authorization.refusalOfRoute() == nil)
+        (dial.agent.names, dial.revoked.names) = ([BearerName("renamed")], [BearerName("renamed")])
+        #expect(dial.authorization.refusalOfRoute()?.fault == .revoked)
+    }
+}
