@@ -37,23 +37,28 @@ let package = Package(
             name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
         .target(name: "PikoEngine", dependencies: ["CUV", "CWire", "PikoCore"]),
         .target(name: "PikoCore"),
-        .target(
-            name: "PikoControl", dependencies: ["PikoEngine", "PikoCore", "PikoClient"],
-            resources: [
-                .embedInCode("Web/pages.css"), .embedInCode("Web/icon.svg"),
-                .embedInCode("Web/inspector.html"), .embedInCode("Web/inspector.css"), .embedInCode("Web/inspector.js"),
-                .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
-                .embedInCode("Web/copies.js"), .embedInCode("Web/difference.js"), .embedInCode("Web/edit.js"),
-                .embedInCode("Web/exchange.js"), .embedInCode("Web/json.js"), .embedInCode("Web/messages.js"),
-                .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
-                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
-                .embedInCode("Web/elements.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
-            ]),
-        .target(
-            name: "PikoTenants", dependencies: ["PikoControl", "PikoEngine", "PikoCore"],
-            resources: [.embedInCode("openapi.json")]),
-        .target(name: "PikoTools", dependencies: ["PikoControl", "PikoClient", "PikoEngine", "PikoCore"]),
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),
+        .target(
+            name: "PikoControl",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient"],
+            resources: [
+                .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
+                .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
+                .embedInCode("Web/difference.js"), .embedInCode("Web/edit.js"), .embedInCode("Web/elements.js"),
+                .embedInCode("Web/exchange.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/icon.svg"),
+                .embedInCode("Web/inspector.css"), .embedInCode("Web/inspector.html"), .embedInCode("Web/inspector.js"),
+                .embedInCode("Web/json.js"), .embedInCode("Web/messages.js"), .embedInCode("Web/pages.css"),
+                .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
+                .embedInCode("Web/warnings.js"),
+            ]),
+        .target(name: "PikoLogin", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
+        .target(
+            name: "PikoTenants",
+            dependencies: ["PikoCore", "PikoEngine", "PikoControl"],
+            resources: [
+                .embedInCode("openapi.json"),
+            ]),
+        .target(name: "PikoTools", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
         .target(
             name: "Piko",
             dependencies: [
@@ -63,23 +68,29 @@ let package = Package(
                     condition: .when(traits: ["ServiceLifecycle"])),
             ]
         ),
-        .target(name: "PikoTesting", dependencies: ["Piko", "PikoControl"]),
+        .target(name: "PikoTesting", dependencies: ["PikoControl", "Piko"]),
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoTools", "PikoTenants", "PikoControl", "CYAML",
+                "PikoCore", "PikoControl", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
         .executableTarget(name: "HeadDump", dependencies: ["PikoCore", "CWire"], path: "Fuzz/HeadDump"),
         .testTarget(name: "CWireTests", dependencies: ["CWire"]),
+        .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient"]),
+        .testTarget(
+            name: "PikoControlTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl", "TestSupport"]),
+        .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
         .testTarget(name: "PikoEngineTests", dependencies: ["PikoEngine"]),
-        .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore"]),
-        .testTarget(name: "PikoClientTests", dependencies: ["PikoClient"]),
-        .testTarget(name: "PikoControlTests", dependencies: ["PikoControl"]),
-        .testTarget(name: "PikoTenantsTests", dependencies: ["PikoTenants"]),
-        .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),
+        .testTarget(
+            name: "PikoLoginTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoControl", "PikoLogin", "TestSupport"]),
+        .testTarget(name: "PikoTenantsTests", dependencies: ["PikoCore", "PikoTenants"]),
         .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoTesting"]),
+        .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),
+        .testTarget(name: "TestSupport", dependencies: ["PikoCore"]),
     ],
     swiftLanguageModes: [.v6],
     cLanguageStandard: .gnu11

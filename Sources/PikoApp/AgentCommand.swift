@@ -5,6 +5,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoLogin
 
 struct Agent: CommandGroup {
     static let configuration = CommandConfiguration(

@@ -6,6 +6,7 @@ import Dispatch
 import FoundationEssentials
 import Glibc
 import PikoControl
+import PikoLogin
 import Synchronization
 
 /// The codes that arrive.

@@ -2,6 +2,7 @@
 // The one list of the optional features.
 
 import PikoControl
+import PikoLogin
 import PikoTenants
 
 enum Features {

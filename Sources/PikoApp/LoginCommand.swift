@@ -5,6 +5,7 @@ import ArgumentParser
 import FoundationEssentials
 import PikoControl
 import PikoCore
+import PikoLogin
 
 struct Login: KeyedCommand {
     static let configuration = CommandConfiguration(

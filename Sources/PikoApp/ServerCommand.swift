@@ -4,6 +4,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoLogin
 
 struct Server: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct ServiceViewTests {
     private let client = ClientOrigin(scheme: "https", host: "app.example.com")

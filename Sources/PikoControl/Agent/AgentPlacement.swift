@@ -3,6 +3,7 @@
 // thread.
 
 import PikoCore
+import PikoEngine
 import Synchronization
 
 /// Which loop serves which listener.

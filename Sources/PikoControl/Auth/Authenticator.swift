@@ -4,7 +4,7 @@
 
 import PikoCore
 
-protocol Authenticator: AnyObject, Sendable {
+package protocol Authenticator: AnyObject, Sendable {
     /// The user of a browser; nil if the cookie is not valid, or not at this host name.
     /// - Parameter place: the first label of the host name.
     func identity(ofCookie cookie: UnsafeRawBufferPointer, at place: String) -> Identity?

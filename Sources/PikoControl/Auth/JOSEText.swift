@@ -6,9 +6,9 @@
 import FoundationEssentials
 
 /// The parsed text of a signed token.
-struct JOSEText {
-    struct Header: Decodable {
-        let alg: String
+package struct JOSEText {
+    package struct Header: Decodable {
+        package let alg: String
         let kid: String?
         /// Extensions that a reader must understand. We support none (RFC 7515 4.1.11).
         let crit: Presence?
@@ -23,7 +23,7 @@ struct JOSEText {
     /// checked.
     private static let headerLimit = 4096
 
-    struct Claims: Decodable {
+    package struct Claims: Decodable {
         struct Piko: Decodable {
             private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
             private enum Label: String, CodingKey {
@@ -55,10 +55,10 @@ struct JOSEText {
         }
 
         /// A single string or a list (RFC 7519 4.1.3).
-        struct Audience: Decodable {
-            let values: [String]
+        package struct Audience: Decodable {
+            package let values: [String]
 
-            init(from decoder: any Decoder) throws {
+            package init(from decoder: any Decoder) throws {
                 let container = try decoder.singleValueContainer()
                 if let one = try? container.decode(String.self) {
                     values = [one]
@@ -74,14 +74,14 @@ struct JOSEText {
 
         let exp: Double?
         let nbf: Double?
-        let aud: Audience?
-        let iss: String?
+        package let aud: Audience?
+        package let iss: String?
         let piko: Piko?
         let sub: String?
         let jti: String?
         let iat: Double?
 
-        init(from decoder: any Decoder) throws {
+        package init(from decoder: any Decoder) throws {
             let claims = try Spelling.container(decoder, Name.self)
             exp = try claims.decodeIfPresent(Double.self, forKey: .exp)
             nbf = try claims.decodeIfPresent(Double.self, forKey: .nbf)
@@ -95,7 +95,7 @@ struct JOSEText {
         }
     }
 
-    let header: Header
+    package let header: Header
     /// Header and payload as received, including the dot between them.
     let signed: [UInt8]
     let signature: [UInt8]
@@ -103,7 +103,7 @@ struct JOSEText {
 
     /// Returns nil if the token does not have three parts in base64url, or if its header is invalid or requires
     /// extensions.
-    init?(_ token: [UInt8]) {
+    package init?(_ token: [UInt8]) {
         let parts = token.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
         guard parts.count == 3, parts[0].count <= Self.headerLimit, let head = Base64URL.decode(parts[0]),
             let payload = Base64URL.decode(parts[1]),
@@ -122,12 +122,12 @@ struct JOSEText {
     static func claimedTenant(of token: [UInt8]) -> String? { JOSEText(token)?.claims?.piko?.tenant }
 
     /// Other claims than those of `claims`; nil if they do not have this form.
-    func claims<Others: Decodable>(as type: Others.Type) -> Others? {
+    package func claims<Others: Decodable>(as type: Others.Type) -> Others? {
         try? JSONDecoder().decode(type, from: Data(payload))
     }
 
     /// nil if there are no claims, or if a claim has the wrong type.
-    var claims: Claims? {
+    package var claims: Claims? {
         guard let claims = try? JSONDecoder().decode(Claims.self, from: Data(payload)) else { return nil }
         return [claims.exp, claims.nbf].allSatisfy { $0?.isFinite ?? true } ? claims : nil
     }
@@ -163,10 +163,10 @@ private enum Spelling {
 }
 
 /// Base64 with the alphabet for URLs and without padding (RFC 4648 5, RFC 7515 2).
-enum Base64URL {
+package enum Base64URL {
     /// Returns nil for any other character, a length that no bytes encode to, and unused bits that are not zero: each
     /// value has one spelling.
-    static func decode(_ text: some Collection<UInt8>) -> [UInt8]? {
+    package static func decode(_ text: some Collection<UInt8>) -> [UInt8]? {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(text.count * 3 / 4)
         var bits: UInt32 = 0, count = 0
@@ -182,7 +182,7 @@ enum Base64URL {
         return count < 6 && bits & (1 << count - 1) == 0 ? bytes : nil
     }
 
-    static func encode(_ bytes: [UInt8]) -> String {
+    package static func encode(_ bytes: [UInt8]) -> String {
         var text = Data(bytes).base64EncodedString()
         text.removeAll { $0 == "=" }
         return String(text.map { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 })

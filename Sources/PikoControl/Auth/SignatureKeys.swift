@@ -7,7 +7,7 @@ import PikoCore
 import PikoEngine
 
 /// Why a text contains no usable keys.
-struct KeyFault: Error {
+package struct KeyFault: Error {
     /// What was expected, for a log line.
     let expected: String
 }
@@ -68,7 +68,7 @@ extension TokenAlgorithm {
 }
 
 /// A set of keys that verify signatures.
-struct SignatureKeys: Sendable {
+package struct SignatureKeys: Sendable {
     enum Finding: Equatable {
         case good(signer: String?)
         case bad
@@ -138,7 +138,7 @@ extension SignatureKeys {
 
     /// The keys of a JSON Web Key Set (RFC 7517 5) that verify signatures. Keys of other kinds and for other uses are
     /// skipped.
-    init(keySet text: Data) throws(KeyFault) {
+    package init(keySet text: Data) throws(KeyFault) {
         guard let set = try? JSONDecoder().decode(KeySetText.self, from: text) else {
             throw KeyFault(expected: "a JSON Web Key Set")
         }

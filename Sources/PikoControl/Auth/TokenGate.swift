@@ -8,7 +8,7 @@ import PikoCore
 import PikoEngine
 
 /// An accepted token, as remembered by the connection that sent it.
-final class CheckedToken: Sendable {
+package final class CheckedToken: Sendable {
     let field: TokenField
     /// The complete value of the header field. For the cookie of a login, what `x-piko-authorization` says to other
     /// nodes.

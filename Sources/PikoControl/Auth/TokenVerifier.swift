@@ -6,8 +6,12 @@ import Glibc
 import PikoCore
 
 /// The keys and rules of one configuration section.
-struct TokenVerifier: Sendable {
-    enum Verdict {
+package struct TokenVerifier: Sendable {
+
+    package init(rules: TokenRules, keys: SignatureKeys? = nil) {
+        (self.rules, self.keys) = (rules, keys)
+    }
+    package enum Verdict {
         case granted(TokenGrant)
         case refused(TokenFault)
         /// The key is not in the current key set; a newer one may contain it.
@@ -19,7 +23,7 @@ struct TokenVerifier: Sendable {
     var keys: SignatureKeys?
 
     /// - Parameter now: seconds since 1970; nil: when the token was valid.
-    func judge(_ token: [UInt8], now: Double?) -> Verdict {
+    package func judge(_ token: [UInt8], now: Double?) -> Verdict {
         guard let text = JOSEText(token) else { return .refused(.invalid) }
         let finding = keys?.check(text) ?? .unknownKey
         guard finding != .bad, var claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }

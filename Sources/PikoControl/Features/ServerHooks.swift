@@ -12,9 +12,9 @@ package struct ServerHooks {
 /// The hooks that any thread can call, as `ServerNode.hooks`.
 package struct SharedHooks: Sendable {
     /// Policies of the proxy port.
-    var policies: [PolicyHook] = []
+    package var policies: [PolicyHook] = []
     /// nil without single sign-on.
-    var authenticator: (any Authenticator)?
+    package var authenticator: (any Authenticator)?
     /// The node has joined its cluster, or has given up and runs alone.
     package var onJoin: [@Sendable () -> Void] = []
     /// The shutdown has begun. Runs on the main thread, and may block.

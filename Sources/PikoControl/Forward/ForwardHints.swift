@@ -4,6 +4,7 @@
 
 import PikoClient
 import PikoCore
+import PikoEngine
 
 struct ForwardHints {
     let connect: ForwardConnectConfiguration

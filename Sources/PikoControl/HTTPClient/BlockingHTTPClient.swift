@@ -7,8 +7,8 @@ import PikoCore
 import PikoEngine
 import Synchronization
 
-enum BlockingHTTPClient {
-    static func answer(to request: HTTPClientRequest) throws(HTTPClientError) -> HTTPClientResponse {
+package enum BlockingHTTPClient {
+    package static func answer(to request: HTTPClientRequest) throws(HTTPClientError) -> HTTPClientResponse {
         let loop = try startedLoop()
         let answer = AnswerSlot()
         loop.post { HTTPClient(request, on: loop) { answer.fill($0) }.start() }
@@ -19,7 +19,7 @@ enum BlockingHTTPClient {
     }
 
     /// The TLS settings for a request to `url`. Errors name their `section`.
-    static func identity(_ tls: ClientTLSConfiguration, _ section: String, towards url: ConfiguredURL)
+    package static func identity(_ tls: ClientTLSConfiguration, _ section: String, towards url: ConfiguredURL)
         throws(HTTPClientError) -> TLSIdentity?
     {
         do throws(ConfigurationError) {

@@ -9,12 +9,16 @@ import PikoEngine
 
 /// Why a page could not be fetched.
 public struct HTTPClientError: Error, Sendable {
+
+    package init(reason: String, isWrongAddress: Bool = false, dial: DialFailure? = nil) {
+        (self.reason, self.isWrongAddress, self.dial) = (reason, isWrongAddress, dial)
+    }
     /// A single line of text.
     public var reason: String
     /// Whether the address probably belongs to no server, or to another port of one.
     public var isWrongAddress = false
     /// Why the server was not reached; nil if it was.
-    var dial: DialFailure?
+    package var dial: DialFailure?
 }
 
 /// The answer to a request.
@@ -23,7 +27,7 @@ package struct HTTPClientResponse: Sendable {
     var contentType: String
     /// The header fields with their names in lower case. If a field stands several times, the last one counts.
     var fields: [String: String] = [:]
-    var body: [UInt8]
+    package var body: [UInt8]
     /// The memory reservation of the body, if its size is counted.
     var lease: ByteBudget.Lease?
 
@@ -37,17 +41,17 @@ package struct HTTPClientRequest: Sendable {
     package var method = "GET"
     /// The path and query; begins with a slash.
     var target: String
-    var fields: [(name: String, value: String)] = []
+    package var fields: [(name: String, value: String)] = []
     /// The body, which turns GET into POST; nil for none.
-    var content: (type: String, text: String)?
+    package var content: (type: String, text: String)?
     /// For an https URL; nil for the system's root certificates.
-    var tls: TLSIdentity?
+    package var tls: TLSIdentity?
     /// nil for a direct connection to the server.
-    var proxy: OutboundProxy?
+    package var proxy: OutboundProxy?
     /// Milliseconds from `start` to the end of the answer.
     var timeout: UInt64
     /// Maximum size of the body in bytes; a longer one is an error.
-    var longest = 64 * 1024 * 1024
+    package var longest = 64 * 1024 * 1024
 
     package init(url: ConfiguredURL, target: String, timeout: UInt64) {
         self.url = url

@@ -5,13 +5,13 @@ import PikoCore
 import PikoEngine
 
 /// Loop-confined.
-final class HTTPServer {
+package final class HTTPServer {
     private static let maximumClients = 256
     /// Additional connections beyond the maximum. Each gets one answer, and only for `/health`, `/ready` or `/metrics`.
     private static let reservedClients = 256
 
     /// Must call `respond` of the connection once, inside this call or in a later loop turn.
-    typealias Handler = (HTTPRequest, HTTPServerConnection) -> Void
+    package typealias Handler = (HTTPRequest, HTTPServerConnection) -> Void
 
     private let loop: EventLoop
     private var listeners: [Listener] = []
@@ -27,7 +27,7 @@ final class HTTPServer {
         "piko_admin_requests_refused_total",
         "Requests and connections that the admin port refused, by status code.", by: ["status"])
 
-    init(loop: EventLoop, fallback: @escaping Handler = { $1.respond(.error(404, "not found")) }) {
+    package init(loop: EventLoop, fallback: @escaping Handler = { $1.respond(.error(404, "not found")) }) {
         self.loop = loop
         table = RouteTable(fallback: fallback)
     }
@@ -37,7 +37,7 @@ final class HTTPServer {
     /// - Parameters:
     ///   - tls: nil for a port without TLS.
     ///   - onAccept: sees each connection before its handshake.
-    func listen(
+    package func listen(
         at address: SocketAddress, tls: (@Sendable () -> TLSContext)? = nil,
         onAccept: @escaping (Connection) -> Void = { _ in }
     ) throws(EngineError) {

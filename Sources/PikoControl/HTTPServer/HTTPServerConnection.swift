@@ -6,7 +6,7 @@ import PikoCore
 import PikoEngine
 
 /// The underlying connection keeps it alive.
-final class HTTPServerConnection: ConnectionHandler {
+package final class HTTPServerConnection: ConnectionHandler {
     private static let limits = HeadLimits(bytes: 16 * 1024, fields: 100)
     /// Timeout for the first head in milliseconds, including a TLS handshake.
     private static let headTimeout: UInt64 = 10_000
@@ -76,7 +76,7 @@ final class HTTPServerConnection: ConnectionHandler {
         connection.abort()
     }
 
-    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+    package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
         // Do not read further requests until the client has read the previous answer.
         guard idleSince != nil, connection.queued == 0 else { return 0 }
         if posting != nil { return readBody(bytes) }
@@ -164,7 +164,7 @@ final class HTTPServerConnection: ConnectionHandler {
         respond(answer)
     }
 
-    func respond(_ answer: HTTPResponse) {
+    package func respond(_ answer: HTTPResponse) {
         (onEnd, onClose) = (nil, nil)
         idleSince = connection.loop.now
         hasAnswered = true
@@ -195,7 +195,7 @@ final class HTTPServerConnection: ConnectionHandler {
         if hasClientEnded { connection.close() } else if !isClosing { connection.resume() }
     }
 
-    func connectionDidDrain(_ connection: Connection) {
+    package func connectionDidDrain(_ connection: Connection) {
         if idleSince != nil { armTimer() }
         guard connection.queued == 0 else { return }
         lease = nil
@@ -203,13 +203,13 @@ final class HTTPServerConnection: ConnectionHandler {
     }
 
     /// A client that half-closes after its request still gets the answer.
-    func connectionDidEnd(_ connection: Connection) {
+    package func connectionDidEnd(_ connection: Connection) {
         hasClientEnded = true
         onEnd?()
         if idleSince != nil { connection.close() }
     }
 
-    func connectionDidClose(_ connection: Connection, error: EngineError?) {
+    package func connectionDidClose(_ connection: Connection, error: EngineError?) {
         timer = nil
         lease = nil
         onClose?()

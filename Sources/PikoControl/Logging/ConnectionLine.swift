@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoCore
+import PikoEngine
 
 extension Log {
     /// Writes the line. The relay's first connection leads to the client.

@@ -2,6 +2,7 @@
 // Takes a node out of its load balancer while it is in the smaller part of a partitioned cluster, where it could only
 // answer 502 for the endpoints of the others. Control loop only. PartitionState decides.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 

@@ -6,14 +6,14 @@ import PikoCore
 
 /// A rule for requests and TCP connections. Loop-confined. Made from the configuration, and made anew after a reload;
 /// what has to outlive a reload, such as counters, belongs to the node.
-protocol Policy {
+package protocol Policy {
     /// Decides about a request. Rules for certain endpoints look at `request.endpoint`.
     func decide(about request: any RequestFacts) -> PolicyDecision
 }
 
 /// What a policy says about a request. To change the head for the next hop, a policy changes `RequestFacts.edits` and
 /// lets the request pass.
-enum PolicyDecision {
+package enum PolicyDecision {
     /// The next policy is asked.
     case pass
     case refuse(ProxyError)
@@ -24,7 +24,7 @@ enum PolicyDecision {
 }
 
 /// Something that a policy has to find out.
-struct PolicyQuestion {
+package struct PolicyQuestion {
     /// Milliseconds. Policies always find out earlier, even if nobody responds to them.
     static let timeout: UInt64 = 120_000
 
@@ -35,14 +35,16 @@ struct PolicyQuestion {
     /// The kind of the policy that asks.
     fileprivate(set) var policy: ObjectIdentifier?
 
-    init(ask: @escaping (_ done: @escaping (_ finding: Any) -> Void) -> () -> Void, askNow: @escaping () -> Any) {
+    package init(
+        ask: @escaping (_ done: @escaping (_ finding: Any) -> Void) -> () -> Void, askNow: @escaping () -> Any
+    ) {
         self.ask = ask
         self.askNow = askNow
     }
 }
 
 /// What a policy's question has led to.
-struct PolicyFinding {
+package struct PolicyFinding {
     fileprivate let policy: ObjectIdentifier?
     fileprivate let value: Any
 
@@ -53,7 +55,7 @@ struct PolicyFinding {
 }
 
 /// What a policy may know about a request or a TCP connection. Valid during the call.
-protocol RequestFacts: AnyObject {
+package protocol RequestFacts: AnyObject {
     /// The head. Without fields if it is a TCP connection that came without one, and after the call.
     var head: RequestHead { get }
     /// What the request is for, and the rule for it. Nothing else says what its host name and its path mean.
@@ -90,7 +92,7 @@ extension RequestFacts {
     var endpoint: String { site.endpoint }
 
     /// What this policy's question has led to; nil if it has not asked yet.
-    func finding<Finding>(_ kind: Finding.Type, of policy: some Policy) -> Finding? {
+    package func finding<Finding>(_ kind: Finding.Type, of policy: some Policy) -> Finding? {
         let kind = ObjectIdentifier(type(of: policy))
         return findings.lazy.filter { $0.policy == kind }.compactMap { $0.value as? Finding }.first
     }

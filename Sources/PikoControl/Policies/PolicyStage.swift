@@ -5,7 +5,7 @@ import PikoCore
 import PikoEngine
 
 /// A named position in the list of policies.
-enum PolicyStage: CaseIterable, Sendable {
+package enum PolicyStage: CaseIterable, Sendable {
     /// Challenges of a certificate authority. Before the redirect to HTTPS, because they arrive without TLS.
     case challenge
     /// The pages of single sign-on. Before access control, because their users are not authenticated yet.
@@ -13,21 +13,21 @@ enum PolicyStage: CaseIterable, Sendable {
 }
 
 /// What a policy of a feature is made from. Loop-confined.
-struct PolicyContext {
-    let configuration: ServerConfiguration
-    let permissions: Permissions
+package struct PolicyContext {
+    package let configuration: ServerConfiguration
+    package let permissions: Permissions
     /// The worker loop that will run the policy.
-    let loop: EventLoop
-    let refusals: Refusals
+    package let loop: EventLoop
+    package let refusals: Refusals
 }
 
 /// A policy of a feature. Those of one stage run in the order of the list of features.
-struct PolicyHook: Sendable {
+package struct PolicyHook: Sendable {
     let stage: PolicyStage
     let make: @Sendable (PolicyContext) -> (any Policy)?
 
     /// - Parameter make: runs on each worker loop, at the start and after each reload. nil adds no policy.
-    init(at stage: PolicyStage, _ make: @escaping @Sendable (PolicyContext) -> (any Policy)?) {
+    package init(at stage: PolicyStage, _ make: @escaping @Sendable (PolicyContext) -> (any Policy)?) {
         self.stage = stage
         self.make = make
     }

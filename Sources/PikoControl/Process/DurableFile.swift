@@ -4,10 +4,10 @@
 
 import Glibc
 
-enum DurableFile {
+package enum DurableFile {
     /// Why a file could not be written; one line.
-    struct Failure: Error, CustomStringConvertible {
-        let description: String
+    package struct Failure: Error, CustomStringConvertible {
+        package let description: String
         let code: Int32
 
         init(_ path: String, _ code: Int32) {
@@ -20,7 +20,7 @@ enum DurableFile {
     static func unfinished(_ name: some StringProtocol) -> String { ".\(name).new" }
 
     /// Returns when the content is on the disk. Only the process's user can read the file, unless it is public.
-    static func write(_ bytes: [UInt8], to path: String, isPublic: Bool = false) throws(Failure) {
+    package static func write(_ bytes: [UInt8], to path: String, isPublic: Bool = false) throws(Failure) {
         let slash = path.lastIndex(of: "/")
         let folder = slash.map { $0 == path.startIndex ? "/" : String(path[..<$0]) } ?? "."
         let name = slash.map { path[path.index(after: $0)...] } ?? path[...]

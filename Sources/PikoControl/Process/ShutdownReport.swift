@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Logs at the end of a process whether any objects were left on its loops. Main thread, after the loops have ended.
 
+import PikoCore
 import PikoEngine
 
 /// Reports the final counters of all loops.

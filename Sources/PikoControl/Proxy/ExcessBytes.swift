@@ -3,6 +3,7 @@
 // bytes as its own response. So a pool watches the first connections to a service for a moment before it reuses any,
 // and reuses none once the service has sent too much. Loop-confined.
 
+import PikoCore
 import PikoEngine
 
 /// What a pool knows about its service.

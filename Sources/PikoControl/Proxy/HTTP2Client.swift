@@ -2,6 +2,7 @@
 // A client's HTTP/2 connection. The engine turns each of its streams into a connection with one HTTP/1.1 request, which
 // the proxy serves like any other. Loop-confined.
 
+import PikoCore
 import PikoEngine
 
 /// The HTTP/2 connection of one client.

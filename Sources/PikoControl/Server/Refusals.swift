@@ -5,7 +5,7 @@
 import Synchronization
 
 /// A node's counters of refused connections, streams and upstreams. Any thread.
-final class Refusals: Sendable {
+package final class Refusals: Sendable {
     /// By the limit that was reached: `connections`, `connections_per_ip` or `descriptors`.
     let connections = Counter(
         "piko_proxy_connections_refused_total", "Client connections that were refused because a limit was reached.",
@@ -34,7 +34,7 @@ final class Refusals: Sendable {
     /// Agents that found too many others whose handshake had not ended.
     let dials = Atomic<UInt64>(0)
     /// People who could not log in because too many others were about to.
-    let logins = Atomic<UInt64>(0)
+    package let logins = Atomic<UInt64>(0)
     /// Protocol violations of agents in their tunnels, and of other nodes in their sessions.
     let agentFaults = SessionFaults(
         broken: Counter(

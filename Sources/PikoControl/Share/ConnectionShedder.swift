@@ -2,6 +2,7 @@
 // Takes a census of the connections of all loops while the node is at its limit, and closes those that ShedPlan
 // selects. One round at a time. Lives on the first loop.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 

@@ -2,6 +2,7 @@
 // Applies the limits of tunnels: the node's, which owners share, and that of a tenant. Any thread.
 
 import PikoCore
+import PikoEngine
 
 extension ServerNode {
     /// Takes a slot in the registry, and closes the tunnels that it displaces.

@@ -4,6 +4,7 @@
 
 import FoundationEssentials
 import PikoCore
+import PikoEngine
 
 /// A tunnel of an agent, or an agent without one. Older nodes send fewer fields.
 struct AgentRow: Decodable, Sendable {

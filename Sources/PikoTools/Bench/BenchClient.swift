@@ -4,6 +4,7 @@
 // not retried.
 
 import PikoClient
+import PikoControl
 import PikoCore
 import PikoEngine
 

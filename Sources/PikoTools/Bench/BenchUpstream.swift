@@ -3,6 +3,7 @@
 // has closed. Loop-confined; its BenchLoop keeps it alive.
 
 import PikoClient
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 /// Nobody is out, except for those whom a test names.
 private struct Out: Exclusions {

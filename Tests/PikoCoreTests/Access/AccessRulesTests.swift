@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 struct AccessRulesTests {
     private func rule(_ endpoints: [String], _ allow: [String], networks: [String] = []) -> AccessRule {

@@ -5,6 +5,8 @@
 import Foundation
 import Testing
 
+@testable import PikoCore
+
 struct CertificateYearTests {
     private static let isLong = ProcessInfo.processInfo.environment["PIKO_YEAR"] != nil
 

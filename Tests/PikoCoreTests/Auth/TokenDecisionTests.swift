@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 struct TokenDecisionTests {
     private func presented(_ fields: String...) -> (

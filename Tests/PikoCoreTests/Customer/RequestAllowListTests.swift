@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 struct RequestAllowListTests {
     private let list = RequestAllowList(["GET /api/*", "POST /issue", "PUT /issue/*/comment"])

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct ConnectionLoginTests {
     @Test("login: NTLM and Negotiate log in the connection, Basic and Bearer a request")

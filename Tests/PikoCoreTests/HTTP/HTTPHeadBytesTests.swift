@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct HTTPHeadBytesTests {
     @Test("bytes: the classes are those of the RFCs")

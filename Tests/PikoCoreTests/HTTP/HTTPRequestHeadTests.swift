@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct HTTPRequestHeadTests {
     /// Parses a request that must be valid; `lines` follow the Host line.

@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 /// A row of a table: header lines behind a valid request line, and the reason why they are rejected.
 struct RefusedRow: CustomTestStringConvertible, Sendable {

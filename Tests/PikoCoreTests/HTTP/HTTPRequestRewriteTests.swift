@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct HTTPRequestRewriteTests {
     /// The header lines that are passed on for lines behind a plain request line and Host.

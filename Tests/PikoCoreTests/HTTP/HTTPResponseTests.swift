@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct HTTPResponseTests {
     private func asked(_ method: KnownMethod = .get, upgrade: Bool = false) -> RequestTraits {

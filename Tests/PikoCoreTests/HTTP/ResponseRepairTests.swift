@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct ResponseRepairTests {
     private func repair(_ text: String, _ method: KnownMethod = .get) -> ResponseRepair.Outcome {

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct AgentRequestTests {
     private static let upgrade = """

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 struct EndpointPartTests {
     private func table(_ names: [String], _ rules: [AccessRule] = []) -> SiteTable {

@@ -4,6 +4,8 @@
 import PikoCore
 import Testing
 
+@testable import TestSupport
+
 @Suite struct SiteTableTests {
     private func endpoint(
         _ table: SiteTable, _ host: String, named: String? = nil, served: Set<String> = []

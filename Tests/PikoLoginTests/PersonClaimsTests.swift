@@ -5,6 +5,7 @@ import FoundationEssentials
 import Testing
 
 @testable import PikoCore
+@testable import PikoLogin
 
 struct PersonClaimsTests {
     private static let microsoft = "https://login.microsoftonline.com/00000000-0000-0000-0000-000000000000/v2.0"

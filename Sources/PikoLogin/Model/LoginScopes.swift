@@ -3,9 +3,9 @@
 // without naming it. So a refused login tries the subsets of the optional scopes, the most useful first. A plain value
 // that travels in `state`: any node can continue, and one browser's refusals do not affect other users.
 
-public struct LoginScopes: Equatable, Sendable {
+struct LoginScopes: Equatable, Sendable {
     /// The raw value is a bit. A scope with a higher one is dropped later.
-    public enum Scope: UInt8, CaseIterable, Sendable {
+    enum Scope: UInt8, CaseIterable, Sendable {
         case email = 4
         case profile = 1
         case groups = 2
@@ -23,7 +23,7 @@ public struct LoginScopes: Equatable, Sendable {
     private var requested: UInt8
 
     /// - Parameter supported: `scopes_supported` of the provider's metadata.
-    public init(supported: [String], needsGroups: Bool) {
+    init(supported: [String], needsGroups: Bool) {
         let listed = Scope.allCases.filter { supported.contains($0.name) && ($0 != .groups || needsGroups) }
         // The list may be incomplete, and most rules need the address.
         wanted = listed.reduce(Scope.email.rawValue) { $0 | $1.rawValue }
@@ -31,13 +31,13 @@ public struct LoginScopes: Equatable, Sendable {
     }
 
     /// The value of the parameter `scope`.
-    public var parameter: String { (["openid"] + Self.scopes(in: requested).map(\.name)).joined(separator: " ") }
+    var parameter: String { (["openid"] + Self.scopes(in: requested).map(\.name)).joined(separator: " ") }
 
     /// The scopes that the provider has refused, if it accepts this request.
-    public var refused: [Scope] { Self.scopes(in: wanted & ~requested) }
+    var refused: [Scope] { Self.scopes(in: wanted & ~requested) }
 
     /// The next scopes to try after an error response; nil if it is not about scopes, or only `openid` was left.
-    public func retry(after error: String, _ description: String) -> LoginScopes? {
+    func retry(after error: String, _ description: String) -> LoginScopes? {
         // Cognito sends the error code of RFC 6749 4.1.2.1 as the description.
         guard error == "invalid_scope" || description == "invalid_scope", requested != 0 else { return nil }
         var next = self

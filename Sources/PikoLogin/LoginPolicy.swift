@@ -3,6 +3,7 @@
 // can serve, and an endpoint gets its cookie below its own name. LoginVisit decides what they answer; this reads what
 // the browser has brought, asks the provider, and sets cookies.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

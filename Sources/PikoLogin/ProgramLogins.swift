@@ -3,6 +3,7 @@
 // 7636). The person agrees, and the browser takes a code to the program, or shows it. Only the program that made the
 // challenge can exchange the code for a login.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -7,6 +7,8 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoLogin
+@testable import TestSupport
 
 /// A browser with its cookies, at a server with single sign-on.
 private final class Browser {

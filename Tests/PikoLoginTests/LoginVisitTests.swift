@@ -4,6 +4,8 @@
 import Testing
 
 @testable import PikoCore
+@testable import PikoLogin
+@testable import TestSupport
 
 struct LoginVisitTests {
     private static let home = "https://piko.example.com"

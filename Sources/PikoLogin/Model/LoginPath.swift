@@ -2,7 +2,7 @@
 // The paths at which the server answers for logins. LoginVisit.swift says what it answers.
 
 /// A page of the login.
-public enum LoginPath: String, Sendable {
+enum LoginPath: String, Sendable {
     /// The name where people log in, without a path.
     case home = "/"
     case begin = "/_piko/login"

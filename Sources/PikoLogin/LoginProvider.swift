@@ -2,6 +2,7 @@
 // The identity provider of `login`: what it says about itself, and its keys. Both are read when somebody logs in, and
 // kept for an hour, or longer while the provider does not answer. Any thread; ProviderDialogue asks the provider.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 import Synchronization

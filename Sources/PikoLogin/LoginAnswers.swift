@@ -2,6 +2,7 @@
 // The answers that lead a browser through a login: to the name where people log in, and back to the endpoint. They hold
 // only URLs below `proxy.public_url`, never a name from a header. Loop-confined; holds no state of its own.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Single sign-on with OpenID Connect as a feature of the server: its pages are a policy, and it is the authenticator.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

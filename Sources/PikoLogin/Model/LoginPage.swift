@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: MIT
 // The pages at the name where people log in: who has logged in, and a button. A plain value, any thread.
 
-public struct LoginPage: Equatable, Sendable {
+import PikoCore
+
+struct LoginPage: Equatable, Sendable {
     /// What gets the login of a person.
-    public enum Program: Sendable { case terminal, dashboard }
+    enum Program: Sendable { case terminal, dashboard }
 
     private let title: String
     private let message: HTML
@@ -56,24 +58,24 @@ public struct LoginPage: Equatable, Sendable {
         self.kind = kind
     }
 
-    public static func loggedIn(as account: String, logout url: String) -> Self {
+    static func loggedIn(as account: String, logout url: String) -> Self {
         Self("Logged in", "You are <b>\(account)</b>.", "Log out", url, .form)
     }
 
-    public static func loggedOut(login url: String) -> Self {
+    static func loggedOut(login url: String) -> Self {
         Self("Logged out", "You have logged out.", "Log in", url, .link)
     }
 
-    public static func stranger(at host: String, login url: String) -> Self {
+    static func stranger(at host: String, login url: String) -> Self {
         Self("Log in", "Log in to open the services at <b>\(host)</b>.", "Log in", url, .link)
     }
 
-    public static func failed(_ reason: String, again url: String) -> Self {
+    static func failed(_ reason: String, again url: String) -> Self {
         Self("You are not logged in", "\(reason)", "Try again", url, .link)
     }
 
     /// Asks whether a program may log in.
-    public static func question(of program: Program, as account: String, allow url: String) -> Self {
+    static func question(of program: Program, as account: String, allow url: String) -> Self {
         let (title, cause): (String, HTML) =
             switch program {
             case .terminal: ("Log in on the command line", "run <code>piko login</code>")
@@ -84,24 +86,24 @@ public struct LoginPage: Equatable, Sendable {
     }
 
     /// Shows the code that the person pastes into the program.
-    public static func code(_ code: String, for program: Program) -> Self {
+    static func code(_ code: String, for program: Program) -> Self {
         let message: HTML = "Paste this code into the \(String(describing: program)):</p><p><code>\(code)</code>"
         return Self("Almost done", message, "Copy", "", .copy)
     }
 
     /// A page of an endpoint that leads to the login. The tab remembers where the person wanted to go.
-    public static func leaving(to url: String) -> Self {
+    static func leaving(to url: String) -> Self {
         Self("Log in", "This page requires a login.", "Log in", url, .keep)
     }
 
     /// Leads back to the endpoint. A file that is saved leaves this page open.
     /// - Parameter isInTab: the tab remembers where the person wanted to go.
-    public static func arriving(at url: String, isInTab: Bool) -> Self {
+    static func arriving(at url: String, isInTab: Bool) -> Self {
         Self("Logged in", "You have logged in.", "Open the page", url, isInTab ? .kept : .go)
     }
 
     /// The whole page.
-    public var text: String {
+    var text: String {
         // A form that uses GET replaces the query of its URL, so a link looks like the button.
         let action: HTML =
             switch kind {
@@ -133,7 +135,7 @@ public struct LoginPage: Equatable, Sendable {
 }
 
 extension ErrorResponse {
-    public init(_ page: LoginPage, _ status: UInt16 = 200, _ text: StaticString = "login") {
+    init(_ page: LoginPage, _ status: UInt16 = 200, _ text: StaticString = "login") {
         self.init(status, text)
         document = page.text
         lines = HomePage.lines

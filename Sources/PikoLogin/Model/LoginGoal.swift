@@ -3,17 +3,19 @@
 // where people log in, so anybody may have made it up; it can lead to endpoints, and to the page of `piko login`. Plain
 // values.
 
-public struct LoginGoal: Equatable, Sendable {
+import PikoCore
+
+struct LoginGoal: Equatable, Sendable {
     /// The first label of the endpoint's host name, in lower case. Empty: the person wants to log in, nothing else.
-    public let endpoint: String
+    let endpoint: String
     /// The path and query of the page.
-    public let path: String
+    let path: String
     /// Recognizes the browser at the endpoint's host name.
-    public let browser: String
+    let browser: String
     /// How often the login has begun again, because the browser came back without its cookie.
-    public let retries: Int
+    let retries: Int
     /// The tab of the browser remembers the whole address, also what follows the "#".
-    public let isInTab: Bool
+    let isInTab: Bool
 
     /// Maximum bytes of the path in a URL. Some providers refuse a `state` of more than 1000 bytes. Longer paths lead
     /// to the first page, unless the tab remembers the address.
@@ -22,7 +24,7 @@ public struct LoginGoal: Equatable, Sendable {
     /// would begin forever.
     private static let maxRetries = 3
 
-    public init(
+    init(
         endpoint: String = "", path: String = "/", browser: String = "", retries: Int = 0, isInTab: Bool = false
     ) {
         let isPath = path.hasPrefix("/") && path.utf8.allSatisfy { $0 > 0x20 && $0 != 0x7F }
@@ -35,13 +37,13 @@ public struct LoginGoal: Equatable, Sendable {
         self.retries = retries < 0 ? Self.maxRetries : retries
     }
 
-    public init(_ query: QueryFields) {
+    init(_ query: QueryFields) {
         self.init(
             endpoint: query["endpoint"] ?? "", path: query["path"] ?? "/", browser: query["browser"] ?? "",
             retries: query["retries"].flatMap { Int($0) } ?? 0, isInTab: query["tab"] != nil)
     }
 
-    public var query: QueryFields {
+    var query: QueryFields {
         let isPlain = endpoint.isEmpty && path == "/"
         var query: QueryFields = isPlain ? [:] : ["endpoint": endpoint, "path": path, "browser": browser]
         if retries > 0 { query.append("retries", String(retries)) }
@@ -51,7 +53,7 @@ public struct LoginGoal: Equatable, Sendable {
 
     /// The same goal for another attempt; nil if there were enough.
     /// - Parameter browser: how the endpoint recognizes the browser now; nil: as before.
-    public func again(browser: String? = nil) -> LoginGoal? {
+    func again(browser: String? = nil) -> LoginGoal? {
         guard retries < Self.maxRetries else { return nil }
         return LoginGoal(
             endpoint: endpoint, path: path, browser: browser ?? self.browser, retries: retries + 1, isInTab: isInTab)
@@ -59,20 +61,20 @@ public struct LoginGoal: Equatable, Sendable {
 }
 
 /// What the provider gives back after a person has logged in there (`state`).
-public struct LoginAttempt: Equatable, Sendable {
+struct LoginAttempt: Equatable, Sendable {
     /// Random. The other secrets of the attempt are derived from it.
-    public let id: String
+    let id: String
     /// Recognizes the browser at the name where people log in.
-    public let browser: String
+    let browser: String
     /// In milliseconds since 1970.
-    public let start: UInt64
-    public let goal: LoginGoal
+    let start: UInt64
+    let goal: LoginGoal
     /// The provider had to ask who it is, because the person has logged out before.
-    public let asksWho: Bool
+    let asksWho: Bool
     /// nil until the browser is sent to the provider, and if an older node has sent it.
-    public var scopes: LoginScopes?
+    var scopes: LoginScopes?
 
-    public init(id: String, browser: String, start: UInt64, goal: LoginGoal, asksWho: Bool = false) {
+    init(id: String, browser: String, start: UInt64, goal: LoginGoal, asksWho: Bool = false) {
         self.id = id
         self.browser = browser
         self.start = start
@@ -80,14 +82,14 @@ public struct LoginAttempt: Equatable, Sendable {
         self.asksWho = asksWho
     }
 
-    public var text: String {
+    var text: String {
         var query = goal.query
         if asksWho { query.append("who", "1") }
         if let scopes { query.append("scopes", scopes.text) }
         return "\(id)\n\(browser)\n\(start)\n\(query.text)"
     }
 
-    public init?(text: String) {
+    init?(text: String) {
         let lines = text.split(separator: "\n", omittingEmptySubsequences: false)
         guard lines.count == 4, let start = UInt64(lines[2]) else { return nil }
         let query = QueryFields(text: lines[3].utf8)
@@ -99,24 +101,24 @@ public struct LoginAttempt: Equatable, Sendable {
 }
 
 /// Takes a login from the name where people log in to one endpoint.
-public struct LoginCode: Equatable, Sendable {
+struct LoginCode: Equatable, Sendable {
     /// Random. A node accepts each one once.
-    public let id: String
+    let id: String
     /// In milliseconds since 1970.
-    public let end: UInt64
-    public let goal: LoginGoal
-    public let identity: Identity
+    let end: UInt64
+    let goal: LoginGoal
+    let identity: Identity
 
-    public init(id: String, end: UInt64, goal: LoginGoal, identity: Identity) {
+    init(id: String, end: UInt64, goal: LoginGoal, identity: Identity) {
         self.id = id
         self.end = end
         self.goal = goal
         self.identity = identity
     }
 
-    public var text: String { "\(id)\n\(end)\n\(goal.query.text)\n\(identity.text)" }
+    var text: String { "\(id)\n\(end)\n\(goal.query.text)\n\(identity.text)" }
 
-    public init?(text: String) {
+    init?(text: String) {
         let lines = text.split(separator: "\n", maxSplits: 3, omittingEmptySubsequences: false)
         guard lines.count == 4, let end = UInt64(lines[1]), let identity = Identity(text: lines[3]) else { return nil }
         self.init(

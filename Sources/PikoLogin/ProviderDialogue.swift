@@ -3,6 +3,7 @@
 // brought (OpenID Connect Core 3.1.3). Loop-confined. Every answer comes in a later loop turn.
 
 import FoundationEssentials
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -3,6 +3,7 @@
 // would find out otherwise.
 
 import Dispatch
+import PikoControl
 import PikoCore
 import PikoEngine
 

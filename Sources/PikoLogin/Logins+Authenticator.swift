@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What the server asks about logins. Any thread.
 
+import PikoControl
 import PikoCore
 
 extension Logins: Authenticator {

@@ -4,6 +4,8 @@
 import Testing
 
 @testable import PikoCore
+@testable import PikoLogin
+@testable import TestSupport
 
 struct LoginTextTests {
     private func identity(_ account: String = "ann@example.com", groups: [String] = []) -> Identity? {

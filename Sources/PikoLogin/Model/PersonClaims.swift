@@ -2,7 +2,9 @@
 // What the provider says about a person (OpenID Connect Core 5.1), and who that is for piko. Each provider has its own
 // way to name groups and to vouch for addresses. Plain values.
 
-public struct PersonClaims: Decodable, Sendable {
+import PikoCore
+
+struct PersonClaims: Decodable, Sendable {
     private struct Name: CodingKey {
         let stringValue: String
         var intValue: Int? { nil }
@@ -10,23 +12,23 @@ public struct PersonClaims: Decodable, Sendable {
         init?(intValue: Int) { nil }
     }
 
-    public let subject: String
-    public let nonce: String?
-    public let party: String?
-    public let expires: Bool
+    let subject: String
+    let nonce: String?
+    let party: String?
+    let expires: Bool
     /// When the person has entered a password, in seconds since 1970; nil: the provider does not say.
-    public let loginTime: Double?
-    public private(set) var email: String?
-    public private(set) var isVerified: Bool
+    let loginTime: Double?
+    private(set) var email: String?
+    private(set) var isVerified: Bool
     /// Whether Microsoft Entra knows that the address belongs to the tenant of the account. Guests can have any address
     /// in their own tenant. nil: it does not say.
     let isOfOwner: Bool?
     private(set) var username: String?
-    public private(set) var groups: [String]?
+    private(set) var groups: [String]?
     /// Microsoft Entra names no groups of a person who is in more than 200.
     let hasTooManyGroups: Bool
 
-    public init(from decoder: any Decoder) throws {
+    init(from decoder: any Decoder) throws {
         let values = try decoder.container(keyedBy: Name.self)
         func value<Value: Decodable>(_ name: String, as type: Value.Type = String.self) -> Value? {
             try? values.decode(type, forKey: Name(stringValue: name))
@@ -54,7 +56,7 @@ public struct PersonClaims: Decodable, Sendable {
     }
 
     /// Adds what only the userinfo endpoint has said. It must be about the same person (OpenID Connect Core 5.3.2).
-    public mutating func add(_ more: PersonClaims) {
+    mutating func add(_ more: PersonClaims) {
         guard more.subject == subject else { return }
         if email == nil || email == more.email && !isVerified { (email, isVerified) = (more.email, more.isVerified) }
         username = username ?? more.username
@@ -63,7 +65,7 @@ public struct PersonClaims: Decodable, Sendable {
 
     /// Who has logged in; nil if the provider sent an unusable name.
     /// - Parameter hint: what the log says to do about it.
-    public func identity(
+    func identity(
         _ configuration: LoginConfiguration, _ rules: AccessRules, from start: UInt64, to end: UInt64,
         hint: inout String?
     ) -> Identity? {
@@ -108,7 +110,7 @@ extension LoginAttempt {
     private static let leeway = 60.0
 
     /// Whether the provider has asked who it is, if it had to; nil: it does not say.
-    public func isAnswered(by claims: PersonClaims) -> Bool? {
+    func isAnswered(by claims: PersonClaims) -> Bool? {
         asksWho ? claims.loginTime.map { $0 + Self.leeway > Double(start) / 1000 } : true
     }
 }

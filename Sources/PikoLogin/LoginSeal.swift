@@ -2,6 +2,7 @@
 // Encrypts what a login puts into cookies and URLs, with keys derived from `login.client_secret`. So every node can
 // read what another one has written, and nobody else can. Any thread.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -7,6 +7,7 @@ import Testing
 
 @testable import PikoControl
 @testable import PikoCore
+@testable import PikoLogin
 
 struct LoginSealTests {
     private func configuration(_ secret: String = "secret of the client") -> LoginConfiguration {

@@ -4,6 +4,7 @@
 
 import FoundationEssentials
 import PikoClient
+import PikoControl
 import PikoCore
 import PikoEngine
 

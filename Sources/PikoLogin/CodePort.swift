@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The port on 127.0.0.1 to which the browser brings the code of `piko login`. It has a loop and a thread of its own.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import PikoLogin
 
 @Suite struct LoginScopesTests {
     private static let optional = ["email", "profile", "groups"]

@@ -4,8 +4,10 @@
 // Everything that it needs travels with the browser, so every node can answer every step. Pure: the caller decrypts
 // what the browser has brought, says what time it is, and carries out the answer.
 
+import PikoCore
+
 /// A request for a page of the login.
-public struct LoginVisit {
+struct LoginVisit {
     /// Milliseconds that a person has to log in at the provider.
     private static let attemptLifetime: UInt64 = 3_600_000
     /// A login that is older begins again, so that a program's lasts a whole day. In milliseconds.
@@ -14,10 +16,10 @@ public struct LoginVisit {
     private static let challengeLength = 43
 
     /// nil: there is no such page.
-    public let path: LoginPath?
+    let path: LoginPath?
     /// The first label of the endpoint's host name; empty: the name where people log in.
-    public let place: String
-    public let query: QueryFields
+    let place: String
+    let query: QueryFields
     private let target: String
     /// Somebody has pressed a button of ours.
     private let isConfirmed: Bool
@@ -25,19 +27,19 @@ public struct LoginVisit {
     private let rules: AccessRules
 
     /// The login at this place. It has not ended.
-    public var login: Identity?
+    var login: Identity?
     /// The person has logged out, perhaps with another browser.
-    public var hasLoggedOut = false
+    var hasLoggedOut = false
     /// Recognizes the browser, without revealing its cookie.
-    public var browser = ""
+    var browser = ""
     /// What the browser has brought from the provider, and from the name where people log in.
-    public var attempt: LoginAttempt?
-    public var code: LoginCode?
+    var attempt: LoginAttempt?
+    var code: LoginCode?
     /// In milliseconds since 1970.
-    public var now: UInt64 = 0
+    var now: UInt64 = 0
 
     /// Returns nil if the request is not for the login.
-    public init?(_ head: RequestHead, at site: Site, _ rules: AccessRules) {
+    init?(_ head: RequestHead, at site: Site, _ rules: AccessRules) {
         let bytes = head.pathAndQuery
         let text = String(decoding: bytes.prefix { $0 != UInt8(ascii: "?") }.prefix(64), as: UTF8.self)
         path = LoginPath(rawValue: text)
@@ -58,10 +60,10 @@ public struct LoginVisit {
     }
 
     /// The login, unless it knows too little about groups.
-    public var person: Identity? { login.flatMap { $0.isOutdated(by: rules, now: Double(now) / 1000) ? nil : $0 } }
+    var person: Identity? { login.flatMap { $0.isOutdated(by: rules, now: Double(now) / 1000) ? nil : $0 } }
 
     /// - Parameter names: where people log in, and the endpoints.
-    public func answer(at names: LoginNames) -> LoginAnswer {
+    func answer(at names: LoginNames) -> LoginAnswer {
         switch path {
         case .home: welcome(names)
         case .begin: begin()
@@ -113,7 +115,7 @@ public struct LoginVisit {
     }
 
     /// The answer if the code was used before, or by another browser.
-    public func enterAgain(_ code: LoginCode, _ names: LoginNames) -> LoginAnswer {
+    func enterAgain(_ code: LoginCode, _ names: LoginNames) -> LoginAnswer {
         // Another tab was faster.
         if person != nil { return .open(code.goal) }
         return begin(code.goal.again(browser: browser), names) ?? Self.withoutCookies(code.goal)
@@ -148,7 +150,7 @@ public struct LoginVisit {
 }
 
 /// What a page of the login does.
-public enum LoginAnswer: Equatable, Sendable {
+enum LoginAnswer: Equatable, Sendable {
     case notFound
     case page(LoginPage)
     case failed(String, LoginGoal)
@@ -176,8 +178,8 @@ public enum LoginAnswer: Equatable, Sendable {
 }
 
 extension LoginNames {
-    public func url(of path: LoginPath) -> String { url.home + path.rawValue }
+    func url(of path: LoginPath) -> String { url.home + path.rawValue }
 
     /// The page to which a login leads.
-    public func page(of goal: LoginGoal) -> String { (url[goal.endpoint] ?? url.home) + goal.path }
+    func page(of goal: LoginGoal) -> String { (url[goal.endpoint] ?? url.home) + goal.path }
 }

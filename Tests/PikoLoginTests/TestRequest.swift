@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: MIT
+// A request for policies, without a connection.
+
+@testable import PikoControl
+@testable import TestSupport
+
+final class TestRequest: ParsedRequest, RequestFacts {
+    var findings: [PolicyFinding] = []
+    var checked: CheckedToken?
+
+    var isRepeated: Bool { !findings.isEmpty }
+}
