@@ -48,7 +48,7 @@ struct StatusList: Sendable {
     /// The path routes without an agent.
     func routes(_ entries: [TableEntry]) -> HTTPResponse {
         func row(_ route: TableEntry) -> JSONValue {
-            .object([("route", .text(route.name)), ("reserved_until", .text(AgentRow.text(Double(route.end))))])
+            .object([("route", .text(route.name)), ("reserved_until", .text(ISO8601.text(Double(route.end))))])
         }
         return page(entries, by: \.name) { .list($0.map(row)) }
     }

@@ -160,7 +160,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         // The nodes get this report before the resets, so their clients get the reason.
         if old != configuration { checkHealth(from: old.enabled ? tunnels?.health ?? .unchecked : .unchecked) }
         guard old.enabled != configuration.enabled || oldEnd != windowEnd else { return }
-        let until = windowEnd.map { AgentRow.text(Double($0 / 1000)) }
+        let until = windowEnd.map { ISO8601.text(Double($0 / 1000)) }
         sessions.didSwitch(isEnabled: configuration.enabled, until: until)
         if !configuration.enabled { abortSessions(ProxyError.disabled.text) }
     }

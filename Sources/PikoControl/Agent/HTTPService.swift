@@ -40,7 +40,7 @@ final class HTTPService: AgentService {
     func check(_ stream: Connection) {
         let parts = parts ?? makeChecks()
         self.parts = parts
-        parts.proxy.serve(stream)
+        parts.proxy.serve(stream, isTunnelStream: true)
     }
 
     private func makeChecks() -> Parts {
@@ -50,7 +50,8 @@ final class HTTPService: AgentService {
         // An idle connection would not show whether the service accepts new ones.
         (pooling.maxIdle, pooling.trial) = (0, 0)
         let pool = ConnectionPool(pooling, loop: owner.loop, log: .quiet)
-        pool.names = owner.names
+        pool.detectsTLS = true
+        pool.hint = { [names = owner.names] in $0.serviceHint(names) }
         pool.outages = outages
         let proxy = HTTPProxy(
             settings, phases: AgentPhases(behind: url.path), loop: owner.loop, index: owner.index,
@@ -61,7 +62,8 @@ final class HTTPService: AgentService {
     private func makeParts() -> Parts {
         let log = owner.log.named("proxy")
         let pool = ConnectionPool(pooling, loop: owner.loop, log: log)
-        pool.names = owner.names
+        pool.detectsTLS = true
+        pool.hint = { [names = owner.names] in $0.serviceHint(names) }
         pool.outages = outages
         pool.onUnreached = { [unowned owner, endpoint = configuration.endpointID] in
             owner.faults.countService(of: endpoint)

@@ -7,24 +7,13 @@ import PikoCore
 import PikoEngine
 
 final class ListenerSessions {
-    /// Small, because each UDP client has one.
-    final class Session: Hashable, Sendable {
-        let header: SessionHeader
-        let startedAt = EventLoop.nanoseconds
-
-        fileprivate init(_ header: SessionHeader) { self.header = header }
-
-        static func == (one: Session, other: Session) -> Bool { one === other }
-        func hash(into hasher: inout Hasher) { hasher.combine(ObjectIdentifier(self)) }
-    }
-
     private let endpoint: String
     private let speaks: ServiceProtocol
     let log: Log
     private let lost: Counter
-    private(set) var open: Set<Session> = []
+    private(set) var open: Set<AuditSession> = []
     /// Why the agent aborts sessions that have not ended yet.
-    private var abortReasons: [Session: StaticString] = [:]
+    private var abortReasons: [AuditSession: StaticString] = [:]
     private var random = GossipRandom(seed: .random(in: 0 ... .max))
 
     /// - Parameter lost: counts the lines that could not be written.
@@ -36,12 +25,12 @@ final class ListenerSessions {
     }
 
     /// Call it before the session reaches the service. `isLogged` is false if its line was lost.
-    func begin(_ header: SessionHeader) -> (session: Session, isLogged: Bool) {
+    func begin(_ header: SessionHeader) -> (session: AuditSession, isLogged: Bool) {
         var header = header
         // Both lines of a session need an id, even if the server sends none.
         if header.id.isEmpty { header.id = RequestID.new(random.next(), random.next()) }
         if header.caller.utf8.count >= FixedLimit.callerName.value { log.reached(.callerName) }
-        let session = Session(header)
+        let session = AuditSession(header)
         open.insert(session)
         return (session, write(.info, .sessionStarted) { add(header, to: &$0) })
     }
@@ -50,7 +39,7 @@ final class ListenerSessions {
     ///   - received: bytes from the client.
     ///   - more: further fields of the line.
     func end(
-        _ session: Session, received: UInt64 = 0, sent: UInt64 = 0, error: String?,
+        _ session: AuditSession, received: UInt64 = 0, sent: UInt64 = 0, error: String?,
         more: (inout LogLine) -> Void = { _ in }
     ) {
         guard open.remove(session) != nil else { return }
@@ -66,7 +55,7 @@ final class ListenerSessions {
     }
 
     /// The relay's first connection leads to the client.
-    func end(_ session: Session, _ relay: RelayEnd, more: (inout LogLine) -> Void = { _ in }) {
+    func end(_ session: AuditSession, _ relay: RelayEnd, more: (inout LogLine) -> Void = { _ in }) {
         end(session, received: relay.sent, sent: relay.received, error: relay.error?.description, more: more)
     }
 
@@ -78,7 +67,7 @@ final class ListenerSessions {
     }
 
     /// Gives the last line of a session its reason; nil: of all open ones.
-    func willAbort(_ session: Session?, _ reason: StaticString) {
+    func willAbort(_ session: AuditSession?, _ reason: StaticString) {
         for session in session.map({ [$0] }) ?? Array(open) { abortReasons[session] = reason }
     }
 

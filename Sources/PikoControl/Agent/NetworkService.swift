@@ -13,7 +13,7 @@ final class NetworkService: AgentService {
     private let loop: EventLoop
     /// Those of the loop, for which a stop waits.
     private let openConnections: OpenConnections
-    private var open: [ListenerSessions.Session: NetworkSession] = [:]
+    private var open: [AuditSession: NetworkSession] = [:]
     /// There is no single service to monitor.
     var outages: OutageMonitor?
 
@@ -77,7 +77,7 @@ final class NetworkService: AgentService {
 
 /// One session, from the lookup of its target to its end.
 private final class NetworkSession: ConnectionHandler {
-    let audited: ListenerSessions.Session
+    let audited: AuditSession
     private let target: NetworkTarget
     private let service: NetworkService
     /// nil once it is answered.
@@ -90,7 +90,7 @@ private final class NetworkSession: ConnectionHandler {
     private var relay: Relay?
 
     init(
-        _ request: TargetRequest, to target: NetworkTarget, audited: ListenerSessions.Session, service: NetworkService
+        _ request: TargetRequest, to target: NetworkTarget, audited: AuditSession, service: NetworkService
     ) {
         self.request = request
         self.target = target

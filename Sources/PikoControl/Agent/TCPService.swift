@@ -86,14 +86,14 @@ final class TCPService: AgentService {
 
 /// One stream from its opening to its end. The loop's `openConnections` retains it.
 private final class ServedStream: ConnectionHandler {
-    let session: ListenerSessions.Session
+    let session: AuditSession
     private let stream: Connection
     private let service: TCPService
     /// Ends the dial; nil: it is over.
     private var cancelDial: (() -> Void)?
     private var relay: Relay?
 
-    init(_ stream: Connection, session: ListenerSessions.Session, service: TCPService) {
+    init(_ stream: Connection, session: AuditSession, service: TCPService) {
         self.session = session
         self.stream = stream
         self.service = service

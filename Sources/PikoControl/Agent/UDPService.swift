@@ -100,7 +100,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     func channel(_ channel: PacketChannel, didEnd client: ChannelClientEnd) {
-        record(RelayEnd(client, isFromChannel: true), of: client.attachment as? ListenerSessions.Session)
+        record(RelayEnd(client, isFromChannel: true), of: client.attachment as? AuditSession)
     }
 
     func channelDidChangeWay(_ channel: PacketChannel) { channels[ObjectIdentifier(channel)]?.lanes.wayDidChange() }
@@ -234,7 +234,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         }
     }
 
-    private func record(_ end: RelayEnd, of session: ListenerSessions.Session?) {
+    private func record(_ end: RelayEnd, of session: AuditSession?) {
         if let session { sessions.end(session, end) }
         // In a terminal, the audit line has the same text.
         let level = accessLog.isForPeople ? nil : configuration.accessLevel

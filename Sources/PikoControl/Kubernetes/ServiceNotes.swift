@@ -79,7 +79,7 @@ extension ServiceWatch.Complaint {
 
     fileprivate var event: JSONValue {
         let metadata = service.metadata
-        let now = Date(timeIntervalSince1970: WallTime.now.unixSeconds).formatted(.iso8601)
+        let now = ISO8601.text(WallTime.now.unixSeconds)
         return .object([
             ("apiVersion", .text("v1")), ("kind", .text("Event")),
             ("metadata", .object([("name", .text(id)), ("namespace", .text(metadata.namespace))])),

@@ -6,14 +6,6 @@
 import PikoCore
 import PikoEngine
 
-/// What became of a member's request for a session.
-enum SessionOpening {
-    case opened
-    /// The session belongs to another loop.
-    case otherLoop(Int)
-    case refused(ProxyError)
-}
-
 /// The sessions that members have with one loop.
 final class MemberSessions {
     fileprivate unowned let server: ServerLoop

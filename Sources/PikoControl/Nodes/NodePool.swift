@@ -44,7 +44,7 @@ final class NodePool {
     static let dialTimeout: UInt64 = 1000
     /// Milliseconds. Less than half of the idle timeout of this implementation and of Piko 0.9, so the other end rarely
     /// closes first.
-    static let idleTimeout: UInt64 = 60_000
+    static let idleTimeout = ConnectionPoolSettings.nodeIdleTimeout
     /// Maximum number of idle connections to one node.
     static let maxIdle = 256
 
@@ -116,7 +116,8 @@ final class NodePool {
         settings.tls = tls
         let pool = ConnectionPool(settings, loop: loop, log: log)
         pool.onTLSFailure = { [weak self] in self?.isUnfit(node.id) }
-        pool.sessions = NodeSessions(
+        pool.hint = { $0.nodeHint() }
+        pool.routes = NodeSessions(
             to: node.id, at: address, tls: tls, settings: sessionSettings, openSessions: sessions, log: log,
             proof: proof)
         return pool

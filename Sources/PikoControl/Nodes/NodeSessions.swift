@@ -8,7 +8,7 @@ import PikoCore
 import PikoEngine
 
 /// The sessions to one node, used in addition to the connection pool.
-final class NodeSessions {
+final class NodeSessions: LoopRoutes {
     /// Header field of the dial request: the loop of the other node that the session is for.
     static let loopField: StaticString = "x-piko-loop"
 
@@ -101,4 +101,9 @@ final class NodeSessions {
             $0.add("reason", reason)
         }
     }
+}
+
+extension ConnectionPool {
+    /// The sessions to the same node; nil for a service.
+    var sessions: NodeSessions? { routes as? NodeSessions }
 }

@@ -68,7 +68,7 @@ struct EndpointListPolicy: Policy {
         response.json =
             JSONValue.object([
                 ("user", .text(grant.bearer.name)), ("credential", .text(grant.identity == nil ? "token" : "login")),
-                ("expires", grant.end.isFinite ? .text(AgentRow.text(grant.end)) : .null), ("endpoints", list.json),
+                ("expires", grant.end.isFinite ? .text(ISO8601.text(grant.end)) : .null), ("endpoints", list.json),
             ]).text
         response.lines = "cache-control: no-store\r\n"
         response.isPrivate = true

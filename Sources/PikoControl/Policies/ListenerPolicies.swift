@@ -19,3 +19,16 @@ struct RequestAllowPolicy: Policy {
         list.permits(request.head) ? .pass : .refuse(.notListed)
     }
 }
+
+extension ListenerConfiguration {
+    /// The policies of an agent's listener.
+    var policies: [any Policy] {
+        let list: [(any Policy)?] = [
+            enabled ? nil : DisabledPolicy(),
+            RequestAllowPolicy(allowRequests),
+            BasePathPolicy(self),
+            TrailingSlashPolicy(self),
+        ]
+        return list.compactMap(\.self)
+    }
+}

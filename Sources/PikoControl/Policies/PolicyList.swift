@@ -36,16 +36,3 @@ extension ServerLoop {
         return list.compactMap(\.self)
     }
 }
-
-extension ListenerConfiguration {
-    /// The policies of an agent's listener.
-    var policies: [any Policy] {
-        let list: [(any Policy)?] = [
-            enabled ? nil : DisabledPolicy(),
-            RequestAllowPolicy(allowRequests),
-            BasePathPolicy(self),
-            TrailingSlashPolicy(self),
-        ]
-        return list.compactMap(\.self)
-    }
-}

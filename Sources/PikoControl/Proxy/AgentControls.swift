@@ -14,12 +14,12 @@ extension ClientConnection {
     /// On a server: the request waits for an agent that has reported that it is disabled. The agent reports that before
     /// it resets its streams.
     var isAgentDisabled: Bool {
-        request.exchange.phase == .waiting && proxy.phases.tunnel(of: self)?.condition.isDisabled == true
+        request.exchange.phase == .waiting && proxy.phases.isAgentDisabled(for: self)
     }
 
     /// On a server: the message for an HTTP agent, with the caller's name if the agent wants it.
     func message(_ message: HeadWriter, naming grant: TokenGrant) -> UnsafeRawBufferPointer {
-        guard proxy.phases.tunnel(of: self)?.service.wantsCallers == true else { return message.bytes }
+        guard proxy.phases.wantsCaller(of: self) else { return message.bytes }
         let (writer, end) = (proxy.writer, request.message.hopPart.lowerBound)
         writer.clear()
         writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[..<end]))

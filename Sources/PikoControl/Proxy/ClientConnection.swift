@@ -292,7 +292,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     /// did, it might cut off the member's next request.
     private var idleTimeout: UInt64 {
         let own = proxy.settings.idleTimeout
-        if isMember { return own > 0 ? max(own, 2 * NodePool.idleTimeout) : 0 }
+        if isMember { return own > 0 ? max(own, 2 * ConnectionPoolSettings.nodeIdleTimeout) : 0 }
         // The node that opened the stream closes it when its client ends.
         guard proxy.isDraining else { return isTunnelStream ? 0 : proxy.settings.idleTimeout(of: peerAddress) }
         return own > 0 ? min(own, proxy.settings.drainIdleTimeout) : proxy.settings.drainIdleTimeout

@@ -12,7 +12,7 @@ extension ClientConnection {
     /// nil unless the connection came beyond the limit.
     var overdraft: Overdraft? {
         guard let origin else { return downstream?.attachment as? Overdraft }
-        return proxy.http2Clients[origin.client]?.overdraft
+        return proxy.http2Clients[origin.client]?.overdraft as? Overdraft
     }
 
     /// Sends a 503 if the response has not begun, and closes the connection.
@@ -25,6 +25,8 @@ extension ClientConnection {
 }
 
 extension ServerPhases {
+    func overdraft(of connection: Connection) -> AnyObject? { connection.attachment as? Overdraft }
+
     func share(_ client: ClientConnection, to destination: Destination) -> Destination {
         guard places?.overdraftCount ?? 0 > 0, let overdraft = client.overdraft, overdraft.isOpen,
             let node = server?.node

@@ -30,6 +30,9 @@ struct ConnectionPoolSettings: Sendable {
     /// The service speaks HTTP/2 without TLS.
     var speaksH2C = false
 
+    /// For connections between nodes.
+    static let nodeIdleTimeout: UInt64 = 60_000
+
     init(host: String, port: UInt16, dialTimeout: UInt64, idleTimeout: UInt64 = 90_000, maxIdle: Int = 100) {
         self.host = host
         self.port = port
@@ -37,6 +40,12 @@ struct ConnectionPoolSettings: Sendable {
         self.idleTimeout = idleTimeout
         self.maxIdle = maxIdle
     }
+}
+
+/// Remembers which loops of another node have an endpoint's tunnels.
+protocol LoopRoutes: AnyObject {
+    func learn(_ endpoint: String, loops: [UInt8])
+    func forget(_ endpoint: String)
 }
 
 /// A pool of keep-alive connections to one address.
@@ -61,16 +70,18 @@ final class ConnectionPool {
     let isOfNode: Bool
     /// The last connection failed.
     private var isUnreached = false
-    /// The sessions to the same node; nil for a service.
-    var sessions: NodeSessions?
+    /// Those of the sessions to the same node; nil for a service.
+    var routes: (any LoopRoutes)?
     /// Called when TLS failed: one side does not trust the other's certificate.
     var onTLSFailure: (() -> Void)?
     /// Called when a connection for a request could not be opened.
     var onUnreached: (() -> Void)?
     /// nil for a node.
     var outages: OutageMonitor?
-    /// How the user names the settings of the service; nil for a node.
-    var names: SettingNames?
+    /// Returns what the user can do about a failed dial.
+    var hint: ((EngineError) -> String?)?
+    /// Whether to find out if a service that fails speaks TLS.
+    var detectsTLS = false
     var tlsProbe = TLSProbe()
     /// The HTTP/2 connections to a service; nil before the first one.
     private var http2: HTTP2Upstreams?
@@ -239,7 +250,7 @@ final class ConnectionPool {
             $0.add("addr", settings.host)
             $0.add("port", settings.port)
             $0.add("error", error.description)
-            if let hint = isOfNode ? error.nodeHint() : names.flatMap(error.serviceHint) { $0.add("hint", hint) }
+            if let hint = hint?(error) { $0.add("hint", hint) }
         }
     }
 

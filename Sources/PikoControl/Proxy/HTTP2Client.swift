@@ -17,7 +17,7 @@ final class HTTP2Client: HTTP2SessionHandler {
 
     var origin: Origin { Origin(address: address, isSecure: isSecure, client: ObjectIdentifier(self)) }
     /// nil unless the connection came beyond the limit.
-    let overdraft: Overdraft?
+    let overdraft: AnyObject?
     /// By the loop's clock.
     let beganAt: UInt64
     private let address: SocketAddress?
@@ -37,7 +37,7 @@ final class HTTP2Client: HTTP2SessionHandler {
     init(_ connection: Connection, proxy: HTTPProxy) {
         self.proxy = proxy
         (address, isSecure) = (connection.peerAddress, connection.isSecure)
-        (overdraft, beganAt) = (connection.attachment as? Overdraft, proxy.loop.now)
+        (overdraft, beganAt) = (proxy.phases.overdraft(of: connection), proxy.loop.now)
     }
 
     /// Takes over a connection whose first bytes are the preface of HTTP/2 (RFC 9113 3.4), still unread.

@@ -110,8 +110,8 @@ final class HTTPProxy {
     }
 
     /// Takes over an open connection and becomes its handler.
-    func serve(_ connection: Connection) {
-        add(ClientConnection(connection, proxy: self, isTunnelStream: phases.servesNodes)).start()
+    func serve(_ connection: Connection, isTunnelStream: Bool = false) {
+        add(ClientConnection(connection, proxy: self, isTunnelStream: isTunnelStream)).start()
     }
 
     /// Takes over a stream that a member opened in its session with this loop.

@@ -253,7 +253,7 @@ extension ClientConnection {
         if !isTCPStream { opened.connection.startReading() }
         request.record.isMetered = opened.tunnel != nil
         countOpen()
-        if let tenant = opened.isPrivate ? proxy.phases.tunnel(of: self)?.usage : opened.tenant { count(for: tenant) }
+        if let tenant = opened.isPrivate ? proxy.phases.tenant(of: self) : opened.tenant { count(for: tenant) }
         request.record.agent = opened.agent
         request.record.openedAt = EventLoop.nanoseconds
         let isLast = opened.pool.map { !$0.isOfNode && !opened.isReused } ?? false

@@ -16,11 +16,16 @@ enum Destination {
     case nowhere(ProxyError)
 }
 
+/// What became of a member's request for a session.
+enum SessionOpening {
+    case opened
+    /// The session belongs to another loop.
+    case otherLoop(Int)
+    case refused(ProxyError)
+}
+
 /// The rules of one end of the tunnel. One object per proxy; loop-confined.
 protocol RequestPhases: AnyObject {
-    /// Whether the clients are nodes, which open a stream for each request.
-    var servesNodes: Bool { get }
-
     /// A new connection begins like TLS, or TLS has to start on it. Returns how many of its first bytes were consumed,
     /// or nil if they are to be read as HTTP.
     func greet(_ client: ClientConnection, _ bytes: UnsafeRawBufferPointer) -> Int?
@@ -69,69 +74,18 @@ protocol RequestPhases: AnyObject {
     /// Whether an endpoint without an agent had one lately.
     func wasServed(_ endpoint: String) -> Bool
 
-    /// On a server: the tunnel of the client's upstream.
-    func tunnel(of client: ClientConnection) -> ServerTunnel?
+    /// On a server: the agent behind the client's upstream has reported that it is disabled.
+    func isAgentDisabled(for client: ClientConnection) -> Bool
+
+    /// On a server: that agent wants the name of the caller.
+    func wantsCaller(of client: ClientConnection) -> Bool
+
+    /// On a server: the counters of that agent's tenant.
+    func tenant(of client: ClientConnection) -> TenantCounters?
+
+    /// On a server: what marks a connection that came beyond the limit. The proxy only retains it.
+    func overdraft(of connection: Connection) -> AnyObject?
 
     /// On an agent: a request that has a line in the audit log has ended.
     func endSession(of client: ClientConnection, error: StaticString?)
-}
-
-/// An agent forwards the requests of its tunnels to its service.
-final class AgentPhases: RequestPhases {
-    private let pathPrefix: UnsafeRawBufferPointer
-    /// nil for health checks.
-    var sessions: ListenerSessions?
-    /// nil while no request gets an audit line.
-    var audit: RequestAudit?
-
-    /// - Parameter pathPrefix: prepended to the path of every request. Empty, or with a leading slash and without a
-    ///   trailing one.
-    init(behind pathPrefix: String) {
-        let bytes = UnsafeMutableRawBufferPointer.allocate(byteCount: pathPrefix.utf8.count, alignment: 1)
-        bytes.copyBytes(from: pathPrefix.utf8)
-        self.pathPrefix = UnsafeRawBufferPointer(bytes)
-    }
-
-    deinit { pathPrefix.deallocate() }
-
-    var servesNodes: Bool { true }
-
-    func greet(_ client: ClientConnection, _ bytes: UnsafeRawBufferPointer) -> Int? { nil }
-
-    func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
-        client.request.id = RequestID.read(head.fields) ?? ""
-        if client.namesCaller, let caller = head.fields.value(of: .xPikoCaller) {
-            client.request.user = SessionHeader.caller(caller) ?? ""
-        }
-        if client.downstream.isRecorded, head.traits.method == .get, PageFile.isNamed(by: head.pathAndQuery) {
-            client.downstream.recordFile()
-        }
-        return head.traits.method == .connect ? .nowhere(.unsupportedMethod) : .site
-    }
-
-    func openSession(on connection: Connection, _ head: RequestHead) -> SessionOpening { .refused(.notFound) }
-    func share(_ client: ClientConnection, to destination: Destination) -> Destination { destination }
-    func openTunnel(on connection: Connection) {}
-    func join(_ client: ClientConnection) {}
-    func reason(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }
-    func serviceDidFail(_ client: ClientConnection) {}
-    func refused(_ client: ClientConnection, _ error: StaticString) { audit?.refused(client, error) }
-    func tunnel(of client: ClientConnection) -> ServerTunnel? { nil }
-    func endSession(of client: ClientConnection, error: StaticString?) { sessions?.end(request: client, error: error) }
-
-    func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {
-        audit?.begin(client)
-        rewrite.marksForward = client.request.traits.claimsForward
-        rewrite.keepsIdentity = true
-        rewrite.pathPrefix = pathPrefix
-        let stripped = client.proxy.settings.strippedPath
-        if !stripped.isEmpty { rewrite.strippedPath = client.proxy.requestHead.length(ofPathTo: stripped) }
-        rewrite.removesNoLength = client.proxy.settings.speaksOnlyHTTP1
-    }
-
-    func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter) {}
-    func loops(of endpoint: String) -> [Int] { [] }
-    func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? { nil }
-    func text(of error: ProxyError) -> StaticString { error.textOfAgent }
-    func wasServed(_ endpoint: String) -> Bool { false }
 }

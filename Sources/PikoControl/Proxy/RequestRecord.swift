@@ -37,7 +37,7 @@ struct ExchangeRecord: Sendable {
     /// What exactly went wrong on the way to the service; nil if nothing did, or if it is unknown.
     var cause: StaticString?
     /// On an agent: the request's session in the audit log.
-    var session: ListenerSessions.Session?
+    var session: AuditSession?
 }
 
 extension ClientConnection {

@@ -34,8 +34,6 @@ final class ServerPhases: RequestPhases {
         places = server?.node.places
     }
 
-    var servesNodes: Bool { false }
-
     // MARK: What a request is for
 
     func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
@@ -178,7 +176,11 @@ final class ServerPhases: RequestPhases {
             from: client.request.client.text, level: reason == "login required" ? .info : .warn)
     }
 
-    func tunnel(of client: ClientConnection) -> ServerTunnel? {
+    func isAgentDisabled(for client: ClientConnection) -> Bool { tunnel(of: client)?.condition.isDisabled == true }
+    func wantsCaller(of client: ClientConnection) -> Bool { tunnel(of: client)?.service.wantsCallers == true }
+    func tenant(of client: ClientConnection) -> TenantCounters? { tunnel(of: client)?.usage }
+
+    private func tunnel(of client: ClientConnection) -> ServerTunnel? {
         client.upstream.tunnel.flatMap { server?.tunnels[$0.session] }
     }
 

@@ -31,7 +31,7 @@ extension ClientConnection {
         upstream = silent.leg
         self.silent = nil
         request.record.isMetered = upstream.tunnel != nil
-        count(for: proxy.phases.tunnel(of: self)?.usage)
+        count(for: proxy.phases.tenant(of: self))
     }
 
     func reportSilence() {

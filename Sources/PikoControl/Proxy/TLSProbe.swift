@@ -22,7 +22,7 @@ struct TLSProbe {
 extension ConnectionPool {
     /// Whether the pool sends plain HTTP to a service that may speak TLS.
     fileprivate var mayNeedTLS: Bool {
-        names != nil && settings.tls == nil && settings.port > 0 && !isClosed && tlsProbe.answer != false
+        detectsTLS && settings.tls == nil && settings.port > 0 && !isClosed && tlsProbe.answer != false
     }
 
     /// Asks the service whether it speaks TLS. Calls `then` inside this call if the answer is known already.

@@ -183,11 +183,11 @@ struct UpstreamLeg {
     /// Remembers which loops of the node have the endpoint's tunnels. If a session's refusal names other loops, only
     /// this loop of the node was wrong, not the node itself.
     private mutating func learnLoops(of endpoint: String, _ head: ResponseHead) {
-        guard let sessions = pool?.sessions else { return }
+        guard let routes = pool?.routes else { return }
         let loops = head.fields.value(of: .xPikoLoops).flatMap(LoopList.read)
-        if let loops { sessions.learn(endpoint, loops: loops) }
+        if let loops { routes.learn(endpoint, loops: loops) }
         guard isShared, response.isRefused else { return }
-        if loops == nil { sessions.forget(endpoint) } else { isStale = true }
+        if loops == nil { routes.forget(endpoint) } else { isStale = true }
     }
 
     // MARK: The end
@@ -199,7 +199,7 @@ struct UpstreamLeg {
         isStale = true
         guard let pool else { return }
         pool.closeIdle()
-        if isShared { pool.sessions?.forget(endpoint) }
+        if isShared { pool.routes?.forget(endpoint) }
     }
 
     /// Gives up the connection, which the client keeps for its next request. nil if it belongs to no client.

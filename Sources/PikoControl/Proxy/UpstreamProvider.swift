@@ -74,18 +74,12 @@ struct OpenedUpstream {
     var isPrivate = false
 
     /// A new stream of an agent's tunnel, not acknowledged yet.
-    init(_ stream: Connection, of tunnel: ServerTunnel) {
+    init(_ stream: Connection, in tunnel: TunnelID) {
         connection = stream
         isReused = false
         isConfirmed = false
         isShared = false
-        self.tunnel = tunnel.id
-        mayRefuse = tunnel.service.speaks == .http
-        isRaw = tunnel.service.speaks?.isTCP ?? false
-        proxyProtocol = tunnel.service.proxyProtocol
-        agent = tunnel.address
-        tenant = tunnel.usage
-        home = tunnel.service.mark
+        self.tunnel = tunnel
     }
 
     /// A new stream of a session to the pool's node, not acknowledged yet. The session may already be lost.

@@ -70,7 +70,7 @@ extension ServerLoop {
             add(client, client.endpoint, isIdle: client.state == .idle, beganAt, client.overdraft)
         }
         for (client, endpoint) in http2Clients(ofOneOf: owners) {
-            add(client, endpoint, isIdle: client.streamCount == 0, client.beganAt, client.overdraft)
+            add(client, endpoint, isIdle: client.streamCount == 0, client.beganAt, client.overdraft as? Overdraft)
         }
         for open in relays.values { add(open.relay, open.endpoint, isIdle: false, open.beganAt, nil) }
         for tunnel in tunnels.values {

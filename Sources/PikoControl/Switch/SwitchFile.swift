@@ -85,5 +85,5 @@ extension MachineTime {
     }
 
     /// The wall clock's time, such as 2026-01-31T12:00:00Z.
-    public var text: String { AgentRow.text(Double(wall / 1000)) }
+    public var text: String { ISO8601.text(Double(wall / 1000)) }
 }

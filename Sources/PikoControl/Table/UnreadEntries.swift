@@ -34,7 +34,7 @@ struct UnreadEntries: Sendable {
             return TableEntry(kind: kind, name: name, value: String(UInt64(start * 1000)), version: 1, end: end / 1000)
         }
         let order: JSONValue = .object([
-            ("since", .text(AgentRow.text(start))), ("by", .text("a file that cannot be read")), ("from", .text("")),
+            ("since", .text(ISO8601.text(start))), ("by", .text("a file that cannot be read")), ("from", .text("")),
         ])
         return TableEntry(kind: kind, name: name, value: order.text, version: 1, end: .max)
     }

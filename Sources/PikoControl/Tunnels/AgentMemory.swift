@@ -366,7 +366,7 @@ final class AgentMemory: Sendable {
         guard hasNewSigner || now > last + (isOpen ? Self.day : Self.pause) else { return }
         var row = row
         if !isOpen, let signer { row.signedBy = signer }
-        row.lastSeen = AgentRow.text(Double(now))
+        row.lastSeen = ISO8601.text(Double(now))
         (row.since, row.requests, row.open, row.roundTrip) = (nil, nil, nil, nil)
         let isNamed = row.name != row.key
         let longest = now + (isDevice ? Self.memory : Self.shortMemory)

@@ -14,7 +14,7 @@ struct AgentRow: Decodable, Sendable {
     /// When the tunnel was opened; nil: the agent has none. Formatted on demand, because that is too slow for a worker
     /// loop with many tunnels.
     var since: String? {
-        get { sinceText ?? openedAt.map(Self.text) }
+        get { sinceText ?? openedAt.map(ISO8601.text) }
         set { (sinceText, openedAt) = (newValue, nil) }
     }
     private var sinceText: String?
@@ -78,8 +78,6 @@ struct AgentRow: Decodable, Sendable {
         tenant = tunnel.permit.tenant
         signedBy = tunnel.agent.bearer.map { $0.signer ?? Self.otherSigner }
     }
-
-    static func text(_ seconds: Double) -> String { Date(timeIntervalSince1970: seconds).formatted(.iso8601) }
 
     /// Identifies the agent among those that were here.
     var identity: String { "\(endpoint)\n\(name ?? "")" }

@@ -275,3 +275,16 @@ final class TunnelUpstreams: UpstreamProvider {
         return Int.random(in: 0..<(here + others), using: &random) < others
     }
 }
+
+extension OpenedUpstream {
+    /// A new stream of an agent's tunnel, not acknowledged yet.
+    init(_ stream: Connection, of tunnel: ServerTunnel) {
+        self.init(stream, in: tunnel.id)
+        mayRefuse = tunnel.service.speaks == .http
+        isRaw = tunnel.service.speaks?.isTCP ?? false
+        proxyProtocol = tunnel.service.proxyProtocol
+        agent = tunnel.address
+        tenant = tunnel.usage
+        home = tunnel.service.mark
+    }
+}

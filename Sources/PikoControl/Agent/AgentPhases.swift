@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: MIT
+// What an agent does with the requests of its tunnels. One object per HTTP listener and loop; loop-confined.
+
+import PikoCore
+import PikoEngine
+
+/// An agent forwards the requests of its tunnels to its service.
+final class AgentPhases: RequestPhases {
+    private let pathPrefix: UnsafeRawBufferPointer
+    /// nil for health checks.
+    var sessions: ListenerSessions?
+    /// nil while no request gets an audit line.
+    var audit: RequestAudit?
+
+    /// - Parameter pathPrefix: prepended to the path of every request. Empty, or with a leading slash and without a
+    ///   trailing one.
+    init(behind pathPrefix: String) {
+        let bytes = UnsafeMutableRawBufferPointer.allocate(byteCount: pathPrefix.utf8.count, alignment: 1)
+        bytes.copyBytes(from: pathPrefix.utf8)
+        self.pathPrefix = UnsafeRawBufferPointer(bytes)
+    }
+
+    deinit { pathPrefix.deallocate() }
+
+    func greet(_ client: ClientConnection, _ bytes: UnsafeRawBufferPointer) -> Int? { nil }
+
+    func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
+        client.request.id = RequestID.read(head.fields) ?? ""
+        if client.namesCaller, let caller = head.fields.value(of: .xPikoCaller) {
+            client.request.user = SessionHeader.caller(caller) ?? ""
+        }
+        if client.downstream.isRecorded, head.traits.method == .get, PageFile.isNamed(by: head.pathAndQuery) {
+            client.downstream.recordFile()
+        }
+        return head.traits.method == .connect ? .nowhere(.unsupportedMethod) : .site
+    }
+
+    func openSession(on connection: Connection, _ head: RequestHead) -> SessionOpening { .refused(.notFound) }
+    func share(_ client: ClientConnection, to destination: Destination) -> Destination { destination }
+    func openTunnel(on connection: Connection) {}
+    func join(_ client: ClientConnection) {}
+    func reason(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }
+    func serviceDidFail(_ client: ClientConnection) {}
+    func refused(_ client: ClientConnection, _ error: StaticString) { audit?.refused(client, error) }
+    func isAgentDisabled(for client: ClientConnection) -> Bool { false }
+    func wantsCaller(of client: ClientConnection) -> Bool { false }
+    func tenant(of client: ClientConnection) -> TenantCounters? { nil }
+    func overdraft(of connection: Connection) -> AnyObject? { nil }
+    func endSession(of client: ClientConnection, error: StaticString?) { sessions?.end(request: client, error: error) }
+
+    func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {
+        audit?.begin(client)
+        rewrite.marksForward = client.request.traits.claimsForward
+        rewrite.keepsIdentity = true
+        rewrite.pathPrefix = pathPrefix
+        let stripped = client.proxy.settings.strippedPath
+        if !stripped.isEmpty { rewrite.strippedPath = client.proxy.requestHead.length(ofPathTo: stripped) }
+        rewrite.removesNoLength = client.proxy.settings.speaksOnlyHTTP1
+    }
+
+    func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter) {}
+    func loops(of endpoint: String) -> [Int] { [] }
+    func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? { nil }
+    func text(of error: ProxyError) -> StaticString { error.textOfAgent }
+    func wasServed(_ endpoint: String) -> Bool { false }
+}

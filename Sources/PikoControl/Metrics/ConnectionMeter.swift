@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// Adds the bytes of a server's TCP connections and UDP clients to their counters. Loop-confined.
+
+import PikoClient
+
+/// The meter of a TCP connection, or of the UDP clients of a channel.
+final class ConnectionMeter {
+    private let tenant: TenantCounters?
+    private let endpoint: EndpointCounters?
+    private var meter = UsageMeter()
+
+    init(endpoint: EndpointCounters?, tenant: TenantCounters?) { (self.endpoint, self.tenant) = (endpoint, tenant) }
+
+    func begin() {
+        endpoint?.open += 1
+        tenant?.connectionBegan()
+    }
+
+    func end() {
+        endpoint?.open -= 1
+        tenant?.end()
+    }
+
+    func advance(received: UInt64, sent: UInt64) {
+        meter.advance(received: received, sent: sent, endpoint: endpoint, tenant: tenant)
+    }
+}
+
+extension ServerLoop {
+    /// The counters of this loop, with the bytes of everything that is open.
+    func takeSnapshot() -> ProxySnapshot {
+        proxy.forEachConnection { if $0.state == .exchange { $0.meterBytes(into: $0.request.counters) } }
+        for open in relays.values {
+            let bytes = open.relay.bytes
+            open.meter?.advance(received: bytes.sent, sent: bytes.received)
+        }
+        for tunnel in tunnels.values { tunnel.channel?.meterOpenClients() }
+        var snapshot = metrics.snapshot
+        snapshot.tenants = usage.snapshot
+        return snapshot
+    }
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: MIT
+// What a server does with a TCP client: chooses its agent, writes the first bytes of the agent's stream, and joins both.
+// Loop-confined.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+
+extension TCPClient {
+    /// What an agent's tunnel expects before the bytes of the client.
+    func firstBytes(for tunnel: ServerTunnel) -> [UInt8] {
+        let header = header(for: tunnel)
+        if tunnel.service.speaks == .udp { return header.isEmpty ? [] : [0, UInt8(header.count)] + header }
+        guard tunnel.resumes != nil else { return header }
+        guard let ticket else { return StreamPreamble.plain.bytes + header }
+        return holder == nil
+            ? StreamPreamble.begins(ticket.id, first: header).bytes : StreamPreamble.continues(ticket).bytes
+    }
+
+    /// The agent's listener that can continue the connection; nil if it cannot be resumed.
+    fileprivate func resumes(at tunnel: ServerTunnel?) -> ListenerName? { ticket == nil ? nil : tunnel?.resumes }
+
+    /// The header of the PROXY protocol; empty if the service wants none.
+    func header(for tunnel: ServerTunnel) -> [UInt8] {
+        tunnel.service.proxyProtocol.map {
+            $0.header(
+                from: address, to: localAddress.map { ProxyProtocol.End($0) }, isUDP: tunnel.service.speaks == .udp)
+        } ?? []
+    }
+}
+
+extension ClientConnection {
+    /// Prefers one sticky agent for all new connections of a forward. The first node decides.
+    func chooseAgent(here registry: TunnelRegistry, elsewhere cluster: Cluster) {
+        guard cluster.hasStickyAgents, request.hasHead, !request.isForwarded, request.tcp?.holder == nil,
+            let value = proxy.requestHead.fields.value(named: AgentPreference.field)
+        else { return }
+        let marks = registry.marks(of: request.endpoint).union(cluster.remoteMarks(of: request.endpoint))
+        request.attempts.agents = AgentPreference(fieldValue: value)?.choice(among: marks).map { [$0] } ?? []
+    }
+}
+
+extension ServerPhases {
+    /// The agent has accepted the stream: answers the client and joins both. The connection leaves the proxy.
+    func join(_ client: ClientConnection) {
+        guard let server, let tcp = client.request.tcp, let stream = client.upstream.connection else { return }
+        // A stream of an HTTP/2 connection counts as a connection of its own from now on.
+        guard client.origin == nil || server.streamWillCount(for: client.endpoint) else {
+            return client.handle(.upstreamDeclined(.overloaded))
+        }
+        let tunnel = client.upstream.tunnel.flatMap { server.tunnels[$0.session] }
+        let listener = tcp.resumes(at: tunnel)
+        let isPlain = !client.request.hasHead
+        if !isPlain {
+            client.downstream.write(tcp.answer(of: server.node.id, resumes: listener, mark: tunnel?.service.mark))
+        }
+        guard let socket = isPlain ? client.downstream : try? tcp.upgrade(client.downstream) else {
+            if client.origin != nil { server.clientDidEnd() }
+            return client.handle(.clientGone)
+        }
+        // The WebSocket has replaced the client's connection.
+        let peer =
+            client.known.node.map { PeerConnection(node: $0, connection: socket, isSending: true) }
+            ?? client.peerConnection
+        let request = client.request
+        let asker = client.asker
+        // From now on `server.join` counts the connection for its endpoint.
+        client.countClosed()
+        client.request.use(Resolution())
+        client.leaveUpgraded()
+        if isPlain, tunnel?.channel?.join(socket, stream) == true { return }
+        if tcp.takesDatagrams, let offer = server.publicPorts.sealedAddress.flatMap(stream.offerDatagrams) {
+            offer.withUnsafeBytes { _ = socket.write($0) }
+        }
+        // Only the node with the tunnel joins a client that has a name.
+        if let name = asker.grant?.bearer.name {
+            server.node.audit.log.peer(.info, "connected") {
+                $0.add("name", name)
+                $0.add("endpoint_id", request.endpoint)
+                $0.add("peer", request.client.host.map { "\($0)" } ?? "")
+                $0.add("request_id", request.id)
+                if let target = tcp.target { $0.add("target", target.description) }
+            }
+        }
+        server.join(
+            socket, stream, endpoint: request.endpoint, client: asker, from: request.client.host,
+            isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
+            halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
+            resumables: listener == nil ? nil : tunnel?.resumables, tunnel: tunnel)
+    }
+}
