@@ -40,7 +40,7 @@ final class HTTPService: AgentService {
     func check(_ stream: Connection) {
         let parts = parts ?? makeChecks()
         self.parts = parts
-        parts.proxy.serve(stream, isTunnelStream: true)
+        parts.proxy.serve(stream, as: .nodeStream)
     }
 
     private func makeChecks() -> Parts {
@@ -128,7 +128,7 @@ final class HTTPService: AgentService {
     private func accept(_ stream: Connection, namesCaller: Bool) {
         let parts = parts ?? makeParts()
         self.parts = parts
-        let client = parts.proxy.add(ClientConnection(stream, proxy: parts.proxy, isTunnelStream: true))
+        let client = parts.proxy.add(ClientConnection(stream, proxy: parts.proxy, as: .nodeStream))
         client.namesCaller = namesCaller
         client.start()
     }

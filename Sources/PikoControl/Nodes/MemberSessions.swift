@@ -110,7 +110,7 @@ private final class MemberSession: TunnelSessionHandler {
             server.node.recordRefusedConnection()
             return
         }
-        server.proxy.serveStream(ofMember: stream)
+        server.proxy.serve(stream, as: .nodeStream)
     }
 
     private var refusals: Refusals { owner.server.node.refusals }

@@ -58,7 +58,7 @@ extension ClientConnection {
     }
 
     /// A gRPC call over HTTP/2: its client sets the only timeout.
-    var isUntimed: Bool { request.traits.isGRPC && !speaksHTTP1 && !request.traits.cameOverHTTP1 }
+    var isUntimed: Bool { request.traits.isGRPC && kind != .direct && !request.traits.cameOverHTTP1 }
 
     /// Checks after the idle timeout whether the upload still moves.
     func watchUpload() {

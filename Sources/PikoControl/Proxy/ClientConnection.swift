@@ -36,11 +36,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     }
 
     let proxy: HTTPProxy
-    /// A node opened this stream for one request: in a tunnel, or in a session between nodes. It cannot move to another
-    /// loop.
-    let isTunnelStream: Bool
-    /// The other end is a member of the cluster, which forwards requests on this connection.
-    var isMember = false
+    var kind: ClientKind
     /// On an agent: the node removes a client's `x-piko-caller`, and writes its own.
     var namesCaller = false
     /// The connection ends because of the node's limit, so it gets little time for that.
@@ -82,25 +78,18 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     /// The next of all deadlines.
     var deadline = UInt64.max
 
-    init(_ downstream: Connection?, proxy: HTTPProxy, isTunnelStream: Bool, of origin: HTTP2Client.Origin? = nil) {
+    init(_ downstream: Connection?, proxy: HTTPProxy, as kind: ClientKind, of origin: HTTP2Client.Origin? = nil) {
         known.origin = origin
         known.beganAt = proxy.loop.now
         self.downstream = downstream
         self.proxy = proxy
-        self.isTunnelStream = isTunnelStream
+        self.kind = kind
     }
-
-    /// The connection is a stream, which carries one request.
-    var isStream: Bool { isTunnelStream || origin != nil }
-    /// The requests come from the internet, not from a node.
-    var isStranger: Bool { !isTunnelStream && !isMember }
-    /// The client itself speaks HTTP/1 on this connection.
-    var speaksHTTP1: Bool { isStranger && origin == nil }
 
     /// Starts reading the first request.
     func start() {
         downstream.handler = self
-        let isLate = proxy.isDraining && !isTunnelStream
+        let isLate = proxy.isDraining && kind != .nodeStream
         setClock(isLate ? proxy.settings.drainIdleTimeout : proxy.settings.readHeaderTimeout)
         downstream.startReading()
     }
@@ -117,10 +106,11 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         downstream = connection
         known = arrival.client
         request = arrival.request
+        if known.origin != nil { kind = .http2Stream }
         setClock(proxy.settings.readHeaderTimeout)
         guard arrival.isRead else { return connection.startReading() }
         state = .exchange
-        isMember = request.isForwarded
+        if request.isForwarded { kind = .peer }
         request.completedAt = proxy.loop.now
         if request.hasHead { connection.startReading() }
         perform(request.exchange.begin())
@@ -199,7 +189,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     /// response. A client that disconnected looks the same; that is noticed when the response is written. Nodes and
     /// agents end a stream only when they no longer wait for the response.
     private var hasHalfClosed: Bool {
-        speaksHTTP1 && state == .exchange && !request.exchange.isUploading
+        kind == .direct && state == .exchange && !request.exchange.isUploading
             && [.selecting, .waiting, .responding].contains(request.exchange.phase)
             && proxy.loop.now < request.completedAt + Self.halfCloseDelay
     }
@@ -239,7 +229,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         state = .over
         deadline = .max
         proxy.remove(self)
-        if !hasMoved, origin == nil { proxy.owner?.clientDidEnd() }
+        if !hasMoved, kind != .http2Stream { proxy.owner?.clientDidEnd() }
     }
 
     private func suspectPool() {
@@ -252,7 +242,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     func requestDidEnd(_ fate: ClientFate) {
         known.requests &+= 1
         // A stream carries another request only if its client has logged in.
-        if isStream, fate == .keep {
+        if kind.isStream, fate == .keep {
             request.reset()
             downstream.restartRecord()
         }
@@ -278,7 +268,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     }
 
     private func awaitNext() {
-        if proxy.isDraining, isMember { awaitMember() }
+        if proxy.isDraining, kind == .peer { awaitMember() }
         setClock(idleTimeout)
         if isReading { return }
         if downstream.keptCount > 0 {
@@ -292,9 +282,9 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     /// did, it might cut off the member's next request.
     private var idleTimeout: UInt64 {
         let own = proxy.settings.idleTimeout
-        if isMember { return own > 0 ? max(own, 2 * ConnectionPoolSettings.nodeIdleTimeout) : 0 }
+        if kind == .peer { return own > 0 ? max(own, 2 * ConnectionPoolSettings.nodeIdleTimeout) : 0 }
         // The node that opened the stream closes it when its client ends.
-        guard proxy.isDraining else { return isTunnelStream ? 0 : proxy.settings.idleTimeout(of: peerAddress) }
+        guard proxy.isDraining else { return kind == .nodeStream ? 0 : proxy.settings.idleTimeout(of: peerAddress) }
         return own > 0 ? min(own, proxy.settings.drainIdleTimeout) : proxy.settings.drainIdleTimeout
     }
 
@@ -316,7 +306,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         state = .over
         deadline = .max
         downstream.recordBreak()
-        if isTunnelStream, request.exchange.showsBreak { downstream.close() } else { downstream.breakOff() }
+        if kind == .nodeStream, request.exchange.showsBreak { downstream.close() } else { downstream.breakOff() }
     }
 
     /// Milliseconds that a client has to close its side of a closed connection while the process drains.
@@ -324,7 +314,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
 
     /// A stream ends when its peer has read everything. Before that, an end would be a reset, which can destroy bytes.
     private func limitClose() {
-        if !isStream { setClock(Self.drainingClose) }
+        if !kind.isStream { setClock(Self.drainingClose) }
     }
 
     func endDidNotCome() {
@@ -387,8 +377,8 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     }
 
     private func drainIdle() {
-        if isMember { return awaitMember() }
-        let isFresh = known.requests == 0 && isTunnelStream
+        if kind == .peer { return awaitMember() }
+        let isFresh = known.requests == 0 && kind == .nodeStream
         if !isFresh { setClock(proxy.settings.drainIdleTimeout) }
     }
 

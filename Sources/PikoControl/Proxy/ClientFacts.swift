@@ -10,7 +10,7 @@ extension ClientConnection: RequestFacts {
     var site: Site { request.site }
     var isTCP: Bool { request.carries != .http }
     var isForwarded: Bool { request.isForwarded }
-    var lacksTLS: Bool { isStranger && !isSecure && request.hasHead }
+    var lacksTLS: Bool { kind.isExternal && !isSecure && request.hasHead }
     var client: ClientAddress { request.client }
 
     /// Who has sent the request, to check it again.

@@ -32,8 +32,8 @@ extension ClientConnection {
     /// clients, even with the same address. So do nodes, which say if a login is different.
     private var hasOneClient: Bool {
         let traits = request.traits
-        if traits.expectsLogin { return origin == nil }
-        return speaksHTTP1 && !traits.claimsForward && !traits.hasTrail && request.forwardedFor.isEmpty
+        if traits.expectsLogin { return kind != .http2Stream }
+        return kind == .direct && !traits.claimsForward && !traits.hasTrail && request.forwardedFor.isEmpty
     }
 
     /// The current request logs in, or its client is logged in already: the next request needs the same upstream.

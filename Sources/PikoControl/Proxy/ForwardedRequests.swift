@@ -31,12 +31,12 @@ extension ServerPhases {
     }
 
     private func isSentByMember(_ head: RequestHead, _ client: ClientConnection) -> Bool {
-        if client.isTunnelStream { return true }  // checked when the stream was accepted
+        if client.kind == .nodeStream { return true }  // checked when the stream was accepted
         let proof = head.fields.value(of: .xPikoMember)
-        guard client.origin == nil, server?.membership.isMember(client.peerAddress, proof: proof) == true else {
+        guard client.kind != .http2Stream, server?.membership.isMember(client.peerAddress, proof: proof) == true else {
             return false
         }
-        client.isMember = true
+        client.kind = .peer
         if client.known.node == nil { client.known.node = head.fields.value(of: .xPikoNode).flatMap(NodeTrail.sender) }
         return true
     }

@@ -110,13 +110,8 @@ final class HTTPProxy {
     }
 
     /// Takes over an open connection and becomes its handler.
-    func serve(_ connection: Connection, isTunnelStream: Bool = false) {
-        add(ClientConnection(connection, proxy: self, isTunnelStream: isTunnelStream)).start()
-    }
-
-    /// Takes over a stream that a member opened in its session with this loop.
-    func serveStream(ofMember stream: Connection) {
-        add(ClientConnection(stream, proxy: self, isTunnelStream: true)).start()
+    func serve(_ connection: Connection, as kind: ClientKind = .direct) {
+        add(ClientConnection(connection, proxy: self, as: kind)).start()
     }
 
     /// Takes over a client's connection that begins with the preface of HTTP/2.
@@ -133,7 +128,7 @@ final class HTTPProxy {
 
     /// Serves a stream of an HTTP/2 connection.
     func serve(_ stream: Connection, of client: HTTP2Client) {
-        add(ClientConnection(stream, proxy: self, isTunnelStream: false, of: client.origin)).start()
+        add(ClientConnection(stream, proxy: self, as: .http2Stream, of: client.origin)).start()
     }
 
     func remove(_ client: HTTP2Client) {
@@ -146,7 +141,7 @@ final class HTTPProxy {
         // The streams of an HTTP/2 connection do not count.
         let end = { if arrival.client.origin == nil { self.owner?.clientDidEnd() } }
         guard stage != .cut else { return end() }
-        let landed = ClientConnection(nil, proxy: self, isTunnelStream: false)
+        let landed = ClientConnection(nil, proxy: self, as: .direct)
         do throws(EngineError) {
             let connection = try moving.land(on: loop, handler: landed)
             add(landed).land(connection, arrival)

@@ -28,7 +28,7 @@ extension ClientConnection {
         switch state {
         case .idle: return reader.hasBegun || downstream.queued > 0
         // A stream ends when its peer has read everything.
-        case .over: return isStream || downstream.queued > 0
+        case .over: return kind.isStream || downstream.queued > 0
         case .asking, .leaving: return true
         case .exchange:
             if request.carries == .udp { return false }

@@ -20,7 +20,7 @@ struct PlainArrival {
 extension HTTPProxy {
     /// Connects a client that speaks no HTTP with a service.
     func connect(_ connection: Connection, _ arrival: PlainArrival) {
-        let client = add(ClientConnection(connection, proxy: self, isTunnelStream: false))
+        let client = add(ClientConnection(connection, proxy: self, as: .direct))
         connection.handler = client
         client.begin(arrival)
     }

@@ -51,7 +51,7 @@ extension ClientConnection {
         let arrival = ClientArrival(request: request, isRead: isRead, client: known)
         self.request = ProxyRequest()
         didMove()
-        if !owner.move(moving, arrival, to: loop), origin == nil { owner.clientDidEnd() }
+        if !owner.move(moving, arrival, to: loop), kind != .http2Stream { owner.clientDidEnd() }
         return true
     }
 
@@ -59,7 +59,7 @@ extension ClientConnection {
     /// that of its port: the other loop gets one end of a socket pair, and a relay copies bytes to and from the other.
     private func detach(_ unread: UnsafeRawBufferPointer) -> MovingConnection? {
         if let moving = try? downstream.detach(extra: unread) { return moving }
-        guard origin != nil || request.carries == .udp, let owner = proxy.owner,
+        guard kind == .http2Stream || request.carries == .udp, let owner = proxy.owner,
             owner.streamWillCount(for: request.endpoint)
         else { return nil }
         guard let (near, far) = try? Connection.pair(on: proxy.loop) else {

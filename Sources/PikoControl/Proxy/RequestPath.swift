@@ -108,7 +108,7 @@ extension ClientConnection {
             body = .streamed
         }
         // The peer of a stream has announced that it ends with this request, so the response need not repeat it.
-        let knowsEnd = isStream && traits.version == .http11 && !traits.keepAlive
+        let knowsEnd = kind.isStream && traits.version == .http11 && !traits.keepAlive
         request.exchange = HTTPExchange(
             traits, body: body, mayKeepClient: !proxy.isDraining && request.hasHead && !isShed,
             clientKnowsEnd: knowsEnd)
@@ -219,8 +219,8 @@ extension ClientConnection {
         if request.record.tenant != nil { count(for: nil) }
         let wanted = UpstreamRequest(
             endpoint: request.endpoint, requestID: request.id, localOnly: request.localOnly,
-            preferredLoop: known.requests > 0 || isStream || silent != nil ? proxy.index : nil,
-            isBound: isTunnelStream,
+            preferredLoop: known.requests > 0 || kind.isStream || silent != nil ? proxy.index : nil,
+            isBound: kind == .nodeStream,
             mayShare: request.exchange.isBuffered && !request.traits.isUpgrade && !request.attempts.usedSession
                 && request.attempts.agents.isEmpty,
             filter: request.resolution.filter, attempts: request.attempts,
@@ -445,7 +445,7 @@ extension ClientConnection {
             if response.status >= 400, permits() { return new.count }
             // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
             let isFutile =
-                response.asksForLogin && origin != nil && (request.traits.logsIn || !response.takesOtherLogins)
+                response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
             handle(isFutile ? .upstreamDeclined(.http1Required) : .responseHead(response))
             behindHead.body = UnsafeRawBufferPointer(start: nil, count: 0)
             return bytes.taken(behindHead.taken)
@@ -541,7 +541,7 @@ extension ClientConnection {
         request.record.status = rewrite.status ?? response.status
         rewrite.connection = response.isUpgrade ? .implied : connectionOption(closes: closes)
         rewrite.removesChunks = removesChunks
-        rewrite.keepsNoLength = !speaksHTTP1
+        rewrite.keepsNoLength = kind != .direct
         if let home = upstream.home { rewrite.lines = home.cookieLines(after: request.attempts.agents) }
         if !response.hasDate, response.status >= 200 {
             let date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
@@ -567,13 +567,13 @@ extension ClientConnection {
     /// The service has not switched protocols. Over HTTP/2, any 2xx would tell the client that its WebSocket is open
     /// (RFC 8441 5).
     private var refusesHTTP2WebSocket: Bool {
-        origin != nil && request.traits.isUpgrade && upstream.response.status / 100 == 2
+        kind == .http2Stream && request.traits.isUpgrade && upstream.response.status / 100 == 2
     }
 
     /// Whether to tell the client which loops have the endpoint's tunnels: it is a node that forwarded this request
     /// over a connection of its own, not over a session.
     private var tellsLoops: Bool {
-        request.isForwarded && request.traits.hasTrail && isMember && upstream.tunnel != nil
+        request.isForwarded && request.traits.hasTrail && kind == .peer && upstream.tunnel != nil
             && !upstream.response.isUpgrade
     }
 
@@ -667,14 +667,14 @@ extension ClientConnection {
         }
         if response.status == 401 || response.status == 403 { proxy.phases.refused(self, response.text) }
         // A node can send a refused request elsewhere.
-        response.tellsCause = request.isForwarded || isTunnelStream
+        response.tellsCause = request.isForwarded || kind == .nodeStream
         response.isRefusal = response.tellsCause && error.reachedNoService
         if request.isForwarded, error == .lost { response.lines += "x-piko-lost: 1\r\n" }
         // The engine turns this response into HTTP_1_1_REQUIRED.
         if error == .http1Required { response.upgrade = "HTTP/1.1" }
         // Other nodes pass such an error on as it is, and make pages for all others themselves.
         let isPassedOn = error == .refusedByPolicy
-        if request.traits.prefersHTML, isStranger || isPassedOn, response.status >= 400 {
+        if request.traits.prefersHTML, kind.isExternal || isPassedOn, response.status >= 400 {
             response.page = proxy.settings.errorPage
             response.isPrivate = response.isPrivate || isPassedOn
             // A page that asks for this one must not learn who the person is.
@@ -707,7 +707,7 @@ extension ClientConnection {
         response.connection = connectionOption(closes: closes)
         response.omitsBody = request.traits.method == .head
         if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
-        if response.isRefusal, isTunnelStream {
+        if response.isRefusal, kind == .nodeStream {
             // The session may have sent the request to the wrong loop.
             response.loops = proxy.phases.loops(of: request.endpoint).filter { $0 != proxy.index }
         }
@@ -734,7 +734,7 @@ extension ClientConnection {
         stopWatching()
         request.deadlines.token = .max
         // A stream carries no other request.
-        if !isStream { request.reset() }
+        if !kind.isStream { request.reset() }
         state = .idle
     }
 }

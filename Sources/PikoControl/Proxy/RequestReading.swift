@@ -27,7 +27,7 @@ extension ClientConnection {
 
     /// Reads bytes of a head. Returns how many were consumed.
     func readHead(_ new: UnsafeRawBufferPointer) -> Int {
-        if known.requests == 0, new.first == Self.tlsRecord || downstream.onHandshake != nil, speaksHTTP1,
+        if known.requests == 0, new.first == Self.tlsRecord || downstream.onHandshake != nil, kind == .direct,
             !downstream.isSecure, let taken = proxy.phases.greet(self, new)
         {
             return taken
@@ -42,7 +42,7 @@ extension ClientConnection {
             return 2
         case .complete(let bytes, let count):
             defer { proxy.recycle(bytes) }
-            if speaksHTTP1, known.requests == 0, bytes.all.starts(with: Self.http2Preface) {
+            if kind == .direct, known.requests == 0, bytes.all.starts(with: Self.http2Preface) {
                 return serveHTTP2(bytes.all)
             }
             return bytes.taken(begin(bytes, count: count))
@@ -56,7 +56,7 @@ extension ClientConnection {
             proxy.noteShortage()
             // A node may send the request elsewhere.
             var response = ErrorResponse(ProxyError.overloaded.status, ProxyError.overloaded.text)
-            response.isRefusal = !isStranger
+            response.isRefusal = !kind.isExternal
             endHead(bytes.all, with: response)
             proxy.recycle(bytes)
             return new.count
@@ -97,7 +97,7 @@ extension ClientConnection {
     func refuse(_ bytes: HeadReader.Bytes, with fault: HeadFault) -> Int {
         // A client that selected HTTP/2 in the TLS handshake understands only HTTP/2 errors.
         let isFirst = known.requests == 0 && bytes.copy == nil
-        if speaksHTTP1, isFirst, downstream.tls?.isHTTP2 == true { return becomeHTTP2() }
+        if kind == .direct, isFirst, downstream.tls?.isHTTP2 == true { return becomeHTTP2() }
         // The end of the head was found, so an incomplete head means a bad line end.
         let fault = fault == .incomplete ? .badLineEnd : fault
         endHead(bytes.all, with: ErrorResponse(fault.status, fault.text))

@@ -58,7 +58,7 @@ extension ClientConnection {
         var line = line
         line.id = request.id
         line.user = request.user
-        guard isStranger, let host = request.client.host else { return log.begin(line, visitFields: visitFields) }
+        guard kind.isExternal, let host = request.client.host else { return log.begin(line, visitFields: visitFields) }
         if request.hasHead, host == peer.socket.map({ NumericAddress($0) }) {
             line.client = peer.text  // printed once for the connection
             return log.begin(line, visitFields: visitFields)

@@ -92,7 +92,7 @@ final class ServerPhases: RequestPhases {
 
     /// Whether an agent has connected to the bare name of `domain`.
     private func opensTunnel(_ head: RequestHead, _ client: ClientConnection) -> Bool {
-        guard client.request.site.place == .home, client.proxy.settings.takesAgents, client.speaksHTTP1,
+        guard client.request.site.place == .home, client.proxy.settings.takesAgents, client.kind == .direct,
             head.pathAndQuery.starts(with: "/piko/v1/".utf8)
         else { return false }
         let isRedirected = client.lacksTLS && client.proxy.settings.redirectsToTLS

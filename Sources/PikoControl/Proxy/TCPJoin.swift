@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// What a server does with a TCP client: chooses its agent, writes the first bytes of the agent's stream, and joins both.
-// Loop-confined.
+// What a server does with a TCP client: chooses its agent, writes the first bytes of the agent's stream, and joins
+// both. Loop-confined.
 
 import PikoClient
 import PikoCore
@@ -45,7 +45,7 @@ extension ServerPhases {
     func join(_ client: ClientConnection) {
         guard let server, let tcp = client.request.tcp, let stream = client.upstream.connection else { return }
         // A stream of an HTTP/2 connection counts as a connection of its own from now on.
-        guard client.origin == nil || server.streamWillCount(for: client.endpoint) else {
+        guard client.kind != .http2Stream || server.streamWillCount(for: client.endpoint) else {
             return client.handle(.upstreamDeclined(.overloaded))
         }
         let tunnel = client.upstream.tunnel.flatMap { server.tunnels[$0.session] }
@@ -55,7 +55,7 @@ extension ServerPhases {
             client.downstream.write(tcp.answer(of: server.node.id, resumes: listener, mark: tunnel?.service.mark))
         }
         guard let socket = isPlain ? client.downstream : try? tcp.upgrade(client.downstream) else {
-            if client.origin != nil { server.clientDidEnd() }
+            if client.kind == .http2Stream { server.clientDidEnd() }
             return client.handle(.clientGone)
         }
         // The WebSocket has replaced the client's connection.
