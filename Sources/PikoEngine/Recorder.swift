@@ -132,7 +132,7 @@ extension Recorder.Record {
 }
 
 extension Connection {
-    public var isRecorded: Bool { stream?.pointee.recorder != nil }
+    public var isRecorded: Bool { stream?.pointee.tap != nil }
 
     /// Ends the connection's record and begins another one. Has no effect if nothing is recorded.
     public func restartRecord() {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The memory of a recorder: blocks of equal size, which the records share. Each direction of a record is a list of
 // blocks. The lock is held while the bytes of one read or write are copied.
-#include "record.h"
+#include "cuv_record.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -37,6 +37,7 @@ typedef struct record {
 } record;
 
 struct cuv_recorder {
+    cuv_tap tap;
     uv_mutex_t lock;
     uint64_t newest;          // number of the newest record
     uint64_t first;           // no record has a smaller id
@@ -53,6 +54,15 @@ struct cuv_recorder {
     uint8_t blocks[BLOCKS][BLOCK];
 };
 
+static void on_received(cuv_stream *stream, const cuv_span *spans, int count);
+static void on_sent(cuv_stream *stream, const cuv_span *spans, int count);
+static void on_closed(cuv_stream *stream);
+
+// NULL if the stream is not recorded.
+static cuv_recorder *recorder_of(const cuv_stream *stream) {
+    return stream->tap && stream->tap->on_closed == on_closed ? CUV_CONTAINER(stream->tap, cuv_recorder, tap) : NULL;
+}
+
 cuv_recorder *cuv_recorder_new(void) {
     cuv_recorder *recorder = calloc(1, sizeof *recorder);
     if (!recorder) return NULL;
@@ -60,6 +70,7 @@ cuv_recorder *cuv_recorder_new(void) {
         free(recorder);
         return NULL;
     }
+    recorder->tap = (cuv_tap){.on_received = on_received, .on_sent = on_sent, .on_closed = on_closed};
     cuv_link *lists[] = {
         &recorder->files, &recorder->others, &recorder->unused, &recorder->changed, &recorder->longs,
     };
@@ -190,7 +201,7 @@ static record *take_place(cuv_recorder *recorder) {
 }
 
 uint64_t cuv_record_start(cuv_recorder *recorder, cuv_stream *stream, uint32_t label) {
-    if (stream->recorder) cuv_record_end(stream);
+    if (stream->tap) stream->tap->on_closed(stream);
     uv_mutex_lock(&recorder->lock);
     record *record = take_place(recorder);
     uint64_t id = ++recorder->newest * CUV_PLACES + (uint64_t)(record - recorder->records);
@@ -200,20 +211,21 @@ uint64_t cuv_record_start(cuv_recorder *recorder, cuv_stream *stream, uint32_t l
     cuv_list_add(&recorder->others, &record->age);
     note_change(recorder, record);
     uv_mutex_unlock(&recorder->lock);
-    stream->recorder = recorder;
-    stream->record = id;
-    stream->record_label = label;
+    stream->tap = &recorder->tap;
+    stream->tap_id = id;
+    stream->tap_label = label;
     return id;
 }
 
 void cuv_record_restart(cuv_stream *stream) {
-    if (stream->recorder) cuv_record_start(stream->recorder, stream, stream->record_label);
+    cuv_recorder *recorder = recorder_of(stream);
+    if (recorder) cuv_record_start(recorder, stream, stream->tap_label);
 }
 
-void cuv_record_add(cuv_stream *stream, cuv_side side, const cuv_span *spans, int count) {
-    cuv_recorder *recorder = stream->recorder;
+static void add_bytes(cuv_stream *stream, cuv_side side, const cuv_span *spans, int count) {
+    cuv_recorder *recorder = recorder_of(stream);
     uv_mutex_lock(&recorder->lock);
-    record *record = find(recorder, stream->record);
+    record *record = find(recorder, stream->tap_id);
     if (record) {
         if (record->facts.began_ns == 0) record->facts.began_ns = cuv_now_ns();
         if (record->has_times) {
@@ -232,28 +244,28 @@ void cuv_record_add(cuv_stream *stream, cuv_side side, const cuv_span *spans, in
 }
 
 void cuv_record_messages(cuv_stream *stream) {
-    cuv_recorder *recorder = stream->recorder;
+    cuv_recorder *recorder = recorder_of(stream);
     if (!recorder) return;
     uv_mutex_lock(&recorder->lock);
-    record *record = find(recorder, stream->record);
+    record *record = find(recorder, stream->tap_id);
     if (record) record->has_times = true;
     uv_mutex_unlock(&recorder->lock);
 }
 
 void cuv_record_incomplete(cuv_stream *stream) {
-    cuv_recorder *recorder = stream->recorder;
+    cuv_recorder *recorder = recorder_of(stream);
     if (!recorder) return;
     uv_mutex_lock(&recorder->lock);
-    record *record = find(recorder, stream->record);
+    record *record = find(recorder, stream->tap_id);
     if (record) record->facts.broken = CUV_BROKEN_OFF;
     uv_mutex_unlock(&recorder->lock);
 }
 
 void cuv_record_file(cuv_stream *stream) {
-    cuv_recorder *recorder = stream->recorder;
+    cuv_recorder *recorder = recorder_of(stream);
     if (!recorder) return;
     uv_mutex_lock(&recorder->lock);
-    record *record = find(recorder, stream->record);
+    record *record = find(recorder, stream->tap_id);
     if (record && !record->is_file) {
         record->is_file = true;
         recorder->file_count++;
@@ -263,11 +275,17 @@ void cuv_record_file(cuv_stream *stream) {
     uv_mutex_unlock(&recorder->lock);
 }
 
-void cuv_record_end(cuv_stream *stream) {
-    cuv_recorder *recorder = stream->recorder;
-    stream->recorder = NULL;
+static void on_received(cuv_stream *stream, const cuv_span *spans, int count) {
+    add_bytes(stream, CUV_RECEIVED, spans, count);
+}
+
+static void on_sent(cuv_stream *stream, const cuv_span *spans, int count) { add_bytes(stream, CUV_SENT, spans, count); }
+
+static void on_closed(cuv_stream *stream) {
+    cuv_recorder *recorder = recorder_of(stream);
+    stream->tap = NULL;
     uv_mutex_lock(&recorder->lock);
-    record *record = find(recorder, stream->record);
+    record *record = find(recorder, stream->tap_id);
     if (record) {
         record->facts.ended_ns = cuv_now_ns();
         bool is_ours = stream->flags & CUV_S_INCOMPLETE || stream->status == CUV_E_ABORTED;

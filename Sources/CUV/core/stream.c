@@ -9,7 +9,6 @@
 #include <uv.h>
 
 #include "loop_uv.h"
-#include "record.h"
 
 enum {
     KEPT_LIMIT = 64 * 1024,
@@ -168,7 +167,7 @@ int cuv_stream_write_spans(cuv_stream *stream, const cuv_span *spans, int count,
     if (total == 0) return 0;
     int error = stream->ops->write(stream, spans, count, more);
     if (error == 0) stream->bytes_written += total;
-    if (stream->recorder && error == 0) cuv_record_add(stream, CUV_SENT, spans, count);
+    if (stream->tap && error == 0) stream->tap->on_sent(stream, spans, count);
     if (stream->queued > 0) update_backlog(stream);
     return error;
 }
@@ -197,7 +196,7 @@ int cuv_stream_shut(cuv_stream *stream) {
 
 // Removes the reader and the writer.
 static void let_go(cuv_stream *stream) {
-    if (stream->recorder) cuv_record_end(stream);
+    if (stream->tap) stream->tap->on_closed(stream);
     dismiss_reader(stream);
     dismiss_writer(stream);
     stream->flags &= ~(uint32_t)CUV_S_TAKES_REST;
@@ -363,7 +362,7 @@ static int offer_fresh(cuv_stream *stream, const uint8_t *bytes, size_t count) {
 int cuv_stream_deliver(cuv_stream *stream, const uint8_t *bytes, size_t count) {
     if (count == 0 || (stream->flags & CUV_S_CLOSING)) return 0;
     stream->bytes_read += count;
-    if (stream->recorder) cuv_record_add(stream, CUV_RECEIVED, &(cuv_span){bytes, count}, 1);
+    if (stream->tap) stream->tap->on_received(stream, &(cuv_span){bytes, count}, 1);
     bool now = cuv_stream_wants(stream) && !(stream->flags & CUV_S_OFFERING);
     int error = 0;
     if (now && !stream->kept) {

@@ -85,6 +85,14 @@ typedef struct cuv_hook {
     void (*run)(struct cuv_hook *hook);
 } cuv_hook;
 
+/// Observes the bytes of a stream, and does not change them.
+typedef struct cuv_tap {
+    void (*on_received)(cuv_stream *stream, const cuv_span *spans, int count);
+    void (*on_sent)(cuv_stream *stream, const cuv_span *spans, int count);
+    /// The last call.
+    void (*on_closed)(cuv_stream *stream);
+} cuv_tap;
+
 /// The fields are for stream implementations only.
 struct cuv_stream {
     const cuv_stream_ops *ops;
@@ -104,13 +112,13 @@ struct cuv_stream {
     int status;            ///< the error, or the status for on_closed
     bool manual_grant;     ///< the reader calls cuv_stream_grant itself
     bool dead;             ///< what the carrier still delivers is discarded
-    uint32_t record_label; ///< the label of the stream's record
+    uint32_t tap_label;    ///< for the tap's own use
     cuv_hook hook;         ///< runs the scheduled callbacks
     cuv_link slow;         ///< in the loop's list of slow streams
     uint64_t bytes_read;
     uint64_t bytes_written;
-    struct cuv_recorder *recorder;   ///< copies what the stream carries (record.h); NULL: nothing does
-    uint64_t record;                 ///< id of the stream's record
+    cuv_tap *tap;          ///< NULL: none
+    uint64_t tap_id;       ///< for the tap's own use
 };
 
 /// Limits for the sink's queue in bytes. A flow stops reading its source at CUV_QUEUE_HIGH, and continues at
