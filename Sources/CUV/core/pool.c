@@ -10,6 +10,8 @@
 static const uint32_t buf_sizes[CUV_BUF_CLASSES] = {1024, 4096, 16384, CUV_BUF_MAX, CUV_SCRATCH};
 static const uint32_t buf_keep[CUV_BUF_CLASSES] = {512, 256, 64, 64, 16};
 enum { OBJECT_KEEP = 1024 };
+// The blocks of malloc have 8 bytes more than a multiple of 16, so these classes waste nothing.
+enum { SMALLEST_OBJECT = 24 };
 
 static int buf_class(size_t capacity) {
     for (int i = 0; i < CUV_BUF_CLASSES; i++) {
@@ -78,18 +80,22 @@ cuv_buf *cuv_scratch_keep(cuv_loop *loop, const uint8_t *bytes, size_t count) {
     return kept;
 }
 
+static size_t object_class(size_t size) {
+    return size <= SMALLEST_OBJECT ? 0 : (size - SMALLEST_OBJECT + CUV_OBJECT_STEP - 1) / CUV_OBJECT_STEP;
+}
+
 void *cuv_object_take(cuv_loop *loop, size_t size) {
-    size_t class = (size + CUV_OBJECT_STEP - 1) / CUV_OBJECT_STEP - 1;
+    size_t class = object_class(size);
     if (class >= CUV_OBJECT_CLASSES) return NULL;
     struct cuv_free_object *object = loop->pool.objects[class];
-    if (!object) return calloc(1, CUV_NO_POOL ? size : (class + 1) * CUV_OBJECT_STEP);
+    if (!object) return calloc(1, CUV_NO_POOL ? size : SMALLEST_OBJECT + class * CUV_OBJECT_STEP);
     loop->pool.objects[class] = object->next;
     loop->pool.object_count[class]--;
     return memset(object, 0, size);
 }
 
 void cuv_object_give(cuv_loop *loop, void *memory, size_t size) {
-    size_t class = (size + CUV_OBJECT_STEP - 1) / CUV_OBJECT_STEP - 1;
+    size_t class = object_class(size);
     if (CUV_NO_POOL || loop->pool.object_count[class] >= OBJECT_KEEP) {
         free(memory);
         return;

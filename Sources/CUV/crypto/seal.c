@@ -75,6 +75,14 @@ static bool begin(cuv_seal *seal, int encrypts, uint64_t nonce, const uint8_t *h
     return head_count == 0 || EVP_CipherUpdate(seal->context, NULL, &length, head, (int)head_count) == 1;
 }
 
+// Gets or sets the tag. EVP_CIPHER_CTX_ctrl would translate its arguments to the same, for each packet.
+static bool pass_tag(cuv_seal *seal, uint8_t *tag) {
+    OSSL_PARAM params[] = {
+        OSSL_PARAM_octet_string(OSSL_CIPHER_PARAM_AEAD_TAG, tag, (size_t)seal->tag_size), OSSL_PARAM_END};
+    if (seal->encrypts) return EVP_CIPHER_CTX_get_params(seal->context, params) == 1;
+    return EVP_CIPHER_CTX_set_params(seal->context, params) == 1;
+}
+
 int cuv_seal_close(
     cuv_seal *seal, uint64_t nonce, const uint8_t *head, size_t head_count, const uint8_t *text, size_t count,
     uint8_t *out) {
@@ -83,8 +91,7 @@ int cuv_seal_close(
     if (count > 0 && EVP_CipherUpdate(seal->context, out, &length, text, (int)count) != 1) return CUV_E_NO_MEMORY;
     uint8_t none[16];
     if (EVP_CipherFinal_ex(seal->context, none, &length) != 1) return CUV_E_NO_MEMORY;
-    int tagged = EVP_CIPHER_CTX_ctrl(seal->context, EVP_CTRL_AEAD_GET_TAG, seal->tag_size, out + count);
-    return tagged == 1 ? 0 : CUV_E_NO_MEMORY;
+    return pass_tag(seal, out + count) ? 0 : CUV_E_NO_MEMORY;
 }
 
 int cuv_seal_open(
@@ -95,8 +102,7 @@ int cuv_seal_open(
     if (!begin(seal, 0, nonce, head, head_count, count)) return CUV_E_PROTOCOL;
     int length = 0;
     if (text > 0 && EVP_CipherUpdate(seal->context, out, &length, sealed, (int)text) != 1) return CUV_E_PROTOCOL;
-    if (EVP_CIPHER_CTX_ctrl(seal->context, EVP_CTRL_AEAD_SET_TAG, seal->tag_size, (void *)(sealed + text)) != 1)
-        return CUV_E_PROTOCOL;
+    if (!pass_tag(seal, (uint8_t *)(uintptr_t)(sealed + text))) return CUV_E_PROTOCOL;
     uint8_t none[16];
     return EVP_CipherFinal_ex(seal->context, none, &length) == 1 ? 0 : CUV_E_PROTOCOL;
 }

@@ -45,16 +45,21 @@ typedef struct share {
     uint32_t older_until, newer_until;   // values of lane.written after those bytes
 } share;
 
+// What a client needs only if its packets take the tunnel or the lanes.
+typedef struct lane_use {
+    share share;
+    uint32_t sequence;        // of the last packet that was sent twice
+    uint32_t newest;
+    uint64_t seen;            // which of the 64 packets up to `newest` have arrived
+} lane_use;
+
 typedef struct channel_client {
     packet_end end;
     cuv_sealed_client sealed;
     cuv_channel *channel;
     cuv_link all;
     cuv_channel_client record;
-    share share;
-    uint32_t sequence;        // of the last packet that was sent twice
-    uint64_t seen;            // which of the 64 packets up to `newest` have arrived
-    uint32_t newest;
+    lane_use *use;            // NULL until it is needed
     uint16_t turn;            // selects the client's lanes
     bool is_accepted, is_joined;
 } channel_client;
@@ -112,10 +117,16 @@ static void tell(cuv_channel *channel, uint32_t number, uint32_t kind) {
     if (!channel->is_over) put(&channel->tunnel, number | MESSAGE, kind, NULL, 0);
 }
 
+// Returns false when out of memory.
+static bool has_lane_use(channel_client *client) {
+    if (!client->use) client->use = cuv_object_take(client->channel->loop, sizeof *client->use);
+    return client->use != NULL;
+}
+
 // Returns whether the client may add a packet to the lane's queue, and counts the packet if so. The burst that has
 // waited for its session arrives at once, so its first bytes do not count.
 static bool has_room(const lane *way, channel_client *client, size_t count) {
-    share *own = &client->share;
+    share *own = &client->use->share;
     size_t queued = cuv_stream_queued(way->stream);
     uint32_t waiting = (uint32_t)queued + (way->batch ? way->batch->end : 0);
     if (queued == 0 || way->written - own->newer_until >= waiting) *own = (share){.older_until = way->written};
@@ -139,6 +150,7 @@ static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
     client->record.sent_ms = cuv_loop_now_ms(channel->loop);
     client->record.awaits_answer = false;
     if (cuv_sealed_send(channel->sealed, &client->sealed, bytes, count)) return;
+    if (!has_lane_use(client)) return cuv_udp_drop(CUV_DROP_SYSTEM, 1);
     lane *first = lanes > 0 ? channel->open[client->turn % lanes] : &channel->tunnel;
     uint32_t step = lanes > 1 && count <= SMALL ? 1 + client->turn / lanes % (lanes - 1) : 0;
     lane *second = step > 0 ? channel->open[(client->turn + step) % lanes] : NULL;
@@ -146,9 +158,10 @@ static void send_packet(packet_end *end, const uint8_t *bytes, size_t count) {
     if (!has_room(first, client, count)) first = NULL;
     if (!first && !second) return cuv_udp_drop(CUV_DROP_QUEUE, 1);
     if (!first || !second) return put(first ? first : second, number, 0, bytes, count);
-    if (++client->sequence == 0) client->sequence = 1;
-    put(first, number, client->sequence, bytes, count);
-    put(second, number, client->sequence, bytes, count);
+    if (++client->use->sequence == 0) client->use->sequence = 1;
+    uint32_t sequence = client->use->sequence;
+    put(first, number, sequence, bytes, count);
+    put(second, number, sequence, bytes, count);
 }
 
 // Clients.
@@ -160,6 +173,7 @@ static void remove_client(channel_client *client, int error) {
     channel->client_count--;
     packet_leave(&client->end, error);
     if (client->is_joined) channel->events->on_client_end(channel->ctx, &client->record, error);
+    if (client->use) cuv_object_give(channel->loop, client->use, sizeof *client->use);
     cuv_object_give(channel->loop, client, sizeof *client);
     if (channel->is_node && channel->client_count == 0) cuv_loop_soon(channel->loop, &channel->finish);
 }
@@ -305,15 +319,17 @@ static const cuv_sealed_events sealed_events = {.on_packet = on_datagram, .on_wa
 
 // Whether this is the first copy of the packet. Packets with sequence number 0 are sent only once.
 static bool is_first(channel_client *client, uint32_t sequence) {
-    uint32_t behind = client->newest - sequence, ahead = sequence - client->newest;
     if (sequence == 0) return true;
+    if (!has_lane_use(client)) return false;
+    lane_use *use = client->use;
+    uint32_t behind = use->newest - sequence, ahead = sequence - use->newest;
     if (behind > INT32_MAX) {
-        client->seen = ahead < 64 ? client->seen << ahead : 0;
-        client->newest = sequence;
+        use->seen = ahead < 64 ? use->seen << ahead : 0;
+        use->newest = sequence;
         behind = 0;
     }
-    if (behind >= 64 || client->seen >> behind & 1) return false;
-    client->seen |= 1ull << behind;
+    if (behind >= 64 || use->seen >> behind & 1) return false;
+    use->seen |= 1ull << behind;
     return true;
 }
 

@@ -2,6 +2,7 @@
 // The port of UDP clients, and its amplification limits. All clients share its socket, and are told apart by their
 // addresses. Loop thread only.
 #include <stdlib.h>
+#include <string.h>
 
 #include "core/stream_core.h"
 #include "cuv_timer.h"
@@ -32,11 +33,12 @@ typedef struct port_client {
     packet_end end;
     cuv_packet_port *port;
     struct port_client *next;     // in the same slot of the table
-    uint64_t moved_ms;            // when the last packet came or went
     cuv_address peer;
-    uint32_t second, sent, left;  // bytes that the client has sent in this second, and that it can still get
-    uint8_t answers;              // packets to a client that is not proven
-    bool proven;                  // it has sent again after an answer, so the address is its own
+    uint32_t moved_ms;            // when the last packet came or went; wraps around
+    uint32_t second, left;        // the bytes that the client can still get in this second
+    uint32_t sent : 24;           // and those that it has sent, up to about FREE_BYTES
+    uint32_t answers : 7;         // packets to a client that is not proven
+    uint32_t proven : 1;          // it has sent again after an answer, so the address is its own
     cuv_address local[];          // one, if the port is open on all addresses: where the client has sent to
 } port_client;
 
@@ -68,9 +70,13 @@ struct cuv_packet_port {
 };
 
 static port_client **place_of(cuv_packet_port *port, const cuv_address *peer) {
-    uint32_t hash = 2166136261u ^ peer->port;
-    for (size_t i = 0; i < sizeof peer->bytes; i++) hash = (hash ^ peer->bytes[i]) * 16777619u;
-    return &port->places[(hash ^ hash >> 15) % PLACES];
+    uint64_t halves[2], hash = peer->port;
+    memcpy(halves, peer->bytes, sizeof halves);
+    for (int i = 0; i < 2; i++) {
+        hash = (hash * 0x9e3779b97f4a7c15u ^ halves[i]) * 0x9e3779b97f4a7c15u;
+        hash ^= hash >> 32;
+    }
+    return &port->places[(hash * 0x9e3779b97f4a7c15u >> 32) % PLACES];
 }
 
 // Returns the client of the packet that is being received.
@@ -85,6 +91,8 @@ static port_client *find(cuv_packet_port *port, const cuv_address *peer) {
 static size_t client_size(const cuv_packet_port *port) {
     return sizeof(port_client) + (port->is_wildcard ? sizeof(cuv_address) : 0);
 }
+
+static uint32_t idle_ms(const port_client *client, uint64_t now) { return (uint32_t)now - client->moved_ms; }
 
 static void prove(port_client *client) {
     client->proven = true;
@@ -161,7 +169,7 @@ static void send_to_client(packet_end *end, const uint8_t *bytes, size_t count) 
         // Here only the idle timeout depends on it. A second packet would not do: resolvers reuse their ports.
         prove(client);
     }
-    client->moved_ms = now;
+    client->moved_ms = (uint32_t)now;
     cuv_udp_send_from(port->udp, port->is_wildcard ? client->local : NULL, &client->peer, bytes, count);
 }
 
@@ -176,7 +184,7 @@ static bool make_room(cuv_packet_port *port) {
     for (uint32_t tries = cuv_smaller(port->unproven, EVICTION_TRIES); tries > 0;) {
         port->next_place = (port->next_place + 1) % PLACES;
         for (port_client *client = port->places[port->next_place]; client; client = client->next) {
-            bool is_active = now - client->moved_ms < ACTIVE_MS;
+            bool is_active = idle_ms(client, now) < ACTIVE_MS;
             if (client->proven || (is_active && --tries > 0)) continue;
             if (is_active && client->answers == 0 && port->count < MOST) report(port, CUV_LIMIT_SESSIONS);
             end_client(&client->end, CUV_E_ABORTED);
@@ -229,7 +237,7 @@ static void on_client_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size
     if (!client) client = admit(port, from);
     if (!client) return cuv_udp_drop(CUV_DROP_REFUSED, 1);
     if (!client->proven && client->answers > 0 && port->is_limited) prove(client);
-    client->moved_ms = cuv_loop_now_ms(port->loop);
+    client->moved_ms = (uint32_t)cuv_loop_now_ms(port->loop);
     if (client->sent < FREE_BYTES) client->sent += (uint32_t)count;
     packet_pass(&client->end, bytes, count);
 }
@@ -245,7 +253,7 @@ static void look(void *ctx) {
     for (uint32_t i = 0; i < PLACES; i++)
         for (port_client *client = port->places[i], *next; client; client = next) {
             next = client->next;
-            if (now - client->moved_ms >= (client->proven ? IDLE_MS : unproven_ms)) end_client(&client->end, 0);
+            if (idle_ms(client, now) >= (client->proven ? IDLE_MS : unproven_ms)) end_client(&client->end, 0);
         }
     cuv_timer_arm(port->timer, port->unproven > MOST_UNPROVEN ? CROWDED_LOOK_MS : LOOK_MS);
 }

@@ -12,6 +12,7 @@
 #include "core/stream_core.h"
 #include "cuv_timer.h"
 #include "packet_end.h"
+#include "udp.h"
 
 enum {
     MAX_HEADER = 52,    // PROXY protocol v2 with IPv6 addresses
@@ -22,6 +23,7 @@ enum {
 
 // For a service with several addresses.
 typedef struct failover {
+    cuv_loop *loop;
     cuv_queue kept;         // packets that may not have arrived, each behind its length
     cuv_timer *timer;       // NULL unless there are some
     bool is_keeping;        // false once the address has replied, or has caused no error for KEEP_MS
@@ -32,7 +34,6 @@ typedef struct failover {
 
 typedef struct service_socket {
     packet_end end;
-    cuv_loop *loop;
     cuv_udp *udp;
     const cuv_packet_service *events;
     void *ctx;
@@ -66,7 +67,7 @@ static void send_now(service_socket *service, const uint8_t *bytes, size_t count
 static void forget(service_socket *service) {
     failover *state = service->failover;
     all_kept -= state->kept.count;
-    cuv_queue_clear(service->loop, &state->kept);
+    cuv_queue_clear(state->loop, &state->kept);
     cuv_timer_free(state->timer);
     state->timer = NULL;
     state->failures = 0;
@@ -84,8 +85,8 @@ static void keep(service_socket *service, const uint8_t *bytes, size_t count) {
     if (count > LARGEST || before + whole > PACKET_BURST || all_kept + whole > PACKET_BURSTS) return;
     uint8_t *packet = (uint8_t *)(uintptr_t)bytes - CUV_UDP_HEADROOM;
     write16(packet, (uint16_t)count);
-    if (!state->timer) state->timer = cuv_timer_new(service->loop, settle, service);
-    if (!state->timer || cuv_queue_append(service->loop, &state->kept, packet, whole) < 0) return;
+    if (!state->timer) state->timer = cuv_timer_new(state->loop, settle, service);
+    if (!state->timer || cuv_queue_append(state->loop, &state->kept, packet, whole) < 0) return;
     all_kept += whole;
     if (before == 0) cuv_timer_arm(state->timer, KEEP_MS);
 }
@@ -95,7 +96,7 @@ static void send_kept(service_socket *service) {
     size_t count = kept->count;
     uint8_t *bytes = count > 0 ? malloc(count) : NULL;
     if (!bytes) return;
-    cuv_queue_read(service->loop, kept, bytes, count);
+    cuv_queue_read(service->failover->loop, kept, bytes, count);
     all_kept -= count;
     for (size_t at = 0, size; at < count; at += CUV_UDP_HEADROOM + size) {
         size = read16(bytes + at);
@@ -127,9 +128,9 @@ static const packet_end_ops service_ops = {.send = send_to_service, .close = clo
 // Addresses.
 
 // Replaces the socket by one to this address. Returns 0, or an error and keeps the old one.
-static int connect_to(service_socket *service, const cuv_address *to) {
+static int connect_to(cuv_loop *loop, service_socket *service, const cuv_address *to) {
     int error;
-    cuv_udp *udp = cuv_udp_bind(service->loop, &(cuv_address){.family = to->family}, &socket_events, service, &error);
+    cuv_udp *udp = cuv_udp_bind(loop, &(cuv_address){.family = to->family}, &socket_events, service, &error);
     if (!udp) return error;
     service->sockets++;
     error = cuv_udp_connect(udp, to);
@@ -154,7 +155,7 @@ static void move_on(service_socket *service) {
     failover *state = service->failover;
     for (uint8_t step = 1; step < state->count; step++) {
         uint8_t next = (state->current + step) % state->count;
-        if (connect_to(service, &state->addresses[next]) < 0) {
+        if (connect_to(state->loop, service, &state->addresses[next]) < 0) {
             state->failures++;
             continue;
         }
@@ -190,28 +191,28 @@ static void on_packet(void *ctx, cuv_udp *udp, const uint8_t *bytes, size_t coun
 
 // Opening and closing.
 
-static void free_service(service_socket *service) {
+static void free_service(cuv_loop *loop, service_socket *service) {
     if (service->failover) {
         forget(service);
         free(service->failover);
     }
     if (service->is_open) service->events->on_closed(service->ctx);
-    cuv_object_give(service->loop, service, size_of(service->has_header));
+    cuv_object_give(loop, service, size_of(service->has_header));
 }
 
 static void on_closed(void *ctx, cuv_udp *udp) {
     service_socket *service = ctx;
-    (void)udp;
-    if (--service->sockets == 0) free_service(service);
+    if (--service->sockets == 0) free_service(udp_loop(udp), service);
 }
 
 static const cuv_udp_events socket_events = {
     .on_packet = on_packet, .on_closed = on_closed, .on_unreachable = on_unreachable};
 
 // Returns NULL when out of memory.
-static failover *new_failover(const cuv_address *addresses, size_t count) {
+static failover *new_failover(cuv_loop *loop, const cuv_address *addresses, size_t count) {
     failover *state = calloc(1, sizeof *state + count * sizeof *addresses);
     if (!state) return NULL;
+    state->loop = loop;
     state->is_keeping = true;
     state->count = (uint8_t)count;
     memcpy(state->addresses, addresses, count * sizeof *addresses);
@@ -224,12 +225,11 @@ cuv_stream *cuv_packet_dial(
     service_socket *service = cuv_object_take(loop, size_of(has_header));
     *error = CUV_E_NO_MEMORY;
     if (!service) return NULL;
-    *service = (service_socket){
-        .end.ops = &service_ops, .loop = loop, .events = events, .ctx = ctx, .has_header = has_header};
+    *service = (service_socket){.end.ops = &service_ops, .events = events, .ctx = ctx, .has_header = has_header};
     count = cuv_smaller(count, MAX_ADDRESSES);
-    if (count > 1) service->failover = new_failover(addresses, count);
+    if (count > 1) service->failover = new_failover(loop, addresses, count);
     for (size_t i = 0; i < count && !service->udp; i++) {
-        *error = connect_to(service, &addresses[i]);
+        *error = connect_to(loop, service, &addresses[i]);
         *used = addresses[i];
         if (service->failover) service->failover->current = (uint8_t)i;
     }
@@ -237,7 +237,7 @@ cuv_stream *cuv_packet_dial(
     if (!stream) {
         if (*error == 0) *error = CUV_E_NO_MEMORY;
         if (service->udp) cuv_udp_close(service->udp);
-        if (service->sockets == 0) free_service(service);
+        if (service->sockets == 0) free_service(loop, service);
         return NULL;
     }
     service->is_open = true;

@@ -18,8 +18,8 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "cuv_udp.h"
 #include "net/tcp.h"
+#include "udp.h"
 
 #ifndef UDP_SEGMENT
 #define UDP_SEGMENT 103
@@ -45,10 +45,9 @@ enum {
 };
 
 struct cuv_udp {
-    uv_poll_t poll;
+    uv_poll_t poll;             // its `data` is the context of the events
     cuv_loop *loop;
     const cuv_udp_events *events;
-    void *ctx;
     uint64_t lost;
     int fd;
     uint8_t family;
@@ -185,6 +184,14 @@ static uint32_t give_up(cuv_udp *udp, uint32_t packets, int error) {
     return packets;
 }
 
+// Like sendmmsg. A service's socket usually has one plain message, and sendto takes that with less work.
+static int send_messages(int fd, outgoing *out, int count) {
+    const struct msghdr *head = &out->heads[0].msg_hdr;
+    if (count > 1 || head->msg_controllen > 0) return sendmmsg(fd, out->heads, (unsigned)count, MSG_DONTWAIT);
+    const struct sockaddr *to = head->msg_name;
+    return sendto(fd, out->spans[0].iov_base, out->spans[0].iov_len, MSG_DONTWAIT, to, head->msg_namelen) < 0 ? -1 : 1;
+}
+
 // Sends packets of one socket, from `first` on. Returns how many need no further try.
 static uint32_t send_batch(cuv_udp_batch *batch, uint32_t first) {
     outgoing out;
@@ -194,9 +201,9 @@ static uint32_t send_batch(cuv_udp_batch *batch, uint32_t first) {
         add(batch, &out, count, next);
         next += out.packets[count];
     }
-    int sent = sendmmsg(udp->fd, out.heads, (unsigned)count, MSG_DONTWAIT);
+    int sent = send_messages(udp->fd, &out, count);
     // The error may be the ICMP reply to an earlier packet.
-    if (sent < 0 && is_unreachable(errno)) sent = sendmmsg(udp->fd, out.heads, (unsigned)count, MSG_DONTWAIT);
+    if (sent < 0 && is_unreachable(errno)) sent = send_messages(udp->fd, &out, count);
     if (sent < 0) return give_up(udp, out.packets[0], errno);
     uint32_t done = 0;
     for (int i = 0; i < sent; i++) done += out.packets[i];
@@ -305,7 +312,7 @@ static void deliver(cuv_udp *udp, struct mmsghdr *message) {
     size_t left = message->msg_len, each = read_controls(head, left, &udp->loop->udp->destination);
     do {
         size_t count = left < each ? left : each;
-        udp->events->on_packet(udp->ctx, udp, bytes, count, &from);
+        udp->events->on_packet(udp->poll.data, udp, bytes, count, &from);
         bytes += count;
         left -= count;
     } while (left > 0 && !udp->closing);
@@ -347,13 +354,13 @@ static int take_errors(cuv_udp *udp) {
 }
 
 static void on_readable(uv_poll_t *poll, int status, int events) {
-    cuv_udp *udp = poll->data;
+    cuv_udp *udp = CUV_CONTAINER(poll, cuv_udp, poll);
     (void)events;
     if (status < 0) {
         // libuv stops to watch a socket with an error, such as a packet that the peer's machine has refused.
         int error = take_errors(udp);
         uv_poll_start(poll, UV_READABLE, on_readable);
-        if (error < 0 && udp->events->on_unreachable) udp->events->on_unreachable(udp->ctx, udp, error);
+        if (error < 0 && udp->events->on_unreachable) udp->events->on_unreachable(udp->poll.data, udp, error);
         return;
     }
     for (int round = 0; round < ROUNDS && !udp->closing; round++) {
@@ -410,7 +417,7 @@ static bool has_batch(cuv_loop *loop) {
 }
 
 static void on_unused_closed(uv_handle_t *handle) {
-    cuv_udp *udp = handle->data;
+    cuv_udp *udp = CUV_CONTAINER(handle, cuv_udp, poll);
     udp->loop->counts.datagrams--;
     cuv_object_give(udp->loop, udp, sizeof *udp);
 }
@@ -430,11 +437,10 @@ cuv_udp *cuv_udp_bind_shared(
         if (udp) cuv_object_give(loop, udp, sizeof *udp);
         return NULL;
     }
-    udp->poll.data = udp;
     udp->loop = loop;
     udp->fd = fd;
     udp->events = events;
-    udp->ctx = ctx;
+    udp->poll.data = ctx;
     udp->family = at->family;
     loop->counts.datagrams++;
     *error = uv_poll_start(&udp->poll, UV_READABLE, on_readable);
@@ -484,12 +490,14 @@ void cuv_udp_expect_much(cuv_udp *udp) {
     setsockopt(udp->fd, SOL_UDP, UDP_GRO, &on, sizeof on);
 }
 
+cuv_loop *udp_loop(const cuv_udp *udp) { return udp->loop; }
+
 uint64_t cuv_udp_lost(const cuv_udp *udp) { return udp->lost; }
 
 static void on_closed(uv_handle_t *handle) {
-    cuv_udp *udp = handle->data;
+    cuv_udp *udp = CUV_CONTAINER(handle, cuv_udp, poll);
     udp->loop->counts.datagrams--;
-    udp->events->on_closed(udp->ctx, udp);
+    udp->events->on_closed(udp->poll.data, udp);
     cuv_object_give(udp->loop, udp, sizeof *udp);
 }
 
