@@ -7,6 +7,7 @@ import PikoTenants
 
 enum Features {
     static let server: FeatureList = [
+        ACMEFeature.self,
         LoginFeature.self,
         TenantsFeature.self,
     ]

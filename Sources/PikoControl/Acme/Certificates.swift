@@ -7,9 +7,7 @@ import PikoCore
 import PikoEngine
 import Synchronization
 
-final class Certificates: Sendable {
-    static let proofs = "/.well-known/acme-challenge/"
-
+final class Certificates: CertificateSource {
     /// What the keeper has found out last.
     private struct Findings: Equatable {
         /// Of the names that this node serves, by the name of the certificate.
@@ -28,34 +26,29 @@ final class Certificates: Sendable {
     private let settings: CertificateSettings
     private let care: Mutex<CertificateCare.Settings>
     private let findings = Mutex(Findings())
-    /// Called when clients can no longer use HTTPS for some endpoints. Set it before `load`.
-    private let onLack: @Sendable () -> Void
+    private let host: CertificateHost
     private let table: NodeTable
     private let shelf: CertificateCache
     private let log: Log
     /// The setting without which this node orders no certificates; nil if there is none.
-    let missing: String?
+    let missingKey: String?
     /// nil before the start and after the end.
     private let keeper = Mutex<LoopBound<CertificateKeeper>?>(nil)
 
-    init(
-        configuration: ServerConfiguration, table: NodeTable, shelf: CertificateCache, log: Log,
-        onLack: @escaping @Sendable () -> Void, isAlone: @escaping @Sendable () -> Bool,
-        isServed: @escaping @Sendable (_ host: String) -> Bool
-    ) {
-        self.onLack = onLack
+    init(_ configuration: ServerConfiguration, host: CertificateHost, table: NodeTable, log: Log) {
+        self.host = host
         let acme = configuration.acme
         let cluster = configuration.cluster
         // Otherwise each restart, or each node, would order the same certificates again.
-        missing =
+        missingKey =
             !table.isKept
             ? "state_dir" : cluster.gossip.keys.isEmpty && !cluster.join.isEmpty ? "cluster.gossip.keys" : nil
         settings = CertificateSettings(
             program: acme.dnsHook.isEmpty ? nil : DNSProgram(path: acme.dnsHook), registration: acme.registration,
-            isServed: isServed, isAlone: isAlone)
-        care = Mutex(.init(configuration, mayOrder: missing == nil))
+            isServed: { host.isServed($0) }, isAlone: { host.isAlone })
+        care = Mutex(.init(configuration, mayOrder: missingKey == nil))
         self.table = table
-        self.shelf = shelf
+        shelf = host.cache
         self.log = log.named("tls")
     }
 
@@ -63,10 +56,9 @@ final class Certificates: Sendable {
 
     /// Loads the certificates of the table. Call it before clients can connect: until the node has joined its cluster,
     /// they wait for what is missing.
-    /// - Parameter lock: knows which orders an earlier run of this node has begun.
-    func load(_ lock: StateLock?) {
+    func load() {
         var settings = settings
-        settings.formerMember = lock?.exchange(settings.member) ?? ""
+        settings.formerMember = host.exchangeProcessID(settings.member)
         let loop: EventLoop
         do throws(EngineError) {
             loop = try EventLoop(name: "certificates")
@@ -96,20 +88,20 @@ final class Certificates: Sendable {
             defer { findings = new }
             return findings
         }
-        if !new.lacking.isSubset(of: old.lacking) || old.hasRoomAt == 0 && hasRoomAt > 0 { onLack() }
+        if !new.lacking.isSubset(of: old.lacking) || old.hasRoomAt == 0 && hasRoomAt > 0 { host.notifyAgents() }
     }
 
     /// Begins to order certificates: the node has joined its cluster.
     func start() {
         post { $0.join() }
-        if let missing {
-            log.error("this node orders no certificates") { $0.add("set", missing) }
+        if let missingKey {
+            log.error("this node orders no certificates") { $0.add("set", missingKey) }
         }
     }
 
     /// Applies a configuration that was read again, and tries at once what has failed.
     func configure(_ configuration: ServerConfiguration) {
-        let care = CertificateCare.Settings(configuration, mayOrder: missing == nil)
+        let care = CertificateCare.Settings(configuration, mayOrder: missingKey == nil)
         self.care.withLock { $0 = care }
         post { $0.configure(care, configuration.acme.registration) }
     }
@@ -159,10 +151,10 @@ final class Certificates: Sendable {
     /// one. It follows from the key of the account, so every node has the page of every order.
     func proof(at path: String, host: String) -> [UInt8]? {
         let (names, directory) = care.withLock { ($0.names, $0.directory) }
-        guard path.hasPrefix(Self.proofs), names.certificate(for: host) != nil,
+        guard path.hasPrefix(ChallengeGuard.path), names.certificate(for: host) != nil,
             let account = table[AcmeAccount.kind, directory]
         else { return nil }
-        let token = path.dropFirst(Self.proofs.count)
+        let token = path.dropFirst(ChallengeGuard.path.count)
         let isToken = token.utf8.allSatisfy { byte in
             (0x30...0x39).contains(byte) || (0x61...0x7A).contains(byte | 0x20) || byte == UInt8(ascii: "-")
                 || byte == UInt8(ascii: "_")
@@ -178,17 +170,5 @@ extension CertificateCare.Settings {
         self.init(
             directory: acme.directory, names: CertificateNames(configuration), namesPerWeek: acme.namesPerWeek,
             mayOrder: mayOrder)
-    }
-}
-
-extension CertificateNames {
-    /// - Parameter withHosts: whether the names in `hosts` without a certificate of their own count.
-    init(_ configuration: ServerConfiguration, withHosts: Bool = true) {
-        let domain = configuration.domain
-        self.init(
-            // Agents and other nodes use the bare name also if the endpoints have other domains.
-            domains: configuration.proxy.domains + (domain.isEmpty ? [] : [domain]),
-            hosts: withHosts ? configuration.hosts.filter { $0.tls.cert.isEmpty }.map(\.host) : [],
-            hasWildcards: !configuration.acme.dnsHook.isEmpty)
     }
 }

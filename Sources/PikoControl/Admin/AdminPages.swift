@@ -211,7 +211,7 @@ final class AdminPages {
         page.add(node.refusals.all)
         page.add([node.tokens.counters.refused, node.tokens.counters.failures])
         page.add(node.tls, node.certificateStates)
-        if let certificates = node.certificates { page.add([certificates.orders]) }
+        page.add(node.hooks.metrics, after: .tls)
         page.add(droppedLines: node.log.dropped)
         page.add([node.log.sink.limits.counter])
         page.addProcess()

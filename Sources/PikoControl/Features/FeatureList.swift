@@ -12,7 +12,7 @@ package enum FeatureName: String, CaseIterable, Sendable {
     /// The key that makes the configuration depend on this feature, and what for; nil if it works without.
     fileprivate func requirement(in configuration: ServerConfiguration) -> (key: String, purpose: String)? {
         switch self {
-        case .acme: nil
+        case .acme: configuration.ordersCertificates ? ("domain", "automatic certificates") : nil
         case .devices, .tenants: nil
         case .diagnostics: nil
         case .login: configuration.login.isEnabled ? ("login.issuer", "single sign-on (SSO)") : nil

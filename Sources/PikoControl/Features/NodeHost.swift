@@ -10,6 +10,7 @@ struct NodeHost: ServerHost {
     let agents: AgentLists?
     let gossip: LoopBound<GossipShell>
     let loop: EventLoop
+    var stateLock: StateLock?
 
     var configuration: ServerConfiguration { node.configuration }
     var nodeID: String { node.id }
@@ -17,6 +18,7 @@ struct NodeHost: ServerHost {
     var audit: Log { node.audit.log }
     var isServing: Bool { node.readiness.isServing.load(ordering: .relaxed) }
     var reports: ProblemReports { node.problems.reports }
+    var certificates: CertificateHost { CertificateHost(node, lock: stateLock) }
     var table: NodeTable { node.table }
     var hasReadTable: Bool { node.tenants.hasReadTable }
 

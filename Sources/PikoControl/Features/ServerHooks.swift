@@ -15,6 +15,8 @@ package struct SharedHooks: Sendable {
     package var policies: [PolicyHook] = []
     /// nil without single sign-on.
     package var authenticator: (any Authenticator)?
+    package var certificates: (any CertificateSource)?
+    package var metrics: [MetricsHook] = []
     /// The node has joined its cluster, or has given up and runs alone.
     package var onJoin: [@Sendable () -> Void] = []
     /// The shutdown has begun. Runs on the main thread, and may block.

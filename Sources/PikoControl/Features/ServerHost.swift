@@ -27,6 +27,8 @@ package protocol ServerHost {
     func peers(without feature: FeatureName) -> [String]
 
     var logouts: any Logouts { get }
+    var certificates: CertificateHost { get }
+
     func isRevoked(_ name: String) -> Bool
     /// Ends the tunnels and clients that are no longer permitted. The closure can be called on any thread.
     var recheckAccess: @Sendable () -> Void { get }

@@ -66,7 +66,6 @@ extension ControlLoop {
         shell.onTableRead = { node.tenants.didReadTable() }
         shell.run {
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
-            node.certificates?.start()
             for hook in node.hooks.onJoin { hook() }
         } onFailure: {
             joinFailed(node)
@@ -93,7 +92,6 @@ extension ControlLoop {
             node.log.named("gossip").warn("no other node found, running alone") { $0.add("error", failure) }
             if node.table.wasRestored { node.tenants.didReadTable() }
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
-            node.certificates?.start()
             for hook in node.hooks.onJoin { hook() }
         }
     }

@@ -18,7 +18,7 @@ extension ServerLoop {
         }
         // First, because verifying a token is the most expensive work that a stranger can cause.
         add(RatePolicy(node.rates, perSecond: proxy.limits.requestsPerSecondPerIP, refusals: node.refusals.requests))
-        add(ProofPolicy(configuration, node.certificates, node.sites))
+        add(node.hooks.certificates == nil ? ChallengeGuard(configuration, node.sites) : nil)
         add(stage: .challenge)
         add(RedirectPolicy(proxy))
         add(stage: .login)

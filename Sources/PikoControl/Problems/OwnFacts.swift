@@ -60,7 +60,7 @@ struct ReachedLimits {
             node.problems.reports.add(.invalidCertificateFiles, "certificate", "", for: 15 * Self.duration)
         }
         // A node without a disk may get its certificates from others.
-        if let missing = node.certificates?.missing, node.readiness.hasCluster.load(ordering: .relaxed),
+        if let missing = node.hooks.certificates?.missingKey, node.readiness.hasCluster.load(ordering: .relaxed),
             missing != "state_dir" || node.otherNodes.isEmpty
         {
             node.problems.reports.add(.cannotOrderCertificates, missing, "", for: 10)

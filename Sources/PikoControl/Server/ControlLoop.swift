@@ -38,8 +38,9 @@ final class ControlLoop: EndingControl {
     }
 
     /// Call it before the worker loops start.
-    func startFeatures() throws {
-        let hooks = try features.start(on: NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop))
+    func startFeatures(_ lock: StateLock?) throws {
+        let host = NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop, stateLock: lock)
+        let hooks = try features.start(on: host)
         port.serve(hooks.routes + pages.routes)
     }
 
@@ -71,7 +72,6 @@ final class ControlLoop: EndingControl {
         partition.stop()
         problems.end()
         port.stop()
-        node.certificates?.end()
         node.table.finish()
     }
 }

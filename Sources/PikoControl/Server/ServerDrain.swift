@@ -32,8 +32,6 @@ struct ServerDrain {
             $0.add("grace_period", gracePeriod.configured)
             $0.add("open", open)
         }
-        // Another node, or the next start, goes on with its orders.
-        node.certificates?.end()
         for hook in node.hooks.onDrain { hook() }
         while true {
             for step in steps {

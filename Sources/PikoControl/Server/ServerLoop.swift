@@ -311,7 +311,8 @@ final class ServerLoop: EndingLoop {
 
     /// Tells agents whose clients can no longer use HTTPS.
     func noteCertificates() {
-        for tunnel in tunnels.values { tunnel.noteCertificate(node.certificates?.obstacle(for: tunnel.endpoint)) }
+        let source = node.hooks.certificates
+        for tunnel in tunnels.values { tunnel.noteCertificate(source?.obstacle(for: tunnel.endpoint)) }
     }
 
     /// Puts an ill service on the list of what is wrong, or takes it off.

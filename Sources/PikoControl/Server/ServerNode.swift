@@ -37,8 +37,6 @@ final class ServerNode: Sendable {
     let tls: ServerTLS
     /// What all members of the cluster know.
     let table: NodeTable
-    /// nil if the node orders no certificates.
-    let certificates: Certificates?
     let audit: AuditLog
     let problems = KnownProblems()
     /// `proxy.proxy_protocol`
@@ -75,17 +73,6 @@ final class ServerNode: Sendable {
         registry = TunnelRegistry(loops: loops.count, limit: configuration.upstream.limits.sessions, sites: sites) {
             [places] in places.agentSockets.store($0, ordering: .relaxed)
         }
-        certificates =
-            configuration.ordersCertificates
-            ? Certificates(
-                configuration: configuration, table: self.table, shelf: tls.certificates, log: log,
-                onLack: { [loops] in loops.post { $0.noteCertificates() } },
-                isAlone: { [id, cluster] in !cluster.nodes.contains { $0.id != id && $0.status == .active } }
-            ) { [sites, registry, cluster] host in
-                sites.endpoints(of: host).contains {
-                    (registry.count(endpoint: $0) > 0 || cluster.remoteListeners($0) > 0) && !sites.passesTLS(to: $0)
-                }
-            } : nil
         sites.change { $0.configure(configuration) }
         tenants.configure(configuration.upstream.tenants)
         for kind in [Revocations.kind, Revocations.logouts] {
@@ -113,7 +100,6 @@ final class ServerNode: Sendable {
         sites.change { $0.configure(configuration) }
         tenants.configure(configuration.upstream.tenants)
         for host in configuration.hosts where sites.passesTLS(to: host.endpointID) { note(.tls, of: host.endpointID) }
-        certificates?.configure(configuration)
         places.configure(configuration.proxy.limits)
         registry.setLimit(configuration.upstream.limits.sessions)
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)

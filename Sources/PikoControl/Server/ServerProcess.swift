@@ -158,14 +158,11 @@ public final class ServerProcess {
     }
 
     private func start(_ node: ServerNode, _ control: LoopBound<ControlLoop>) throws {
-        try control.sync { control in Result { try control.startFeatures() } }?.get()
+        try control.sync { [lock] control in Result { try control.startFeatures(lock) } }?.get()
         for (index, member) in node.loops.members.enumerated() {
             member.loop.sync { member.value = ServerLoop(node: node, index: index) }
         }
-        if let certificates = node.certificates {
-            certificates.load(lock)
-            files.store.others = { certificates.states }
-        }
+        if let certificates = node.hooks.certificates { files.store.others = { certificates.states } }
         try Binding.listen(at: configuration.upstream.bindAddr, key: "upstream.bind_addr", on: node.loops) {
             server, address throws(EngineError) in try server.listenForUpstreams(at: address)
         }

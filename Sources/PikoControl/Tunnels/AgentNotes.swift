@@ -20,7 +20,7 @@ extension ServerNode {
             (response.publicURL, response.seenAs) = (url, peer.description)
         }
         response.ports = configuration.publicAddresses(of: endpoint, forUDP: agent.isUDP)
-        response.missingCertificate = certificates?.obstacle(for: endpoint)
+        response.missingCertificate = hooks.certificates?.obstacle(for: endpoint)
         response.otherAgent = agents.other(than: agent, endpoint, on: self).map { $0.address ?? "?" }
         return response
     }

@@ -87,3 +87,10 @@ public struct RenewalAdvice: Equatable, Sendable {
         next = now + min(max(pause, 60), 86_400)
     }
 }
+
+extension CertificateState {
+    init(name: String, _ span: CertificateSpan?) {
+        self.init(name: name, end: span?.end)
+        notice = min(notice, (span?.length ?? .max) / 6)
+    }
+}

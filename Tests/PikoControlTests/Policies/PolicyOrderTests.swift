@@ -44,7 +44,7 @@ struct PolicyOrderTests {
         }
         hooks.append(PolicyHook(at: .login) { _ in Added(name: "second login") })
         let expected = [
-            "RatePolicy", "ProofPolicy", "challenge", "RedirectPolicy", "login", "second login", "HomePolicy",
+            "RatePolicy", "ChallengeGuard", "challenge", "RedirectPolicy", "login", "second login", "HomePolicy",
             "EndpointListPolicy", "AccessPolicy", "TokenRemovalPolicy", "DomainPolicy", "OriginPolicy",
         ]
         #expect(try order(configuration, adding: hooks) == expected)

@@ -21,11 +21,6 @@ public struct CertificateState: Equatable, Sendable {
         self.end = end
     }
 
-    public init(name: String, _ span: CertificateSpan?) {
-        self.init(name: name, end: span?.end)
-        notice = min(notice, (span?.length ?? .max) / 6)
-    }
-
     /// Whether the certificate has ended, or will soon.
     public func isEnding(now: UInt64) -> Bool { end.map { $0 <= now + notice } ?? false }
 

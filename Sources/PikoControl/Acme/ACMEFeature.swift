@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: MIT
+// Automatic certificates from an ACME certificate authority (RFC 8555). Control loop only.
+
+import PikoCore
+
+package final class ACMEFeature: ServerFeature {
+    package static let name = FeatureName.acme
+
+    private let certificates: Certificates
+    private let host: CertificateHost
+
+    package init?(_ configuration: ServerConfiguration, host: any ServerHost) {
+        guard configuration.ordersCertificates else { return nil }
+        self.host = host.certificates
+        certificates = Certificates(configuration, host: self.host, table: host.table, log: host.log)
+    }
+
+    package func register(in hooks: inout ServerHooks) {
+        let (certificates, host) = (certificates, host)
+        hooks.shared.certificates = certificates
+        hooks.shared.policies.append(
+            PolicyHook(at: .challenge) {
+                HTTP01Challenge(
+                    certificates: certificates, challenges: host.challengeGuard(for: CertificateNames($0.configuration))
+                )
+            })
+        hooks.shared.metrics.append(MetricsHook(after: .tls) { $0.add([certificates.orders]) })
+        hooks.shared.onJoin.append { certificates.start() }
+        // Another node, or the next process, continues the orders.
+        hooks.shared.onDrain.append { certificates.end() }
+    }
+
+    package func start() { certificates.load() }
+    package func reload(_ configuration: ServerConfiguration) { certificates.configure(configuration) }
+    package func stop() { certificates.end() }
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: MIT
+// The seam for automatic certificates: what the server asks their source, and what it offers. Any thread.
+
+import PikoCore
+
+package protocol CertificateSource: Sendable {
+    /// The certificates of the host names that this node serves, including missing ones.
+    var states: [CertificateState] { get }
+    /// The key that must be set before this node orders certificates; nil if it can order them.
+    var missingKey: String? { get }
+    /// Why clients cannot use HTTPS for an endpoint; nil if they can, or will soon.
+    func obstacle(for endpoint: String) -> MissingCertificate?
+}
+
+package struct CertificateHost: Sendable {
+    private let node: ServerNode
+    private let lock: StateLock?
+
+    init(_ node: ServerNode, lock: StateLock?) { (self.node, self.lock) = (node, lock) }
+
+    /// The certificates of the proxy port.
+    package var cache: CertificateCache { node.tls.certificates }
+    /// Whether the cluster has no other active node.
+    package var isAlone: Bool { node.otherNodes.isEmpty }
+
+    /// Whether an agent serves the host name, and the server terminates its TLS.
+    package func isServed(_ host: String) -> Bool {
+        node.sites.endpoints(of: host).contains {
+            (node.registry.count(endpoint: $0) > 0 || node.cluster.remoteListeners($0) > 0)
+                && !node.sites.passesTLS(to: $0)
+        }
+    }
+
+    /// Asks the source again for the obstacles of all endpoints, and sends them to the agents.
+    package func notifyAgents() { node.loops.post { $0.noteCertificates() } }
+
+    /// Stores the id of this process in `state_dir`. Returns that of the previous one; empty if it is unknown.
+    package func exchangeProcessID(_ id: String) -> String { lock?.exchange(id) ?? "" }
+
+    package func challengeGuard(for names: CertificateNames) -> ChallengeGuard { ChallengeGuard(names, node.sites) }
+}

@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: MIT
+// How a feature adds metrics to `/metrics`. Any thread.
+
+package struct MetricsHook: Sendable {
+    /// A position in the page.
+    package enum Section: Sendable { case cluster, tls }
+
+    let section: Section
+    let write: @Sendable (inout PrometheusText) -> Void
+
+    package init(after section: Section, _ write: @escaping @Sendable (inout PrometheusText) -> Void) {
+        (self.section, self.write) = (section, write)
+    }
+}
+
+extension PrometheusText {
+    mutating func add(_ hooks: [MetricsHook], after section: MetricsHook.Section) {
+        for hook in hooks where hook.section == section { hook.write(&self) }
+    }
+}

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: MIT
+// Keeps HTTP-01 challenges for the server's host names away from agents, which could otherwise get a certificate for
+// one of them. Only services with TLS passthrough answer their own: the CA is redirected to their TLS.
+
+import PikoCore
+
+package struct ChallengeGuard: Policy {
+    package static let path = "/.well-known/acme-challenge/"
+    package static var notFound: PolicyDecision { .answer(ErrorResponse(404, "no such proof")) }
+
+    private let names: CertificateNames
+    private let sites: Sites
+
+    init(_ names: CertificateNames, _ sites: Sites) { (self.names, self.sites) = (names, sites) }
+
+    /// For a server with a domain that gets its certificates elsewhere. One that orders them answers the challenges.
+    init?(_ configuration: ServerConfiguration, _ sites: Sites) {
+        guard !configuration.domain.isEmpty else { return nil }
+        self.init(CertificateNames(configuration, withHosts: false), sites)
+    }
+
+    /// Whether the request is a challenge that only the server may answer.
+    package func covers(_ request: any RequestFacts) -> Bool {
+        guard request.head.pathAndQuery.starts(with: Self.path.utf8) else { return false }
+        let host = request.site.host
+        guard names.contains(host) else { return false }
+        return !(request.lacksTLS && !names.isDomain(host) && sites.passesTLS(at: request.site))
+    }
+
+    package func decide(about request: any RequestFacts) -> PolicyDecision { covers(request) ? Self.notFound : .pass }
+}
+
+extension CertificateNames {
+    /// - Parameter withHosts: whether the names in `hosts` without a certificate of their own count.
+    init(_ configuration: ServerConfiguration, withHosts: Bool = true) {
+        let domain = configuration.domain
+        self.init(
+            // Agents and other nodes use the bare name also if the endpoints have other domains.
+            domains: configuration.proxy.domains + (domain.isEmpty ? [] : [domain]),
+            hosts: withHosts ? configuration.hosts.filter { $0.tls.cert.isEmpty }.map(\.host) : [],
+            hasWildcards: !configuration.acme.dnsHook.isEmpty)
+    }
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: MIT
+// What a program does about the features that it has or lacks.
+
+import PikoCore
+import Testing
+
+@testable import PikoControl
+
+@Suite struct FeatureListTests {
+    private final class Certificates: ServerFeature {
+        static let name = FeatureName.acme
+        init?(_ configuration: ServerConfiguration, host: any ServerHost) { nil }
+        func register(in hooks: inout ServerHooks) {}
+    }
+
+    private final class Tenants: ServerFeature {
+        static let name = FeatureName.tenants
+        init(_ configuration: ServerConfiguration, host: any ServerHost) throws { throw ConfigurationError("broken") }
+        func register(in hooks: inout ServerHooks) {}
+    }
+
+    @Test func aConfigurationThatNeedsAMissingFeatureIsRefused() throws {
+        let (without, with): (FeatureList, FeatureList) = ([Tenants.self], [Certificates.self])
+        var configuration = ServerConfiguration()
+        try without.check(configuration)
+        configuration.domain = "piko.example.com"
+        try with.check(configuration)
+        let message = "domain: needs automatic certificates, but this program was built without the feature acme"
+        #expect(throws: ConfigurationError(message)) { try without.check(configuration) }
+        configuration.acme.disable = true
+        try without.check(configuration)
+    }
+
+    @Test func onlyTenantsAreAnnouncedToPeers() {
+        let list: FeatureList = [Certificates.self, Tenants.self]
+        #expect(list.announced == ["tenants"])
+    }
+
+    @Test func aFeatureThatThrowsPreventsTheStart() {
+        #expect(throws: ConfigurationError("broken")) {
+            _ = try EmbeddedNode(key: "", features: [Certificates.self, Tenants.self])
+        }
+    }
+}
