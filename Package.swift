@@ -51,6 +51,7 @@ let package = Package(
                 .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
                 .embedInCode("Web/warnings.js"),
             ]),
+        .target(name: "PikoACME", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
         .target(name: "PikoLogin", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
         .target(
             name: "PikoTenants",
@@ -72,12 +73,13 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoCore", "PikoControl", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
+                "PikoCore", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
         .executableTarget(name: "HeadDump", dependencies: ["PikoCore", "CWire"], path: "Fuzz/HeadDump"),
         .testTarget(name: "CWireTests", dependencies: ["CWire"]),
+        .testTarget(name: "PikoACMETests", dependencies: ["PikoCore", "PikoEngine", "PikoControl", "PikoACME"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient"]),
         .testTarget(
             name: "PikoControlTests",

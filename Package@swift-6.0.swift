@@ -34,6 +34,7 @@ let package = Package(
                 .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
                 .embedInCode("Web/warnings.js"),
             ]),
+        .target(name: "PikoACME", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
         .target(name: "PikoLogin", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
         .target(
             name: "PikoTenants",
@@ -45,7 +46,7 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoCore", "PikoControl", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
+                "PikoCore", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
     ],

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Fuzzes what piko reads from a certificate authority and about it: times, notes of other members and host names.
 // Holds: notes survive being written, and a host name with a certificate belongs to its domain.
-// fuzz-sources: Sources/PikoCore/Acme/*.swift Sources/PikoCore/HTTP/HTTPDate.swift
+// fuzz-sources: Sources/PikoACME/Model/OrderNotes.swift
 // fuzz-seeds: authority.hex
 
 @_cdecl("LLVMFuzzerTestOneInput")

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The one list of the optional features.
 
+import PikoACME
 import PikoControl
 import PikoLogin
 import PikoTenants

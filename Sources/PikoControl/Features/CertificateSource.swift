@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The seam for automatic certificates: what the server asks their source, and what it offers. Any thread.
 
+import PikoClient
 import PikoCore
 
 package protocol CertificateSource: Sendable {

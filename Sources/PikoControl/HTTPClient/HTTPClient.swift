@@ -24,14 +24,14 @@ public struct HTTPClientError: Error, Sendable {
 /// The answer to a request.
 package struct HTTPClientResponse: Sendable {
     package var status: UInt16
-    var contentType: String
+    package var contentType: String
     /// The header fields with their names in lower case. If a field stands several times, the last one counts.
-    var fields: [String: String] = [:]
+    package var fields: [String: String] = [:]
     package var body: [UInt8]
     /// The memory reservation of the body, if its size is counted.
     var lease: ByteBudget.Lease?
 
-    var text: String { String(decoding: body, as: UTF8.self) }
+    package var text: String { String(decoding: body, as: UTF8.self) }
 }
 
 /// The parameters of a request.

@@ -5,7 +5,7 @@
 import Synchronization
 
 /// Counts events by the values of its labels. Any thread.
-final class Counter: Sendable {
+package final class Counter: Sendable {
     fileprivate let name: String
     fileprivate let help: String
     fileprivate let labels: [String]
@@ -14,7 +14,7 @@ final class Counter: Sendable {
     /// - Parameters:
     ///   - labels: their names.
     ///   - known: the values of the labels that are shown before anything was counted.
-    init(_ name: String, _ help: String, by labels: [String] = [], known: [[String]] = []) {
+    package init(_ name: String, _ help: String, by labels: [String] = [], known: [[String]] = []) {
         self.name = name
         self.help = help
         self.labels = labels
@@ -23,7 +23,7 @@ final class Counter: Sendable {
     }
 
     /// Counts one event.
-    func add(_ values: String...) { counts.withLock { $0[values, default: 0] &+= 1 } }
+    package func add(_ values: String...) { counts.withLock { $0[values, default: 0] &+= 1 } }
 
     subscript(values: String...) -> UInt64 { counts.withLock { $0[values] ?? 0 } }
 
@@ -34,7 +34,7 @@ final class Counter: Sendable {
 }
 
 extension PrometheusText {
-    mutating func add(_ counters: [Counter]) {
+    package mutating func add(_ counters: [Counter]) {
         for counter in counters {
             begin(counter.name, .counter, counter.help)
             for (labels, count) in counter.samples { sample(labels, count) }

@@ -32,7 +32,7 @@ package struct ChallengeGuard: Policy {
 
 extension CertificateNames {
     /// - Parameter withHosts: whether the names in `hosts` without a certificate of their own count.
-    init(_ configuration: ServerConfiguration, withHosts: Bool = true) {
+    package init(_ configuration: ServerConfiguration, withHosts: Bool = true) {
         let domain = configuration.domain
         self.init(
             // Agents and other nodes use the bare name also if the endpoints have other domains.

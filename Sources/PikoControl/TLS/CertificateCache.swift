@@ -6,9 +6,9 @@ import PikoEngine
 import Synchronization
 
 /// The certificates of the proxy port by host name.
-final class CertificateCache: Sendable {
+package final class CertificateCache: Sendable {
     /// Gets a name without a certificate, in lower case, and a closure for the answer.
-    typealias Missing = @Sendable (String, @escaping @Sendable (TLSContext?) -> Void) -> Void
+    package typealias Missing = @Sendable (String, @escaping @Sendable (TLSContext?) -> Void) -> Void
 
     private struct State {
         /// The operator's own. They come first.
@@ -53,10 +53,10 @@ final class CertificateCache: Sendable {
     }
 
     /// Lends a certificate from an authority. nil: it has ended.
-    func set(_ context: TLSContext?, ordered name: String) { change { $0.ordered[name] = context } }
+    package func set(_ context: TLSContext?, ordered name: String) { change { $0.ordered[name] = context } }
 
     /// The certificate for exactly this host, or else the one for all names at its place.
-    func context(for host: String) -> TLSContext? {
+    package func context(for host: String) -> TLSContext? {
         let host = host.lowercased()
         return state.withLock { $0.context(for: host) }
     }
@@ -72,7 +72,7 @@ final class CertificateCache: Sendable {
     /// Called when no certificate fits, or when the one from an authority has expired, and not again for the same name
     /// until the answer, which has to come. Clients wait for 30 s at most. If the answer is nil, they get the expired
     /// one, or else the port's own certificate, or an error if it has none.
-    var onMissing: Missing? {
+    package var onMissing: Missing? {
         get { state.withLock { $0.onMissing } }
         set { change { $0.onMissing = newValue } }
     }

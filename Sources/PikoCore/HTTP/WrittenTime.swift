@@ -2,9 +2,9 @@
 // Reads times as certificate authorities write them: in JSON (RFC 3339) and in header fields (RFC 9110 5.6.7). Pure,
 // safe for arbitrary bytes.
 
-enum WrittenTime {
+package enum WrittenTime {
     /// Returns the seconds since 1970 of a time such as "2026-01-02T04:00:00Z" or "2026-01-02T04:00:00.5+01:00".
-    static func seconds(_ text: String) -> UInt64? {
+    package static func seconds(_ text: String) -> UInt64? {
         let bytes = Array(text.utf8)
         guard bytes.count >= 20, bytes[4] == UInt8(ascii: "-"), bytes[7] == UInt8(ascii: "-"),
             bytes[10] | 0x20 == UInt8(ascii: "t"), bytes[13] == UInt8(ascii: ":"), bytes[16] == UInt8(ascii: ":"),
@@ -19,13 +19,13 @@ enum WrittenTime {
 
     /// Returns the seconds to wait that a Retry-After field asks for.
     /// - Parameter now: seconds since 1970.
-    static func wait(_ field: String, now: UInt64) -> UInt64? {
+    package static func wait(_ field: String, now: UInt64) -> UInt64? {
         if let seconds = UInt64(field) { return seconds }
         return date(field).map { $0 > now ? $0 - now : 0 }
     }
 
     /// Returns the seconds since 1970 of a time such as "Fri, 31 Dec 1999 23:59:59 GMT".
-    static func date(_ field: String) -> UInt64? {
+    package static func date(_ field: String) -> UInt64? {
         let parts = field.split(separator: " ")
         guard parts.count == 6, parts[5] == "GMT", let day = number(parts[1].utf8), let year = number(parts[3].utf8),
             let month = HTTPDate.months.firstIndex(where: { $0 == parts[2] }), parts[4].utf8.count == 8,

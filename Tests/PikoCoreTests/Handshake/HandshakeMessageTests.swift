@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct HandshakeMessageTests {
     private func request(_ lines: String) -> HandshakeRequest {

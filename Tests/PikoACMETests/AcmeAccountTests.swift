@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: MIT
 // How piko signs what it asks an authority, and how it calls the operator's program for DNS records.
 
+import Dispatch
 import FoundationEssentials
 import Glibc
 import PikoEngine
 import Synchronization
 import Testing
 
+@testable import PikoACME
 @testable import PikoControl
 @testable import PikoCore
 
@@ -53,11 +55,13 @@ struct AcmeAccountTests {
         #expect(system("cat >'\(path)' <<'END'\n\(script)END\nchmod 755 '\(path)'") == 0)
         let record = DNSProgram.Record(name: "_acme-challenge.a.b.", value: "v")
         let answers = Mutex<[String]>([])
-        for (number, isPresent) in [true, false].enumerated() {
+        let done = DispatchSemaphore(value: 0)
+        for isPresent in [true, false] {
             DNSProgram(path: path).run(isPresent: isPresent, record) { failure in
                 answers.withLock { $0.append(failure ?? "") }
+                done.signal()
             }
-            #expect(comesTrue { answers.withLock { $0.count } == number + 1 })
+            #expect(done.wait(timeout: .now() + 60) == .success)
         }
         #expect(answers.withLock { $0 } == ["", "acme.dns_hook: cleanup: status 3: no zone"])
         let words = try String(decoding: Data(contentsOf: folder.appending(path: "words")), as: UTF8.self)

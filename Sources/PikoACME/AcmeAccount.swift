@@ -2,6 +2,7 @@
 // piko's account at a certificate authority. All members of a cluster use the same one: it is an entry of the shared
 // table. Signs requests (RFC 8555 6.2) and proves names with the account's key (RFC 8555 8.1). A plain value.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 

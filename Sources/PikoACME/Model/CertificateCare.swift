@@ -3,17 +3,19 @@
 // others, or wait. CertificatePlan says whose turn it is. A plain value: it gets events, what the shared table says and
 // the time, and returns steps for CertificateKeeper.
 
-public struct CertificateCare: Sendable {
-    public struct Settings: Sendable {
-        /// The URL of the authority's directory.
-        public var directory: String
-        public var names: CertificateNames
-        /// How many names can get their first certificate in a week; 0: any number.
-        public var namesPerWeek: Int
-        /// Whether this member may order. If not, it uses the certificates that others have ordered.
-        public var mayOrder: Bool
+import PikoCore
 
-        public init(directory: String, names: CertificateNames, namesPerWeek: Int, mayOrder: Bool) {
+struct CertificateCare: Sendable {
+    struct Settings: Sendable {
+        /// The URL of the authority's directory.
+        var directory: String
+        var names: CertificateNames
+        /// How many names can get their first certificate in a week; 0: any number.
+        var namesPerWeek: Int
+        /// Whether this member may order. If not, it uses the certificates that others have ordered.
+        var mayOrder: Bool
+
+        init(directory: String, names: CertificateNames, namesPerWeek: Int, mayOrder: Bool) {
             self.directory = directory
             self.names = names
             self.namesPerWeek = namesPerWeek
@@ -22,33 +24,33 @@ public struct CertificateCare: Sendable {
     }
 
     /// What is known about one name.
-    public struct Record: Sendable {
-        public var notes: OrderNotes
+    struct Record: Sendable {
+        var notes: OrderNotes
         /// The version of the notes in the table; 0: there are none.
-        public var version: UInt64
+        var version: UInt64
         /// The certificate that this member uses, and its version in the table.
-        public var certificate: (version: UInt64, value: StoredCertificate)?
+        var certificate: (version: UInt64, value: StoredCertificate)?
 
-        public init(notes: OrderNotes = OrderNotes(), version: UInt64 = 0) {
+        init(notes: OrderNotes = OrderNotes(), version: UInt64 = 0) {
             self.notes = notes
             self.version = version
         }
     }
 
     /// What the member sees around it.
-    public struct Surroundings {
+    struct Surroundings {
         /// Whether an agent serves the host name.
-        public var isServed: (_ host: String) -> Bool
+        var isServed: (_ host: String) -> Bool
         /// Whether there is no other member.
-        public var isAlone: Bool
+        var isAlone: Bool
 
-        public init(isAlone: Bool, isServed: @escaping (_ host: String) -> Bool) {
+        init(isAlone: Bool, isServed: @escaping (_ host: String) -> Bool) {
             self.isAlone = isAlone
             self.isServed = isServed
         }
     }
 
-    public enum Step: Equatable, Sendable {
+    enum Step: Equatable, Sendable {
         /// Write the notes into the table.
         case write(String, OrderNotes)
         /// The same, and report with `kept` whether they are on the disk.
@@ -74,7 +76,7 @@ public struct CertificateCare: Sendable {
     /// Milliseconds until this member tries again to write to its disk. Others can order meanwhile.
     private static let diskPause: UInt64 = 600_000
 
-    public var settings: Settings
+    var settings: Settings
     private let member: String
     /// The name that this member had before it started again.
     private let formerMember: String
@@ -98,7 +100,7 @@ public struct CertificateCare: Sendable {
     /// How many orders this member may still begin.
     private var freeOrders = maxOrders
     /// When the next name may get its first certificate; 0: now.
-    public private(set) var hasRoomAt: UInt64 = 0
+    private(set) var hasRoomAt: UInt64 = 0
     /// How many more names may get their first certificate this week; nil: not counted yet.
     private var room: Int?
     private var steps: [Step] = []
@@ -107,7 +109,7 @@ public struct CertificateCare: Sendable {
     ///   - member: a random name.
     ///   - formerMember: the one that this member had before it started again; empty: not known.
     ///   - politeness: seconds that this member leaves to the others.
-    public init(
+    init(
         _ settings: Settings, member: String, formerMember: String = "", politeness: UInt64, at moment: Moment
     ) {
         self.settings = settings
@@ -118,10 +120,10 @@ public struct CertificateCare: Sendable {
     }
 
     /// Seconds since 1970, by the authority's clock.
-    public func now(at moment: Moment) -> UInt64 { clock.now(at: moment) }
+    func now(at moment: Moment) -> UInt64 { clock.now(at: moment) }
 
     /// The certificate of a name that this member serves, if there is one or if there should be.
-    public func state(
+    func state(
         of name: String, _ record: Record, at moment: Moment, _ surroundings: Surroundings
     ) -> CertificateState? {
         let isUsed =
@@ -151,7 +153,7 @@ public struct CertificateCare: Sendable {
 
     /// Compares what there is with what there should be.
     /// - Returns: the steps, and whether something is going on that needs another look soon.
-    public mutating func look(
+    mutating func look(
         _ records: [String: Record], at moment: Moment, _ surroundings: Surroundings
     ) -> (steps: [Step], isBusy: Bool) {
         freeOrders = Self.maxOrders - records.values.count { $0.notes.member == member }
@@ -171,7 +173,7 @@ public struct CertificateCare: Sendable {
     }
 
     /// A client waits for the certificate.
-    public mutating func want(
+    mutating func want(
         _ name: String, _ record: Record, at moment: Moment, _ surroundings: Surroundings
     ) -> [Step] {
         waiting[name] = waiting[name] ?? moment.clock
@@ -183,13 +185,13 @@ public struct CertificateCare: Sendable {
     }
 
     /// The clients that waited have the certificate.
-    public mutating func served(_ name: String) { waiting[name] = nil }
+    mutating func served(_ name: String) { waiting[name] = nil }
 
     /// Somebody has read the configuration again, probably after a repair: everything is tried at once.
-    public mutating func repaired() { (forgiven, limited, diskFailure) = (nil, [], nil) }
+    mutating func repaired() { (forgiven, limited, diskFailure) = (nil, [], nil) }
 
     /// The authority has said which time it is. Returns a warning if that is news.
-    public mutating func hear(_ date: UInt64, at moment: Moment) -> [Step] {
+    mutating func hear(_ date: UInt64, at moment: Moment) -> [Step] {
         clock.hear(date, at: moment)
         let error = clock.error(at: moment)
         defer { clockError = error }
@@ -197,7 +199,7 @@ public struct CertificateCare: Sendable {
     }
 
     /// A claim is on the disk, or cannot be written: then another member may order.
-    public mutating func kept(_ name: String, _ record: Record, failure: String?, at moment: Moment) -> [Step] {
+    mutating func kept(_ name: String, _ record: Record, failure: String?, at moment: Moment) -> [Step] {
         guard let failure else {
             plan.kept(name)
             diskFailure = nil
@@ -213,7 +215,7 @@ public struct CertificateCare: Sendable {
     }
 
     /// An order has ended.
-    public mutating func ended(
+    mutating func ended(
         _ name: String, _ record: Record, _ result: Result<StoredCertificate, AcmeFailure>, at moment: Moment
     ) -> [Step] {
         orders[name] = nil
@@ -248,7 +250,7 @@ public struct CertificateCare: Sendable {
 
     /// The authority has said when to renew, or does not say it.
     /// - Parameter share: a random number from 0 to 1.
-    public mutating func advised(
+    mutating func advised(
         _ name: String, _ record: Record, _ answer: AcmeAnswer?, share: Double, at moment: Moment
     ) -> [Step] {
         let now = now(at: moment)
@@ -262,7 +264,7 @@ public struct CertificateCare: Sendable {
     }
 
     /// Gives all orders back, so that another member, or the next start, can go on at once.
-    public mutating func end(_ records: [String: Record]) -> [Step] {
+    mutating func end(_ records: [String: Record]) -> [Step] {
         records.filter { $0.value.notes.member == member }.map { .write($0.key, $0.value.notes.cutOff) }
     }
 

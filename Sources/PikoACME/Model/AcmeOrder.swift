@@ -3,9 +3,11 @@
 // gets the authority's answers and says what comes next. What is missing is asked for, so an answer such as "this
 // account does not exist" only takes the order one step back.
 
-public struct AcmeOrder: Sendable {
+import PikoCore
+
+struct AcmeOrder: Sendable {
     /// How piko proves that a name is its own. Authorities may offer other kinds, which are skipped.
-    public enum Proof: String, Sendable {
+    enum Proof: String, Sendable {
         /// The authority fetches a page from port 80 (RFC 8555 8.3).
         case http = "http-01"
         /// The authority looks for a DNS record (RFC 8555 8.4).
@@ -37,7 +39,7 @@ public struct AcmeOrder: Sendable {
     /// When the certificate should be renewed.
     private let due: UInt64
     /// The URL of the account; empty: not known.
-    public private(set) var account: String
+    private(set) var account: String
 
     private var directory: AcmeObject?
     private var nonce: String?
@@ -61,7 +63,7 @@ public struct AcmeOrder: Sendable {
     ///   - spreading: seconds that a new DNS record needs until the authority can see it.
     ///   - due: when the certificate should be renewed, in seconds since 1970; 0: there is none. By the authority's
     ///     clock it must be so late: otherwise a machine with a wrong clock would order one after the other.
-    public init(
+    init(
         directory: String, names: [String], proof: Proof, request: String, replaced: String? = nil, account: String,
         spreading: UInt64 = 0, due: UInt64 = 0
     ) {
@@ -76,14 +78,14 @@ public struct AcmeOrder: Sendable {
     }
 
     /// Returns the first step, or the next one after `.publish` and `.wait`.
-    public mutating func proceed() -> AcmeStep {
+    mutating func proceed() -> AcmeStep {
         isRested = true
         return next()
     }
 
     /// Returns the next step after an answer.
     /// - Parameter now: seconds since 1970.
-    public mutating func answered(_ answer: AcmeAnswer, now: UInt64) -> AcmeStep {
+    mutating func answered(_ answer: AcmeAnswer, now: UInt64) -> AcmeStep {
         if let nonce = answer.nonce { self.nonce = nonce }
         wish = WrittenTime.wait(answer.retryAfter, now: now)
         guard (200..<300).contains(answer.status) else { return refused(answer) }

@@ -3,6 +3,7 @@
 // life. On the other days it is away, slow, full or refuses. Nodes restart and lose their disks, disks are full, clocks
 // jump.
 
+@testable import PikoACME
 @testable import PikoCore
 
 struct CertificateYear {

@@ -3,6 +3,7 @@
 
 import Testing
 
+@testable import PikoACME
 @testable import PikoCore
 
 struct AcmeOrderTests {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Answers the CA's HTTP-01 challenges for the host names of this server (RFC 8555 8.3). Loop-confined.
 
+import PikoControl
 import PikoCore
 
 struct HTTP01Challenge: Policy {

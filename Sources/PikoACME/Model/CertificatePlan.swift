@@ -6,9 +6,9 @@
 //
 // A plain value: the caller passes the table's entries and the time in. No clocks of two machines are compared.
 
-public struct CertificatePlan: Sendable {
+struct CertificatePlan: Sendable {
     /// What there is to do about a certificate.
-    public enum Step: Equatable, Sendable {
+    enum Step: Equatable, Sendable {
         case nothing
         /// Somebody orders it.
         case wait
@@ -20,29 +20,29 @@ public struct CertificatePlan: Sendable {
     }
 
     /// What is known about a certificate.
-    public struct Known: Sendable {
+    struct Known: Sendable {
         /// nil: there is none.
-        public var span: CertificateSpan?
-        public var notes: OrderNotes
+        var span: CertificateSpan?
+        var notes: OrderNotes
         /// The version of the notes in the table.
-        public var version: UInt64
+        var version: UInt64
         /// Whether it should exist.
-        public var isWanted: Bool
+        var isWanted: Bool
         /// Whether a client of this member waits for it.
-        public var isUrgent = false
+        var isUrgent = false
         /// Whether there is no other member.
-        public var isAlone = false
+        var isAlone = false
         /// Whether somebody has started this member or read its configuration again since the last failure, probably
         /// after a repair.
-        public var isRepaired = false
+        var isRepaired = false
 
         /// When to renew the certificate; 0: there is none.
-        public var renewal: UInt64 {
+        var renewal: UInt64 {
             span.map { notes.renewal == 0 ? $0.renewal : min(notes.renewal, $0.latestRenewal) } ?? 0
         }
 
         /// When the certificate may be ordered after failures, and after others of its kind.
-        public func nextTry(now: UInt64) -> UInt64 {
+        func nextTry(now: UInt64) -> UInt64 {
             let next = max(
                 notes.pausedUntil, IssueLimit.next(after: notes.issued, life: span?.length, now: now),
                 RetryPause.afterRefusals(notes.refused))
@@ -51,7 +51,7 @@ public struct CertificatePlan: Sendable {
             return max(next, notes.failed + RetryPause.seconds(after: notes.failures, atMost: longest))
         }
 
-        public init(span: CertificateSpan?, notes: OrderNotes, version: UInt64, isWanted: Bool) {
+        init(span: CertificateSpan?, notes: OrderNotes, version: UInt64, isWanted: Bool) {
             self.span = span
             self.notes = notes
             self.version = version
@@ -60,10 +60,10 @@ public struct CertificatePlan: Sendable {
     }
 
     /// Milliseconds in which an entry reaches all members.
-    public static let settling: UInt64 = 1_000
+    static let settling: UInt64 = 1_000
     /// Milliseconds after which a member without a sign of life has died. It gives one every `beat`.
-    public static let silence: UInt64 = 20_000
-    public static let beat: UInt64 = 5_000
+    static let silence: UInt64 = 20_000
+    static let beat: UInt64 = 5_000
 
     private let member: String
     /// Seconds that this member leaves to the others, so that not all begin at once.
@@ -76,7 +76,7 @@ public struct CertificatePlan: Sendable {
     private var due: [String: UInt64] = [:]
 
     /// - Parameter member: the name of this member, without spaces.
-    public init(member: String, politeness: UInt64) {
+    init(member: String, politeness: UInt64) {
         self.member = member
         self.politeness = politeness
     }
@@ -84,7 +84,7 @@ public struct CertificatePlan: Sendable {
     /// - Parameters:
     ///   - now: seconds since 1970.
     ///   - clock: milliseconds of any clock that only this member has.
-    public mutating func step(for name: String, _ known: Known, now: UInt64, clock: UInt64) -> Step {
+    mutating func step(for name: String, _ known: Known, now: UInt64, clock: UInt64) -> Step {
         if known.notes.member == member, let claim = claims[name] {
             return claim.isKept && clock >= claim.at + Self.settling ? .order : .wait
         }
@@ -115,7 +115,7 @@ public struct CertificatePlan: Sendable {
     }
 
     /// The claim is on the disk. Before that, nothing is ordered: what follows could not be kept either.
-    public mutating func kept(_ name: String) { claims[name]?.isKept = true }
+    mutating func kept(_ name: String) { claims[name]?.isKept = true }
 
     private func need(_ known: Known, now: UInt64) -> Step {
         if let span = known.span, span.end > now, now < known.renewal {

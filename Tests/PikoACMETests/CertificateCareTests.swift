@@ -5,6 +5,7 @@
 import Foundation
 import Testing
 
+@testable import PikoACME
 @testable import PikoCore
 
 struct CertificateCareTests {

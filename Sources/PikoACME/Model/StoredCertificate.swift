@@ -2,19 +2,19 @@
 // A certificate from an authority, as the shared table has it: one line that says what it is, then the certificate,
 // those of its authorities, and its key. A plain value.
 
-public struct StoredCertificate: Equatable, Sendable {
+struct StoredCertificate: Equatable, Sendable {
     /// The entries of the table, by the name of the certificate: a host name or "*.example.com".
-    public static let kind = "certificate"
+    static let kind = "certificate"
 
-    public let span: CertificateSpan
+    let span: CertificateSpan
     /// The URL of the authority's directory.
-    public let directory: String
+    let directory: String
     /// Identifies the certificate at its authority (RFC 9773 4.1); empty: it has no id.
-    public let id: String
+    let id: String
     /// The certificates, then the key.
-    public let pem: String
+    let pem: String
 
-    public init(span: CertificateSpan, directory: String, id: String, pem: String) {
+    init(span: CertificateSpan, directory: String, id: String, pem: String) {
         self.span = span
         self.directory = directory
         self.id = id
@@ -22,11 +22,11 @@ public struct StoredCertificate: Equatable, Sendable {
     }
 
     /// When the table forgets it. Clients learn more from an expired certificate than from none.
-    public var forgotten: UInt64 { span.end + 90 * 86_400 }
+    var forgotten: UInt64 { span.end + 90 * 86_400 }
 
-    public var text: String { "\(span.start) \(span.end) \(directory) \(id)\n\(pem)" }
+    var text: String { "\(span.start) \(span.end) \(directory) \(id)\n\(pem)" }
 
-    public init?(_ text: String) {
+    init?(_ text: String) {
         guard let end = text.utf8.firstIndex(of: UInt8(ascii: "\n")) else { return nil }
         let words = text[..<end].split(separator: " ")
         guard words.count >= 3, let start = UInt64(words[0]), let until = UInt64(words[1]) else { return nil }

@@ -4,6 +4,7 @@
 
 import Foundation
 
+@testable import PikoACME
 @testable import PikoCore
 
 struct CertificateWorld {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Automatic certificates from an ACME certificate authority (RFC 8555). Control loop only.
 
+import PikoControl
 import PikoCore
 
 package final class ACMEFeature: ServerFeature {

@@ -3,49 +3,49 @@
 // otherwise be ordered too often, or too late. A plain value.
 
 /// When something happens, by two clocks of this machine.
-public struct Moment: Equatable, Sendable {
+struct Moment: Equatable, Sendable {
     /// Seconds since 1970. People and time servers can change this clock at any moment.
-    public var date: UInt64
+    var date: UInt64
     /// Milliseconds of a clock that only goes forward.
-    public var clock: UInt64
+    var clock: UInt64
 
-    public init(date: UInt64, clock: UInt64) {
+    init(date: UInt64, clock: UInt64) {
         self.date = date
         self.clock = clock
     }
 }
 
-public struct AuthorityClock: Sendable {
+struct AuthorityClock: Sendable {
     /// A smaller difference in seconds does no harm.
     private static let tolerance: Int64 = 600
 
     private var heard: (date: UInt64, at: Moment)?
 
-    public init() {}
+    init() {}
 
     /// - Parameter date: the time that the authority has named.
-    public mutating func hear(_ date: UInt64, at moment: Moment) { heard = (date, moment) }
+    mutating func hear(_ date: UInt64, at moment: Moment) { heard = (date, moment) }
 
     private func expected(_ start: UInt64, _ since: Moment, at moment: Moment) -> UInt64 {
         start + (moment.clock - min(since.clock, moment.clock)) / 1000
     }
 
     /// Whether the authority has not been asked, or the clock of this machine was changed since then.
-    public func isDoubtful(at moment: Moment) -> Bool {
+    func isDoubtful(at moment: Moment) -> Bool {
         guard let heard else { return true }
         let error = Int64(clamping: moment.date) - Int64(clamping: expected(heard.at.date, heard.at, at: moment))
         return abs(error) > Self.tolerance
     }
 
     /// Seconds by which the clock of this machine is ahead; 0: it is right.
-    public func error(at moment: Moment) -> Int64 {
+    func error(at moment: Moment) -> Int64 {
         guard let heard else { return 0 }
         let error = Int64(clamping: moment.date) - Int64(clamping: expected(heard.date, heard.at, at: moment))
         return abs(error) > Self.tolerance ? error : 0
     }
 
     /// Seconds since 1970.
-    public func now(at moment: Moment) -> UInt64 {
+    func now(at moment: Moment) -> UInt64 {
         error(at: moment) == 0 ? moment.date : expected(heard?.date ?? 0, heard?.at ?? moment, at: moment)
     }
 }

@@ -3,6 +3,7 @@
 // Any thread; the work is done on a loop of its own (CertificateKeeper).
 
 import PikoClient
+import PikoControl
 import PikoCore
 import PikoEngine
 import Synchronization

@@ -5,6 +5,7 @@
 
 import Dispatch
 import Glibc
+import PikoControl
 import PikoEngine
 
 struct DNSProgram: Sendable {

@@ -2,12 +2,14 @@
 // When a certificate is renewed, and when an order that has failed is tried again. Keeps to what Let's Encrypt asks of
 // its users. Pure; times are seconds since 1970.
 
-/// From when to when a certificate is valid.
-public struct CertificateSpan: Equatable, Sendable {
-    public let start: UInt64
-    public let end: UInt64
+import PikoCore
 
-    public init(start: UInt64, end: UInt64) {
+/// From when to when a certificate is valid.
+struct CertificateSpan: Equatable, Sendable {
+    let start: UInt64
+    let end: UInt64
+
+    init(start: UInt64, end: UInt64) {
         self.start = start
         self.end = max(start, end)
     }
@@ -15,19 +17,19 @@ public struct CertificateSpan: Equatable, Sendable {
     var length: UInt64 { end - start }
 
     /// When to renew a certificate if its authority gives no advice: after two thirds of its lifetime.
-    public var renewal: UInt64 { end - length / 3 }
+    var renewal: UInt64 { end - length / 3 }
 
     /// Later advice does not count, so that time is left for failures.
-    public var latestRenewal: UInt64 { end - length / 6 }
+    var latestRenewal: UInt64 { end - length / 6 }
 
     /// The longest pause between two orders. A certificate for six days could not wait for a day.
-    public var longestPause: UInt64 { min(max(length / 24, 3600), RetryPause.longest) }
+    var longestPause: UInt64 { min(max(length / 24, 3600), RetryPause.longest) }
 }
 
 /// The pause after failures: a minute, ten minutes, 100 minutes, and then half a day, so that no day on which the
 /// authority works is missed. That is well within the limit of 5 failed proofs of a name in an hour.
-public enum RetryPause {
-    public static let longest: UInt64 = 43_200
+enum RetryPause {
+    static let longest: UInt64 = 43_200
     /// How often an authority may refuse a name in an hour, whoever wants to try again.
     private static let hourly = 4
 
@@ -37,7 +39,7 @@ public enum RetryPause {
     }
 
     /// - Parameter failures: in a row; at least 1.
-    public static func seconds(after failures: UInt64, atMost longest: UInt64 = longest) -> UInt64 {
+    static func seconds(after failures: UInt64, atMost longest: UInt64 = longest) -> UInt64 {
         let pauses: [UInt64] = [60, 600, 6000]
         return min(failures <= 3 ? pauses[Int(max(failures, 1)) - 1] : Self.longest, longest)
     }
@@ -65,20 +67,20 @@ enum IssueLimit {
 }
 
 /// An authority's advice when to renew a certificate (RFC 9773).
-public struct RenewalAdvice: Equatable, Sendable {
+struct RenewalAdvice: Equatable, Sendable {
     /// When to renew.
-    public let renewal: UInt64
+    let renewal: UInt64
     /// When to ask again.
-    public let next: UInt64
+    let next: UInt64
 
     /// Seconds until the next query if the authority does not say, or does not answer.
-    public static let usualPause: UInt64 = 6 * 3600
+    static let usualPause: UInt64 = 6 * 3600
 
     /// Reads the authority's answer. Returns nil if it contains no advice.
     /// - Parameters:
     ///   - old: the time that was chosen before. It stays if the advice permits it.
     ///   - share: a random number from 0 to 1. It spreads the renewals of many servers.
-    public init?(_ answer: AcmeAnswer, old: UInt64, share: Double, now: UInt64) {
+    init?(_ answer: AcmeAnswer, old: UInt64, share: Double, now: UInt64) {
         guard answer.status == 200, let window = answer.object.suggestedWindow,
             let start = WrittenTime.seconds(window.start), let end = WrittenTime.seconds(window.end), start < end
         else { return nil }

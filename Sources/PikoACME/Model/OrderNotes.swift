@@ -2,30 +2,32 @@
 // What the members of a cluster tell each other about the orders of a certificate: who orders it now, when it has
 // failed, and when to renew it. The value of an entry in the shared table. Pure, usable on any thread.
 
-public struct OrderNotes: Equatable, Sendable {
+import PikoCore
+
+struct OrderNotes: Equatable, Sendable {
     /// The member that orders the certificate now; empty: nobody does.
-    public var member = ""
+    var member = ""
     /// Increases while that member is at work, so that the others see that it lives.
-    public var beat: UInt64 = 0
+    var beat: UInt64 = 0
     /// 1: a member has stopped in the middle of its order, so the next one goes on at once.
-    public var cut: UInt64 = 0
+    var cut: UInt64 = 0
     /// When a member that cannot order has wanted the certificate, in seconds since 1970 like all times here.
-    public var wanted: UInt64 = 0
+    var wanted: UInt64 = 0
     /// When the name asked for its first certificate; 0: it does not count.
-    public var begun: UInt64 = 0
+    var begun: UInt64 = 0
     /// Failures in a row, and the time and reason of the last one.
-    public var failures: UInt64 = 0
-    public var failed: UInt64 = 0
-    public var reason = ""
+    var failures: UInt64 = 0
+    var failed: UInt64 = 0
+    var reason = ""
     /// The last times when the authority has refused the name.
-    public var refused: [UInt64] = []
+    var refused: [UInt64] = []
     /// The last times when the certificate was issued.
-    public var issued: [UInt64] = []
+    var issued: [UInt64] = []
     /// The authority wants no order before this time.
-    public var pausedUntil: UInt64 = 0
+    var pausedUntil: UInt64 = 0
     /// When the authority advises to renew the certificate, and when to ask it again; 0: not known.
-    public var renewal: UInt64 = 0
-    public var nextQuery: UInt64 = 0
+    var renewal: UInt64 = 0
+    var nextQuery: UInt64 = 0
 
     private static var numbers: [(name: String, path: WritableKeyPath<OrderNotes, UInt64>)] {
         [
@@ -38,10 +40,10 @@ public struct OrderNotes: Equatable, Sendable {
         [("refused", \.refused), ("issued", \.issued)]
     }
 
-    public init() {}
+    init() {}
 
     /// Such as "member=a1 beat=3": only what is set.
-    public var text: String {
+    var text: String {
         let numbers = Self.numbers.filter { self[keyPath: $0.path] > 0 }.map { "\($0.name)=\(self[keyPath: $0.path])" }
         let times = Self.times.filter { !self[keyPath: $0.path].isEmpty }.map { field in
             "\(field.name)=\(self[keyPath: field.path].map(String.init).joined(separator: ","))"
@@ -51,7 +53,7 @@ public struct OrderNotes: Equatable, Sendable {
     }
 
     /// Skips what it does not know: a newer version may have written it.
-    public init(_ text: String) {
+    init(_ text: String) {
         for field in text.split(separator: " ") {
             let parts = field.split(separator: "=", maxSplits: 1)
             guard parts.count == 2 else { continue }
@@ -77,7 +79,7 @@ public struct OrderNotes: Equatable, Sendable {
 
     /// The same without times in the future. A member whose clock was wrong has written them, and they would count for
     /// as long as it was ahead.
-    public func corrected(now: UInt64) -> OrderNotes {
+    func corrected(now: UInt64) -> OrderNotes {
         let latest = now + 600
         guard
             failed > latest || wanted > latest || begun > latest || refused.last ?? 0 > latest

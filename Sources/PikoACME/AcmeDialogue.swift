@@ -3,6 +3,7 @@
 // when to renew a certificate. Loop-confined.
 
 import FoundationEssentials
+import PikoControl
 import PikoCore
 import PikoEngine
 

@@ -2,6 +2,7 @@
 // Keeps this node's certificates up to date: puts those of the shared table on the shelf, and carries out what
 // CertificateCare decides. Loop-confined.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 import Synchronization
