@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: MIT
 // Fuzzes what piko reads from a certificate authority and about it: times, notes of other members and host names.
 // Holds: notes survive being written, and a host name with a certificate belongs to its domain.
-// fuzz-sources: Sources/PikoACME/Model/OrderNotes.swift
+// fuzz-sources: Sources/PikoACME/Model/OrderState.swift
 // fuzz-seeds: authority.hex
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzz(_ data: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     let text = String(decoding: UnsafeBufferPointer(start: data, count: size), as: UTF8.self)
-    _ = WrittenTime.seconds(text)
-    _ = WrittenTime.wait(text, now: 1_800_000_000)
-    let notes = OrderNotes(text)
-    if OrderNotes(notes.text) != notes { fatalError("notes") }
+    _ = TimestampParser.seconds(text)
+    _ = TimestampParser.wait(text, now: 1_800_000_000)
+    let notes = OrderState(text)
+    if OrderState(notes.text) != notes { fatalError("notes") }
     let names = CertificateNames(domains: ["a.b"], hasWildcards: false)
     if let name = names.certificate(for: text), name != "a.b", !name.hasSuffix(".a.b") { fatalError("name") }
     return 0

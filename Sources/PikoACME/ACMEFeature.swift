@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Automatic certificates from an ACME certificate authority (RFC 8555). Control loop only.
+// Automatic certificates from an ACME certificate CA (RFC 8555). Control loop only.
 
 import PikoControl
 import PikoCore
@@ -7,13 +7,13 @@ import PikoCore
 package final class ACMEFeature: ServerFeature {
     package static let name = FeatureName.acme
 
-    private let certificates: Certificates
+    private let certificates: AutomaticCertificates
     private let host: CertificateHost
 
     package init?(_ configuration: ServerConfiguration, host: any ServerHost) {
         guard configuration.ordersCertificates else { return nil }
         self.host = host.certificates
-        certificates = Certificates(configuration, host: self.host, table: host.table, log: host.log)
+        certificates = AutomaticCertificates(configuration, host: self.host, table: host.table, log: host.log)
     }
 
     package func register(in hooks: inout ServerHooks) {
@@ -28,10 +28,10 @@ package final class ACMEFeature: ServerFeature {
         hooks.shared.metrics.append(MetricsHook(after: .tls) { $0.add([certificates.orders]) })
         hooks.shared.onJoin.append { certificates.start() }
         // Another node, or the next process, continues the orders.
-        hooks.shared.onDrain.append { certificates.end() }
+        hooks.shared.onDrain.append { certificates.stop() }
     }
 
     package func start() { certificates.load() }
     package func reload(_ configuration: ServerConfiguration) { certificates.configure(configuration) }
-    package func stop() { certificates.end() }
+    package func stop() { certificates.stop() }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// piko's account at a certificate authority. All members of a cluster use the same one: it is an entry of the shared
+// piko's account at a certificate CA. All members of a cluster use the same one: it is an entry of the shared
 // table. Signs requests (RFC 8555 6.2) and proves names with the account's key (RFC 8555 8.1). A plain value.
 
 import PikoControl
@@ -7,7 +7,7 @@ import PikoCore
 import PikoEngine
 
 struct AcmeAccount: Sendable {
-    /// The entries of the table, by the URL of the authority's directory.
+    /// The entries of the table, by the URL of the CA's directory.
     static let kind = "acme-account"
 
     let key: CertificateKey
@@ -68,7 +68,7 @@ struct AcmeAccount: Sendable {
         return Self.signed(head, payload) { key.sign($0) ?? [] }.text
     }
 
-    /// Proves to the authority that this account belongs to one of its customers (RFC 8555 7.3.4).
+    /// Proves to the CA that this account belongs to one of its customers (RFC 8555 7.3.4).
     private func binding(to external: ExternalAccount, at url: String) -> JSONValue {
         let secret = Base64URL.decode(external.key.utf8.filter { $0 != UInt8(ascii: "=") }) ?? []
         return Self.signed([("alg", .text("HS256")), ("kid", .text(external.id)), ("url", .text(url))], publicKey.text)
@@ -88,8 +88,8 @@ struct AcmeAccount: Sendable {
     }
 
     /// The DNS record that proves a name (RFC 8555 8.4).
-    func record(for name: String, token: String) -> DNSProgram.Record {
+    func record(for name: String, token: String) -> DNSHook.Record {
         let value = Digest.sha256.hash(Array("\(token).\(thumbprint)".utf8))
-        return DNSProgram.Record(name: "_acme-challenge.\(name).", value: Base64URL.encode(value))
+        return DNSHook.Record(name: "_acme-challenge.\(name).", value: Base64URL.encode(value))
     }
 }

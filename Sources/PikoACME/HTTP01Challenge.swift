@@ -5,13 +5,15 @@ import PikoControl
 import PikoCore
 
 struct HTTP01Challenge: Policy {
-    let certificates: Certificates
+    let certificates: AutomaticCertificates
     let challenges: ChallengeGuard
 
     func decide(about request: any RequestFacts) -> PolicyDecision {
         guard challenges.covers(request) else { return .pass }
         let path = String(decoding: request.head.pathAndQuery, as: UTF8.self)
-        guard let proof = certificates.proof(at: path, host: request.site.host) else { return ChallengeGuard.notFound }
+        guard let proof = certificates.keyAuthorization(at: path, host: request.site.host) else {
+            return ChallengeGuard.notFound
+        }
         var answer = ErrorResponse(200, "")
         answer.document = String(decoding: proof, as: UTF8.self)
         return .answer(answer)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// How piko signs what it asks an authority, and how it calls the operator's program for DNS records.
+// How piko signs what it asks an CA, and how it calls the operator's program for DNS records.
 
 import Dispatch
 import FoundationEssentials
@@ -53,11 +53,11 @@ struct AcmeAccountTests {
         let script = "#!/bin/sh\necho \"$@\" >>\(folder.path())/words\n[ $1 = present ] || { echo no zone; exit 3; }\n"
         // Another process writes it: a child of a parallel test could inherit the open file, and it would be busy.
         #expect(system("cat >'\(path)' <<'END'\n\(script)END\nchmod 755 '\(path)'") == 0)
-        let record = DNSProgram.Record(name: "_acme-challenge.a.b.", value: "v")
+        let record = DNSHook.Record(name: "_acme-challenge.a.b.", value: "v")
         let answers = Mutex<[String]>([])
         let done = DispatchSemaphore(value: 0)
         for isPresent in [true, false] {
-            DNSProgram(path: path).run(isPresent: isPresent, record) { failure in
+            DNSHook(path: path).run(isPresent: isPresent, record) { failure in
                 answers.withLock { $0.append(failure ?? "") }
                 done.signal()
             }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// What an order asks the authority, answer by answer. Values only; a real authority is in Integration/tls/test_acme.py.
+// What an order asks the CA, answer by answer. Values only; a real CA is in Integration/tls/test_acme.py.
 
 import Testing
 
@@ -15,10 +15,10 @@ struct AcmeOrderTests {
         var asked: [String] = []
         private var nonces = 0
 
-        init(_ proof: AcmeOrder.Proof = .http, account: String = "", replaced: String? = nil) {
+        init(_ proof: AcmeOrder.ChallengeType = .http, account: String = "", replaced: String? = nil) {
             var order = AcmeOrder(
                 directory: "https://ca/dir", names: ["a.example.com"], proof: proof, request: "CSR", replaced: replaced,
-                account: account, spreading: 15)
+                account: account, propagationDelay: 15)
             step = order.proceed()
             self.order = order
         }
@@ -36,7 +36,7 @@ struct AcmeOrderTests {
             #expect(request.url == "https://ca/\(path)")
             #expect(request.payload == nil || request.nonce == "\(nonces)", "each nonce is good for one request")
             asked.append(path)
-            var answer = AcmeAnswer(status: status)
+            var answer = AcmeResponse(status: status)
             nonces += 1
             if path != "dir" { answer.nonce = String(nonces) }
             answer.location = location

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A year of three nodes with up to 60 names and an authority that works on one day of each third of a certificate's
+// A year of three nodes with up to 60 names and an CA that works on one day of each third of a certificate's
 // life. On the other days it is away, slow, full or refuses. Nodes restart and lose their disks, disks are full, clocks
 // jump.
 
@@ -7,17 +7,17 @@
 @testable import PikoCore
 
 struct CertificateYear {
-    private static let day = CertificateWorld.day
+    private static let day = SimulatedCluster.day
     private static let domain = "a.example"
 
     /// Those that are wanted at once, which are as many as a week permits, and those that come later on the first day.
     private let names: [String]
     private let late: [String]
-    /// Days for which the authority's certificates are valid.
+    /// Days for which the CA's certificates are valid.
     private let life: UInt64
     /// How many new names may be ordered in a week.
     private let limit: Int
-    private var world: CertificateWorld
+    private var world: SimulatedCluster
     private var random: Dice
     /// What went wrong.
     private(set) var faults: [String] = []
@@ -30,12 +30,12 @@ struct CertificateYear {
         limit = count
         self.life = life
         random = Dice(state: seed)
-        world = CertificateWorld(3, namesPerWeek: keepsLimit ? limit : 0)
+        world = SimulatedCluster(3, namesPerWeek: keepsLimit ? limit : 0)
         world.life = life * Self.day
         (world.step, world.pause) = (1000, 5000)
     }
 
-    /// Days between two on which the authority works.
+    /// Days between two on which the CA works.
     private var third: UInt64 { max(life / 3, 1) }
 
     mutating func run(days: UInt64) {
@@ -81,7 +81,7 @@ struct CertificateYear {
 
     private mutating func check(hour: UInt64) {
         // In the first hours, the first certificates are ordered. The late ones have to wait for a week, and then for a
-        // day on which the authority works.
+        // day on which the CA works.
         let lateFrom = (7 + third - 1) / third * third + 1
         let due = (hour >= 3 ? names : []) + (hour >= lateFrom * 24 ? late : [])
         for id in world.members.indices {

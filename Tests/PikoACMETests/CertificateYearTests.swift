@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// No name lacks a valid certificate in a bad year, and the authority's limits are kept. `make test` runs ten days with
+// No name lacks a valid certificate in a bad year, and the CA's limits are kept. `make test` runs ten days with
 // six names, `make test-all` the year with 60.
 
 import Foundation

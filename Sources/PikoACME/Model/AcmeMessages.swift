@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT
-// What a certificate authority and piko say to each other (RFC 8555). Plain values; AcmeOrder decides what to say.
+// What a certificate CA and piko say to each other (RFC 8555). Plain values; AcmeOrder decides what to say.
 
 import PikoCore
 
-/// An object that the authority sends: its directory, an order, an authorization or a problem. Has only the fields that
+/// An object that the CA sends: its directory, an order, an authorization or a problem. Has only the fields that
 /// piko reads.
 struct AcmeObject: Decodable, Equatable, Sendable {
     struct Identifier: Decodable, Equatable, Sendable {
@@ -51,8 +51,8 @@ struct AcmeObject: Decodable, Equatable, Sendable {
     init() {}
 }
 
-/// An answer of the authority.
-struct AcmeAnswer: Equatable, Sendable {
+/// An answer of the CA.
+struct AcmeResponse: Equatable, Sendable {
     /// 0: there was none.
     var status: UInt16
     var object = AcmeObject()
@@ -66,13 +66,13 @@ struct AcmeAnswer: Equatable, Sendable {
     var retryAfter = ""
     var date = ""
 
-    /// The authority's time in seconds since 1970.
-    var time: UInt64? { WrittenTime.date(date) }
+    /// The CA's time in seconds since 1970.
+    var time: UInt64? { TimestampParser.date(date) }
 
     init(status: UInt16) { self.status = status }
 }
 
-/// A request to the authority.
+/// A request to the CA.
 struct AcmeRequest: Equatable, Sendable {
     enum Signer: Equatable, Sendable {
         /// The key itself, which makes it the key of an account.
@@ -91,9 +91,9 @@ struct AcmeRequest: Equatable, Sendable {
 /// Why an order has failed.
 struct AcmeFailure: Error, Equatable, Sendable {
     var reason: String
-    /// Seconds before which the authority wants no further order; 0: it has not said.
+    /// Seconds before which the CA wants no further order; 0: it has not said.
     var wait: UInt64 = 0
-    /// Whether the authority could not be reached, or has a problem of its own.
+    /// Whether the CA could not be reached, or has a problem of its own.
     var isOutage = false
     /// Whether the name has no DNS record, which often comes a little later than the server.
     var lacksRecord = false
@@ -107,7 +107,7 @@ struct AcmeFailure: Error, Equatable, Sendable {
 /// What an order needs next.
 enum AcmeStep: Equatable, Sendable {
     case send(AcmeRequest)
-    /// Make a DNS record that proves this name. `token` is the authority's part of the value.
+    /// Make a DNS record that proves this name. `token` is the CA's part of the value.
     case publish(name: String, token: String)
     case wait(seconds: UInt64)
     /// The certificate and those of its authorities in PEM form.

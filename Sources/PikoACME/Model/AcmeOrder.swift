@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: MIT
-// One order of a certificate, from the authority's directory to the certificate itself (RFC 8555 7). A plain value: it
-// gets the authority's answers and says what comes next. What is missing is asked for, so an answer such as "this
+// One order of a certificate, from the CA's directory to the certificate itself (RFC 8555 7). A plain value: it
+// gets the CA's answers and says what comes next. What is missing is asked for, so an answer such as "this
 // account does not exist" only takes the order one step back.
 
 import PikoCore
 
 struct AcmeOrder: Sendable {
     /// How piko proves that a name is its own. Authorities may offer other kinds, which are skipped.
-    enum Proof: String, Sendable {
-        /// The authority fetches a page from port 80 (RFC 8555 8.3).
+    enum ChallengeType: String, Sendable {
+        /// The CA fetches a page from port 80 (RFC 8555 8.3).
         case http = "http-01"
-        /// The authority looks for a DNS record (RFC 8555 8.4).
+        /// The CA polls for a DNS record (RFC 8555 8.4).
         case dns = "dns-01"
     }
 
@@ -19,9 +19,9 @@ struct AcmeOrder: Sendable {
     private enum Stage { case begun, published, visible, checked }
 
     /// Seconds that an order may wait in total.
-    private static let patience: UInt64 = 900
+    private static let timeout: UInt64 = 900
     /// A longer wait ends the order.
-    private static let longestWait: UInt64 = 60
+    private static let maxWait: UInt64 = 60
     private static let maxRepeats = 10
     /// Seconds for which DNS servers may remember a record. Those for a domain and for its wildcard have the same name,
     /// so the second one waits this long.
@@ -29,13 +29,13 @@ struct AcmeOrder: Sendable {
 
     private let directoryURL: String
     private let names: [String]
-    private let proof: Proof
+    private let proof: ChallengeType
     /// The request for the certificate (PKCS #10) in base64url.
     private let request: String
     /// The certificate that the new one replaces (RFC 9773 5).
     private var replaced: String?
     /// Seconds until other DNS servers know a new record.
-    private let spreading: UInt64
+    private let propagationDelay: UInt64
     /// When the certificate should be renewed.
     private let due: UInt64
     /// The URL of the account; empty: not known.
@@ -60,12 +60,13 @@ struct AcmeOrder: Sendable {
 
     /// - Parameters:
     ///   - replaced: the id of the certificate that this one replaces; nil: it replaces none.
-    ///   - spreading: seconds that a new DNS record needs until the authority can see it.
-    ///   - due: when the certificate should be renewed, in seconds since 1970; 0: there is none. By the authority's
+    ///   - spreading: seconds that a new DNS record needs until the CA can see it.
+    ///   - due: when the certificate should be renewed, in seconds since 1970; 0: there is none. By the CA's
     ///     clock it must be so late: otherwise a machine with a wrong clock would order one after the other.
     init(
-        directory: String, names: [String], proof: Proof, request: String, replaced: String? = nil, account: String,
-        spreading: UInt64 = 0, due: UInt64 = 0
+        directory: String, names: [String], proof: ChallengeType, request: String, replaced: String? = nil,
+        account: String,
+        propagationDelay: UInt64 = 0, due: UInt64 = 0
     ) {
         directoryURL = directory
         self.names = names
@@ -73,7 +74,7 @@ struct AcmeOrder: Sendable {
         self.request = request
         self.replaced = replaced
         self.account = account
-        self.spreading = spreading
+        self.propagationDelay = propagationDelay
         self.due = due
     }
 
@@ -85,9 +86,9 @@ struct AcmeOrder: Sendable {
 
     /// Returns the next step after an answer.
     /// - Parameter now: seconds since 1970.
-    mutating func answered(_ answer: AcmeAnswer, now: UInt64) -> AcmeStep {
+    mutating func answered(_ answer: AcmeResponse, now: UInt64) -> AcmeStep {
         if let nonce = answer.nonce { self.nonce = nonce }
-        wish = WrittenTime.wait(answer.retryAfter, now: now)
+        wish = TimestampParser.wait(answer.retryAfter, now: now)
         guard (200..<300).contains(answer.status) else { return refused(answer) }
         repeats = 0
         switch lastRequest {
@@ -150,10 +151,10 @@ struct AcmeOrder: Sendable {
         case .begun where proof == .dns:
             stage = .published
             return .publish(name: name, token: token)
-        case .published where spreading > 0:
+        case .published where propagationDelay > 0:
             stage = .visible
             let isFirst = open.count == order?.authorizations?.count
-            return .wait(seconds: isFirst ? spreading : max(spreading, Self.forgetting))
+            return .wait(seconds: isFirst ? propagationDelay : max(propagationDelay, Self.forgetting))
         case .checked: return restThen(.authorization, url)
         default: return ask(.challenge, challenge.url, "{}")
         }
@@ -187,18 +188,18 @@ struct AcmeOrder: Sendable {
 
     /// Asks how it is going, after a pause.
     private mutating func restThen(_ kind: Request, _ url: String) -> AcmeStep {
-        isRested ? ask(kind, url, "") : rest(min(max(wish ?? min(1 + waited / 10, 10), 1), Self.longestWait))
+        isRested ? ask(kind, url, "") : rest(min(max(wish ?? min(1 + waited / 10, 10), 1), Self.maxWait))
     }
 
     private mutating func rest(_ seconds: UInt64) -> AcmeStep {
         waited += seconds
-        guard waited <= Self.patience else { return .failed(AcmeFailure("the CA did not finish the order")) }
+        guard waited <= Self.timeout else { return .failed(AcmeFailure("the CA did not finish the order")) }
         return .wait(seconds: seconds)
     }
 
     // MARK: Problems
 
-    private mutating func refused(_ answer: AcmeAnswer) -> AcmeStep {
+    private mutating func refused(_ answer: AcmeResponse) -> AcmeStep {
         let problem = answer.object.type.map { $0.split(separator: ":").last.map(String.init) ?? $0 }
         repeats += 1
         let mayRepeat = repeats <= Self.maxRepeats
@@ -212,10 +213,10 @@ struct AcmeOrder: Sendable {
             return rest(1)
         default: break
         }
-        // The authority is busy, or the network is.
+        // The CA is busy, or the network is.
         let isBusy = answer.status == 0 || answer.status == 429 || answer.status >= 500
         let seconds = wish ?? (answer.status == 429 ? .max : UInt64(repeats))
-        if isBusy, mayRepeat, repeats <= 3, seconds <= Self.longestWait { return rest(max(seconds, 1)) }
+        if isBusy, mayRepeat, repeats <= 3, seconds <= Self.maxWait { return rest(max(seconds, 1)) }
         if lastRequest == .order, replaced != nil, !isBusy {
             replaced = nil  // perhaps somebody has replaced the certificate already
             return next()

@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: MIT
-// A certificate from an authority, as the shared table has it: one line that says what it is, then the certificate,
+// A certificate from an CA, as the shared table has it: one line that says what it is, then the certificate,
 // those of its authorities, and its key. A plain value.
 
 struct StoredCertificate: Equatable, Sendable {
     /// The entries of the table, by the name of the certificate: a host name or "*.example.com".
     static let kind = "certificate"
 
-    let span: CertificateSpan
-    /// The URL of the authority's directory.
+    let span: ValidityPeriod
+    /// The URL of the CA's directory.
     let directory: String
-    /// Identifies the certificate at its authority (RFC 9773 4.1); empty: it has no id.
+    /// Identifies the certificate at its CA (RFC 9773 4.1); empty: it has no id.
     let id: String
     /// The certificates, then the key.
     let pem: String
 
-    init(span: CertificateSpan, directory: String, id: String, pem: String) {
+    init(span: ValidityPeriod, directory: String, id: String, pem: String) {
         self.span = span
         self.directory = directory
         self.id = id
@@ -30,7 +30,7 @@ struct StoredCertificate: Equatable, Sendable {
         guard let end = text.utf8.firstIndex(of: UInt8(ascii: "\n")) else { return nil }
         let words = text[..<end].split(separator: " ")
         guard words.count >= 3, let start = UInt64(words[0]), let until = UInt64(words[1]) else { return nil }
-        span = CertificateSpan(start: start, end: until)
+        span = ValidityPeriod(start: start, end: until)
         directory = String(words[2])
         id = words.count > 3 ? String(words[3]) : ""
         pem = String(text[end...].dropFirst())

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT
 // A simulated cluster that keeps its certificates up to date: members with tables, disks and clocks of their own, and an
-// authority that can be away, full or strict. Does what CertificateKeeper does, with a simulated time.
+// CA that can be away, full or strict. Does what CertificateIssuer does, with a simulated time.
 
 import Foundation
 
 @testable import PikoACME
 @testable import PikoCore
 
-struct CertificateWorld {
+struct SimulatedCluster {
     static let day: UInt64 = 86_400
     static let start: UInt64 = 1_800_000_000
     static let directory = "https://ca.example/dir"
@@ -17,17 +17,17 @@ struct CertificateWorld {
     struct Member {
         var id: Int
         var name: String
-        var care: CertificateCare
+        var planner: RenewalPlanner
         var table = SharedTable(run: 1)
         var disk: [String: TableEntry] = [:]
         var orders: [String: (end: UInt64, due: UInt64)] = [:]
-        var shelf: [String: (version: UInt64, value: StoredCertificate)] = [:]
+        var cache: [String: (version: UInt64, value: StoredCertificate)] = [:]
         /// The table's last change when its certificates and its notes were read.
         var shelfMark: UInt64 = .max
         var notesMark: UInt64 = .max
         /// What it has read from these entries.
         var entries: [String: TableEntry] = [:]
-        var notes: [String: CertificateCare.Record] = [:]
+        var notes: [String: RenewalPlanner.Record] = [:]
         /// Up to which change of another member's table this one has it.
         var seen: [Int: UInt64] = [:]
         var isAlive = true
@@ -50,7 +50,7 @@ struct CertificateWorld {
     var gossip: UInt64 = 500
     private var lastGossip: UInt64 = 0
     private var starts = 0
-    /// Milliseconds between two looks after somebody has done something, and while members only wait.
+    /// Milliseconds between two polls after somebody has done something, and while members only wait.
     var step: UInt64 = 500
     var pause: UInt64 = 500
     var namesPerWeek = 40
@@ -78,14 +78,14 @@ struct CertificateWorld {
     private mutating func member(
         _ id: Int, after former: String = "", clockError: Int64 = 0, disk: [String: TableEntry] = [:]
     ) -> Member {
-        let settings = CertificateCare.Settings(
+        let settings = RenewalPlanner.Settings(
             directory: Self.directory, names: names, namesPerWeek: namesPerWeek, mayOrder: true)
         let moment = Moment(date: UInt64(Int64(now) + clockError), clock: clock)
         starts += 1
         let name = "m\(id)-\(starts)"
-        let care = CertificateCare(
-            settings, member: name, formerMember: former, politeness: UInt64(id), at: moment)
-        var member = Member(id: id, name: name, care: care)
+        let planner = RenewalPlanner(
+            settings, member: name, formerMember: former, jitter: UInt64(id), at: moment)
+        var member = Member(id: id, name: name, planner: planner)
         member.clockError = clockError
         member.disk = disk
         for entry in disk.values { _ = member.table.merge(entry, now: moment.date) }
@@ -95,8 +95,8 @@ struct CertificateWorld {
     /// The process ends and starts again.
     mutating func restart(_ id: Int, politely: Bool, losesDisk: Bool = false) {
         if politely {
-            let steps = members[id].care.end(records(id))
-            carryOut(steps, id)
+            let steps = members[id].planner.stop(records(id))
+            perform(steps, id)
             exchange()
         }
         let (error, half, isFull) = (members[id].clockError, members[id].half, members[id].isDiskFull)
@@ -107,11 +107,11 @@ struct CertificateWorld {
         exchange()
     }
 
-    /// - Parameter idle: milliseconds between two looks while nothing is going on.
+    /// - Parameter idle: milliseconds between two polls while nothing is going on.
     mutating func run(seconds: UInt64, idle: UInt64 = 30_000) {
         let end = clock + seconds * 1000
         while clock < end {
-            let activity = look()
+            let activity = poll()
             clock += activity == .steps ? step : activity == .waits ? pause : min(idle, end - clock)
         }
     }
@@ -119,7 +119,7 @@ struct CertificateWorld {
     enum Activity { case none, waits, steps }
 
     /// Returns what the busiest member does.
-    private mutating func look() -> Activity {
+    private mutating func poll() -> Activity {
         if clock >= lastGossip + gossip {
             lastGossip = clock
             exchange()
@@ -127,10 +127,10 @@ struct CertificateWorld {
         var activity = Activity.none
         for id in members.indices where members[id].isAlive {
             finishOrders(id)
-            fillShelf(id)
-            let surroundings = CertificateCare.Surroundings(isAlone: members.count == 1) { _ in true }
-            let (steps, isActive) = members[id].care.look(records(id), at: moment(id), surroundings)
-            carryOut(steps, id)
+            updateCache(id)
+            let environment = RenewalPlanner.Environment(isAlone: members.count == 1) { _ in true }
+            let (steps, isActive) = members[id].planner.poll(records(id), at: moment(id), environment)
+            perform(steps, id)
             if !steps.isEmpty { activity = .steps } else if isActive, activity == .none { activity = .waits }
         }
         return activity
@@ -138,18 +138,18 @@ struct CertificateWorld {
 
     /// A client of a member wants a host.
     mutating func want(_ host: String, at id: Int) {
-        let surroundings = CertificateCare.Surroundings(isAlone: members.count == 1) { _ in true }
+        let environment = RenewalPlanner.Environment(isAlone: members.count == 1) { _ in true }
         guard let name = names.certificate(for: host) else { return }
-        let record = records(id)[name] ?? CertificateCare.Record()
-        let steps = members[id].care.want(name, record, at: moment(id), surroundings)
-        carryOut(steps, id)
+        let record = records(id)[name] ?? RenewalPlanner.Record()
+        let steps = members[id].planner.want(name, record, at: moment(id), environment)
+        perform(steps, id)
     }
 
     /// Whether a name waits for its next try.
     var hasFailures: Bool { members.contains { $0.notes.values.contains { $0.notes.failures > 0 } } }
 
     /// Whether a member has a valid certificate.
-    func isValid(_ name: String, at id: Int) -> Bool { (members[id].shelf[name]?.value.span.end ?? 0) > now }
+    func isValid(_ name: String, at id: Int) -> Bool { (members[id].cache[name]?.value.span.end ?? 0) > now }
 
     private mutating func exchange() {
         for from in members.indices where members[from].isAlive {
@@ -173,29 +173,29 @@ struct CertificateWorld {
         if !members[id].isDiskFull { members[id].disk["\(entry.kind) \(entry.name)"] = entry }
     }
 
-    private mutating func records(_ id: Int) -> [String: CertificateCare.Record] {
+    private mutating func records(_ id: Int) -> [String: RenewalPlanner.Record] {
         let changes = members[id].table.mark.changes
         guard members[id].notesMark != changes else { return members[id].notes }
         members[id].notesMark = changes
         for entry in members[id].table.entries(of: "acme-order")
         where members[id].entries[entry.name] != entry {
             members[id].entries[entry.name] = entry
-            members[id].notes[entry.name] = CertificateCare.Record(
-                notes: OrderNotes(entry.value), version: entry.version)
+            members[id].notes[entry.name] = RenewalPlanner.Record(
+                notes: OrderState(entry.value), version: entry.version)
         }
-        for (name, known) in members[id].shelf { members[id].notes[name, default: .init()].certificate = known }
+        for (name, known) in members[id].cache { members[id].notes[name, default: .init()].certificate = known }
         return members[id].notes
     }
 
-    private mutating func fillShelf(_ id: Int) {
+    private mutating func updateCache(_ id: Int) {
         let changes = members[id].table.mark.changes
         guard members[id].shelfMark != changes else { return }
         members[id].shelfMark = changes
         for entry in members[id].table.entries(of: StoredCertificate.kind)
-        where members[id].shelf[entry.name]?.version != entry.version {
-            members[id].shelf[entry.name] = StoredCertificate(entry.value).map { (entry.version, $0) }
+        where members[id].cache[entry.name]?.version != entry.version {
+            members[id].cache[entry.name] = StoredCertificate(entry.value).map { (entry.version, $0) }
             members[id].notesMark = .max
-            members[id].care.served(entry.name)
+            members[id].planner.served(entry.name)
         }
     }
 
@@ -204,7 +204,7 @@ struct CertificateWorld {
         if let entry = try? members[id].table.write(kind, name, value: value, now: time) { keep(entry, id) }
     }
 
-    private mutating func carryOut(_ steps: [CertificateCare.Step], _ id: Int) {
+    private mutating func perform(_ steps: [RenewalPlanner.Step], _ id: Int) {
         for step in steps {
             let moment = moment(id)
             switch step {
@@ -213,19 +213,19 @@ struct CertificateWorld {
                 write("acme-order", name, notes.text, id)
                 let failure = members[id].isDiskFull ? "no space left on device" : nil
                 let record = records(id)[name] ?? .init()
-                carryOut(members[id].care.kept(name, record, failure: failure, at: moment), id)
+                perform(members[id].planner.kept(name, record, failure: failure, at: moment), id)
             case .order(let name, let due):
                 begun.append(id)
                 members[id].orders[name] = (clock + speed * 1000, due)
-                if authority != .away { carryOut(members[id].care.hear(now, at: moment), id) }
+                if authority != .away { perform(members[id].planner.receive(now, at: moment), id) }
             case .cancel(let name): members[id].orders[name] = nil
             case .ask(let name, _):
-                if authority != .away { carryOut(members[id].care.hear(now, at: moment), id) }
+                if authority != .away { perform(members[id].planner.receive(now, at: moment), id) }
                 guard !name.isEmpty else { break }
-                fillShelf(id)
+                updateCache(id)
                 let record = records(id)[name] ?? .init()
                 let answer = record.certificate.flatMap { advise($0.value.span) }
-                carryOut(members[id].care.advised(name, record, answer, share: 0.5, at: moment), id)
+                perform(members[id].planner.advised(name, record, answer, share: 0.5, at: moment), id)
             case .refuse: break
             case .report(_, let reason, let nextTry): reports.append((reason, nextTry))
             case .warnOfClock: clockWarnings += 1
@@ -233,10 +233,10 @@ struct CertificateWorld {
         }
     }
 
-    /// When to renew, by the authority: within an hour, after two thirds of the certificate's life.
-    private func advise(_ span: CertificateSpan) -> AcmeAnswer? {
+    /// When to renew, by the CA: within an hour, after two thirds of the certificate's life.
+    private func advise(_ span: ValidityPeriod) -> AcmeResponse? {
         guard authority != .away else { return nil }
-        var answer = AcmeAnswer(status: 200)
+        var answer = AcmeResponse(status: 200)
         let (start, end) = (span.renewal, span.renewal + 3600)
         answer.object.suggestedWindow = AcmeObject.Window(start: Self.text(start), end: Self.text(end))
         answer.retryAfter = "86400"
@@ -253,8 +253,8 @@ struct CertificateWorld {
             let result = answer(name, due: order.due)
             if case .success(let new) = result { write(StoredCertificate.kind, name, new.text, id) }
             let record = records(id)[name] ?? .init()
-            carryOut(members[id].care.ended(name, record, result, at: moment(id)), id)
-            fillShelf(id)
+            perform(members[id].planner.ended(name, record, result, at: moment(id)), id)
+            updateCache(id)
         }
     }
 
@@ -263,7 +263,7 @@ struct CertificateWorld {
         case .works where due > now + 600: return .failure(AcmeFailure("the clock of this machine is ahead"))
         case .works:
             issued.append((name, now))
-            let span = CertificateSpan(start: now - 3600, end: now + life)
+            let span = ValidityPeriod(start: now - 3600, end: now + life)
             return .success(StoredCertificate(span: span, directory: Self.directory, id: "id", pem: "pem"))
         case .away:
             var failure = AcmeFailure("connection refused")

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The automatic certificates of a node: from the shared table to the proxy port, and from the authority to the table.
-// Any thread; the work is done on a loop of its own (CertificateKeeper).
+// The automatic certificates of a node: from the shared table to the proxy port, and from the CA to the table.
+// Any thread; the work is done on a loop of its own (CertificateIssuer).
 
 import PikoClient
 import PikoControl
@@ -8,9 +8,9 @@ import PikoCore
 import PikoEngine
 import Synchronization
 
-final class Certificates: CertificateSource {
-    /// What the keeper has found out last.
-    private struct Findings: Equatable {
+final class AutomaticCertificates: CertificateSource {
+    /// What the issuer has found out last.
+    private struct Status: Equatable {
         /// Of the names that this node serves, by the name of the certificate.
         var states: [String: CertificateState] = [:]
         /// When the next name may get its first certificate; 0: now.
@@ -25,16 +25,16 @@ final class Certificates: CertificateSource {
         "piko_certificate_orders_total", "Certificates ordered from the CA.", by: ["result"],
         known: [["issued"], ["failed"]])
     private let settings: CertificateSettings
-    private let care: Mutex<CertificateCare.Settings>
-    private let findings = Mutex(Findings())
+    private let planner: Mutex<RenewalPlanner.Settings>
+    private let status = Mutex(Status())
     private let host: CertificateHost
     private let table: NodeTable
-    private let shelf: CertificateCache
+    private let cache: CertificateCache
     private let log: Log
     /// The setting without which this node orders no certificates; nil if there is none.
     let missingKey: String?
     /// nil before the start and after the end.
-    private let keeper = Mutex<LoopBound<CertificateKeeper>?>(nil)
+    private let issuer = Mutex<LoopBound<CertificateIssuer>?>(nil)
 
     init(_ configuration: ServerConfiguration, host: CertificateHost, table: NodeTable, log: Log) {
         self.host = host
@@ -45,15 +45,15 @@ final class Certificates: CertificateSource {
             !table.isKept
             ? "state_dir" : cluster.gossip.keys.isEmpty && !cluster.join.isEmpty ? "cluster.gossip.keys" : nil
         settings = CertificateSettings(
-            program: acme.dnsHook.isEmpty ? nil : DNSProgram(path: acme.dnsHook), registration: acme.registration,
+            program: acme.dnsHook.isEmpty ? nil : DNSHook(path: acme.dnsHook), registration: acme.registration,
             isServed: { host.isServed($0) }, isAlone: { host.isAlone })
-        care = Mutex(.init(configuration, mayOrder: missingKey == nil))
+        planner = Mutex(.init(configuration, mayOrder: missingKey == nil))
         self.table = table
-        shelf = host.cache
+        cache = host.cache
         self.log = log.named("tls")
     }
 
-    private var names: CertificateNames { care.withLock { $0.names } }
+    private var names: CertificateNames { planner.withLock { $0.names } }
 
     /// Loads the certificates of the table. Call it before clients can connect: until the node has joined its cluster,
     /// they wait for what is missing.
@@ -67,27 +67,27 @@ final class Certificates: CertificateSource {
         } catch {
             return log.error("no automatic certificates") { $0.add("error", error.description) }
         }
-        let keeper = LoopBound<CertificateKeeper>(on: loop)
-        self.keeper.withLock { $0 = keeper }
+        let issuer = LoopBound<CertificateIssuer>(on: loop)
+        self.issuer.withLock { $0 = issuer }
         loop.sync { [self, settings] in
-            keeper.value = CertificateKeeper(
-                settings, care.withLock { $0 }, table, shelf, log: log, counter: orders, on: loop
-            ) { [weak self] in self?.learn($0, hasRoomAt: $1) }
+            issuer.value = CertificateIssuer(
+                settings, planner.withLock { $0 }, table, cache, log: log, counter: orders, on: loop
+            ) { [weak self] in self?.update($0, hasRoomAt: $1) }
         }
-        for kind in [StoredCertificate.kind, CertificateKeeper.kind] {
-            table.watch(kind) { [weak self] _ in self?.post { $0.lookSoon() } }
+        for kind in [StoredCertificate.kind, CertificateIssuer.kind] {
+            table.watch(kind) { [weak self] _ in self?.post { $0.pollSoon() } }
         }
-        shelf.onMissing = { [weak self] host, answer in
+        cache.onMissing = { [weak self] host, answer in
             if self?.post({ $0.want(host, answer) }) != true { answer(nil) }
         }
     }
 
-    private func learn(_ states: [CertificateState], hasRoomAt: UInt64) {
-        let new = Findings(
+    private func update(_ states: [CertificateState], hasRoomAt: UInt64) {
+        let new = Status(
             states: Dictionary(states.map { ($0.name, $0) }) { first, _ in first }, hasRoomAt: hasRoomAt)
-        let old = findings.withLock { findings in
-            defer { findings = new }
-            return findings
+        let old = status.withLock { status in
+            defer { status = new }
+            return status
         }
         if !new.lacking.isSubset(of: old.lacking) || old.hasRoomAt == 0 && hasRoomAt > 0 { host.notifyAgents() }
     }
@@ -102,28 +102,28 @@ final class Certificates: CertificateSource {
 
     /// Applies a configuration that was read again, and tries at once what has failed.
     func configure(_ configuration: ServerConfiguration) {
-        let care = CertificateCare.Settings(configuration, mayOrder: missingKey == nil)
-        self.care.withLock { $0 = care }
-        post { $0.configure(care, configuration.acme.registration) }
+        let planner = RenewalPlanner.Settings(configuration, mayOrder: missingKey == nil)
+        self.planner.withLock { $0 = planner }
+        post { $0.configure(planner, configuration.acme.registration) }
     }
 
     /// Returns false if nothing runs.
     @discardableResult
-    private func post(_ body: @escaping @Sendable (CertificateKeeper) -> Void) -> Bool {
+    private func post(_ body: @escaping @Sendable (CertificateIssuer) -> Void) -> Bool {
         // The loop exists as long as the lock is held.
-        keeper.withLock { $0?.post(body) } ?? false
+        issuer.withLock { $0?.post(body) } ?? false
     }
 
     /// Ends all orders and waits for the loop.
-    func end() {
-        let keeper = keeper.withLock { keeper in
-            defer { keeper = nil }
-            return keeper
+    func stop() {
+        let issuer = issuer.withLock { issuer in
+            defer { issuer = nil }
+            return issuer
         }
-        guard let keeper else { return }
-        _ = keeper.sync { $0.end() }
-        keeper.stop()
-        keeper.loop.join()
+        guard let issuer else { return }
+        _ = issuer.sync { $0.stop() }
+        issuer.stop()
+        issuer.loop.join()
     }
 
     /// Why clients cannot use HTTPS for an endpoint; nil if they can, or will soon.
@@ -133,25 +133,25 @@ final class Certificates: CertificateSource {
         if !names.canName(endpoint) { return .name }
         let hosts = names.hosts(of: endpoint)
         let certificates = hosts.compactMap(names.certificate)
-        let (isFull, lacks, hasEnded) = findings.withLock { findings in
-            let states = certificates.compactMap { findings.states[$0] }
+        let (isFull, lacks, hasEnded) = status.withLock { status in
+            let states = certificates.compactMap { status.states[$0] }
             return (
-                findings.hasRoomAt > 0, states.contains { !$0.reason.isEmpty },
+                status.hasRoomAt > 0, states.contains { !$0.reason.isEmpty },
                 states.contains { $0.end.map { $0 < WallTime.now.wholeUnixSeconds } ?? false }
             )
         }
-        guard hasEnded || !hosts.contains(where: { shelf.context(for: $0) != nil }) else { return nil }
+        guard hasEnded || !hosts.contains(where: { cache.context(for: $0) != nil }) else { return nil }
         if lacks { return .refused }
         return isFull && certificates.contains(where: names.isLimited) ? .limit : nil
     }
 
     /// The certificates of the names that this node serves, and those that are missing.
-    var states: [CertificateState] { findings.withLock { Array($0.states.values) } }
+    var states: [CertificateState] { status.withLock { Array($0.states.values) } }
 
-    /// The page with which a name is proven to the authority (RFC 8555 8.3); nil if the path or the host is another
+    /// The page with which a name is proven to the CA (RFC 8555 8.3); nil if the path or the host is another
     /// one. It follows from the key of the account, so every node has the page of every order.
-    func proof(at path: String, host: String) -> [UInt8]? {
-        let (names, directory) = care.withLock { ($0.names, $0.directory) }
+    func keyAuthorization(at path: String, host: String) -> [UInt8]? {
+        let (names, directory) = planner.withLock { ($0.names, $0.directory) }
         guard path.hasPrefix(ChallengeGuard.path), names.certificate(for: host) != nil,
             let account = table[AcmeAccount.kind, directory]
         else { return nil }
@@ -165,7 +165,7 @@ final class Certificates: CertificateSource {
     }
 }
 
-extension CertificateCare.Settings {
+extension RenewalPlanner.Settings {
     fileprivate init(_ configuration: ServerConfiguration, mayOrder: Bool) {
         let acme = configuration.acme
         self.init(

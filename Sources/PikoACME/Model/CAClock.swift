@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The time by the authority's clock. Each of its answers says it. If this machine's clock is wrong, certificates would
+// The time by the CA's clock. Each of its answers says it. If this machine's clock is wrong, certificates would
 // otherwise be ordered too often, or too late. A plain value.
 
 /// When something happens, by two clocks of this machine.
@@ -15,37 +15,37 @@ struct Moment: Equatable, Sendable {
     }
 }
 
-struct AuthorityClock: Sendable {
+struct CAClock: Sendable {
     /// A smaller difference in seconds does no harm.
     private static let tolerance: Int64 = 600
 
-    private var heard: (date: UInt64, at: Moment)?
+    private var received: (date: UInt64, at: Moment)?
 
     init() {}
 
-    /// - Parameter date: the time that the authority has named.
-    mutating func hear(_ date: UInt64, at moment: Moment) { heard = (date, moment) }
+    /// - Parameter date: the time that the CA has named.
+    mutating func receive(_ date: UInt64, at moment: Moment) { received = (date, moment) }
 
     private func expected(_ start: UInt64, _ since: Moment, at moment: Moment) -> UInt64 {
         start + (moment.clock - min(since.clock, moment.clock)) / 1000
     }
 
-    /// Whether the authority has not been asked, or the clock of this machine was changed since then.
+    /// Whether the CA has not been asked, or the clock of this machine was changed since then.
     func isDoubtful(at moment: Moment) -> Bool {
-        guard let heard else { return true }
-        let error = Int64(clamping: moment.date) - Int64(clamping: expected(heard.at.date, heard.at, at: moment))
+        guard let received else { return true }
+        let error = Int64(clamping: moment.date) - Int64(clamping: expected(received.at.date, received.at, at: moment))
         return abs(error) > Self.tolerance
     }
 
     /// Seconds by which the clock of this machine is ahead; 0: it is right.
     func error(at moment: Moment) -> Int64 {
-        guard let heard else { return 0 }
-        let error = Int64(clamping: moment.date) - Int64(clamping: expected(heard.date, heard.at, at: moment))
+        guard let received else { return 0 }
+        let error = Int64(clamping: moment.date) - Int64(clamping: expected(received.date, received.at, at: moment))
         return abs(error) > Self.tolerance ? error : 0
     }
 
     /// Seconds since 1970.
     func now(at moment: Moment) -> UInt64 {
-        error(at: moment) == 0 ? moment.date : expected(heard?.date ?? 0, heard?.at ?? moment, at: moment)
+        error(at: moment) == 0 ? moment.date : expected(received?.date ?? 0, received?.at ?? moment, at: moment)
     }
 }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT
-// Decides what a member of the cluster does for its automatic certificates: order, renew, ask the authority, tell the
-// others, or wait. CertificatePlan says whose turn it is. A plain value: it gets events, what the shared table says and
-// the time, and returns steps for CertificateKeeper.
+// Decides what a member of the cluster does for its automatic certificates: order, renew, ask the CA, tell the
+// others, or wait. OrderElection says whose turn it is. A plain value: it gets events, what the shared table says and
+// the time, and returns steps for CertificateIssuer.
 
 import PikoCore
 
-struct CertificateCare: Sendable {
+struct RenewalPlanner: Sendable {
     struct Settings: Sendable {
-        /// The URL of the authority's directory.
+        /// The URL of the CA's directory.
         var directory: String
         var names: CertificateNames
         /// How many names can get their first certificate in a week; 0: any number.
@@ -25,20 +25,20 @@ struct CertificateCare: Sendable {
 
     /// What is known about one name.
     struct Record: Sendable {
-        var notes: OrderNotes
+        var notes: OrderState
         /// The version of the notes in the table; 0: there are none.
         var version: UInt64
         /// The certificate that this member uses, and its version in the table.
         var certificate: (version: UInt64, value: StoredCertificate)?
 
-        init(notes: OrderNotes = OrderNotes(), version: UInt64 = 0) {
+        init(notes: OrderState = OrderState(), version: UInt64 = 0) {
             self.notes = notes
             self.version = version
         }
     }
 
     /// What the member sees around it.
-    struct Surroundings {
+    struct Environment {
         /// Whether an agent serves the host name.
         var isServed: (_ host: String) -> Bool
         /// Whether there is no other member.
@@ -52,13 +52,13 @@ struct CertificateCare: Sendable {
 
     enum Step: Equatable, Sendable {
         /// Write the notes into the table.
-        case write(String, OrderNotes)
+        case write(String, OrderState)
         /// The same, and report with `kept` whether they are on the disk.
-        case claim(String, OrderNotes)
+        case claim(String, OrderState)
         /// Begin an order, and report its end.
         case order(String, due: UInt64)
         case cancel(String)
-        /// Ask the authority when to renew the certificate with this id. Without an id, only its time is wanted.
+        /// Ask the CA when to renew the certificate with this id. Without an id, only its time is wanted.
         case ask(String, id: String)
         /// Clients that wait for the certificate get none now.
         case refuse(String)
@@ -70,8 +70,8 @@ struct CertificateCare: Sendable {
 
     private static let maxOrders = 5
     /// Milliseconds for which a client is remembered.
-    private static let patience: UInt64 = 60_000
-    /// Milliseconds between two queries for the authority's time.
+    private static let timeout: UInt64 = 60_000
+    /// Milliseconds between two queries for the CA's time.
     private static let pause: UInt64 = 60_000
     /// Milliseconds until this member tries again to write to its disk. Others can order meanwhile.
     private static let diskPause: UInt64 = 600_000
@@ -81,13 +81,13 @@ struct CertificateCare: Sendable {
     /// The name that this member had before it started again.
     private let formerMember: String
     private let startedAt: UInt64
-    private var plan: CertificatePlan
-    private var clock = AuthorityClock()
+    private var plan: OrderElection
+    private var clock = CAClock()
     private var askedForTime: UInt64?
     private var clockError: Int64 = 0
     /// What this member orders: the certificate that is to be replaced, and the last sign of life.
-    private var orders: [String: (old: UInt64?, beatAt: UInt64)] = [:]
-    /// Names for which the authority is asked when to renew, and who had begun an order then, and died.
+    private var orders: [String: (old: UInt64?, heartbeatAt: UInt64)] = [:]
+    /// Names for which the CA is asked when to renew, and who had begun an order then, and died.
     private var queries: [String: String] = [:]
     /// The last failure before somebody has started or repaired this member, by name; nil: not read yet.
     private var forgiven: [String: UInt64]?
@@ -110,25 +110,25 @@ struct CertificateCare: Sendable {
     ///   - formerMember: the one that this member had before it started again; empty: not known.
     ///   - politeness: seconds that this member leaves to the others.
     init(
-        _ settings: Settings, member: String, formerMember: String = "", politeness: UInt64, at moment: Moment
+        _ settings: Settings, member: String, formerMember: String = "", jitter: UInt64, at moment: Moment
     ) {
         self.settings = settings
         self.member = member
         self.formerMember = formerMember
         startedAt = moment.date
-        plan = CertificatePlan(member: member, politeness: politeness)
+        plan = OrderElection(member: member, jitter: jitter)
     }
 
-    /// Seconds since 1970, by the authority's clock.
+    /// Seconds since 1970, by the CA's clock.
     func now(at moment: Moment) -> UInt64 { clock.now(at: moment) }
 
     /// The certificate of a name that this member serves, if there is one or if there should be.
     func state(
-        of name: String, _ record: Record, at moment: Moment, _ surroundings: Surroundings
+        of name: String, _ record: Record, at moment: Moment, _ environment: Environment
     ) -> CertificateState? {
         let isUsed =
             settings.names.standing.contains(name)
-            || settings.names.certificate(for: name) == name && surroundings.isServed(name)
+            || settings.names.certificate(for: name) == name && environment.isServed(name)
         let isLimited = limited.contains(name)
         guard isUsed, record.certificate != nil || record.notes.failures > 0 || diskFailure != nil || isLimited else {
             return nil
@@ -140,7 +140,7 @@ struct CertificateCare: Sendable {
             (state.reason, state.nextTry) = (limitReason, hasRoomAt)
             return state
         }
-        state.nextTry = record.notes.failures == 0 ? 0 : known(name, record, now, surroundings).nextTry(now: now)
+        state.nextTry = record.notes.failures == 0 ? 0 : known(name, record, now, environment).nextTry(now: now)
         return state
     }
 
@@ -153,8 +153,8 @@ struct CertificateCare: Sendable {
 
     /// Compares what there is with what there should be.
     /// - Returns: the steps, and whether something is going on that needs another look soon.
-    mutating func look(
-        _ records: [String: Record], at moment: Moment, _ surroundings: Surroundings
+    mutating func poll(
+        _ records: [String: Record], at moment: Moment, _ environment: Environment
     ) -> (steps: [Step], isBusy: Bool) {
         freeOrders = Self.maxOrders - records.values.count { $0.notes.member == member }
         forgiven = forgiven ?? records.mapValues(\.notes.failed)
@@ -162,9 +162,9 @@ struct CertificateCare: Sendable {
         askForTime(records, at: moment)
         var isBusy = false
         for name in Set(settings.names.standing).union(records.keys).union(waiting.keys).sorted() {
-            let isActive = care(for: name, records[name] ?? Record(), at: moment, surroundings)
+            let isActive = manage(for: name, records[name] ?? Record(), at: moment, environment)
             isBusy = isBusy || isActive
-            if let since = waiting[name], !isActive || moment.clock > since + Self.patience {
+            if let since = waiting[name], !isActive || moment.clock > since + Self.timeout {
                 waiting[name] = nil
                 steps.append(.refuse(name))
             }
@@ -174,10 +174,10 @@ struct CertificateCare: Sendable {
 
     /// A client waits for the certificate.
     mutating func want(
-        _ name: String, _ record: Record, at moment: Moment, _ surroundings: Surroundings
+        _ name: String, _ record: Record, at moment: Moment, _ environment: Environment
     ) -> [Step] {
         waiting[name] = waiting[name] ?? moment.clock
-        if !care(for: name, record, at: moment, surroundings) {
+        if !manage(for: name, record, at: moment, environment) {
             waiting[name] = nil
             steps.append(.refuse(name))
         }
@@ -190,9 +190,9 @@ struct CertificateCare: Sendable {
     /// Somebody has read the configuration again, probably after a repair: everything is tried at once.
     mutating func repaired() { (forgiven, limited, diskFailure) = (nil, [], nil) }
 
-    /// The authority has said which time it is. Returns a warning if that is news.
-    mutating func hear(_ date: UInt64, at moment: Moment) -> [Step] {
-        clock.hear(date, at: moment)
+    /// The CA has said which time it is. Returns a warning if that is news.
+    mutating func receive(_ date: UInt64, at moment: Moment) -> [Step] {
+        clock.receive(date, at: moment)
         let error = clock.error(at: moment)
         defer { clockError = error }
         return error != 0 && abs(error - clockError) > 3600 ? [.warnOfClock(error)] : []
@@ -232,14 +232,14 @@ struct CertificateCare: Sendable {
             (notes.failures, notes.failed, notes.reason, notes.refused) = (0, 0, "", [])
             (notes.pausedUntil, notes.renewal, notes.nextQuery) = (0, 0, now)
         case .failure(let failure):
-            // The authority does not count what never reached it, so the next try need not wait for a day.
+            // The CA does not count what never reached it, so the next try need not wait for a day.
             let endsSoon = failure.isOutage || failure.lacksRecord
             notes.failures = endsSoon ? max(notes.failures, min(notes.failures + 1, 2)) : notes.failures + 1
             if !failure.isOutage { notes.refused = (notes.refused + [now]).suffix(5) }
             notes.failed = now
             notes.reason = failure.reason
-            notes.pausedUntil = failure.wait == 0 ? 0 : now + min(failure.wait, IssueLimit.week)
-            let known = CertificatePlan.Known(
+            notes.pausedUntil = failure.wait == 0 ? 0 : now + min(failure.wait, IssuanceLimit.week)
+            let known = OrderElection.Known(
                 span: record.certificate?.value.span, notes: notes, version: 0, isWanted: true)
             steps.append(.report(name, reason: failure.reason, nextTry: known.nextTry(now: now)))
         }
@@ -248,10 +248,10 @@ struct CertificateCare: Sendable {
         return takeSteps()
     }
 
-    /// The authority has said when to renew, or does not say it.
+    /// The CA has said when to renew, or does not say it.
     /// - Parameter share: a random number from 0 to 1.
     mutating func advised(
-        _ name: String, _ record: Record, _ answer: AcmeAnswer?, share: Double, at moment: Moment
+        _ name: String, _ record: Record, _ answer: AcmeResponse?, share: Double, at moment: Moment
     ) -> [Step] {
         let now = now(at: moment)
         var notes = record.notes
@@ -264,31 +264,31 @@ struct CertificateCare: Sendable {
     }
 
     /// Gives all orders back, so that another member, or the next start, can go on at once.
-    mutating func end(_ records: [String: Record]) -> [Step] {
+    mutating func stop(_ records: [String: Record]) -> [Step] {
         records.filter { $0.value.notes.member == member }.map { .write($0.key, $0.value.notes.cutOff) }
     }
 
     // MARK: Looking after one certificate
 
     /// Does what is due for one certificate. Returns whether somebody orders it, or will soon.
-    private mutating func care(
-        for name: String, _ record: Record, at moment: Moment, _ surroundings: Surroundings
+    private mutating func manage(
+        for name: String, _ record: Record, at moment: Moment, _ environment: Environment
     ) -> Bool {
         let now = now(at: moment)
-        if orders[name] != nil { return goOn(with: name, record, at: moment) }
+        if orders[name] != nil { return resume(with: name, record, at: moment) }
         let isDiskFull = diskFailure.map { moment.clock < $0.until } ?? false
         guard settings.mayOrder, !isDiskFull else { return askOthers(for: name, record, now) }
         var record = record
         // What this member was ordering when it died is nobody's now.
         let hasDied = !formerMember.isEmpty && record.notes.member == formerMember
         let notes = hasDied ? record.notes.cutOff : record.notes
-        // This machine's clock may be behind, until the authority has said which time it is.
+        // This machine's clock may be behind, until the CA has said which time it is.
         let corrected = clock.isDoubtful(at: moment) ? notes : notes.corrected(now: now)
         if corrected != record.notes, corrected.member.isEmpty {
             record.notes = corrected
             steps.append(.write(name, corrected))
         }
-        let known = known(name, record, now, surroundings)
+        let known = known(name, record, now, environment)
         switch plan.step(for: name, known, now: now, clock: moment.clock) {
         case .nothing: return false
         case .wait: return true
@@ -304,38 +304,38 @@ struct CertificateCare: Sendable {
     }
 
     private func known(
-        _ name: String, _ record: Record, _ now: UInt64, _ surroundings: Surroundings
-    ) -> CertificatePlan.Known {
-        // A new authority replaces the certificates of the old one. Only those from before the start count: members
+        _ name: String, _ record: Record, _ now: UInt64, _ environment: Environment
+    ) -> OrderElection.Known {
+        // A new CA replaces the certificates of the old one. Only those from before the start count: members
         // with different settings would otherwise replace each other's.
         let isForeign =
             record.certificate.map {
                 $0.value.directory != settings.directory && $0.version / 1_000_000 < startedAt
             } ?? false
-        var known = CertificatePlan.Known(
+        var known = OrderElection.Known(
             span: isForeign ? nil : record.certificate?.value.span, notes: record.notes, version: record.version,
             isWanted: false)
         known.isUrgent = waiting[name] != nil
-        known.isAlone = surroundings.isAlone
+        known.isAlone = environment.isAlone
         known.isRepaired = forgiven?[name] == record.notes.failed
         known.isWanted =
-            now >= known.renewal && now >= known.nextTry(now: now) && isWanted(name, record, now, surroundings)
+            now >= known.renewal && now >= known.nextTry(now: now) && isWanted(name, record, now, environment)
         return known
     }
 
-    private func isWanted(_ name: String, _ record: Record, _ now: UInt64, _ surroundings: Surroundings) -> Bool {
+    private func isWanted(_ name: String, _ record: Record, _ now: UInt64, _ environment: Environment) -> Bool {
         if settings.names.standing.contains(name) { return true }
         let notes = record.notes
         let hasReason =
             record.certificate != nil || waiting[name] != nil || !notes.member.isEmpty || notes.cut > 0
             || notes.failures > 0 || notes.wanted + 60 > now
-        return hasReason && settings.names.certificate(for: name) == name && surroundings.isServed(name)
+        return hasReason && settings.names.certificate(for: name) == name && environment.isServed(name)
     }
 
     /// Asks the members that may order for a certificate.
     private mutating func askOthers(for name: String, _ record: Record, _ now: UInt64) -> Bool {
         let notes = record.notes
-        let known = CertificatePlan.Known(
+        let known = OrderElection.Known(
             span: record.certificate?.value.span, notes: notes, version: record.version, isWanted: true)
         // After a failure, the others wait, too.
         guard waiting[name] != nil, known.nextTry(now: now) <= now else { return false }
@@ -355,7 +355,7 @@ struct CertificateCare: Sendable {
         guard freeOrders > 0 else { return true }
         var notes = record.notes
         if settings.names.isLimited(name), record.certificate?.value.directory != settings.directory,
-            notes.begun + IssueLimit.week <= now
+            notes.begun + IssuanceLimit.week <= now
         {
             guard let room else { return true }
             guard room > 0 else {
@@ -370,13 +370,13 @@ struct CertificateCare: Sendable {
         freeOrders -= 1
         notes.member = member
         notes.cut = 0
-        notes.beat += 1
+        notes.heartbeat += 1
         steps.append(.claim(name, notes))
         return true
     }
 
     /// Tells the others that this member lives. Stops if another one has taken over, or was faster.
-    private mutating func goOn(with name: String, _ record: Record, at moment: Moment) -> Bool {
+    private mutating func resume(with name: String, _ record: Record, at moment: Moment) -> Bool {
         guard let order = orders[name] else { return false }
         guard record.notes.member == member, order.old == record.certificate?.version else {
             orders[name] = nil
@@ -384,24 +384,24 @@ struct CertificateCare: Sendable {
             if record.notes.member == member { steps.append(release(name, record.notes)) }
             return !record.notes.member.isEmpty
         }
-        if moment.clock >= order.beatAt + CertificatePlan.beat {
-            orders[name]?.beatAt = moment.clock
+        if moment.clock >= order.heartbeatAt + OrderElection.heartbeat {
+            orders[name]?.heartbeatAt = moment.clock
             var notes = record.notes
-            notes.beat += 1
+            notes.heartbeat += 1
             steps.append(.write(name, notes))
         }
         return true
     }
 
-    private func release(_ name: String, _ notes: OrderNotes) -> Step {
+    private func release(_ name: String, _ notes: OrderState) -> Step {
         var notes = notes
         notes.member = ""
         return .write(name, notes)
     }
 
-    // MARK: The authority's time and advice
+    // MARK: The CA's time and advice
 
-    private mutating func ask(_ name: String, _ id: String, _ notes: OrderNotes) -> Bool {
+    private mutating func ask(_ name: String, _ id: String, _ notes: OrderState) -> Bool {
         if queries.count < Self.maxOrders, queries[name] == nil {
             queries[name] = notes.member
             steps.append(.ask(name, id: id))
@@ -430,9 +430,9 @@ struct CertificateCare: Sendable {
         if clock.isDoubtful(at: moment) { now = min(now, records.values.lazy.map(\.notes.begun).max() ?? 0) }
         let begun = records.lazy.filter { [names = settings.names] in
             let begun = $0.value.notes.begun
-            return begun > 0 && begun + IssueLimit.week > now && names.isLimited($0.key)
+            return begun > 0 && begun + IssuanceLimit.week > now && names.isLimited($0.key)
         }.map(\.value.notes.begun).sorted()
         let surplus = begun.count - settings.namesPerWeek
-        (room, hasRoomAt) = (-surplus, surplus < 0 ? 0 : begun[surplus] + IssueLimit.week)
+        (room, hasRoomAt) = (-surplus, surplus < 0 ? 0 : begun[surplus] + IssuanceLimit.week)
     }
 }

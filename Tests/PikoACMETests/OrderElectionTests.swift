@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: MIT
-// Who orders a certificate, how often and when. Values only: the cluster is simulated (CertificateWorld).
+// Who orders a certificate, how often and when. Values only: the cluster is simulated (SimulatedCluster).
 
 import Testing
 
 @testable import PikoACME
 @testable import PikoCore
 
-struct CertificatePlanTests {
+struct OrderElectionTests {
     private static let day: UInt64 = 86_400
     private static let start: UInt64 = 1_800_000_000
 
     @Test("ten members that start at once order one certificate")
     func together() {
-        var cluster = CertificateWorld(10)
+        var cluster = SimulatedCluster(10)
         cluster.run(seconds: 60)
         #expect(cluster.begun.count == 1 && cluster.issued.count == 1)
         #expect(cluster.members.indices.allSatisfy { cluster.isValid("a.example", at: $0) })
@@ -21,7 +21,7 @@ struct CertificatePlanTests {
     @Test("if the member that orders dies, one other takes over; if it is stopped, at once")
     func death() {
         for isPolite in [false, true] {
-            var cluster = CertificateWorld(3)
+            var cluster = SimulatedCluster(3)
             cluster.run(seconds: 3)
             let first = cluster.begun
             if isPolite { cluster.restart(first[0], politely: true) }
@@ -33,7 +33,7 @@ struct CertificatePlanTests {
 
     @Test("a member goes on with its order at once when it starts again", arguments: [1, 3], [false, true])
     func cutOff(count: Int, isPolite: Bool) {
-        var cluster = CertificateWorld(count)
+        var cluster = SimulatedCluster(count)
         cluster.run(seconds: 5)
         cluster.restart(cluster.begun[0], politely: isPolite)
         cluster.run(seconds: 13)
@@ -42,7 +42,7 @@ struct CertificatePlanTests {
 
     @Test("two halves of a split order twice, and nothing more when they meet again")
     func split() {
-        var cluster = CertificateWorld(10)
+        var cluster = SimulatedCluster(10)
         for index in 0..<5 { cluster.members[index].half = 1 }
         cluster.run(seconds: 60)
         #expect(cluster.begun.count == 2 && cluster.issued.count == 2)
@@ -53,7 +53,7 @@ struct CertificatePlanTests {
 
     @Test("slow gossip does not make everybody order")
     func slow() {
-        var cluster = CertificateWorld(10)
+        var cluster = SimulatedCluster(10)
         cluster.gossip = 3000
         cluster.run(seconds: 120)
         #expect(cluster.begun.count <= 3 && cluster.issued.count == 1, "\(cluster.begun)")
@@ -62,13 +62,13 @@ struct CertificatePlanTests {
     @Test("certificates for 6, 45, 64 and 90 days are renewed after two thirds, or when the authority says")
     func renewal() {
         for days: UInt64 in [6, 45, 64, 90] {
-            let span = CertificateSpan(start: Self.start, end: Self.start + days * Self.day)
-            func step(_ day: UInt64, _ notes: OrderNotes) -> CertificatePlan.Step {
-                var plan = CertificatePlan(member: "a", politeness: 0)
-                let known = CertificatePlan.Known(span: span, notes: notes, version: 1, isWanted: true)
+            let span = ValidityPeriod(start: Self.start, end: Self.start + days * Self.day)
+            func step(_ day: UInt64, _ notes: OrderState) -> OrderElection.Step {
+                var plan = OrderElection(member: "a", jitter: 0)
+                let known = OrderElection.Known(span: span, notes: notes, version: 1, isWanted: true)
                 return plan.step(for: "x", known, now: Self.start + day * Self.day / 24, clock: 0)
             }
-            var notes = OrderNotes()
+            var notes = OrderState()
             #expect(step(0, notes) == .ask)
             notes.nextQuery = .max / 2
             #expect(step(days * 16 - 1, notes) == .nothing && step(days * 16, notes) == .claim, "\(days) days")
@@ -83,7 +83,7 @@ struct CertificatePlanTests {
         "failures are tried again after 1, 10 and 100 minutes, then twice a day, and not before the authority permits it"
     )
     func failures() {
-        var known = CertificatePlan.Known(span: nil, notes: OrderNotes(), version: 1, isWanted: true)
+        var known = OrderElection.Known(span: nil, notes: OrderState(), version: 1, isWanted: true)
         func pause() -> UInt64 { known.nextTry(now: Self.start) - Self.start }
         known.notes.failed = Self.start
         let pauses = (1...5).map { (failures: UInt64) in
@@ -91,7 +91,7 @@ struct CertificatePlanTests {
             return pause()
         }
         #expect(pauses == [60, 600, 6000, 43_200, 43_200])
-        known.span = CertificateSpan(start: Self.start, end: Self.start + 6 * Self.day)
+        known.span = ValidityPeriod(start: Self.start, end: Self.start + 6 * Self.day)
         #expect(pause() == 21_600, "a certificate for six days cannot wait for a day")
         known.notes.pausedUntil = Self.start + 30 * Self.day
         #expect(pause() == 30 * Self.day)
@@ -99,13 +99,13 @@ struct CertificatePlanTests {
 
     @Test("notes keep their values as text, and unknown fields of newer versions are skipped")
     func notes() {
-        var notes = OrderNotes()
+        var notes = OrderState()
         notes.member = "a1"
-        (notes.beat, notes.wanted, notes.begun, notes.failures, notes.cut) = (1, 2, 3, 4, 1)
+        (notes.heartbeat, notes.wanted, notes.begun, notes.failures, notes.cut) = (1, 2, 3, 4, 1)
         (notes.failed, notes.pausedUntil, notes.renewal, notes.nextQuery) = (5, 6, 7, 8)
         (notes.reason, notes.refused, notes.issued) = ("port 80: closed = bad ü", [9, 10], [11])
-        #expect(OrderNotes(notes.text) == notes && OrderNotes("new=1 " + notes.text + " x") == notes)
-        #expect(!OrderNotes().text.isEmpty, "an empty value would take the entry back")
+        #expect(OrderState(notes.text) == notes && OrderState("new=1 " + notes.text + " x") == notes)
+        #expect(!OrderState().text.isEmpty, "an empty value would take the entry back")
     }
 
     @Test("each endpoint has a certificate of its own, or a wildcard; names that piko made up have none")
@@ -133,17 +133,18 @@ struct CertificatePlanTests {
 
     @Test("an authority's times and its advice when to renew are understood")
     func advice() {
-        #expect(WrittenTime.seconds("2000-02-29T12:00:00Z") == 951_825_600)
-        #expect(WrittenTime.seconds("2026-12-21T11:00:00.123+01:00") == WrittenTime.seconds("2026-12-21T10:00:00Z"))
-        #expect(WrittenTime.wait("Sun, 06 Nov 1994 08:49:37 GMT", now: 784_111_770) == 7)
-        #expect(WrittenTime.wait("21600", now: 0) == 21_600)
+        #expect(TimestampParser.seconds("2000-02-29T12:00:00Z") == 951_825_600)
+        #expect(
+            TimestampParser.seconds("2026-12-21T11:00:00.123+01:00") == TimestampParser.seconds("2026-12-21T10:00:00Z"))
+        #expect(TimestampParser.wait("Sun, 06 Nov 1994 08:49:37 GMT", now: 784_111_770) == 7)
+        #expect(TimestampParser.wait("21600", now: 0) == 21_600)
         for text in ["", "2026-12-21", "2026-13-21T11:00:00Z", "2026-12-21T25:00:00Z", "2026-12-21T11:00:00"] {
-            #expect(WrittenTime.seconds(text) == nil && WrittenTime.wait(text, now: 0) == nil, "\(text)")
+            #expect(TimestampParser.seconds(text) == nil && TimestampParser.wait(text, now: 0) == nil, "\(text)")
         }
-        var answer = AcmeAnswer(status: 200)
+        var answer = AcmeResponse(status: 200)
         answer.object.suggestedWindow = AcmeObject.Window(start: "2026-12-21T11:00:00Z", end: "2026-12-21T13:00:00Z")
         answer.retryAfter = "1"
-        let noon = WrittenTime.seconds("2026-12-21T12:00:00Z") ?? 0
+        let noon = TimestampParser.seconds("2026-12-21T12:00:00Z") ?? 0
         let advice = RenewalAdvice(answer, old: 0, share: 0.5, now: noon)
         #expect(advice?.renewal == noon && advice?.next == noon + 60)
         #expect(RenewalAdvice(answer, old: noon + 5, share: 0.5, now: noon)?.renewal == noon + 5)

@@ -8,7 +8,7 @@ import Glibc
 import PikoControl
 import PikoEngine
 
-struct DNSProgram: Sendable {
+struct DNSHook: Sendable {
     /// A DNS record of the type TXT.
     struct Record: Equatable, Sendable {
         /// Such as "_acme-challenge.example.com.".

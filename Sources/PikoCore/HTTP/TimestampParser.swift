@@ -2,7 +2,7 @@
 // Reads times as certificate authorities write them: in JSON (RFC 3339) and in header fields (RFC 9110 5.6.7). Pure,
 // safe for arbitrary bytes.
 
-package enum WrittenTime {
+package enum TimestampParser {
     /// Returns the seconds since 1970 of a time such as "2026-01-02T04:00:00Z" or "2026-01-02T04:00:00.5+01:00".
     package static func seconds(_ text: String) -> UInt64? {
         let bytes = Array(text.utf8)

@@ -4,11 +4,11 @@
 
 import PikoCore
 
-struct OrderNotes: Equatable, Sendable {
+struct OrderState: Equatable, Sendable {
     /// The member that orders the certificate now; empty: nobody does.
     var member = ""
     /// Increases while that member is at work, so that the others see that it lives.
-    var beat: UInt64 = 0
+    var heartbeat: UInt64 = 0
     /// 1: a member has stopped in the middle of its order, so the next one goes on at once.
     var cut: UInt64 = 0
     /// When a member that cannot order has wanted the certificate, in seconds since 1970 like all times here.
@@ -19,24 +19,24 @@ struct OrderNotes: Equatable, Sendable {
     var failures: UInt64 = 0
     var failed: UInt64 = 0
     var reason = ""
-    /// The last times when the authority has refused the name.
+    /// The last times when the CA has refused the name.
     var refused: [UInt64] = []
     /// The last times when the certificate was issued.
     var issued: [UInt64] = []
-    /// The authority wants no order before this time.
+    /// The CA wants no order before this time.
     var pausedUntil: UInt64 = 0
-    /// When the authority advises to renew the certificate, and when to ask it again; 0: not known.
+    /// When the CA advises to renew the certificate, and when to ask it again; 0: not known.
     var renewal: UInt64 = 0
     var nextQuery: UInt64 = 0
 
-    private static var numbers: [(name: String, path: WritableKeyPath<OrderNotes, UInt64>)] {
+    private static var numbers: [(name: String, path: WritableKeyPath<OrderState, UInt64>)] {
         [
-            ("beat", \.beat), ("cut", \.cut), ("wanted", \.wanted), ("begun", \.begun), ("failures", \.failures),
+            ("beat", \.heartbeat), ("cut", \.cut), ("wanted", \.wanted), ("begun", \.begun), ("failures", \.failures),
             ("failed", \.failed), ("paused_until", \.pausedUntil), ("renewal", \.renewal), ("question", \.nextQuery),
         ]
     }
 
-    private static var times: [(name: String, path: WritableKeyPath<OrderNotes, [UInt64]>)] {
+    private static var times: [(name: String, path: WritableKeyPath<OrderState, [UInt64]>)] {
         [("refused", \.refused), ("issued", \.issued)]
     }
 
@@ -71,7 +71,7 @@ struct OrderNotes: Equatable, Sendable {
     }
 
     /// The same after its member has stopped.
-    var cutOff: OrderNotes {
+    var cutOff: OrderState {
         var notes = self
         (notes.member, notes.cut) = ("", 1)
         return notes
@@ -79,7 +79,7 @@ struct OrderNotes: Equatable, Sendable {
 
     /// The same without times in the future. A member whose clock was wrong has written them, and they would count for
     /// as long as it was ahead.
-    func corrected(now: UInt64) -> OrderNotes {
+    func corrected(now: UInt64) -> OrderState {
         let latest = now + 600
         guard
             failed > latest || wanted > latest || begun > latest || refused.last ?? 0 > latest
@@ -87,7 +87,7 @@ struct OrderNotes: Equatable, Sendable {
         else { return self }
         var notes = self
         if failed > latest { notes.pausedUntil -= min(notes.pausedUntil, failed - now) }
-        for path in [\OrderNotes.failed, \.wanted, \.begun] where notes[keyPath: path] > latest {
+        for path in [\OrderState.failed, \.wanted, \.begun] where notes[keyPath: path] > latest {
             notes[keyPath: path] = now
         }
         for (_, path) in Self.times { notes[keyPath: path] = notes[keyPath: path].map { $0 > latest ? now : $0 } }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Carries out one order: sends what AcmeOrder says to the authority, and has DNS records made. RenewalQuery asks
+// Carries out one order: sends what AcmeOrder says to the CA, and has DNS records made. RenewalQuery asks
 // when to renew a certificate. Loop-confined.
 
 import FoundationEssentials
@@ -7,31 +7,31 @@ import PikoControl
 import PikoCore
 import PikoEngine
 
-final class AcmeDialogue {
+final class AcmeClient {
     typealias Completion = (Result<String, AcmeFailure>) -> Void
 
     /// Milliseconds for one answer.
     private static let timeout: UInt64 = 30_000
-    private static let longest = 1 << 20
+    private static let maxResponseSize = 1 << 20
 
     private var order: AcmeOrder
     private let account: AcmeAccount
     private let registration: AcmeRegistration
     /// nil if no DNS records are needed.
-    private let program: DNSProgram?
+    private let program: DNSHook?
     private let loop: EventLoop
     private let pending: PendingAnswer<Result<String, AcmeFailure>>
     private var exchange: HTTPClient?
     private var timer: Timer?
-    private var record: DNSProgram.Record?
-    /// Gets the authority's time with each answer, in seconds since 1970.
+    private var record: DNSHook.Record?
+    /// Gets the CA's time with each answer, in seconds since 1970.
     var onTime: (UInt64) -> Void = { _ in }
 
     /// - Parameters:
     ///   - registration: for a new account.
     ///   - completion: gets the certificate with those of its authorities, unless the order is cancelled.
     init(
-        _ order: AcmeOrder, _ account: AcmeAccount, _ registration: AcmeRegistration, _ program: DNSProgram?,
+        _ order: AcmeOrder, _ account: AcmeAccount, _ registration: AcmeRegistration, _ program: DNSHook?,
         on loop: EventLoop,
         completion: @escaping Completion
     ) {
@@ -41,13 +41,13 @@ final class AcmeDialogue {
         self.program = program
         self.loop = loop
         pending = PendingAnswer(on: loop, completion)
-        timer = Timer(on: loop) { [unowned self] in carryOut(self.order.proceed()) }
+        timer = Timer(on: loop) { [unowned self] in perform(self.order.proceed()) }
     }
 
     /// The URL of the account, which may be new.
     var accountURL: String { order.account }
 
-    func start() { carryOut(order.proceed()) }
+    func start() { perform(order.proceed()) }
 
     func cancel() {
         pending.cancel()
@@ -61,7 +61,7 @@ final class AcmeDialogue {
         removeRecord()
     }
 
-    private func carryOut(_ step: AcmeStep) {
+    private func perform(_ step: AcmeStep) {
         switch step {
         case .send(let request): send(request)
         case .wait(let seconds): timer?.arm(seconds * 1000)
@@ -82,17 +82,17 @@ final class AcmeDialogue {
             guard let self else { return }
             exchange = nil
             if let time = answer.time { onTime(time) }
-            carryOut(order.answered(answer, now: WallTime.now.wholeUnixSeconds))
+            perform(order.answered(answer, now: WallTime.now.wholeUnixSeconds))
         }
         if exchange == nil { end(.failure(AcmeFailure("the CA returned an invalid URL: \(request.url)"))) }
     }
 
     // MARK: DNS records
 
-    private func publish(_ record: DNSProgram.Record) {
+    private func publish(_ record: DNSHook.Record) {
         removeRecord()
         self.record = record
-        let reply = LoopBound<AcmeDialogue>(on: loop)
+        let reply = LoopBound<AcmeClient>(on: loop)
         reply.value = self
         program?.run(isPresent: true, record) { failure in
             reply.loop.post {
@@ -102,7 +102,7 @@ final class AcmeDialogue {
                 if let failure {
                     dialogue.end(.failure(AcmeFailure(failure)))
                 } else {
-                    dialogue.carryOut(dialogue.order.proceed())
+                    dialogue.perform(dialogue.order.proceed())
                 }
             }
         }
@@ -116,37 +116,37 @@ final class AcmeDialogue {
 
     // MARK: Requests
 
-    /// Sends a request to the authority. Returns nil if the URL is not https.
+    /// Sends a request to the CA. Returns nil if the URL is not https.
     /// - Parameter body: a signed text; nil for a request without one.
     fileprivate static func fetch(
-        _ text: String, _ body: String?, on loop: EventLoop, _ completion: @escaping (AcmeAnswer) -> Void
+        _ text: String, _ body: String?, on loop: EventLoop, _ completion: @escaping (AcmeResponse) -> Void
     ) -> HTTPClient? {
         guard case .page(let url, let target) = KeySetLocation(text), url.scheme == .https else { return nil }
         var request = HTTPClientRequest(url: url, target: target, timeout: timeout)
-        request.longest = longest
+        request.longest = maxResponseSize
         request.content = body.map { (type: "application/jose+json", text: $0) }
         request.proxy = (try? ProxyEnvironment.process.proxy(for: url)) ?? nil
-        let exchange = HTTPClient(request, on: loop) { completion(AcmeAnswer($0, from: url.host)) }
+        let exchange = HTTPClient(request, on: loop) { completion(AcmeResponse($0, from: url.host)) }
         exchange.start()
         return exchange
     }
 }
 
-/// Asks the authority when to renew a certificate (RFC 9773 4). Loop-confined.
+/// Asks the CA when to renew a certificate (RFC 9773 4). Loop-confined.
 final class RenewalQuery {
     private var exchange: HTTPClient?
-    /// Gets the authority's time, in seconds since 1970.
+    /// Gets the CA's time, in seconds since 1970.
     var onTime: (UInt64) -> Void = { _ in }
 
     /// - Parameters:
     ///   - id: of the certificate; empty: only the time is wanted.
-    ///   - completion: gets nil if the authority gives no such advice. Does not run after `cancel`.
-    func ask(_ directory: String, _ id: String, on loop: EventLoop, _ completion: @escaping (AcmeAnswer?) -> Void) {
-        exchange = AcmeDialogue.fetch(directory, nil, on: loop) { [weak self] answer in
+    ///   - completion: gets nil if the CA gives no such advice. Does not run after `cancel`.
+    func ask(_ directory: String, _ id: String, on loop: EventLoop, _ completion: @escaping (AcmeResponse?) -> Void) {
+        exchange = AcmeClient.fetch(directory, nil, on: loop) { [weak self] answer in
             if let time = answer.time { self?.onTime(time) }
             guard let url = answer.object.renewalInfo, !id.isEmpty else { return completion(nil) }
             let page = "\(url.hasSuffix("/") ? String(url.dropLast()) : url)/\(id)"
-            self?.exchange = AcmeDialogue.fetch(page, nil, on: loop, completion)
+            self?.exchange = AcmeClient.fetch(page, nil, on: loop, completion)
             if self?.exchange == nil { completion(nil) }
         }
     }
@@ -154,7 +154,7 @@ final class RenewalQuery {
     func cancel() { exchange?.cancel() }
 }
 
-extension AcmeAnswer {
+extension AcmeResponse {
     fileprivate init(_ result: Result<HTTPClientResponse, HTTPClientError>, from host: String) {
         switch result {
         case .failure(let failure):

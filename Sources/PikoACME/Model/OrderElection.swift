@@ -6,7 +6,7 @@
 //
 // A plain value: the caller passes the table's entries and the time in. No clocks of two machines are compared.
 
-struct CertificatePlan: Sendable {
+struct OrderElection: Sendable {
     /// What there is to do about a certificate.
     enum Step: Equatable, Sendable {
         case nothing
@@ -15,15 +15,15 @@ struct CertificatePlan: Sendable {
         /// Write into the table that this member orders, and ask the plan again after `settling`.
         case claim
         case order
-        /// Ask the authority when to renew.
+        /// Ask the CA when to renew.
         case ask
     }
 
     /// What is known about a certificate.
     struct Known: Sendable {
         /// nil: there is none.
-        var span: CertificateSpan?
-        var notes: OrderNotes
+        var span: ValidityPeriod?
+        var notes: OrderState
         /// The version of the notes in the table.
         var version: UInt64
         /// Whether it should exist.
@@ -44,14 +44,14 @@ struct CertificatePlan: Sendable {
         /// When the certificate may be ordered after failures, and after others of its kind.
         func nextTry(now: UInt64) -> UInt64 {
             let next = max(
-                notes.pausedUntil, IssueLimit.next(after: notes.issued, life: span?.length, now: now),
-                RetryPause.afterRefusals(notes.refused))
+                notes.pausedUntil, IssuanceLimit.next(after: notes.issued, life: span?.length, now: now),
+                RetryBackoff.afterRefusals(notes.refused))
             guard notes.failures > 0, !isRepaired else { return next }
-            let longest = span?.longestPause ?? RetryPause.longest
-            return max(next, notes.failed + RetryPause.seconds(after: notes.failures, atMost: longest))
+            let limit = span?.maxPause ?? RetryBackoff.maximum
+            return max(next, notes.failed + RetryBackoff.seconds(after: notes.failures, atMost: limit))
         }
 
-        init(span: CertificateSpan?, notes: OrderNotes, version: UInt64, isWanted: Bool) {
+        init(span: ValidityPeriod?, notes: OrderState, version: UInt64, isWanted: Bool) {
             self.span = span
             self.notes = notes
             self.version = version
@@ -61,24 +61,24 @@ struct CertificatePlan: Sendable {
 
     /// Milliseconds in which an entry reaches all members.
     static let settling: UInt64 = 1_000
-    /// Milliseconds after which a member without a sign of life has died. It gives one every `beat`.
+    /// Milliseconds after which a member without a sign of life has died. It gives one every `heartbeat`.
     static let silence: UInt64 = 20_000
-    static let beat: UInt64 = 5_000
+    static let heartbeat: UInt64 = 5_000
 
     private let member: String
     /// Seconds that this member leaves to the others, so that not all begin at once.
-    private let politeness: UInt64
+    private let jitter: UInt64
     /// When the notes of other members have changed last, by this member's clock.
-    private var heard: [String: (version: UInt64, at: UInt64)] = [:]
+    private var received: [String: (version: UInt64, at: UInt64)] = [:]
     /// When this member has said that it orders, and whether that is on its disk.
     private var claims: [String: (at: UInt64, isKept: Bool)] = [:]
     /// Since when this member could order.
     private var due: [String: UInt64] = [:]
 
     /// - Parameter member: the name of this member, without spaces.
-    init(member: String, politeness: UInt64) {
+    init(member: String, jitter: UInt64) {
         self.member = member
-        self.politeness = politeness
+        self.jitter = jitter
     }
 
     /// - Parameters:
@@ -90,11 +90,11 @@ struct CertificatePlan: Sendable {
         }
         claims[name] = nil
         if known.notes.member.isEmpty {
-            heard[name] = nil
+            received[name] = nil
         } else {
             let last =
-                heard[name].flatMap { $0.version == known.version ? $0 : nil } ?? (version: known.version, at: clock)
-            heard[name] = last
+                received[name].flatMap { $0.version == known.version ? $0 : nil } ?? (version: known.version, at: clock)
+            received[name] = last
             guard known.isAlone || clock >= last.at + Self.silence else {
                 due[name] = nil
                 return .wait
@@ -107,7 +107,7 @@ struct CertificatePlan: Sendable {
         }
         let since = due[name] ?? clock
         due[name] = since
-        let pause = politeness * (known.notes.cut == 0 ? 1000 : 100)
+        let pause = jitter * (known.notes.cut == 0 ? 1000 : 100)
         guard known.isUrgent || known.isAlone || clock >= since + pause else { return .wait }
         due[name] = nil
         claims[name] = (clock, false)
@@ -119,7 +119,7 @@ struct CertificatePlan: Sendable {
 
     private func need(_ known: Known, now: UInt64) -> Step {
         if let span = known.span, span.end > now, now < known.renewal {
-            return now >= known.notes.nextQuery + politeness ? .ask : .nothing
+            return now >= known.notes.nextQuery + jitter ? .ask : .nothing
         }
         return known.isWanted && now >= known.nextTry(now: now) ? .claim : .nothing
     }

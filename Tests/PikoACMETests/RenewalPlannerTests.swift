@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Certificates in good and bad times: full disks, wrong clocks, authorities that refuse, and a year of all that. The
-// cluster and the time are simulated (CertificateWorld).
+// cluster and the time are simulated (SimulatedCluster).
 
 import Foundation
 import Testing
@@ -8,13 +8,13 @@ import Testing
 @testable import PikoACME
 @testable import PikoCore
 
-struct CertificateCareTests {
-    private static let day = CertificateWorld.day
+struct RenewalPlannerTests {
+    private static let day = SimulatedCluster.day
     private static let name = "a.example"
 
     @Test("a clock that is days ahead orders one certificate, not one after the other, and is reported")
     func clockAhead() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.life = 6 * Self.day
         world.members[0].clockError = Int64(5 * Self.day)
         world.restart(0, politely: true)
@@ -30,7 +30,7 @@ struct CertificateCareTests {
 
     @Test("a failure that a wrong clock has put into the future does not stop the next try")
     func future() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.authority = .away
         world.members[0].clockError = Int64(3650 * Self.day)
         world.run(seconds: 60)
@@ -41,7 +41,7 @@ struct CertificateCareTests {
 
     @Test("a name whose DNS record comes hours after the server gets its certificate within half an hour")
     func record() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.authority = .findsNoName
         world.run(seconds: 3 * 3600)
         world.authority = .works
@@ -51,7 +51,7 @@ struct CertificateCareTests {
 
     @Test("nothing is ordered that cannot be kept, however often the member starts")
     func fullDisk() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.members[0].isDiskFull = true
         for _ in 0..<5 {
             world.run(seconds: 300)
@@ -66,20 +66,20 @@ struct CertificateCareTests {
 
     @Test("an authority whose certificates are always due gets at most five orders in a week")
     func alwaysDue() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.life = 90 * Self.day
         for _ in 0..<14 {
             world.run(seconds: Self.day / 2)
             // Somebody deletes the certificate.
             _ = try? world.members[0].table.write(StoredCertificate.kind, Self.name, value: "", now: 1)
-            (world.members[0].shelf, world.members[0].notes, world.members[0].entries) = ([:], [:], [:])
+            (world.members[0].cache, world.members[0].notes, world.members[0].entries) = ([:], [:], [:])
         }
         #expect((3...5).contains(world.issued.count), "\(world.issued.count)")
     }
 
     @Test("after a repair, a reload or a start tries at once, but not more often than the authority permits")
     func repair() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.authority = .strict
         world.run(seconds: 8000)
         #expect(world.reports.count == 4 && world.reports[3].nextTry > world.now + 10 * 3600)
@@ -87,22 +87,22 @@ struct CertificateCareTests {
         world.run(seconds: 3600)
         #expect(world.begun.count == failures, "the next try is in half a day")
         world.authority = .works
-        world.members[0].care.repaired()
+        world.members[0].planner.repaired()
         world.run(seconds: 15)
         #expect(world.isValid(Self.name, at: 0))
 
-        var strict = CertificateWorld(1)
+        var strict = SimulatedCluster(1)
         strict.authority = .strict
         for _ in 0..<30 {
             strict.run(seconds: 60)
-            strict.members[0].care.repaired()
+            strict.members[0].planner.repaired()
         }
         #expect(strict.begun.count == 4, "\(strict.begun.count)")
     }
 
     @Test("endpoints get their first certificate until the week's number is reached; the log says when the next may")
     func week() {
-        var world = CertificateWorld(1)
+        var world = SimulatedCluster(1)
         world.namesPerWeek = 3
         world.restart(0, politely: true)
         for number in 0..<5 {
@@ -111,8 +111,8 @@ struct CertificateCareTests {
         }
         #expect(world.issued.count == 4, "three and the domain")
         #expect(world.reports.count == 2 && world.reports[0].nextTry > world.now + 6 * Self.day)
-        world.members[0].care.settings.namesPerWeek = 0
-        world.members[0].care.repaired()
+        world.members[0].planner.settings.namesPerWeek = 0
+        world.members[0].planner.repaired()
         world.run(seconds: 1)
         world.want("web-4.a.example", at: 0)
         world.run(seconds: 30)
@@ -121,7 +121,7 @@ struct CertificateCareTests {
 
     @Test("a start does not forget the names of this week, also if the clock is wrong", arguments: [0, 30, -30])
     func weekAfterStart(days: Int64) {
-        var world = CertificateWorld(1, namesPerWeek: 3)
+        var world = SimulatedCluster(1, namesPerWeek: 3)
         for number in 0..<3 {
             world.want("web-\(number).a.example", at: 0)
             world.run(seconds: 30)
@@ -136,14 +136,14 @@ struct CertificateCareTests {
     @Test("a member that orders none asks the others for a client, but not while they wait after a failure")
     func diskless() {
         let names = CertificateNames(domains: [Self.name], hasWildcards: false)
-        let settings = CertificateCare.Settings(directory: "", names: names, namesPerWeek: 40, mayOrder: false)
-        let moment = Moment(date: CertificateWorld.start, clock: 0)
-        var record = CertificateCare.Record()
-        func steps() -> [CertificateCare.Step] {
-            var care = CertificateCare(settings, member: "a", politeness: 0, at: moment)
-            return care.want(Self.name, record, at: moment, .init(isAlone: false) { _ in true })
+        let settings = RenewalPlanner.Settings(directory: "", names: names, namesPerWeek: 40, mayOrder: false)
+        let moment = Moment(date: SimulatedCluster.start, clock: 0)
+        var record = RenewalPlanner.Record()
+        func steps() -> [RenewalPlanner.Step] {
+            var planner = RenewalPlanner(settings, member: "a", jitter: 0, at: moment)
+            return planner.want(Self.name, record, at: moment, .init(isAlone: false) { _ in true })
         }
-        var question = OrderNotes()
+        var question = OrderState()
         question.wanted = moment.date
         #expect(steps() == [.write(Self.name, question)])
         (record.notes.failures, record.notes.failed) = (2, moment.date - 60)
@@ -155,8 +155,8 @@ struct CertificateCareTests {
     @Test("certificates that end are named once a day, and again when they have ended")
     func warnings() {
         var warnings = ExpiryWarnings()
-        let long = CertificateState(name: "a", CertificateSpan(start: 0, end: 90 * Self.day))
-        let short = CertificateState(name: "b", CertificateSpan(start: 80 * Self.day, end: 86 * Self.day))
+        let long = CertificateState(name: "a", ValidityPeriod(start: 0, end: 90 * Self.day))
+        let short = CertificateState(name: "b", ValidityPeriod(start: 80 * Self.day, end: 86 * Self.day))
         let said = (0..<(92 * 24)).flatMap { hour in
             warnings.news(of: [long, short], now: UInt64(hour) * 3600).map { "\($0.name)\(hour / 24)" }
         }

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: MIT
-// Keeps this node's certificates up to date: puts those of the shared table on the shelf, and carries out what
-// CertificateCare decides. Loop-confined.
+// Keeps this node's certificates up to date: puts those of the shared table in the cache, and carries out what
+// RenewalPlanner decides. Loop-confined.
 
 import PikoControl
 import PikoCore
 import PikoEngine
 import Synchronization
 
-/// What the keeper needs to know.
+/// What the issuer needs to know.
 struct CertificateSettings: Sendable {
     /// The name of this node among those that order, new at each start, and the one before; empty: not known.
     let member = String(UInt64.random(in: 1 ... .max), radix: 36)
     var formerMember = ""
     /// nil: names are proven by HTTP.
-    var program: DNSProgram?
+    var program: DNSHook?
     var registration = AcmeRegistration()
     /// Whether an agent serves the host name. Any thread.
     var isServed: @Sendable (_ host: String) -> Bool
@@ -21,67 +21,67 @@ struct CertificateSettings: Sendable {
     var isAlone: @Sendable () -> Bool
 }
 
-final class CertificateKeeper {
+final class CertificateIssuer {
     typealias Answer = @Sendable (TLSContext?) -> Void
 
-    /// The kind of the entries with OrderNotes.
+    /// The kind of the entries with OrderState.
     static let kind = "acme-order"
-    /// Milliseconds between two looks while something is going on, and while nothing is.
-    private static let shortPause: UInt64 = 500
-    private static let longPause: UInt64 = 30_000
+    /// Milliseconds between two polls while something is going on, and while nothing is.
+    private static let busyInterval: UInt64 = 500
+    private static let idleInterval: UInt64 = 30_000
 
     private var settings: CertificateSettings
-    private var care: CertificateCare
+    private var planner: RenewalPlanner
     private let table: NodeTable
-    private let shelf: CertificateCache
+    private let cache: CertificateCache
     private let log: Log
     private let loop: EventLoop
     private let counter: Counter
     private var timer: Timer?
     /// Whether the node has joined its cluster, so that it knows what others have ordered.
     private var hasJoined = false
-    private var orders: [String: AcmeDialogue] = [:]
+    private var orders: [String: AcmeClient] = [:]
     private var queries: [String: RenewalQuery] = [:]
     /// Handshakes that wait for a certificate, by its name.
     private var waiting: [String: [Answer]] = [:]
-    /// What is on the shelf, with its version in the table.
-    private var shelved: [String: (version: UInt64, value: StoredCertificate)] = [:]
+    /// What is in the cache, with its version in the table.
+    private var cached: [String: (version: UInt64, value: StoredCertificate)] = [:]
     /// New certificates that are not on the disk yet. They are not used before.
     private var unsaved: Set<String> = []
     /// Gets the state of all names that this node serves, and when the next name may get its first certificate.
     private let onChange: (_ states: [CertificateState], _ hasRoomAt: UInt64) -> Void
 
     init(
-        _ settings: CertificateSettings, _ care: CertificateCare.Settings, _ table: NodeTable,
-        _ shelf: CertificateCache, log: Log, counter: Counter, on loop: EventLoop,
+        _ settings: CertificateSettings, _ planner: RenewalPlanner.Settings, _ table: NodeTable,
+        _ cache: CertificateCache, log: Log, counter: Counter, on loop: EventLoop,
         onChange: @escaping (_ states: [CertificateState], _ hasRoomAt: UInt64) -> Void
     ) {
         self.onChange = onChange
         self.settings = settings
         self.table = table
-        self.shelf = shelf
+        self.cache = cache
         self.log = log
         self.counter = counter
         self.loop = loop
-        self.care = CertificateCare(
-            care, member: settings.member, formerMember: settings.formerMember,
-            politeness: UInt64.random(in: 0...10), at: Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now))
-        timer = Timer(on: loop) { [unowned self] in look() }
-        fillShelf()
+        self.planner = RenewalPlanner(
+            planner, member: settings.member, formerMember: settings.formerMember,
+            jitter: UInt64.random(in: 0...10), at: Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now))
+        timer = Timer(on: loop) { [unowned self] in poll() }
+        updateCache()
     }
 
     private var moment: Moment { Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now) }
 
-    private var surroundings: CertificateCare.Surroundings {
+    private var environment: RenewalPlanner.Environment {
         .init(isAlone: settings.isAlone(), isServed: settings.isServed)
     }
 
-    func end() {
+    func stop() {
         timer = nil
         for order in orders.values { order.cancel() }
         for query in queries.values { query.cancel() }
         (orders, queries) = ([:], [:])
-        carryOut(care.end(records))
+        perform(planner.stop(records))
         for answer in waiting.values.joined() { answer(nil) }
         waiting = [:]
     }
@@ -90,21 +90,21 @@ final class CertificateKeeper {
     func join() {
         hasJoined = true
         for name in waiting.keys { want(name) }
-        look()
+        poll()
     }
 
     /// Applies new settings. Tries at once what has failed.
-    func configure(_ settings: CertificateCare.Settings, _ registration: AcmeRegistration) {
-        care.settings = settings
+    func configure(_ settings: RenewalPlanner.Settings, _ registration: AcmeRegistration) {
+        planner.settings = settings
         self.settings.registration = registration
-        care.repaired()
-        look()
+        planner.repaired()
+        poll()
     }
 
     /// A client wants a host for which there is no valid certificate. `answer` runs once, on any thread.
     func want(_ host: String, _ answer: @escaping Answer) {
-        if let context = shelf.context(for: host), !context.hasExpired { return answer(context) }
-        let names = care.settings.names
+        if let context = cache.context(for: host), !context.hasExpired { return answer(context) }
+        let names = planner.settings.names
         guard timer != nil, let name = names.certificate(for: host),
             names.standing.contains(name) || !hasJoined || settings.isServed(host)
         else { return answer(nil) }
@@ -113,74 +113,74 @@ final class CertificateKeeper {
     }
 
     private func want(_ name: String) {
-        carryOut(care.want(name, record(name, table[Self.kind, name]), at: moment, surroundings))
+        perform(planner.want(name, record(name, table[Self.kind, name]), at: moment, environment))
         // Another member may have just written it.
-        lookSoon()
+        pollSoon()
     }
 
     /// Looks once for all changes of this loop iteration.
-    func lookSoon() { timer?.arm(0) }
+    func pollSoon() { timer?.arm(0) }
 
     // MARK: What there is
 
-    private func record(_ name: String, _ entry: TableEntry?) -> CertificateCare.Record {
-        var record = CertificateCare.Record(notes: OrderNotes(entry?.value ?? ""), version: entry?.version ?? 0)
-        record.certificate = shelved[name]
+    private func record(_ name: String, _ entry: TableEntry?) -> RenewalPlanner.Record {
+        var record = RenewalPlanner.Record(notes: OrderState(entry?.value ?? ""), version: entry?.version ?? 0)
+        record.certificate = cached[name]
         return record
     }
 
-    private var records: [String: CertificateCare.Record] {
-        var records: [String: CertificateCare.Record] = [:]
+    private var records: [String: RenewalPlanner.Record] {
+        var records: [String: RenewalPlanner.Record] = [:]
         for entry in table.entries(of: Self.kind) { records[entry.name] = record(entry.name, entry) }
-        for name in shelved.keys where records[name] == nil { records[name] = record(name, nil) }
+        for name in cached.keys where records[name] == nil { records[name] = record(name, nil) }
         return records
     }
 
-    private func look() {
+    private func poll() {
         guard timer != nil else { return }
-        fillShelf()
+        updateCache()
         guard hasJoined else { return }
-        let (steps, isBusy) = care.look(records, at: moment, surroundings)
-        carryOut(steps)
-        let (moment, surroundings) = (moment, surroundings)
+        let (steps, isBusy) = planner.poll(records, at: moment, environment)
+        perform(steps)
+        let (moment, environment) = (moment, environment)
         onChange(
             records.sorted { $0.key < $1.key }.compactMap {
-                care.state(of: $0.key, $0.value, at: moment, surroundings)
+                planner.state(of: $0.key, $0.value, at: moment, environment)
             },
-            care.hasRoomAt)
-        timer?.arm(isBusy ? Self.shortPause : Self.longPause)
+            planner.hasRoomAt)
+        timer?.arm(isBusy ? Self.busyInterval : Self.idleInterval)
     }
 
-    /// Puts new certificates on the shelf, and removes those that the table has forgotten.
-    private func fillShelf() {
+    /// Puts new certificates in the cache, and removes those that the table has forgotten.
+    private func updateCache() {
         let entries = table.entries(of: StoredCertificate.kind)
-        for entry in entries where shelved[entry.name]?.version != entry.version && !unsaved.contains(entry.name) {
+        for entry in entries where cached[entry.name]?.version != entry.version && !unsaved.contains(entry.name) {
             // If the new one cannot be used, the old one stays.
             guard let new = StoredCertificate(entry.value) else { continue }
             do throws(TLSFault) {
                 let context = try TLSContext.server(certificatePEM: new.pem, keyPEM: new.pem)
-                shelf.set(context, ordered: entry.name)
-                shelved[entry.name] = (entry.version, new)
+                cache.set(context, ordered: entry.name)
+                cached[entry.name] = (entry.version, new)
                 guard !context.hasExpired else { continue }
-                care.served(entry.name)
+                planner.served(entry.name)
                 for answer in waiting.removeValue(forKey: entry.name) ?? [] { answer(context) }
             } catch {
                 log.error("a certificate cannot be used") {
                     $0.add("name", entry.name)
                     $0.add("error", error.description)
                 }
-                shelved[entry.name]?.version = entry.version
+                cached[entry.name]?.version = entry.version
             }
         }
-        for name in Set(shelved.keys).subtracting(entries.map(\.name)) {
-            shelf.set(nil, ordered: name)
-            shelved[name] = nil
+        for name in Set(cached.keys).subtracting(entries.map(\.name)) {
+            cache.set(nil, ordered: name)
+            cached[name] = nil
         }
     }
 
     // MARK: Steps
 
-    private func carryOut(_ steps: [CertificateCare.Step]) {
+    private func perform(_ steps: [RenewalPlanner.Step]) {
         for step in steps {
             switch step {
             case .write(let name, let notes): write(notes, name)
@@ -188,7 +188,7 @@ final class CertificateKeeper {
                 _ = account  // a new one reaches the others until the order begins
                 write(notes, name) { [weak self] failure in
                     guard let self else { return }
-                    carryOut(care.kept(name, record(name, table[Self.kind, name]), failure: failure, at: moment))
+                    perform(planner.kept(name, record(name, table[Self.kind, name]), failure: failure, at: moment))
                 }
             case .order(let name, let due): order(name, due: due)
             case .cancel(let name): orders.removeValue(forKey: name)?.cancel()
@@ -204,7 +204,7 @@ final class CertificateKeeper {
     }
 
     private func report(_ name: String, _ reason: String, _ nextTry: UInt64) {
-        let now = care.now(at: moment)
+        let now = planner.now(at: moment)
         log.error("no certificate from the authority") {
             $0.add("name", name)
             $0.add("error", reason)
@@ -212,9 +212,9 @@ final class CertificateKeeper {
         }
     }
 
-    /// The account at the authority, which is made when it is needed first.
+    /// The account at the CA, which is made when it is needed first.
     private var account: AcmeAccount? {
-        let directory = care.settings.directory
+        let directory = planner.settings.directory
         if let entry = table[AcmeAccount.kind, directory] { return AcmeAccount(entry.value) }
         let new = AcmeAccount(CertificateKey.random())
         if let new { write(AcmeAccount.kind, directory, new.text) }
@@ -229,14 +229,14 @@ final class CertificateKeeper {
         }
         let program = name.hasPrefix("*.") ? settings.program : nil
         let record = record(name, table[Self.kind, name])
-        let directory = care.settings.directory
+        let directory = planner.settings.directory
         let order = AcmeOrder(
             directory: directory, names: names, proof: program == nil ? .http : .dns,
             request: Base64URL.encode(request),
             replaced: record.certificate.flatMap { $0.value.id.isEmpty ? nil : $0.value.id }, account: account.url,
             // Providers need different times. After a failure there is more.
-            spreading: program == nil ? 0 : 15 << (2 * min(record.notes.failures, 2)), due: due)
-        let dialogue = AcmeDialogue(order, account, settings.registration, program, on: loop) {
+            propagationDelay: program == nil ? 0 : 15 << (2 * min(record.notes.failures, 2)), due: due)
+        let dialogue = AcmeClient(order, account, settings.registration, program, on: loop) {
             [unowned self] result in
             keep(orders[name]?.accountURL ?? "", of: account)
             let certificate = result.flatMap { text in
@@ -244,7 +244,7 @@ final class CertificateKeeper {
             }
             if case .success(let new) = certificate { save(new, name) } else { ended(name, certificate) }
         }
-        dialogue.onTime = { [unowned self] in carryOut(care.hear($0, at: moment)) }
+        dialogue.onTime = { [unowned self] in perform(planner.receive($0, at: moment)) }
         orders[name] = dialogue
         dialogue.start()
     }
@@ -262,15 +262,15 @@ final class CertificateKeeper {
     private func ended(_ name: String, _ result: Result<StoredCertificate, AcmeFailure>) {
         orders[name] = nil
         if case .success(let new) = result {
-            let now = care.now(at: moment)
+            let now = planner.now(at: moment)
             log.info("certificate issued") {
                 $0.add("name", name)
                 $0.add("days", (max(new.span.end, now) - now) / 86_400)
             }
         }
         counter.add((try? result.get()) == nil ? "failed" : "issued")
-        carryOut(care.ended(name, record(name, table[Self.kind, name]), result, at: moment))
-        look()
+        perform(planner.ended(name, record(name, table[Self.kind, name]), result, at: moment))
+        poll()
     }
 
     /// Keeps the URL of a new account, if the others have not chosen another account meanwhile.
@@ -278,31 +278,31 @@ final class CertificateKeeper {
         guard url != account.url, self.account?.key == account.key else { return }
         var account = account
         account.url = url
-        write(AcmeAccount.kind, care.settings.directory, account.text)
+        write(AcmeAccount.kind, planner.settings.directory, account.text)
     }
 
-    /// Asks the authority when to renew.
+    /// Asks the CA when to renew.
     private func ask(_ name: String, _ id: String) {
         let query = RenewalQuery()
         queries[name] = query
         query.onTime = { [weak self] in
             guard let self else { return }
-            carryOut(care.hear($0, at: moment))
+            perform(planner.receive($0, at: moment))
         }
-        query.ask(care.settings.directory, id, on: loop) { [weak self] answer in
+        query.ask(planner.settings.directory, id, on: loop) { [weak self] answer in
             guard let self else { return }
             queries[name] = nil
-            guard !name.isEmpty else { return lookSoon() }
+            guard !name.isEmpty else { return pollSoon() }
             let share = Double.random(in: 0...1)
-            carryOut(care.advised(name, record(name, table[Self.kind, name]), answer, share: share, at: moment))
+            perform(planner.advised(name, record(name, table[Self.kind, name]), answer, share: share, at: moment))
         }
     }
 
     // MARK: The table
 
     /// Notes stay a week longer than the certificate, because names are counted by the week.
-    private func write(_ notes: OrderNotes, _ name: String, then: ((_ failure: String?) -> Void)? = nil) {
-        let end = max(care.now(at: moment), shelved[name]?.value.forgotten ?? 0) + 7 * 86_400
+    private func write(_ notes: OrderState, _ name: String, then: ((_ failure: String?) -> Void)? = nil) {
+        let end = max(planner.now(at: moment), cached[name]?.value.forgotten ?? 0) + 7 * 86_400
         write(Self.kind, name, notes.text, end: end, then: then)
     }
 
@@ -325,13 +325,13 @@ final class CertificateKeeper {
 }
 
 extension StoredCertificate {
-    /// - Throws: if the authority's text is no certificate for this key.
+    /// - Throws: if the CA's text is no certificate for this key.
     init(_ certificates: String, _ key: CertificateKey, from directory: String) throws(AcmeFailure) {
         guard let facts = CertificateFacts(pem: certificates, key: key), facts.start > 0, facts.end > facts.start else {
             throw AcmeFailure("the CA sent no valid certificate")
         }
         self.init(
-            span: CertificateSpan(start: UInt64(facts.start), end: UInt64(facts.end)), directory: directory,
+            span: ValidityPeriod(start: UInt64(facts.start), end: UInt64(facts.end)), directory: directory,
             id: facts.authority.isEmpty
                 ? "" : "\(Base64URL.encode(facts.authority)).\(Base64URL.encode(facts.serial))",
             pem: certificates + (certificates.hasSuffix("\n") ? "" : "\n") + key.pem)
