@@ -10,6 +10,20 @@ final class Revocations: Exclusions, Logouts {
     static let kind = TableEntry.lockouts
     /// The value is the time in milliseconds since 1970.
     static let logouts = "logout"
+    /// If its file is damaged, a revocation stays, and a logout ends the user's logins.
+    static let failClosed = [
+        FailClosedKind(name: kind, message: "a lock-out cannot be read: whoever it names stays locked out") { start in
+            let order: JSONValue = .object([
+                ("since", .text(ISO8601.text(start.unixSeconds))), ("by", .text("a file that cannot be read")),
+                ("from", .text("")),
+            ])
+            return (order.text, .max)
+        },
+        FailClosedKind(name: logouts, message: "a logout cannot be read: this person has to log in again") { start in
+            let time = start.unixMicroseconds / 1000
+            return (String(time), (time + LoginToken.lifetime) / 1000)
+        },
+    ]
 
     let tenants = TenantDirectory()
     private let table: NodeTable

@@ -140,16 +140,6 @@ final class TokenGate {
         }
     }
 
-    /// The verification as a policy waits for it. The finding is a verdict.
-    func question(_ unverified: UnverifiedToken) -> PolicyQuestion {
-        PolicyQuestion { [self] done in
-            let ticket = ask(unverified, done)
-            return { [self] in cancel(ticket) }
-        } askNow: { [self] in
-            askNow(unverified)
-        }
-    }
-
     /// Verifies a token within this call, for callers that cannot wait.
     func askNow(_ unverified: UnverifiedToken) -> Verdict {
         settle(unverified, unverified.authority.askNow(unverified.token))

@@ -123,3 +123,15 @@ extension [any Policy] {
         }
     }
 }
+
+extension TokenGate {
+    /// The verification as a policy waits for it. The finding is a verdict.
+    func question(_ unverified: UnverifiedToken) -> PolicyQuestion {
+        PolicyQuestion { [self] done in
+            let ticket = ask(unverified, done)
+            return { [self] in cancel(ticket) }
+        } askNow: { [self] in
+            askNow(unverified)
+        }
+    }
+}

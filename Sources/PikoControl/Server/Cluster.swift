@@ -42,7 +42,7 @@ final class Cluster: Sendable {
 
     private let view: Mutex<ClusterView>
     private let changes = Atomic<UInt64>(0)
-    private let sites: Sites
+    private let onEndpoints: @Sendable (ClusterView, [String]) -> Void
     private let isSticky = Atomic(false)
     private let departed = Mutex(DepartedAgents())
     private let guarded = Mutex<(features: [String], isReserved: @Sendable (String) -> Bool)?>(nil)
@@ -50,10 +50,10 @@ final class Cluster: Sendable {
     let localID: String
     let lookups = PeerLookups()
 
-    /// - Parameter sites: learns which endpoints other nodes serve.
-    init(localID: String, sites: Sites = Sites()) {
+    /// - Parameter onEndpoints: gets the endpoints that a change concerns, under the view's lock.
+    init(localID: String, onEndpoints: @escaping @Sendable (ClusterView, [String]) -> Void = { _, _ in }) {
         self.localID = localID
-        self.sites = sites
+        self.onEndpoints = onEndpoints
         view = Mutex(ClusterView(localID: localID))
     }
 
@@ -66,13 +66,7 @@ final class Cluster: Sendable {
         view.withLock { view in
             let endpoints = view.endpoints(in: change)
             view.apply(change)
-            guard !endpoints.isEmpty else { return }
-            sites.change {
-                for name in endpoints {
-                    $0.set(name, isServedElsewhere: view.has(name))
-                    $0.set(name, passesTLSElsewhere: view.has(name, .speaks(.tls)))
-                }
-            }
+            if !endpoints.isEmpty { onEndpoints(view, endpoints) }
         }
         switch change {
         case .endpoint, .mark, .note, .table, .facts: return

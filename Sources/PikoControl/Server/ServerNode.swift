@@ -61,7 +61,14 @@ final class ServerNode: Sendable {
         revocations = Revocations(self.table)
         let name = configuration.cluster.nodeID
         id = name.isEmpty ? configuration.cluster.nodeIDPrefix + NodeName.random() : name
-        cluster = Cluster(localID: id, sites: sites)
+        cluster = Cluster(localID: id) { [sites] view, endpoints in
+            sites.change {
+                for name in endpoints {
+                    $0.set(name, isServedElsewhere: view.has(name))
+                    $0.set(name, passesTLSElsewhere: view.has(name, .speaks(.tls)))
+                }
+            }
+        }
         agents = AgentMemory(localID: id, table: self.table)
         loops = try LoopGroup(count: configuration.engine.loops, name: "piko")
         endpointNames = EndpointNames(limit: configuration.metrics.endpoints, owners: agents.owners)

@@ -68,7 +68,7 @@ public final class ServerProcess {
 
     private func lockFolder() throws(ConfigurationError) {
         guard let path = configuration.stateFolder else { return }
-        lock = try StateLock(TableFolder(path: path), log: log.named("cluster"))
+        lock = try StateLock(TableFolder(path: path), failClosed: Revocations.failClosed, log: log.named("cluster"))
     }
 
     /// The shared table, from `state_dir` or from the folder that systemd has made for the service.

@@ -32,11 +32,11 @@ package final class NodeTable: Sendable {
     }
 
     /// Reads the table from a folder and keeps it there.
-    /// - Throws: if the folder cannot be read, or that of the lock-outs in it.
-    convenience init(in folder: TableFolder, log: Log) throws(ConfigurationError) {
+    /// - Throws: if the folder cannot be read, or that of a fail-closed kind in it.
+    convenience init(in folder: TableFolder, failClosed: [FailClosedKind], log: Log) throws(ConfigurationError) {
         do throws(DurableFile.Failure) {
-            var unread = UnreadEntries()
-            let entries = try folder.read { file, fault in
+            var unread = UnreadEntries(failClosed)
+            let entries = try folder.read(required: failClosed.map(\.name)) { file, fault in
                 log.error(unread.add(file, fault)) { $0.add("path", "\(folder.path)/\(file)") }
             }
             self.init(entries, unread: unread, disk: TableDisk(folder, log: log), log: log)

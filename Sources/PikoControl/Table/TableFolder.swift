@@ -29,7 +29,7 @@ struct TableFolder: Sendable {
     /// - Parameter onFault: called for each file or folder of entries that cannot be read, with its path below this
     ///   folder. It stays as it is.
     func read(
-        _ kinds: [String]? = nil, onFault: (_ file: String, TableFileFault) -> Void
+        _ kinds: [String]? = nil, required: [String] = [], onFault: (_ file: String, TableFileFault) -> Void
     ) throws(DurableFile.Failure) -> [TableEntry] {
         if mkdir(path, 0o700) != 0, errno != EEXIST { throw DurableFile.Failure(path, errno) }
         var entries: [TableEntry] = []
@@ -41,7 +41,7 @@ struct TableFolder: Sendable {
             } catch {
                 // Something else may lie there: a file, or the folder lost+found.
                 if error.code == ENOTDIR || kind == "lost+found" { continue }
-                if UnreadEntries.concernAccess(kind) { throw error }
+                if required.contains(kind) { throw error }
                 onFault(kind, .damaged)
                 continue
             }

@@ -1,41 +1,43 @@
 // SPDX-License-Identifier: MIT
-// What counts instead of entries whose files cannot be read. A damaged file must not let anybody in: its name still
-// tells for whom it is, so a lock-out stays, and a logout ends the person's logins. A value, any thread.
+// What counts instead of entries whose files cannot be read. A damaged file must not grant access: its name still shows
+// whom it is for, so the owner of its kind can declare a substitute. Values, any thread.
 
 import PikoCore
 
+/// A kind that denies access, and therefore fails closed. Without its folder, the table does not open.
+struct FailClosedKind: Sendable {
+    let name: String
+    /// The log message for each file that cannot be read.
+    let message: StaticString
+    /// The value and the expiry of the entry that counts instead, given when the node started.
+    let substitute: @Sendable (_ start: WallTime) -> (value: String, end: UInt64)
+}
+
 struct UnreadEntries: Sendable {
+    private let kinds: [FailClosedKind]
     /// Below the folder of the table.
     private var files: Set<String> = []
-    private let start = WallTime.now.unixSeconds
+    private let start = WallTime.now
+
+    init(_ kinds: [FailClosedKind] = []) { self.kinds = kinds }
 
     var isEmpty: Bool { files.isEmpty }
 
-    /// Whether entries of this kind say who may get in.
-    static func concernAccess(_ kind: some StringProtocol) -> Bool {
-        kind == Revocations.kind || kind == Revocations.logouts
-    }
-
-    /// Returns what the log says about a file, or a folder of another kind, that cannot be read.
+    /// Returns the log message for a file, or a folder of another kind, that cannot be read.
     mutating func add(_ file: String, _ fault: TableFileFault) -> StaticString {
-        let kind = file.prefix { $0 != "/" }
-        if Self.concernAccess(kind) { files.insert(file) }
-        if kind == Revocations.kind { return "a lock-out cannot be read: whoever it names stays locked out" }
-        if kind == Revocations.logouts { return "a logout cannot be read: this person has to log in again" }
-        return fault == .newer ? "ignored a file of a newer version" : "ignored a file that cannot be read"
+        guard let kind = kinds.first(where: { $0.name == file.prefix { $0 != "/" } }) else {
+            return fault == .newer ? "ignored a file of a newer version" : "ignored a file that cannot be read"
+        }
+        files.insert(file)
+        return kind.message
     }
 
     /// The entry that counts instead of an unread one; nil if there is no such file. Whatever another node knows about
     /// the name is newer.
     func entry(_ kind: String, _ name: String) -> TableEntry? {
-        guard !files.isEmpty, files.contains(TableFolder.file(of: kind, name)) else { return nil }
-        if kind == Revocations.logouts {
-            let end = UInt64(start * 1000) + LoginToken.lifetime
-            return TableEntry(kind: kind, name: name, value: String(UInt64(start * 1000)), version: 1, end: end / 1000)
-        }
-        let order: JSONValue = .object([
-            ("since", .text(ISO8601.text(start))), ("by", .text("a file that cannot be read")), ("from", .text("")),
-        ])
-        return TableEntry(kind: kind, name: name, value: order.text, version: 1, end: .max)
+        guard !files.isEmpty, files.contains(TableFolder.file(of: kind, name)),
+            let (value, end) = kinds.first(where: { $0.name == kind })?.substitute(start)
+        else { return nil }
+        return TableEntry(kind: kind, name: name, value: value, version: 1, end: end)
     }
 }

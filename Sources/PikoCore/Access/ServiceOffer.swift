@@ -31,12 +31,3 @@ public struct ServiceOffer: Hashable, Sendable {
 extension EndpointMark {
     public var offer: ServiceOffer? { if case .offer(let offer) = self { offer } else { nil } }
 }
-
-extension ClusterNode {
-    /// The offers of the agents at this node, by endpoint.
-    public var offers: [String: [ServiceOffer]] {
-        marks.mapValues { $0.compactMap(\.offer) }.filter { !$0.value.isEmpty }
-    }
-
-    public func offers(of endpoint: String) -> [ServiceOffer] { marks[endpoint]?.compactMap(\.offer) ?? [] }
-}

@@ -3,11 +3,6 @@
 // of the node that a request is forwarded to. A plain value without clock or sockets, updated with the changes that
 // Gossip reports. PikoControl guards it with a lock that is held for one lookup or one change at a time.
 
-/// The status of a node. Requests are forwarded to active nodes only.
-public enum NodeStatus: String, CaseIterable, Sendable {
-    case active, unreachable, left
-}
-
 /// A change in the cluster.
 public enum ClusterChange: Equatable, Sendable {
     /// A new node was found. Its addresses are not known yet.
@@ -226,5 +221,23 @@ public struct ClusterView: Sendable {
     private func weight(_ node: ClusterNode, _ endpoint: String) -> Int {
         guard node.id != localID, node.status == .active, node.isComplete else { return 0 }
         return min(node.endpoints[endpoint] ?? 0, 1 << 24)
+    }
+}
+
+extension ClusterNode {
+    /// The offers of the agents at this node, by endpoint.
+    public var offers: [String: [ServiceOffer]] {
+        marks.mapValues { $0.compactMap(\.offer) }.filter { !$0.value.isEmpty }
+    }
+
+    public func offers(of endpoint: String) -> [ServiceOffer] { marks[endpoint]?.compactMap(\.offer) ?? [] }
+}
+
+extension ClusterNode {
+    /// Whether only the node's own machine can reach its admin port, although others reach its port for clients.
+    public var hidesAdminPort: Bool { Self.isLocal(adminAddress) && !Self.isLocal(proxyAddress) }
+
+    private static func isLocal(_ address: String) -> Bool {
+        HostPort(address).flatMap { NumericAddress($0.host) }?.isLoopback ?? false
     }
 }

@@ -2,15 +2,6 @@
 // Which other nodes this one does not reach: from what gossip says, and from connections that it opens to their ports.
 // One failure may be a restart, so a port counts after the second. A plain value; times are in seconds since 1970.
 
-extension ClusterNode {
-    /// Whether only the node's own machine can reach its admin port, although others reach its port for clients.
-    public var hidesAdminPort: Bool { Self.isLocal(adminAddress) && !Self.isLocal(proxyAddress) }
-
-    private static func isLocal(_ address: String) -> Bool {
-        HostPort(address).flatMap { NumericAddress($0.host) }?.isLoopback ?? false
-    }
-}
-
 /// The links from one node to the others.
 public struct NodeLinks: Sendable {
     /// Seconds for which a lost node is remembered. Then it was probably removed for good.

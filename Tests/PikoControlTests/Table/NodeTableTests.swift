@@ -17,7 +17,10 @@ import Testing
             .path()
         deinit { try? FileManager.default.removeItem(atPath: path) }
 
-        func open() throws -> NodeTable { try NodeTable(in: TableFolder(path: path), log: Self.log) }
+        func open() throws -> NodeTable {
+            let revoked = FailClosedKind(name: "revoked", message: "unreadable") { _ in ("substitute", .max) }
+            return try NodeTable(in: TableFolder(path: path), failClosed: [revoked], log: Self.log)
+        }
         static var log: Log { Log(sink: LogSink(configuration: LogConfiguration()) { _ in true }) }
     }
 
@@ -149,7 +152,7 @@ import Testing
         #expect(said.withLock { $0 }.count == 1 && said.withLock { $0 }[0]?.contains("revoked") == true)
         #expect(table["revoked", "a"] != nil)
         #expect(throws: ConfigurationError.self) {
-            try NodeTable(in: TableFolder(path: "\(place.path)/revoked"), log: Place.log)
+            try NodeTable(in: TableFolder(path: "\(place.path)/revoked"), failClosed: [], log: Place.log)
         }
     }
 
