@@ -153,13 +153,3 @@ final class KeySetSource {
         tell(.changed)
     }
 }
-
-extension FileStamp {
-    /// Returns the content of a file; nil if it cannot be read or is longer than `longest` bytes.
-    static func read(_ path: String, atMost longest: Int) -> Data? {
-        guard let stamp = FileStamp(path), stamp.size <= longest else { return nil }
-        // Foundation loses 4 KiB of memory whenever it reads an empty file.
-        if stamp.isRegular, stamp.size == 0 { return Data() }
-        return try? Data(contentsOf: URL(filePath: path))
-    }
-}

@@ -2,28 +2,11 @@
 // The id that every token has: a digest of what its issuer has signed. Whoever has a token cannot give it another id
 // without making it invalid. Any thread.
 
-import PikoClient
 import PikoCore
 import PikoEngine
 
 public enum TokenID {
     private static let letters = Array("abcdefghijkmnpqrstuvwxyz23456789")
-
-    /// Returns the name under which the token in a file is locked out: its id. For a device it is the device's name,
-    /// because whoever has its token can have renewed it.
-    public static func of(file path: String) throws(ConfigurationError) -> String {
-        do throws(DialFailure) {
-            let text = try TokenFile.read(path, otherwise: "", key: "--token-file")
-            guard let token = JOSEText(Array(text.utf8)) else {
-                throw DialFailure.token("--token-file: expected a JSON Web Token in \"\(path)\"")
-            }
-            let stored = DeviceStorage(file: path).identity(given: text)
-            let own = DeviceToken.Claims(stored.token)?.name
-            return (stored.source == of(token) ? own : nil) ?? DeviceToken.Claims(text)?.name ?? own ?? of(token)
-        } catch {
-            throw ConfigurationError(error.description)
-        }
-    }
 
     static func of(_ token: JOSEText) -> String { "token-" + shortName(of: token.signed, for: "piko token id") }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Detects changes of a file without reading it. A plain value; creating one queries the file system, which may block.
 
+import FoundationEssentials
 import Glibc
 import PikoCore
 
@@ -29,5 +30,15 @@ struct FileStamp: Equatable, Sendable {
     var isYoung: Bool {
         let changed = Int64(seconds) * 1_000_000 + Int64(nanoseconds / 1000)
         return changed + 1_000_000 > Int64(clamping: WallTime.now.unixMicroseconds)
+    }
+}
+
+extension FileStamp {
+    /// Returns the content of a file; nil if it cannot be read or is longer than `longest` bytes.
+    static func read(_ path: String, atMost longest: Int) -> Data? {
+        guard let stamp = FileStamp(path), stamp.size <= longest else { return nil }
+        // Foundation loses 4 KiB of memory whenever it reads an empty file.
+        if stamp.isRegular, stamp.size == 0 { return Data() }
+        return try? Data(contentsOf: URL(filePath: path))
     }
 }

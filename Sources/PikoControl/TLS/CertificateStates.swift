@@ -17,11 +17,6 @@ extension ServerNode {
 }
 
 extension CertificateState {
-    init(_ context: TLSContext, of name: String, key: String) {
-        self.init(name: name, end: context.expiry.map { UInt64(max($0, 0)) })
-        self.key = key
-    }
-
     /// The port that shows the certificate.
     var port: String { isOfPort ? name : "proxy" }
     var isOfPort: Bool { key.hasSuffix(".tls.cert") }

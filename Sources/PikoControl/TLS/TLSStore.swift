@@ -232,3 +232,10 @@ package final class TLSStore {
 extension String {
     fileprivate var unlessEmpty: String? { isEmpty ? nil : self }
 }
+
+extension CertificateState {
+    init(_ context: TLSContext, of name: String, key: String) {
+        self.init(name: name, end: context.expiry.map { UInt64(max($0, 0)) })
+        self.key = key
+    }
+}

@@ -27,14 +27,3 @@ enum WebSocketUpgrade {
         """
     }
 }
-
-extension Connection {
-    /// Writes a complete response of this process with `Connection: close`. The caller closes the connection.
-    func write(_ response: ErrorResponse) {
-        var response = response
-        response.date = Array(WallTime.now.httpDate.utf8)
-        let writer = HeadWriter()
-        response.append(to: writer)
-        write(writer.bytes)
-    }
-}

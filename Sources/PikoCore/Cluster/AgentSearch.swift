@@ -5,23 +5,6 @@
 // the agent has dialled no node in that time. It is 3 s if a node has seen that the process has ended. A plain
 // value: events in, notes out. No clock, no sockets.
 
-/// Identifies a listener of an agent: an id that is random for each listener and process, and the endpoint, so that an
-/// agent cannot replace the tunnel of an endpoint it may not serve. Without an endpoint, it names the connections that
-/// an agent's listeners share.
-public struct ListenerName: Hashable, Sendable {
-    /// Empty for all agents of the endpoint.
-    public let id: String
-    public let endpoint: String
-
-    public init(id: String = "", endpoint: String) {
-        self.id = id
-        self.endpoint = endpoint
-    }
-
-    /// For gossip and the shared table: the id, a space and the endpoint.
-    public var text: String { "\(id) \(endpoint)" }
-}
-
 /// What a node says about an agent by gossip.
 public enum AgentNote: Hashable, Sendable {
     /// A forward looks for this listener here. Or, without a listener: an agent wants an endpoint for itself, so each

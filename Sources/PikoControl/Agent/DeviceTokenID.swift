@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: MIT
+// The name under which the token in a file is revoked.
+
+import PikoClient
+import PikoCore
+
+extension TokenID {
+    /// Returns the name under which the token in a file is locked out: its id. For a device it is the device's name,
+    /// because whoever has its token can have renewed it.
+    public static func of(file path: String) throws(ConfigurationError) -> String {
+        do throws(DialFailure) {
+            let text = try TokenFile.read(path, otherwise: "", key: "--token-file")
+            guard let token = JOSEText(Array(text.utf8)) else {
+                throw DialFailure.token("--token-file: expected a JSON Web Token in \"\(path)\"")
+            }
+            let stored = DeviceStorage(file: path).identity(given: text)
+            let own = DeviceToken.Claims(stored.token)?.name
+            return (stored.source == of(token) ? own : nil) ?? DeviceToken.Claims(text)?.name ?? own ?? of(token)
+        } catch {
+            throw ConfigurationError(error.description)
+        }
+    }
+}
