@@ -39,27 +39,36 @@ let package = Package(
         .target(name: "PikoCore"),
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),
         .target(
-            name: "PikoControl",
+            name: "PikoRuntime",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient"],
+            resources: [
+                .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
+            ]),
+        .target(
+            name: "PikoControl",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime"],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
                 .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
                 .embedInCode("Web/difference.js"), .embedInCode("Web/edit.js"), .embedInCode("Web/elements.js"),
-                .embedInCode("Web/exchange.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/icon.svg"),
-                .embedInCode("Web/inspector.css"), .embedInCode("Web/inspector.html"), .embedInCode("Web/inspector.js"),
-                .embedInCode("Web/json.js"), .embedInCode("Web/messages.js"), .embedInCode("Web/pages.css"),
-                .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
-                .embedInCode("Web/warnings.js"),
+                .embedInCode("Web/exchange.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/inspector.css"),
+                .embedInCode("Web/inspector.html"), .embedInCode("Web/inspector.js"), .embedInCode("Web/json.js"),
+                .embedInCode("Web/messages.js"), .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"),
+                .embedInCode("Web/text.js"), .embedInCode("Web/warnings.js"),
             ]),
-        .target(name: "PikoACME", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
-        .target(name: "PikoLogin", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
+        .target(name: "PikoACME", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
+        .target(
+            name: "PikoLogin",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
         .target(
             name: "PikoTenants",
-            dependencies: ["PikoCore", "PikoEngine", "PikoControl"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl"],
             resources: [
                 .embedInCode("openapi.json"),
             ]),
-        .target(name: "PikoTools", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl"]),
+        .target(
+            name: "PikoTools",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
         .target(
             name: "Piko",
             dependencies: [
@@ -73,7 +82,7 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoCore", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
+                "PikoCore", "PikoRuntime", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
@@ -83,12 +92,15 @@ let package = Package(
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient"]),
         .testTarget(
             name: "PikoControlTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoControl", "TestSupport"]),
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl", "TestSupport"]),
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
         .testTarget(name: "PikoEngineTests", dependencies: ["PikoEngine"]),
         .testTarget(
             name: "PikoLoginTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoControl", "PikoLogin", "TestSupport"]),
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl", "PikoLogin", "TestSupport"]),
+        .testTarget(
+            name: "PikoRuntimeTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "TestSupport"]),
         .testTarget(name: "PikoTenantsTests", dependencies: ["PikoCore", "PikoTenants"]),
         .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoTesting"]),
         .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),

@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class AcmeClient {
     typealias Completion = (Result<String, AcmeFailure>) -> Void

@@ -6,6 +6,7 @@ import PikoClient
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 final class AutomaticCertificates: CertificateSource {

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// What the issuer needs to know.

@@ -7,6 +7,7 @@ import Dispatch
 import Glibc
 import PikoControl
 import PikoEngine
+import PikoRuntime
 
 struct DNSHook: Sendable {
     /// A DNS record of the type TXT.

@@ -6,6 +6,7 @@ import ArgumentParser
 import PikoControl
 import PikoCore
 import PikoLogin
+import PikoRuntime
 
 struct Agent: CommandGroup {
     static let configuration = CommandConfiguration(

@@ -5,6 +5,7 @@ import ArgumentParser
 import Glibc
 import PikoControl
 import PikoCore
+import PikoRuntime
 import PikoTools
 
 struct Bench: ParsableCommand {

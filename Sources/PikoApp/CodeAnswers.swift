@@ -7,6 +7,7 @@ import FoundationEssentials
 import Glibc
 import PikoControl
 import PikoLogin
+import PikoRuntime
 import Synchronization
 
 /// The codes that arrive.

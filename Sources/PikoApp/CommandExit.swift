@@ -6,6 +6,7 @@ import ArgumentParser
 import Glibc
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 /// Thrown by a command to end the program.
 enum CommandExit: Error {

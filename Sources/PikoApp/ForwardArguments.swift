@@ -4,6 +4,7 @@
 
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 extension Loaded<ForwardConfiguration> {
     /// How long connections may outlive the command, unless the user sets a grace period. They only have to deliver

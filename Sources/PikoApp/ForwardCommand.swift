@@ -4,6 +4,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct Forward: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -4,6 +4,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct ForwardProxyCommand: KeyedCommand {
     static let configuration = CommandConfiguration(

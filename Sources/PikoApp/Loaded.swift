@@ -4,6 +4,7 @@
 
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 /// The parsed command line of a command.
 struct Loaded<Configuration> {

@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoControl
 import PikoCore
 import PikoLogin
+import PikoRuntime
 
 struct Login: KeyedCommand {
     static let configuration = CommandConfiguration(

@@ -6,6 +6,7 @@ import ArgumentParser
 import Glibc
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 /// Calls `exit`, which is hidden by a method of ParsableCommand with the same name.
 private func leave(_ code: Int32) -> Never { exit(code) }

@@ -5,6 +5,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct Revoke: KeyedCommand {
     static let configuration = CommandConfiguration(

@@ -5,6 +5,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct Routes: KeyedCommand {
     static let configuration = CommandConfiguration(

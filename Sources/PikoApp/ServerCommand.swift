@@ -5,6 +5,7 @@ import ArgumentParser
 import PikoControl
 import PikoCore
 import PikoLogin
+import PikoRuntime
 
 struct Server: ParsableCommand {
     static let configuration = CommandConfiguration(

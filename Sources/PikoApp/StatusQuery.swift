@@ -4,6 +4,7 @@
 
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct StatusQuery {
     /// The part of the usage line after "piko server status".

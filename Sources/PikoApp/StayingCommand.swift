@@ -4,6 +4,7 @@
 
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 enum StayingCommand {
     /// Loads the configuration and defines how it is reloaded. Ends the command here if `--config.check` was given.

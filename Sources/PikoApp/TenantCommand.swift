@@ -5,6 +5,7 @@ import ArgumentParser
 import Glibc
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct TenantCommand: ParsableCommand {
     static var commands: [any KeyedCommand.Type] { [Add.self, List.self, Remove.self] }

@@ -5,6 +5,7 @@ import ArgumentParser
 import FoundationEssentials
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct Token: KeyedCommand {
     static let configuration = CommandConfiguration(

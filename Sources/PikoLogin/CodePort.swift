@@ -4,6 +4,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Receives codes until the process ends.
 public final class CodePort: Sendable {

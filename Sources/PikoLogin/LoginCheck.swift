@@ -6,6 +6,7 @@ import Dispatch
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 public enum LoginCheck {
     /// Asks the provider and blocks until it has answered, or the time for it is over.

@@ -6,6 +6,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Made anew after each reload. Loop-confined.
 final class LoginPolicy: Policy {

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 final class Logins: Sendable {

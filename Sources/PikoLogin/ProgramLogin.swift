@@ -7,6 +7,7 @@ import PikoClient
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A login that begins on the command line.
 public struct ProgramLogin: Sendable {

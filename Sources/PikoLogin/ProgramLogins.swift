@@ -6,6 +6,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension LoginPolicy {
     /// Milliseconds for which a code is valid: a person may have to copy it.

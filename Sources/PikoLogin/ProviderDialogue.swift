@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ProviderDialogue {
     typealias Answer<Value> = (Result<Value, LoginFailure>) -> Void

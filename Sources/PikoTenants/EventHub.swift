@@ -4,6 +4,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class EventHub {
     /// Milliseconds between two polls.

@@ -4,6 +4,7 @@
 
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 final class TenantList {
     private typealias Row = (Tenant) -> JSONValue

@@ -4,6 +4,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class TenantRoutes {
     typealias Answer = (HTTPResponse) -> Void

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class TenantWatch {
     /// Milliseconds for which new tenants are collected, because each check visits all tunnels and clients.

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 package final class TenantsFeature: ServerFeature {
     /// A tenant can be added only while all peers announce this name.

@@ -7,6 +7,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import TestSupport
 
 @Suite(.serialized) struct ClientLimitsTests {
     private static let get = "GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n"

@@ -7,6 +7,8 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
+@testable import TestSupport
 
 @Suite struct ConnectionPoolTests {
     /// Waits for one connection of a pool and remembers it.

@@ -9,6 +9,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite(.serialized) struct HeadMemoryTests {
     private static let total = 4 << 20

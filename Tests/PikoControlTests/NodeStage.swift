@@ -7,6 +7,8 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
+@testable import TestSupport
 
 /// A node under test. Made, used and ended on the test's thread.
 final class NodeStage {

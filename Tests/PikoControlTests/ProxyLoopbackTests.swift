@@ -8,6 +8,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import TestSupport
 
 @Suite(.serialized) struct ProxyLoopbackTests {
     static let head = "GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n"
@@ -261,7 +262,8 @@ import Testing
             let service = try stage.service.accept()
             _ = try service.read(until: "\r\n\r\n")
             try service.send("HTTP/1.1 103 Early Hints\r\n\r\n")
-            try service.send("HTTP/1.1 200 OK\r\nDate: now\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n")
+            try service.send(
+                "HTTP/1.1 200 OK\r\nDate: now\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n")
             let all = try client.readToEnd()
             #expect(all.hasPrefix("HTTP/1.1 200 OK\r\n") && all.hasSuffix("\r\n\r\nhello"))
             #expect(!all.contains("chunked"))
@@ -451,7 +453,8 @@ import Testing
                     let service = try stage.acceptFresh()
                     #expect(try service.read(until: "\r\n\r\n").hasPrefix("PUT /\(round) "))
                     #expect(try service.read(body.utf8.count) == body)
-                    try service.send("HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello")
+                    try service.send(
+                        "HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello")
                     #expect(try client.read(Self.answer.utf8.count) == Self.answer)
                 }
             }

@@ -8,6 +8,7 @@ import Synchronization
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 /// A proxy under test. Made, used and ended on the test's thread.
 final class Stage {

@@ -8,6 +8,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import TestSupport
 
 @Suite(.serialized) struct RoutingTests {
     static let get = "GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n"
@@ -167,7 +168,9 @@ import Testing
         }
     }
 
-    @Test("a request that a node refused is retried on another one, even if that appears a moment later, and so is a POST")
+    @Test(
+        "a request that a node refused is retried on another one, even if that appears a moment later, and so is a POST"
+    )
     func declined() throws {
         try NodeStage.run { stage in
             let first = try TestSocket.listening()

@@ -8,6 +8,7 @@ import Testing
 
 @testable import PikoControl
 @testable import PikoLogin
+@testable import PikoRuntime
 @testable import TestSupport
 
 /// A browser with its cookies, at a server with single sign-on.

@@ -8,6 +8,7 @@ import Testing
 @testable import PikoControl
 @testable import PikoCore
 @testable import PikoLogin
+@testable import PikoRuntime
 
 struct LoginSealTests {
     private func configuration(_ secret: String = "secret of the client") -> LoginConfiguration {

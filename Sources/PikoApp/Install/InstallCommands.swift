@@ -5,6 +5,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct AgentInstall: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -5,6 +5,7 @@
 import Glibc
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 struct ServiceStart {
     private let unit: String

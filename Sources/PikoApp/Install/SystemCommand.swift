@@ -3,6 +3,7 @@
 
 import Glibc
 import PikoControl
+import PikoRuntime
 
 enum SystemCommand {
     /// Prints a command and runs it.

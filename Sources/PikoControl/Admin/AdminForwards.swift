@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The requests that other nodes are answering. Loop-confined.
 final class AdminForwards {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class AdminPort {
     let server: HTTPServer

@@ -2,6 +2,7 @@
 // A request to the admin port, with its caller. A plain value, any thread.
 
 import PikoCore
+import PikoRuntime
 
 package struct AdminRequest: Sendable {
     /// The first segments of the paths that give or list orders.

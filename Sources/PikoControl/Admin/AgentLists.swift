@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 struct AgentLists {
     let loops: LoopGroup<ServerLoop>

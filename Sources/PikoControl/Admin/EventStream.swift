@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 package final class EventStream {
     static let contentType = "text/event-stream"

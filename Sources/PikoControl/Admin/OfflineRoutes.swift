@@ -2,6 +2,7 @@
 // The path routes that have lost their agent and still hold their paths, and their release by an operator. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 struct OfflineRoutes {
     let table: NodeTable

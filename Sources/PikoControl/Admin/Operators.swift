@@ -5,6 +5,7 @@
 
 import PikoClient
 import PikoCore
+import PikoRuntime
 
 /// Why somebody may not ask the admin port.
 struct AdminRefusal: Error {

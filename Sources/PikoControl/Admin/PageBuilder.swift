@@ -4,6 +4,7 @@
 import Dispatch
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Runs one job at a time. Use it on its loop.
 struct PageBuilder {

@@ -4,6 +4,7 @@
 
 import FoundationEssentials
 import PikoCore
+import PikoRuntime
 
 /// The part of a list that a request selects.
 struct StatusList: Sendable {

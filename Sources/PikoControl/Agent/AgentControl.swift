@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The agent's state on the control loop.
 final class AgentControl: EndingControl {

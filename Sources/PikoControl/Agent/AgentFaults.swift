@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoEngine
+import PikoRuntime
 
 /// Why a dial to the server failed.
 enum DialFault: String, CaseIterable, Sendable {

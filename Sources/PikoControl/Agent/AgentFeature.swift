@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A feature outlives all loops.
 package protocol AgentFeature: AnyObject, Sendable {

@@ -2,6 +2,7 @@
 // Checks the files that an agent's configuration names. Main thread, because reading files may block.
 
 import PikoCore
+import PikoRuntime
 
 extension NamedFiles {
     public static func check(_ configuration: AgentConfiguration, log: Log) throws(ConfigurationError) {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// Which loop serves which listener.

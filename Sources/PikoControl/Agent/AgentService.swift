@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Serves the streams of one listener.
 protocol AgentService: AnyObject {

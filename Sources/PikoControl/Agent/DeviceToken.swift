@@ -8,6 +8,7 @@ import FoundationEssentials
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The device's name and token.
 struct DeviceIdentity: AgentCredential, Equatable {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Serves streams as HTTP. The proxy and its pool are created with the first stream to save memory: an agent may have
 /// thousands of idle tunnels.

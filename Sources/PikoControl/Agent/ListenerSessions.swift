@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ListenerSessions {
     private let endpoint: String

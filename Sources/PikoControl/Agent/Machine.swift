@@ -6,6 +6,7 @@ import FoundationEssentials
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 enum Machine {
     /// The same for all agents that use this file on this machine, until it starts again. Another one for each copy of

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class NetworkService: AgentService {
     fileprivate private(set) var list: TargetList

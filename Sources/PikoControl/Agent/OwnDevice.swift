@@ -4,6 +4,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The device that the agent runs on, if its token says so.
 package final class OwnDevice: AgentFeature {

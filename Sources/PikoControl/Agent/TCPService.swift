@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Dials the service for every stream.
 final class TCPService: AgentService {

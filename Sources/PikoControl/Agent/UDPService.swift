@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Serves the clients of all channels of a listener.
 final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {

@@ -2,6 +2,7 @@
 // Asks Permissions with what this node knows: who is out, and the time. All ports ask here. A value, any thread.
 
 import PikoCore
+import PikoRuntime
 
 struct AccessCheck: Sendable {
     let permissions: Permissions

@@ -6,6 +6,7 @@ import FoundationEssentials
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 public enum AgentSecret {
     private static func file(in folder: String) -> String { "\(folder)/agents.secret" }

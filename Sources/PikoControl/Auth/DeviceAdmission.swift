@@ -3,6 +3,7 @@
 // after a 401, which gives them a new name, so a node sends that status only if it is final. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 enum DeviceAdmission {
     case granted(TokenGrant)

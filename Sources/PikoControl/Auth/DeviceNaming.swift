@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// What the nodes remember about the names of devices.
 struct DeviceNaming: Sendable {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 struct DeviceTable: Sendable {
     /// The machine that has a name (DeviceMachine).

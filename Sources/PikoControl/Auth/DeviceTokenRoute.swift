@@ -2,6 +2,7 @@
 // The route on which a device asks for a token of its own, or for a newer one. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 struct DeviceTokenRoute: UpstreamRoute {
     let node: ServerNode

@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Reads one key set. Loop-confined.
 final class KeySetSource {

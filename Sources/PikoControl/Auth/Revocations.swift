@@ -3,6 +3,7 @@
 // when people have logged out. Permissions decides with it. Any thread.
 
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 /// Those who are locked out, and those who have logged out.

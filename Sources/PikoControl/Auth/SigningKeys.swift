@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// The secrets with which a node signs the tokens of devices.

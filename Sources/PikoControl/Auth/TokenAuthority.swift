@@ -6,6 +6,7 @@
 import Dispatch
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// The keys, the rules and the key set source of one configuration section.

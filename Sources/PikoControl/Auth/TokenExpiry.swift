@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Waits for the end of a token.
 final class TokenExpiry {

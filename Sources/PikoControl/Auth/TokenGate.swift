@@ -6,6 +6,7 @@
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// An accepted token, as remembered by the connection that sent it.
 package final class CheckedToken: Sendable {

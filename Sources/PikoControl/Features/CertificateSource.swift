@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoCore
+import PikoRuntime
 
 package protocol CertificateSource: Sendable {
     /// The certificates of the host names that this node serves, including missing ones.

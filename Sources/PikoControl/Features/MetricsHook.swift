@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // How a feature adds metrics to `/metrics`. Any thread.
 
+import PikoRuntime
+
 package struct MetricsHook: Sendable {
     /// A position in the page.
     package enum Section: Sendable { case cluster, tls }

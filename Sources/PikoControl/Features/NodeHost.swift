@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 struct NodeHost: ServerHost {
     let node: ServerNode

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// What the server does for a feature.
 package protocol ServerHost {

@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoCore
+import PikoRuntime
 
 public enum EndpointListQuery {
     /// Returns the server's JSON. The reason of a failure ends with what the user can do.

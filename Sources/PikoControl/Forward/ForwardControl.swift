@@ -5,6 +5,7 @@
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The forward's state on the control loop.
 final class ForwardControl: EndingControl {

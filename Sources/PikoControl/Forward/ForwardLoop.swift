@@ -6,6 +6,7 @@ import Glibc
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The forward's state on one worker loop.
 final class ForwardLoop: EndingLoop {

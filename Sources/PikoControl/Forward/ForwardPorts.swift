@@ -5,6 +5,7 @@
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ForwardPorts {
     struct Open {

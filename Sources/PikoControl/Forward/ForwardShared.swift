@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 final class ForwardShared: Sendable {

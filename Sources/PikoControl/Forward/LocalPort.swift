@@ -4,6 +4,7 @@
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Loop-confined. It outlives its sockets while connections are open.
 final class LocalPort {

@@ -6,6 +6,7 @@ import Glibc
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ForwardProxy {
     /// Ids of LocalPort, behind those of the configured ports.

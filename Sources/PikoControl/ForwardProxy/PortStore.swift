@@ -7,6 +7,7 @@ import FoundationEssentials
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class PortStore: Sendable {
     struct Failure: Error, CustomStringConvertible { let description: String }

@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ProxyHandshake: ConnectionHandler {
     /// Milliseconds for the whole handshake, and for the client to read a refusal.

@@ -5,6 +5,7 @@
 import Glibc
 import PikoClient
 import PikoCore
+import PikoRuntime
 
 public struct ProxyPassword: Sendable {
     /// RFC 1929 has one byte for the length.

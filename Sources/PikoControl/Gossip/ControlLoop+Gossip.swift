@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// No node of `cluster.join` answered within the timeout.

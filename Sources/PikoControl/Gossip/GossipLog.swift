@@ -2,6 +2,7 @@
 // Writes gossip events to the log. Other nodes cause most of them, so their rate is limited. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 extension Log {
     func write(_ fact: GossipFact) {

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The parameters of a node's gossip at startup.
 struct GossipStart {

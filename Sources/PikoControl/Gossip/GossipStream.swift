@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// One request or reply on a connection. The connection keeps it alive.
 final class GossipStream: ConnectionHandler {

@@ -4,6 +4,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 public enum AdminQuery {
     /// Maximum size of a response in bytes. A tunnel takes about 300.

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The pages of the inspector.
 final class Inspector {

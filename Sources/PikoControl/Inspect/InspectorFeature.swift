@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 package final class InspectorFeature: AgentFeature {
     private let inspection: Inspection

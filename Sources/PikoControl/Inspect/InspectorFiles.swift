@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The files of the inspector's page.
 
+import PikoRuntime
+
 enum InspectorFiles {
     private static let scripts: [String: @Sendable () -> [UInt8]] = [
         "inspector.js": { PackageResources.inspector_js }, "agent.js": { PackageResources.agent_js },

@@ -4,6 +4,7 @@
 import FoundationEssentials
 import PikoClient
 import PikoCore
+import PikoRuntime
 
 /// The account of the pod that this process runs in.
 struct PodAccount: Sendable {

@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Tells what is wrong with Services.
 final class ServiceNotes {

@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Finds the services of an agent.
 final class ServiceWatcher: ListenerSource {

@@ -4,6 +4,7 @@
 // names mean nothing, have a few lines a minute. So nobody can fill the disk. Any thread.
 
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 /// Counts what is repeated. A plain value; times are in seconds.

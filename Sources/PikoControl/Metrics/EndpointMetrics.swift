@@ -3,6 +3,7 @@
 // limited (`metrics.endpoints`); all others share the name "other".
 
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 /// The counters of one endpoint on one loop. Used on that loop only.

@@ -3,6 +3,7 @@
 // the caller passes in the counters.
 
 import PikoCore
+import PikoRuntime
 
 extension PrometheusText {
     /// Adds the number of nodes in each status, including this one.

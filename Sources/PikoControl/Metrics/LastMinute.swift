@@ -2,6 +2,8 @@
 // The requests of the last minute, by endpoint: the difference between the counters now and a minute ago. Plain values
 // of one loop. They are sampled, so requests cost nothing more.
 
+import PikoRuntime
+
 /// What happened within some time to requests of a node's own clients. Those of other nodes are in their figures.
 struct Traffic: Equatable, Sendable {
     var requests: UInt64 = 0

@@ -2,6 +2,8 @@
 // Faults of requests and connections that the status of a response does not show. Plain values, counted by
 // ProxyMetrics.
 
+import PikoRuntime
+
 /// A fault that a proxy counts separately from its responses.
 enum ProxyFault: Int, CaseIterable, Sendable {
     /// A body violated its framing, or ended too early.

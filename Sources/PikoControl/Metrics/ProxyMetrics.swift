@@ -3,6 +3,7 @@
 // snapshot on the loop and add up the snapshots of all loops.
 
 import PikoCore
+import PikoRuntime
 
 /// The counters of one loop's proxy.
 final class ProxyMetrics {

@@ -3,6 +3,7 @@
 // last as long as the process, so that Prometheus gets their final values.
 
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 /// The open requests and connections of each tenant, on all loops. Any thread.

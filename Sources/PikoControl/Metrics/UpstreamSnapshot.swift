@@ -2,6 +2,8 @@
 // A node's tunnels and the destinations of its requests, as metrics. A plain value, filled in from the registry and the
 // loops.
 
+import PikoRuntime
+
 /// The state of the tunnel registry and the counters of the loops. Any thread.
 struct UpstreamSnapshot: Equatable, Sendable {
     /// The current number of tunnels.

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension ServerNode {
     /// Passes a node's status change to all loops, for their connections to that node. Call after the cluster view was

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A session to another node, at the dialling end. OpenNodeSessions retains it until it has closed.
 final class NodeSession: TunnelSessionHandler {

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class PartitionCheck {
     /// Milliseconds for one round of requests.

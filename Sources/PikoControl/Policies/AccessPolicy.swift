@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Made anew after each reload. Loop-confined.
 final class AccessPolicy: Policy {

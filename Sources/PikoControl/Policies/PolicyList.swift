@@ -3,6 +3,7 @@
 // settings is nil and costs nothing.
 
 import PikoCore
+import PikoRuntime
 
 extension ServerLoop {
     /// The policies of the port for clients.

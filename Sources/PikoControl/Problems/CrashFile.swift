@@ -5,6 +5,7 @@
 import FoundationEssentials
 import Glibc
 import PikoCore
+import PikoRuntime
 
 /// The file `running`. It has the times of the recent starts that followed a crash.
 struct CrashFile {

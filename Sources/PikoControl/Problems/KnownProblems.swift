@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// What a node knows about problems.

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Checks the ports of other nodes.
 final class LinkCheck {

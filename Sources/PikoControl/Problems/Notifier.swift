@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Delivers messages to a chat or a program.
 final class Notifier {

@@ -2,6 +2,7 @@
 // Events of tunnels, dials and peers on their way to ProblemMonitor, which evaluates them once a second. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 enum ProblemEvent: Sendable {
     case agent(AgentEvent)

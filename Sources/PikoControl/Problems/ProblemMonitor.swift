@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Keeps the node's list of problems up to date.
 final class ProblemMonitor {

@@ -2,6 +2,7 @@
 // The list of what is wrong for programs: as JSON on the admin port, and as metrics. Pure.
 
 import PikoCore
+import PikoRuntime
 
 extension JSONValue {
     init(_ list: Problems) {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The deadlines of a connection, in milliseconds of the loop's clock. Those of the whole request are part of it.
 struct ClientClocks {

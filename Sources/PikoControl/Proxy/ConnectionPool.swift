@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The settings of a connection pool.
 struct ConnectionPoolSettings: Sendable {

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// What a pool knows about its service.
 struct ExcessBytes {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The HTTP/2 connection of one client.
 final class HTTP2Client: HTTP2SessionHandler {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The process around a proxy.
 protocol ProxyOwner: AnyObject {

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// What a client wants that speaks no HTTP.
 struct PlainArrival {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 struct ProxyMemory {
     /// For long heads, shared by the process's proxies.

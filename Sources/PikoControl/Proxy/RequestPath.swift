@@ -6,6 +6,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 // MARK: 1. Site and policies
 

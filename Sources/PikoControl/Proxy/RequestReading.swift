@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// What the policies have said about the request that is being read.
 struct Admission {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// What the access log and metrics record about a request.
 struct ExchangeRecord: Sendable {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The upstream that was set aside. An object, because few requests have one.
 final class SilentUpstream {

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A client that wants to connect to a TCP endpoint. `piko forward` opens a WebSocket for each connection.
 final class TCPClient: Sendable {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Whether a service speaks TLS, although its address does not say so.
 struct TLSProbe {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The parts of a server node that live on the control loop.
 final class ControlLoop: EndingControl {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A node with one event loop.
 package final class EmbeddedNode: Sendable {

@@ -3,6 +3,7 @@
 // keeps the last offers of each, so that it is listed as offline for a week. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 struct KnownOffers: Sendable {
     private static let kind = "offers"

@@ -3,6 +3,7 @@
 // while the agent of a part is away, its requests must not go to the rest of the endpoint.
 
 import PikoCore
+import PikoRuntime
 
 extension ServerNode {
     /// Seconds for which a part without an agent is remembered: as long as it had one, within these limits. So a trial

@@ -2,6 +2,7 @@
 // Warns if a port of the server is reachable on a public address and requires neither a token nor a key.
 
 import PikoCore
+import PikoRuntime
 
 public enum OpenPorts {
     /// Logs a warning for each port that is open to the internet. Main thread.

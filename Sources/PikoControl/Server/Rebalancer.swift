@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Rebalances a node. Loop-confined.
 final class Rebalancer {

@@ -2,6 +2,7 @@
 // What a node refuses, and the faults of its peers, as counters. Refused requests are counted by ProxyMetrics, by
 // status. Piko 0.9 has none of these metrics.
 
+import PikoRuntime
 import Synchronization
 
 /// A node's counters of refused connections, streams and upstreams. Any thread.

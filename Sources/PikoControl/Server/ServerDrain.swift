@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Shuts a node down without losing anything that can finish within the grace period.
 struct ServerDrain {

@@ -2,6 +2,7 @@
 // Checks the files that a server's configuration names. Main thread, because reading files may block.
 
 import PikoCore
+import PikoRuntime
 
 /// The files of a server that were read to check them, for its start. Main thread only.
 public struct ServerFiles {

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The parts of a server node that live on one worker loop.
 final class ServerLoop: EndingLoop {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 /// The shared state of a server node.

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The server command.
 public final class ServerProcess {
@@ -68,14 +69,14 @@ public final class ServerProcess {
 
     private func lockFolder() throws(ConfigurationError) {
         guard let path = configuration.stateFolder else { return }
-        lock = try StateLock(TableFolder(path: path), failClosed: Revocations.failClosed, log: log.named("cluster"))
+        lock = try StateLock(TableFolder(path: path), log: log.named("cluster"))
     }
 
     /// The shared table, from `state_dir` or from the folder that systemd has made for the service.
     private func sharedTable() throws(ConfigurationError) -> NodeTable {
         let log = log.named("cluster")
         guard let path = configuration.stateFolder else { return NodeTable(log: log) }
-        return try NodeTable(in: TableFolder(path: path), log: log)
+        return try NodeTable(in: TableFolder(path: path), failClosed: Revocations.failClosed, log: log)
     }
 
     /// Adds the secret that the server has made for itself.

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 final class ConnectionShare: Sendable {

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ConnectionShedder {
     /// Minimum milliseconds between two rounds. A slow census gets a longer pause.

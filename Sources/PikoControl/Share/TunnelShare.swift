@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension ServerNode {
     /// Takes a slot in the registry, and closes the tunnels that it displaces.

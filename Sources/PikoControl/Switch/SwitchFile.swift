@@ -5,6 +5,7 @@
 import FoundationEssentials
 import Glibc
 import PikoCore
+import PikoRuntime
 
 public struct SwitchFile: Hashable, Sendable {
     /// Why the file cannot be read or changed; one line.

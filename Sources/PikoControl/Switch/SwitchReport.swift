@@ -5,6 +5,7 @@
 import FoundationEssentials
 import Glibc
 import PikoEngine
+import PikoRuntime
 import Synchronization
 
 public final class SwitchReport: Sendable {

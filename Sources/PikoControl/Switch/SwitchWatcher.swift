@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class SwitchWatcher {
     /// Milliseconds.

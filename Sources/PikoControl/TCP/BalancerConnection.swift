@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension ServerLoop {
     /// Whether the connection comes from a load balancer of `proxy.trusted_proxies`. Its address is unknown if it has

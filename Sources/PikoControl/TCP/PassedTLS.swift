@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension ServerPhases {
     func greet(_ client: ClientConnection, _ bytes: UnsafeRawBufferPointer) -> Int? {

@@ -2,6 +2,7 @@
 // The TLS identities of an agent: for the server and for services with an https URL. Any thread.
 
 import PikoCore
+import PikoRuntime
 
 /// All TLS identities of an agent.
 struct AgentTLS: Sendable {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension ServerNode {
     /// The next one to end comes first.

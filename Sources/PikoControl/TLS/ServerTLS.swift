@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A port with TLS and the number of its failed handshakes.
 final class TLSPort: Sendable {

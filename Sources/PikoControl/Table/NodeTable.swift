@@ -3,6 +3,7 @@
 // change. Gossip brings the changes of other members (TableExchange), and `state_dir` keeps the table over a restart.
 
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 /// The shared table on this node.

@@ -4,6 +4,7 @@
 
 import Glibc
 import PikoCore
+import PikoRuntime
 
 /// The lock of a folder. Any thread.
 final class StateLock: Sendable {

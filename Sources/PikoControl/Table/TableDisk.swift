@@ -6,6 +6,7 @@
 import Dispatch
 import Glibc
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 /// The changes that are not on the disk yet.

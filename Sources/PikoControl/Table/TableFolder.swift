@@ -6,6 +6,7 @@ import FoundationEssentials
 import Glibc
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A folder on disk. A value without state.
 struct TableFolder: Sendable {

@@ -3,6 +3,7 @@
 // whom it is for, so the owner of its kind can declare a substitute. Values, any thread.
 
 import PikoCore
+import PikoRuntime
 
 /// A kind that denies access, and therefore fails closed. Without its folder, the table does not open.
 struct FailClosedKind: Sendable {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// An agent as its request introduces it.
 struct AgentIdentity: Sendable {

@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A tunnel of an agent, or an agent without one. Older nodes send fewer fields.
 struct AgentRow: Decodable, Sendable {

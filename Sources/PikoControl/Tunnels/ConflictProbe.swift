@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 final class ConflictProbe {
     /// Milliseconds. Enough for gossip from another node, whose agent does not answer a ping.

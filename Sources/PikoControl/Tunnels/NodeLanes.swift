@@ -2,6 +2,7 @@
 // Counts the lanes of a node's tunnels. Lanes take only what tunnels and clients leave: they are in no limit of those,
 // and close when one is reached. Any thread.
 
+import PikoRuntime
 import Synchronization
 
 /// The number of lanes, and their metrics.

@@ -3,6 +3,7 @@
 // with a token, and it reaches other nodes only with gossip keys. Any thread.
 
 import PikoCore
+import PikoRuntime
 import Synchronization
 
 final class OfflineAgents: Sendable {

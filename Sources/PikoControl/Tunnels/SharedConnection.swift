@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The server's end of a connection that the listeners of an agent share. Loop-confined.
 final class SharedConnection: TunnelSessionHandler {

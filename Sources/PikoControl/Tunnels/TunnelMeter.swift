@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 struct TunnelMeter {
     /// Seconds between two pings while an operator watches.

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 struct TunnelOpener {
     let server: ServerLoop

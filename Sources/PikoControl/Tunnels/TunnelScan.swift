@@ -2,6 +2,7 @@
 // Visits all tunnels of a node in batches, so that requests are served in between.
 
 import PikoEngine
+import PikoRuntime
 
 enum TunnelScan {
     private static let batchSize = 200

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The handshake that turns a connection into a tunnel. Retained by its connection.
 final class UpstreamHandshake: ConnectionHandler {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The files of the dashboard.
 
+import PikoRuntime
+
 enum DashboardFiles {
     static var routes: [FeatureRoute] {
         [

@@ -7,6 +7,7 @@ import PikoClient
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A connection that sends requests.
 final class BenchClient: ConnectionHandler {

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The benchmark's state on one loop.
 final class BenchLoop {

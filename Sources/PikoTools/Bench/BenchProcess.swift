@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Why a benchmark has no result.
 public struct BenchFailure: Error, Sendable {

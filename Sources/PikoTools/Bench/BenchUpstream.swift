@@ -6,6 +6,7 @@ import PikoClient
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// A tunnel whose streams are served by an echo service.
 final class BenchUpstream: UpstreamTunnelsHandler {

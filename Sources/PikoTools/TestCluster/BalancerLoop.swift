@@ -5,6 +5,7 @@
 import PikoClient
 import PikoControl
 import PikoEngine
+import PikoRuntime
 
 /// The load balancer's state on one loop.
 final class BalancerLoop: EndingLoop {

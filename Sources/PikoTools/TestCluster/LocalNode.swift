@@ -6,6 +6,7 @@ import Glibc
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The addresses that a node listens on, all on the loopback interface.
 struct LocalNodePorts: Sendable {

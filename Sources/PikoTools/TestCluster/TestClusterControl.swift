@@ -6,6 +6,7 @@ import Glibc
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The test cluster's state on the control loop.
 final class TestClusterControl: EndingControl {

@@ -7,6 +7,7 @@ import Glibc
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// The test cluster command.
 public final class TestClusterProcess {

@@ -5,6 +5,7 @@ import PikoCore
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite struct AdminRouteTests {
     private let page = FeatureRoute([.get], ["ready"], needs: nil) { _, _ in }

@@ -6,6 +6,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 struct AgentFaultsTests {
     @Test("agent: every kind of dial failure has a reason, and so have protocol errors of the server")

@@ -6,6 +6,8 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
+@testable import TestSupport
 
 @Suite(.serialized) struct DeviceNamingTests {
     private static let one = "device-aaaaaaaaaa"

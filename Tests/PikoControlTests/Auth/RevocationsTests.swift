@@ -5,6 +5,7 @@ import PikoCore
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 struct RevocationsTests {
     private let log = Log(sink: LogSink(configuration: LogConfiguration()) { _ in true })

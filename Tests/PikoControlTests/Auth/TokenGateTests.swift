@@ -8,6 +8,7 @@ import Synchronization
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 struct TokenGateTests {
     private static let first = "the first secret, and it is a long one"

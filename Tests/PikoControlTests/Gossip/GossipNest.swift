@@ -9,6 +9,7 @@ import Synchronization
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 /// One node, as seen by the test's thread.
 final class NestedNode: Sendable {

@@ -8,6 +8,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import TestSupport
 
 @Suite(.serialized) struct GossipShellTests {
     @Test("two nodes: the second joins through a seed, and each learns the other's addresses and endpoints")

@@ -6,6 +6,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite struct SeedLookupTests {
     @Test("seeds: the gossip port is the default, and IPv6 works with and without brackets")

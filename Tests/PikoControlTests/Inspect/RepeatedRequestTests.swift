@@ -7,6 +7,7 @@ import Synchronization
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite struct RepeatedRequestTests {
     /// The service's end of the connection. It never ends the response.

@@ -5,6 +5,8 @@ import PikoCore
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
+@testable import TestSupport
 
 @Suite struct AuditLogTests {
     @Test("each device has its line, however much others cause, and cannot fill the log alone")

@@ -5,6 +5,7 @@ import PikoCore
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite struct EndpointMetricsTests {
     @Test("endpoints over the limit, and names that nobody serves, count as other")

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite struct LastMinuteTests {
     /// The counters after `requests` requests of 20 ms, of which some failed.

@@ -5,6 +5,7 @@
 import PikoCore
 import Testing
 @testable import PikoControl
+@testable import PikoRuntime
 
 struct MetricsTests {
     private func end(_ metrics: ProxyMetrics, _ status: Int, _ method: KnownMethod, nanoseconds: UInt64 = 1) {

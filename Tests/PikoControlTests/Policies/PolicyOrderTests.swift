@@ -6,6 +6,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 private struct Added: Policy {
     let name: String

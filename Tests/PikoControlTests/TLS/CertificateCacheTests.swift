@@ -10,6 +10,7 @@ import Synchronization
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite struct CertificateCacheTests {
     /// Certificate and key as PEM text, and the path of the certificate.

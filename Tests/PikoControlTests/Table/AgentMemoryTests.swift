@@ -5,6 +5,8 @@ import PikoCore
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
+@testable import TestSupport
 
 @Suite struct AgentMemoryTests {
     @Test("devices are remembered for more than a year, others for a month")

@@ -9,6 +9,7 @@ import Synchronization
 import Testing
 
 @testable import PikoControl
+@testable import PikoRuntime
 
 @Suite(.serialized) struct NodeTableTests {
     /// A folder that is removed after the test.

@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: MIT
+// Fetches a page, or sends a form, a text or a request without a body: to another node's admin port, the publisher of a
+// key set, an identity provider or a certificate authority. Lives on the loop it is started on. It follows no
+// redirects, does not reuse connections, and limits the size of the answer.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+
+/// Why a page could not be fetched.
+public struct HTTPClientError: Error, Sendable {
+
+    package init(reason: String, isWrongAddress: Bool = false, dial: DialFailure? = nil) {
+        (self.reason, self.isWrongAddress, self.dial) = (reason, isWrongAddress, dial)
+    }
+    /// A single line of text.
+    public var reason: String
+    /// Whether the address probably belongs to no server, or to another port of one.
+    public var isWrongAddress = false
+    /// Why the server was not reached; nil if it was.
+    package var dial: DialFailure?
+}
+
+/// The answer to a request.
+package struct HTTPClientResponse: Sendable {
+    package var status: UInt16
+    package var contentType: String
+    /// The header fields with their names in lower case. If a field stands several times, the last one counts.
+    package var fields: [String: String] = [:]
+    package var body: [UInt8]
+    /// The memory reservation of the body, if its size is counted.
+    package var lease: ByteBudget.Lease?
+
+    package var text: String { String(decoding: body, as: UTF8.self) }
+}
+
+/// The parameters of a request.
+package struct HTTPClientRequest: Sendable {
+    /// The server. The URL's path is prepended to `target`.
+    var url: ConfiguredURL
+    package var method = "GET"
+    /// The path and query; begins with a slash.
+    var target: String
+    package var fields: [(name: String, value: String)] = []
+    /// The body, which turns GET into POST; nil for none.
+    package var content: (type: String, text: String)?
+    /// For an https URL; nil for the system's root certificates.
+    package var tls: TLSIdentity?
+    /// nil for a direct connection to the server.
+    package var proxy: OutboundProxy?
+    /// Milliseconds from `start` to the end of the answer.
+    var timeout: UInt64
+    /// Maximum size of the body in bytes; a longer one is an error.
+    package var longest = 64 * 1024 * 1024
+
+    package init(url: ConfiguredURL, target: String, timeout: UInt64) {
+        self.url = url
+        self.target = target
+        self.timeout = timeout
+    }
+}
+
+/// A request and its answer. Loop-confined; its dial and its connection keep it alive. The completion runs once, in a
+/// later loop turn.
+package final class HTTPClient: ConnectionHandler {
+    package typealias Completion = (Result<HTTPClientResponse, HTTPClientError>) -> Void
+
+    private static let probeIdle: UInt64 = 30
+
+    private let request: HTTPClientRequest
+    private let lease: ByteBudget.Lease?
+    private let loop: EventLoop
+    private let pending: PendingAnswer<Result<HTTPClientResponse, HTTPClientError>>
+    private var dial: ServerDial?
+    private var connection: Connection?
+    private var scanner = HeadScanner()
+    private let head = ResponseHead(limits: HeadLimits(bytes: 64 * 1024, fields: 128))
+    private var status: UInt16 = 0
+    private var body: [UInt8] = []
+    private var chunks = ChunkedText()
+    /// Gets a chunked body of a 200 answer as it arrives; the reply is empty then.
+    package var onText: (([UInt8]) -> Void)?
+
+    /// - Parameter lease: reserves the memory for the answer; nil if it is not limited.
+    package init(
+        _ request: HTTPClientRequest, lease: ByteBudget.Lease? = nil, on loop: EventLoop,
+        completion: @escaping Completion
+    ) {
+        self.request = request
+        self.lease = lease
+        self.loop = loop
+        pending = PendingAnswer(timeout: max(request.timeout, 1), on: loop, completion)
+    }
+
+    package func start() {
+        pending.atDeadline { [unowned self] in late() }
+        let tls = request.url.scheme == .https ? request.tls?.context ?? .systemRoots : nil
+        dial = ServerDial.dial(
+            request.url.hostPort, through: request.proxy, tls: tls, serverName: request.tls?.serverName,
+            timeout: request.timeout, on: loop
+        ) { [self] in
+            dial = nil
+            switch $0 {
+            case .success(let connection): didConnect(connection)
+            case .failure(let error):
+                let isRefused = if case .transport(let error) = error { error.cause == .refused } else { false }
+                finish(.failure(HTTPClientError(reason: error.description, isWrongAddress: isRefused, dial: error)))
+            }
+        }
+    }
+
+    /// Cancels the request; the completion does not run.
+    package func cancel() {
+        pending.cancel()
+        stop()
+    }
+
+    private func late() {
+        finish(.failure(HTTPClientError(reason: EngineError.timeout.description)))
+        stop()
+    }
+
+    private func stop() {
+        dial?.cancel()
+        dial = nil
+        connection?.abort()
+        connection = nil
+    }
+
+    private func didConnect(_ connection: Connection) {
+        self.connection = connection
+        connection.handler = self
+        // An answer that is silent for minutes may have lost its sender.
+        if onText != nil { connection.setProbeIdle(seconds: Self.probeIdle) }
+        var fields = request.fields.map { "\($0.name): \($0.value)\r\n" }.joined()
+        let method = request.content != nil && request.method == "GET" ? "POST" : request.method
+        if let (type, text) = request.content {
+            fields += "content-type: \(type)\r\ncontent-length: \(text.utf8.count)\r\n"
+        }
+        connection.write(
+            """
+            \(method) \(request.url.path)\(request.target) HTTP/1.1\r
+            host: \(request.url.authority)\r
+            accept: application/json, application/jwk-set+json, */*;q=0.1\r
+            user-agent: piko\r
+            connection: close\r
+            \(fields)\r
+            \(request.content?.text ?? "")
+            """)
+        connection.startReading()
+    }
+
+    package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        if status != 0 { return readBody(bytes, connection) }
+        guard case .head(let count) = scanner.next(bytes) else { return 0 }
+        if let fault = head.parse(UnsafeRawBufferPointer(rebasing: bytes[..<count]), answering: RequestTraits()) {
+            return giveUp(String(describing: fault.text), bytes, connection)
+        }
+        scanner.reset()
+        if head.traits.isInterim { return count }
+        status = head.traits.status
+        if head.traits.framing == .empty { finish(on: connection) }
+        return count
+    }
+
+    private func readBody(_ bytes: UnsafeRawBufferPointer, _ connection: Connection) -> Int {
+        guard body.count + chunks.payload.count + bytes.count <= request.longest else {
+            return giveUp("response too large: the limit is \(request.longest) bytes", bytes, connection)
+        }
+        guard lease?.take(bytes.count) ?? true else {
+            return giveUp("response too large for the memory of this node", bytes, connection)
+        }
+        switch head.traits.framing {
+        case .chunked:
+            chunks.take(bytes)
+            if chunks.isBroken { return giveUp("a malformed body", bytes, connection) }
+            if let onText, status == 200 { onText(chunks.next()) }
+            if chunks.isOver { finish(on: connection) }
+        case .length(let length):
+            body += bytes
+            if body.count >= length { finish(on: connection) }
+        case .empty, .untilClose: body += bytes
+        }
+        return bytes.count
+    }
+
+    private func giveUp(_ reason: String, _ bytes: UnsafeRawBufferPointer, _ connection: Connection) -> Int {
+        finish(.failure(HTTPClientError(reason: reason)))
+        connection.abort()
+        return bytes.count
+    }
+
+    package func connectionDidEnd(_ connection: Connection) {
+        if status != 0, head.traits.framing == .untilClose { finish(on: connection) } else { connection.close() }
+    }
+
+    package func connectionDidClose(_ connection: Connection, error: EngineError?) {
+        self.connection = nil
+        finish(.failure(HTTPClientError(reason: error?.description ?? "closed before the response")))
+    }
+
+    private func finish(on connection: Connection) {
+        var fields: [String: String] = [:]
+        for index in 0..<head.fields.count {
+            let (name, value) = head.fields[index]
+            fields[String(decoding: name, as: UTF8.self).lowercased()] = String(decoding: value, as: UTF8.self)
+        }
+        let whole = head.traits.framing == .chunked ? chunks.payload : body
+        let type = fields["content-type"] ?? "text/plain"
+        finish(
+            .success(HTTPClientResponse(status: status, contentType: type, fields: fields, body: whole, lease: lease)))
+        connection.close()
+    }
+
+    private func finish(_ result: Result<HTTPClientResponse, HTTPClientError>) {
+        pending.give(result)
+    }
+}

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: MIT
+// The requests to an HTTPServer and its responses. Plain values, any thread.
+
+import PikoCore
+
+package struct HTTPRequest: Sendable {
+    package let method: KnownMethod
+    /// The segments of the path, percent-decoded.
+    package var path: [String]
+    /// The path and query as received.
+    package let target: String
+    package let query: QueryFields
+    /// The authorization header fields.
+    package var credentials: [(name: String, value: String)] = []
+    package var host = ""
+    /// nil unless the route takes a body with this method.
+    package var body: [UInt8]?
+
+    package init(_ target: String, method: KnownMethod = .get) {
+        self.method = method
+        self.target = target
+        path = target.prefix { $0 != "?" }.split(separator: "/").map(Self.decoded)
+        query = QueryFields(text: target.utf8.drop { $0 != UInt8(ascii: "?") }.dropFirst())
+    }
+
+    package var isHealthCheck: Bool { path == ["health"] || path == ["ready"] }
+
+    /// Whether the request is for a page that load balancers and monitoring systems use.
+    package var isMonitoring: Bool { isHealthCheck || path == ["metrics"] }
+
+    /// Decodes percent-encoded text. Invalid text is returned unchanged; it then matches no name.
+    private static func decoded(_ text: Substring) -> String {
+        PercentEncoding.decode(text.utf8).map { String(decoding: $0, as: UTF8.self) } ?? String(text)
+    }
+}
+
+package struct HTTPResponse: Sendable {
+    package var status: UInt16
+    var contentType: String
+    package var body: [UInt8]
+    /// More header lines, each with its line end.
+    package var fields = ""
+    /// The memory reservation of the body, held until the answer has been sent.
+    package var lease: ByteBudget.Lease?
+
+    package init(status: UInt16 = 200, contentType: String, body: [UInt8]) {
+        self.status = status
+        self.contentType = contentType
+        self.body = body
+    }
+
+    package static func text(_ status: UInt16, _ body: String = "") -> HTTPResponse {
+        HTTPResponse(status: status, contentType: "text/plain; charset=utf-8", body: Array(body.utf8))
+    }
+
+    package static func json(_ status: UInt16, _ body: String) -> HTTPResponse {
+        HTTPResponse(status: status, contentType: "application/json; charset=utf-8", body: Array("\(body)\n".utf8))
+    }
+
+    package static func json(_ value: JSONValue) -> HTTPResponse { json(200, value.text) }
+
+    package static func error(_ status: UInt16, _ text: String) -> HTTPResponse {
+        json(status, JSONValue.object([("error", .text(text))]).text)
+    }
+}

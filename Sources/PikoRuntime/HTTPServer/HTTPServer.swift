@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: MIT
+// A small HTTP/1.1 server for metrics, status pages and APIs. Its owner provides the routes, and any authorization.
+
+import PikoCore
+import PikoEngine
+
+/// Loop-confined.
+package final class HTTPServer {
+    private static let maximumClients = 256
+    /// Additional connections beyond the maximum. Each gets one answer, and only for `/health`, `/ready` or `/metrics`.
+    private static let reservedClients = 256
+
+    /// Must call `respond` of the connection once, inside this call or in a later loop turn.
+    package typealias Handler = (HTTPRequest, HTTPServerConnection) -> Void
+
+    private let loop: EventLoop
+    private var listeners: [Listener] = []
+    private var clients: [ObjectIdentifier: HTTPServerConnection] = [:]
+    package var table: RouteTable<Handler>
+    /// Whether a request is answered even if the server has too many connections.
+    package var isEssential: (HTTPRequest) -> Bool = \.isMonitoring
+    /// Can refuse a request before its body is read.
+    package var refusal: (HTTPRequest, RequestHead) -> HTTPResponse? = { _, _ in nil }
+    /// Whether a request may send its body. Others are answered without it, so that strangers use no memory.
+    package var admitsBody: (HTTPRequest) -> Bool = { _ in true }
+    package let refused = Counter(
+        "piko_admin_requests_refused_total",
+        "Requests and connections that the admin port refused, by status code.", by: ["status"])
+
+    package init(loop: EventLoop, fallback: @escaping Handler = { $1.respond(.error(404, "not found")) }) {
+        self.loop = loop
+        table = RouteTable(fallback: fallback)
+    }
+
+    package func add(_ pattern: RoutePattern, _ handler: @escaping Handler) { table.routes.append((pattern, handler)) }
+
+    /// - Parameters:
+    ///   - tls: nil for a port without TLS.
+    ///   - onAccept: sees each connection before its handshake.
+    package func listen(
+        at address: SocketAddress, tls: (@Sendable () -> TLSContext)? = nil,
+        onAccept: @escaping (Connection) -> Void = { _ in }
+    ) throws(EngineError) {
+        let surplus = { [unowned self] (connection: Connection) in
+            onAccept(connection)
+            accept(connection, isSurplus: true)
+        }
+        listeners.append(
+            try Listener.listen(at: address, tls: tls, surplus: (.operators, surplus), on: loop) { [unowned self] in
+                onAccept($0)
+                accept($0)
+            })
+    }
+
+    /// The number of connections that were closed because no descriptor was left.
+    package var exhausted: UInt64 { listeners.refused }
+
+    /// - Parameter isSurplus: hardly any file descriptor is left.
+    private func accept(_ connection: Connection, isSurplus: Bool = false) {
+        let isFull = clients.count >= Self.maximumClients + Self.reservedClients
+        if isSurplus || isFull, !makeRoom(evenOfSilent: isFull), isFull {
+            refused.add("503")
+            return connection.abort()
+        }
+        // Health checks are answered even if all regular connections are in use.
+        let isExtra = isSurplus || clients.count >= Self.maximumClients
+        let client = HTTPServerConnection(connection, at: self, isExtra: isExtra)
+        clients[ObjectIdentifier(client)] = client
+        client.start()
+    }
+
+    func didRefuse(_ status: UInt16) { refused.add(String(status)) }
+
+    func didClose(_ client: HTTPServerConnection) { clients[ObjectIdentifier(client)] = nil }
+
+    /// Closes the connection that has been idle for the longest time since its last answer, of the IP address with the
+    /// most such connections. Never closes one whose request is under way. Returns false if there is none to close.
+    /// - Parameter evenOfSilent: also closes one that has not sent a request yet, if there is no other.
+    private func makeRoom(evenOfSilent: Bool) -> Bool {
+        let isSilent = { (client: HTTPServerConnection) in evenOfSilent && client.idleSince != nil }
+        guard let client = longestIdle(\.isAtRest) ?? longestIdle(isSilent) else { return false }
+        refused.add("408")
+        clients[ObjectIdentifier(client)] = nil
+        client.abort()
+        return true
+    }
+
+    private func longestIdle(_ isCandidate: (HTTPServerConnection) -> Bool) -> HTTPServerConnection? {
+        let byAddress = Dictionary(grouping: clients.values.filter(isCandidate)) { $0.address }
+        let crowd = byAddress.values.max { $0.count < $1.count } ?? []
+        return crowd.min { $0.idleSince ?? .max < $1.idleSince ?? .max }
+    }
+
+    /// Stops listening and aborts all client connections.
+    package func stop() {
+        for listener in listeners { listener.close() }
+        listeners = []
+        for client in Array(clients.values) { client.abort() }
+    }
+}

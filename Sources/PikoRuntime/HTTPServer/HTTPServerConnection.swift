@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: MIT
+// One client connection of an HTTPServer: reads a request, answers it and reads the next one. Bodies are read only
+// where the route allows them.
+
+import PikoCore
+import PikoEngine
+
+/// The underlying connection keeps it alive.
+package final class HTTPServerConnection: ConnectionHandler {
+    private static let limits = HeadLimits(bytes: 16 * 1024, fields: 100)
+    /// Timeout for the first head in milliseconds, including a TLS handshake.
+    private static let headTimeout: UInt64 = 10_000
+    /// Timeout in milliseconds without progress in sending an answer, and from there to the end of the next head.
+    private static let timeout: UInt64 = 60_000
+    /// Milliseconds that a client has to close the connection after its last answer was sent.
+    private static let closeTimeout: UInt64 = 1_000
+
+    /// A handler that streams its response writes to it, and never calls `respond`.
+    package let connection: Connection
+    private let server: HTTPServer
+    /// Whether the server has no place for the connection. It then gets one answer and is closed. Only the pages for
+    /// monitoring systems are answered; all others get a 503.
+    private let isExtra: Bool
+    private var reader = RequestReader(limits: HTTPServerConnection.limits)
+    /// The head of the current request.
+    package var head: RequestHead { reader.head }
+    private var timer: Timer?
+    /// When the connection began to wait for a head, on the loop's clock; nil while a request is being answered.
+    private(set) var idleSince: UInt64?
+    private var hasAnswered = false
+    /// Whether the last answer is written, and whether the client has half-closed the connection.
+    private var isClosing = false
+    private var hasClientEnded = false
+    /// The request whose body is being read.
+    private var posting: (request: HTTPRequest, missing: Int, handler: HTTPServer.Handler)?
+    /// Whether the current request is the last one.
+    private var closes = false
+    /// The memory reservation of an answer that has not been sent completely.
+    private var lease: ByteBudget.Lease?
+    /// Called if the client half-closes, or the connection closes, while a handler has not responded.
+    package var onEnd: (() -> Void)?
+    package var onClose: (() -> Void)?
+
+    init(_ connection: Connection, at server: HTTPServer, isExtra: Bool) {
+        self.connection = connection
+        self.server = server
+        self.isExtra = isExtra
+        idleSince = connection.loop.now
+    }
+
+    func start() {
+        connection.handler = self
+        connection.setKeptLimit(Self.limits.bytes)
+        timer = Timer(on: connection.loop) { [unowned self] in giveUp() }
+        timer?.arm(Self.headTimeout)
+        connection.startReading()
+    }
+
+    func abort() { connection.abort() }
+
+    /// The peer's IP address, without the port.
+    var address: String { connection.peerAddress?.host ?? "" }
+
+    /// Whether the client has its answer and has not begun another request.
+    var isAtRest: Bool {
+        hasAnswered && posting == nil && idleSince != nil && connection.keptCount == 0 && connection.queued == 0
+            && connection.isSilent
+    }
+
+    /// The timeout has expired. A connection that is idle between requests is closed silently; a client that has not
+    /// sent a complete head or has not read its answer is counted as refused.
+    private func giveUp() {
+        // A reset would destroy the end of an answer that the system has not delivered yet.
+        guard !isAtRest else { return connection.close() }
+        server.didRefuse(408)
+        connection.abort()
+    }
+
+    package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        // Do not read further requests until the client has read the previous answer.
+        guard idleSince != nil, connection.queued == 0 else { return 0 }
+        if posting != nil { return readBody(bytes) }
+        switch reader.read(bytes) {
+        case .incomplete: return 0
+        case .refused(let status, let reason):
+            refuseAndClose(status, String(describing: reason))
+            return bytes.count
+        case .complete(let count):
+            didReadHead()
+            return count
+        }
+    }
+
+    private func didReadHead() {
+        var request = HTTPRequest(String(decoding: head.pathAndQuery, as: UTF8.self), method: head.traits.method)
+        closes = isExtra || !head.traits.keepAlive
+        switch server.table.match(&request) {
+        case .methodNotAllowed(let methods):
+            closes = closes || head.traits.framing != .empty
+            var answer = HTTPResponse.error(405, "method not allowed")
+            answer.fields = "allow: \(methods.map { "\($0)".uppercased() }.joined(separator: ", "))\r\n"
+            refuse(answer)
+        case .route(let pattern, let handler):
+            let hasBody = pattern.maxBody > 0 && (request.method == .put || request.method == .post)
+            closes = closes || head.traits.framing != .empty && !hasBody
+            if isExtra, !server.isEssential(request) { return refuseAndClose(503, "too many connections") }
+            if let answer = server.refusal(request, head) { return refuse(answer) }
+            request.credentials = credentials
+            request.host = head.host.map { String(decoding: $0, as: UTF8.self) } ?? ""
+            if hasBody { expectBody(of: request, max: pattern.maxBody, handler) } else { dispatch(request, handler) }
+        }
+    }
+
+    private func expectBody(of request: HTTPRequest, max: Int, _ handler: @escaping HTTPServer.Handler) {
+        var length = 0
+        switch head.traits.framing {
+        case .length(let bytes): length = Int(clamping: bytes)
+        case .empty: break
+        case .chunked, .untilClose: return refuseAndClose(400, "expected content-length")
+        }
+        if length > max { return refuseAndClose(413, "body too large") }
+        var request = request
+        request.body = []
+        guard length > 0, server.admitsBody(request) else {
+            closes = closes || length > 0
+            return dispatch(request, handler)
+        }
+        posting = (request, length, handler)
+    }
+
+    private func readBody(_ bytes: UnsafeRawBufferPointer) -> Int {
+        guard var waiting = posting else { return 0 }
+        posting = nil  // otherwise the next line would copy what has arrived
+        let part = bytes.prefix(waiting.missing)
+        waiting.request.body?.append(contentsOf: part)
+        waiting.missing -= part.count
+        if waiting.missing > 0 { posting = waiting } else { dispatch(waiting.request, waiting.handler) }
+        return part.count
+    }
+
+    private func dispatch(_ request: HTTPRequest, _ handler: HTTPServer.Handler) {
+        idleSince = nil
+        timer?.disarm()
+        handler(request, self)
+    }
+
+    private var credentials: [(name: String, value: String)] {
+        let fields: [(String, KnownField)] = [
+            ("x-piko-authorization", .xPikoAuthorization), ("authorization", .authorization),
+        ]
+        return fields.compactMap { name, known in
+            head.fields.value(of: known).map { (name, String(decoding: $0, as: UTF8.self)) }
+        }
+    }
+
+    private func refuseAndClose(_ status: UInt16, _ reason: String) {
+        closes = true
+        refuse(.error(status, reason))
+    }
+
+    /// Responds, and counts the request as refused.
+    package func refuse(_ answer: HTTPResponse) {
+        server.didRefuse(answer.status)
+        respond(answer)
+    }
+
+    package func respond(_ answer: HTTPResponse) {
+        (onEnd, onClose) = (nil, nil)
+        idleSince = connection.loop.now
+        hasAnswered = true
+        let reason = String(describing: ErrorResponse.reason(answer.status))
+        connection.write(
+            """
+            HTTP/1.1 \(answer.status) \(reason)\r
+            date: \(WallTime.now.httpDate)\r
+            content-type: \(answer.contentType)\r
+            content-length: \(answer.body.count)\r
+            \(answer.fields)\(ErrorResponse.hint(answer.status))\(closes ? "connection: close\r\n" : "")\r
+
+            """, more: true)
+        if head.traits.method != .head { answer.body.withUnsafeBytes { _ = connection.write($0) } }
+        if connection.queued > 0 {
+            lease = answer.lease
+            connection.watchDrain()
+        }
+        isClosing = closes
+        armTimer()
+        if closes { connection.shut() }
+        if connection.queued == 0 { didSend() }
+    }
+
+    private func armTimer() { timer?.arm(isClosing && connection.queued == 0 ? Self.closeTimeout : Self.timeout) }
+
+    private func didSend() {
+        if hasClientEnded { connection.close() } else if !isClosing { connection.resume() }
+    }
+
+    package func connectionDidDrain(_ connection: Connection) {
+        if idleSince != nil { armTimer() }
+        guard connection.queued == 0 else { return }
+        lease = nil
+        if idleSince != nil { didSend() }
+    }
+
+    /// A client that half-closes after its request still gets the answer.
+    package func connectionDidEnd(_ connection: Connection) {
+        hasClientEnded = true
+        onEnd?()
+        if idleSince != nil { connection.close() }
+    }
+
+    package func connectionDidClose(_ connection: Connection, error: EngineError?) {
+        timer = nil
+        lease = nil
+        onClose?()
+        (onEnd, onClose) = (nil, nil)
+        server.didClose(self)
+    }
+}

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: MIT
+// Counts and logs the fixed limits that a process reaches. Any thread.
+
+import PikoCore
+import PikoEngine
+
+package final class LimitReports: Sendable {
+    package let counter = Counter(
+        "piko_limits_reached_total", "Times that a fixed limit was reached, by the limit's name.", by: ["limit"])
+    fileprivate let episodes = Dictionary(uniqueKeysWithValues: FixedLimit.allCases.map { ($0, LogOnce()) })
+}
+
+extension Log {
+    /// Logs once, until the limit has not been reached for a minute.
+    package func reached(_ limit: FixedLimit, _ fields: (inout LogLine) -> Void = { _ in }) {
+        sink.limits.counter.add(limit.rawValue)
+        guard sink.limits.episodes[limit]?.begins(at: EventLoop.nanoseconds / 1_000_000) == true else { return }
+        limitReached(limit.rawValue, value: limit.value, effect: limit.effect, fields)
+    }
+
+    /// - Parameter name: that of a fixed limit, or a configuration key.
+    package func limitReached(_ name: String, value: Int, effect: String, _ fields: (inout LogLine) -> Void = { _ in })
+    {
+        warn("limit reached") {
+            $0.add("limit", name)
+            $0.add("value", value)
+            $0.add("effect", effect)
+            fields(&$0)
+        }
+    }
+}

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: MIT
+// The log events that people read as a sentence of their own in a terminal (LogText). The raw value is the message of
+// the JSON line. All other events are plain texts.
+
+import PikoCore
+
+/// An event with a sentence of its own.
+public enum LogEvent: String, Sendable {
+    // Requests and connections
+    case request
+    case connection
+    case connectionEnded = "connection ended"
+    case connectionInterrupted = "connection interrupted"
+    case connectionResumed = "connection resumed"
+    case serviceNotReached = "service not reached"
+    case serviceSpeaksTLS = "service speaks TLS"
+    case nodeNotReached = "node not reached"
+
+    // Agents and forwards
+    case agentStarted = "agent started"
+    case inspecting = "inspector"
+    case forwarding
+    case connected = "connected to server"
+    case notConnected = "not connected to server"
+    case tunnelMissing = "a tunnel is missing"
+    case serverNotReached = "server not reached"
+    case endpointNotReached = "endpoint not reached"
+    case shared = "endpoint is shared"
+
+    // The audit log of an agent
+    case sessionStarted = "session started"
+    case sessionEnded = "session ended"
+    case sessionRefused = "session refused"
+    case listenerEnabled = "listener enabled"
+    case listenerDisabled = "listener disabled"
+
+    // Servers
+    case serverStarted = "server started"
+    case tokenNeeded = "agents need a token"
+    case upstreamConnected = "upstream connected"
+    case upstreamDisconnected = "upstream disconnected"
+    case upstreamRefused = "upstream refused"
+    /// Who had no valid token, for the audit log.
+    case refused
+
+    // The end of a process
+    case serverFailed = "server failed"
+    case agentFailed = "agent failed"
+    case forwardFailed = "forward failed"
+    case testClusterFailed = "test cluster failed"
+    case stopping
+    case portsClosed = "ports closed"
+    case stoppedAtOnce = "stopped at once"
+    case gracePeriodOver = "grace period is over"
+    case laterWorkCut = "not waiting for later work"
+    case stopped
+}
+
+extension Log {
+    public func write(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void = { _ in }) {
+        guard isEnabled(level) else { return }
+        var message = event.rawValue
+        message.withUTF8 { _ = write(level, UnsafeRawBufferPointer($0), fields) }
+    }
+
+    /// Writes a line regardless of the log level. Returns false if it was dropped.
+    package func record(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void) -> Bool {
+        var message = event.rawValue
+        return message.withUTF8 { write(level, UnsafeRawBufferPointer($0), fields) }
+    }
+
+    /// Logs an event that a peer can cause arbitrarily often.
+    package func peer(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void = { _ in }) {
+        guard admitsPeerLine(level) else { return }
+        write(level, event, fields)
+    }
+}

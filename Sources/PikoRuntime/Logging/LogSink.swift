@@ -1,0 +1,179 @@
+// SPDX-License-Identifier: MIT
+// The destination of all log lines: whole lines, in order, from any thread. It never blocks the caller: a line that
+// cannot be written immediately is dropped and counted, and the next successful line is preceded by a report of the
+// number. Lines that peers can cause are limited to a number per second.
+
+import PikoCore
+import PikoEngine
+import Synchronization
+
+/// The log output of a process. Any thread.
+public final class LogSink: Sendable {
+    /// Writes one complete line; returns false if that is not possible now.
+    public typealias Output = @Sendable (UnsafeRawBufferPointer) -> Bool
+
+    /// Maximum length of a line including the newline. A pipe accepts a write of this size completely or not at all.
+    public static let lineLimit = 4096
+    /// Maximum number of lines per second that peers can cause, and the maximum burst.
+    static let peerRate: UInt64 = 100
+    static let peerBurst: UInt64 = 200
+
+    package let limits = LimitReports()
+    private let thresholds: Mutex<LogThresholds>
+    private let output: Output
+    /// Maximum bytes of access log lines in one write; 0: `output` takes one line at a time.
+    private let batchLimit: Int
+    private let state = Mutex(State())
+
+    private struct State {
+        /// The newest lines at the levels warn and error, oldest first.
+        var warnings: [String] = []
+        var unreported: UInt64 = 0
+        var dropped: UInt64 = 0
+        var allowance = PeerAllowance(rate: LogSink.peerRate, burst: LogSink.peerBurst)
+        /// Lines of the access log that wait for the end of a loop iteration, and their number.
+        var batch: [UInt8] = []
+        var batched: UInt64 = 0
+
+        mutating func count(_ lines: UInt64 = 1) {
+            unreported &+= lines
+            dropped &+= lines
+        }
+    }
+
+    /// Whether the lines are text for people. Some events are worth a line there that would be too many in a JSON log.
+    let isForPeople: Bool
+
+    /// Writes to standard error, in the configured format.
+    public convenience init(configuration: LogConfiguration) {
+        let descriptor = LogDescriptor(2)
+        if configuration.format == .text || configuration.format == .auto && descriptor.isTerminal {
+            let text = LogText(isColored: descriptor.showsColors)
+            self.init(configuration: configuration, isForPeople: true) { line in
+                var shown = text.text(line, at: LogTime.clock())
+                return shown.withUTF8 { descriptor.write(UnsafeRawBufferPointer($0)) }
+            }
+        } else {
+            self.init(configuration: configuration, batchLimit: descriptor.writeLimit) { descriptor.write($0) }
+        }
+    }
+
+    /// Writes to `output`, which is called under a lock with one line at a time, or with up to `batchLimit` bytes of
+    /// the access log.
+    public init(
+        configuration: LogConfiguration, isForPeople: Bool = false, batchLimit: Int = 0, output: @escaping Output
+    ) {
+        self.batchLimit = batchLimit
+        thresholds = Mutex(LogThresholds(configuration))
+        self.isForPeople = isForPeople
+        self.output = output
+    }
+
+    /// Applies a new configuration to all loggers of this sink.
+    func configure(_ configuration: LogConfiguration) { thresholds.withLock { $0.configure(configuration) } }
+
+    func threshold(of subsystem: String) -> LogThreshold { thresholds.withLock { $0.threshold(of: subsystem) } }
+
+    /// The number of lines dropped so far.
+    public var dropped: UInt64 { state.withLock { $0.dropped } }
+
+    /// Whether another line caused by a peer may be written now. If not, the line is counted as dropped.
+    func admitsPeerLine(at seconds: Int64) -> Bool {
+        state.withLock { state in
+            if state.allowance.take(at: seconds) { return true }
+            state.count()
+            return false
+        }
+    }
+
+    /// The newest warnings and errors, without their line ends.
+    var recentWarnings: [String] { state.withLock { $0.warnings } }
+
+    private static let mostWarnings = 30
+    /// The position of the level's first letter: lines begin with {"level":"
+    private static let levelOffset = 10
+
+    private static func isWarning(_ line: UnsafeRawBufferPointer) -> Bool {
+        guard line.count > levelOffset else { return false }
+        return line[levelOffset] == UInt8(ascii: "w") || line[levelOffset] == UInt8(ascii: "e")
+    }
+
+    /// Writes one complete line including its newline, or drops it.
+    /// - Returns: false if it was dropped.
+    @discardableResult
+    func write(_ line: UnsafeRawBufferPointer) -> Bool {
+        state.withLock { state in
+            if Self.isWarning(line) {
+                if state.warnings.count == Self.mostWarnings { state.warnings.removeFirst() }
+                state.warnings.append(String(decoding: line.dropLast(), as: UTF8.self))
+            }
+            writeBatch(&state)
+            return write(line, lines: 1, &state)
+        }
+    }
+
+    /// Writes a line of the access log, which is never one of the recent warnings. A system call costs more than
+    /// formatting the line, so the lines of one iteration of `loop` are written together.
+    func write(request line: UnsafeRawBufferPointer, on loop: EventLoop?) {
+        guard let loop, batchLimit > 0 else { return state.withLock { _ = write(line, lines: 1, &$0) } }
+        let isFirst = state.withLock { state in
+            let isFirst = state.batched == 0
+            if state.batch.count + line.count > batchLimit { writeBatch(&state) }
+            state.batch.append(contentsOf: line)
+            state.batched += 1
+            return isFirst
+        }
+        if isFirst { loop.atEndOfIteration { [self] in state.withLock { writeBatch(&$0) } } }
+    }
+
+    private func writeBatch(_ state: inout State) {
+        guard state.batched > 0 else { return }
+        var batch = exchange(&state.batch, with: [])
+        batch.withUnsafeBytes { _ = write($0, lines: state.batched, &state) }
+        batch.removeAll(keepingCapacity: true)
+        (state.batch, state.batched) = (batch, 0)
+    }
+
+    private func write(_ bytes: UnsafeRawBufferPointer, lines: UInt64, _ state: inout State) -> Bool {
+        if state.unreported > 0, report(state.unreported) { state.unreported = 0 }
+        if state.unreported == 0, output(bytes) { return true }
+        state.count(lines)
+        return false
+    }
+
+    private func report(_ dropped: UInt64) -> Bool {
+        withUnsafeTemporaryAllocation(byteCount: 512, alignment: 1) { memory in
+            var line = LogLine(memory: memory)
+            line.begin(level: .warn, time: .now(), subsystem: "log", message: "log lines dropped")
+            line.add("dropped", dropped)
+            line.end()
+            return output(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
+        }
+    }
+}
+
+/// A rate limit with a burst. Pure: the caller passes in the time.
+struct PeerAllowance {
+    let rate: UInt64
+    let burst: UInt64
+    private var left: UInt64
+    private var last: Int64 = 0
+
+    init(rate: UInt64, burst: UInt64) {
+        self.rate = rate
+        self.burst = burst
+        left = burst
+    }
+
+    /// Consumes one unit; returns false if none is left.
+    mutating func take(at seconds: Int64) -> Bool {
+        if seconds != last {
+            let passed = UInt64(clamping: seconds.subtractingReportingOverflow(last).partialValue)
+            left = min(burst, left + min(passed, burst) * rate)
+            last = seconds
+        }
+        guard left > 0 else { return false }
+        left -= 1
+        return true
+    }
+}

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: MIT
+// What parts of a node report for the list of problems: a limit that refuses clients, two machines with one token. Any
+// thread. A report lasts for a while after it was last made.
+
+import PikoCore
+import PikoEngine
+import Synchronization
+
+/// The reports of a node.
+package final class ProblemReports: Sendable {
+
+    package init() {}
+    /// Maximum number of expiring reports of one kind, because strangers cause some of them.
+    private static let maxPerKind = 200
+
+    private struct Entry {
+        var report: ProblemReport
+        /// In seconds of a monotonic clock.
+        var end: Double
+    }
+
+    private struct Kind {
+        var entries: [String: Entry] = [:]
+        /// The keys of the expiring ones.
+        var slots = ShareLedger<String>()
+
+        mutating func remove(_ key: String) {
+            entries[key] = nil
+            slots.remove(key)
+        }
+    }
+
+    private let kinds = Mutex<[ProblemReport.Cause: Kind]>([:])
+
+    /// - Parameters:
+    ///   - key: tells it apart from others with the same subject.
+    ///   - duration: seconds for which it lasts; infinite: until `remove`.
+    package func add(
+        _ cause: ProblemReport.Cause, _ subject: String, _ detail: String, key: String? = nil,
+        owner: ShareOwner = .unknown,
+        for duration: Double
+    ) {
+        let (now, key) = (Self.now, key ?? subject)
+        kinds.withLock { kinds in
+            let slot =
+                duration.isInfinite
+                ? .added : kinds[cause, default: Kind()].slots.admit(key, of: owner, limit: Self.maxPerKind)
+            guard slot != .refused else { return }
+            if case .displaced(let other) = slot { kinds[cause]?.entries[other] = nil }
+            let old = kinds[cause]?.entries[key]
+            let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? WallTime.now.unixSeconds.rounded(.down)
+            kinds[cause, default: Kind()].entries[key] = Entry(
+                report: .init(cause, subject, detail, since: since), end: now + duration)
+        }
+    }
+
+    package func remove(_ cause: ProblemReport.Cause, _ key: String) { kinds.withLock { $0[cause]?.remove(key) } }
+
+    private static var now: Double { Double(EventLoop.nanoseconds) / 1e9 }
+
+    /// Those that have not expired.
+    package var current: [ProblemReport] {
+        let now = Self.now
+        let current = kinds.withLock { kinds in
+            for (cause, kind) in kinds {
+                for (key, entry) in kind.entries where entry.end <= now { kinds[cause]?.remove(key) }
+            }
+            return kinds.values.map(\.entries)
+        }
+        return current.flatMap(\.values).map(\.report).sorted {
+            ($0.cause.rawValue, $0.subject) < ($1.cause.rawValue, $1.subject)
+        }
+    }
+}

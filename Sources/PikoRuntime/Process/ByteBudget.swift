@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: MIT
+// A memory limit shared by several users. Any thread. It only counts bytes and allocates nothing.
+
+import Synchronization
+
+/// A shared memory limit in bytes.
+package final class ByteBudget: Sendable {
+    private let left: Atomic<Int>
+    /// How often a request or a connection ended for lack of memory.
+    package let shortages = Atomic<UInt64>(0)
+
+    package init(bytes: Int) { left = Atomic(bytes) }
+
+    /// Reserves bytes. Returns false, and reserves nothing, if not enough are left. Release them with `release`.
+    package func take(_ count: Int) -> Bool {
+        if left.subtract(count, ordering: .relaxed).newValue >= 0 { return true }
+        release(count)
+        return false
+    }
+
+    /// Creates a lease with an initial reservation of `count` bytes; nil if not enough are left.
+    package func lease(_ count: Int) -> Lease? {
+        let lease = Lease(of: self)
+        return lease.take(count) ? lease : nil
+    }
+
+    /// The number of bytes that are not reserved.
+    var rest: Int { left.load(ordering: .relaxed) }
+
+    package func release(_ count: Int) { left.add(count, ordering: .relaxed) }
+
+    /// The reservations of one user. They are released when the lease is deallocated.
+    package final class Lease: Sendable {
+        private let budget: ByteBudget
+        private let held = Atomic<Int>(0)
+
+        package init(of budget: ByteBudget) { self.budget = budget }
+
+        /// Reserves more bytes, like `ByteBudget.take`.
+        package func take(_ count: Int) -> Bool {
+            guard budget.take(count) else { return false }
+            held.add(count, ordering: .relaxed)
+            return true
+        }
+
+        /// The number of bytes reserved so far.
+        package var count: Int { held.load(ordering: .relaxed) }
+
+        deinit { budget.release(held.load(ordering: .relaxed)) }
+    }
+}

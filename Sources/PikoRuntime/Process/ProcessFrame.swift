@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: MIT
+// The common structure of all long-running commands: a control loop beside the worker loops, startup, signals, shutdown
+// and exit status. Runs on the main thread; everything it starts lives on loops.
+
+import PikoCore
+import PikoEngine
+
+// Swift 6.0, which builds the ARM program, does not know this protocol.
+#if compiler(<6.2)
+    package typealias SendableMetatype = Any
+#endif
+
+/// A command's state on one worker loop, as seen by the shutdown. Loop-confined.
+package protocol EndingLoop: AnyObject, SendableMetatype {
+    /// Tells peers that the process will stop. It still accepts new work.
+    func announceStop()
+    /// Stops accepting new work; active connections continue.
+    func drain()
+    /// The number of active connections or streams.
+    var busyCount: Int { get }
+    /// The number of requests and connections that an end would cut. At most `busyCount`.
+    var openCount: Int { get }
+    /// Those of them that began by this time of the loops' clock.
+    func openCount(begunBy time: UInt64) -> Int
+    /// Closes everything, cleanly where possible.
+    func end()
+    /// Aborts whatever `end` has not closed yet.
+    func cut()
+    /// Whether everything on the loop has closed.
+    var isEnded: Bool { get }
+}
+
+extension EndingLoop {
+    package func announceStop() {}
+    package var openCount: Int { busyCount }
+    package func openCount(begunBy time: UInt64) -> Int { openCount }
+}
+
+/// A command's state on the control loop. Loop-confined.
+package protocol EndingControl: AnyObject, SendableMetatype {
+    /// Loops that the state has started besides the worker loops. `end` stops them.
+    var ownLoops: [EventLoop] { get }
+    func end()
+}
+
+extension EndingControl {
+    package var ownLoops: [EventLoop] { [] }
+}
+
+/// Runs a command from startup to its exit status. Main thread only.
+package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
+    /// The log event for a failed startup.
+    let failed: LogEvent
+    package let log: Log
+    /// Read when the shutdown begins, because the value may change while the process runs.
+    package let gracePeriod: () -> Duration
+    package let mainThread: MainThread
+    /// The configuration file. nil if there is nothing to read again.
+    private let file: LiveFile?
+
+    package init(
+        failed: LogEvent, log: Log, gracePeriod: @escaping () -> Duration, mainThread: MainThread, file: LiveFile? = nil
+    ) {
+        self.file = file
+        self.failed = failed
+        self.log = log
+        self.gracePeriod = gracePeriod
+        self.mainThread = mainThread
+    }
+
+    /// Returns the exit status of `serve`; if it throws, logs the error and returns 1.
+    package func status(_ serve: () throws -> Int32) -> Int32 {
+        do {
+            return try serve()
+        } catch {
+            log.write(.error, failed) {
+                $0.add("error", String(describing: error))
+                if let hint = Self.hint(for: error) { $0.add("hint", hint) }
+            }
+            return 1
+        }
+    }
+
+    private static func hint(for error: any Error) -> String? {
+        let failure = error as? BindFailure
+        let isExhaustion = (failure?.reason ?? error as? EngineError)?.isExhaustion ?? false
+        return isExhaustion ? SystemLimits.descriptorHint : failure?.hint
+    }
+
+    /// Starts the command and blocks until a signal arrives or the process has failed. Reloads the configuration on
+    /// SIGHUP and when a watched file changes. Then drains and ends everything.
+    /// - Parameters:
+    ///   - make: creates the command's state on the control loop; called on that loop.
+    ///   - start: creates the worker loops' states and their listeners.
+    ///   - reload: reads the configuration again and applies it.
+    ///   - tls: its files are checked for changes regularly, and read again for each SIGHUP.
+    ///   - drain: ends the work on the worker loops; use `finish` unless the command needs something special.
+    /// - Returns: 0, or 1 if the process has failed.
+    /// - Throws: the error that prevented the startup; all loops have ended by then.
+    package func serve(
+        on loops: LoopGroup<Member>, tls: TLSStore,
+        control make: @escaping @Sendable (EventLoop) throws(EngineError) -> Control,
+        start: (LoopBound<Control>) throws -> Void, reload: (LoopBound<Control>) -> Void,
+        drain: (LoopBound<Control>) -> Void
+    ) throws -> Int32 {
+        tls.warn()
+        let control: LoopBound<Control>
+        do throws(EngineError) {
+            let loop = try EventLoop(name: "control")
+            try loop.start()
+            control = LoopBound(on: loop)
+        } catch {
+            _ = loops.end()
+            throw error
+        }
+        var failure: (any Error)?
+        do {
+            try Self.fill(control, make)
+            try start(control)
+            EventLoop.notifyManager("READY=1")
+            wait(tls) {
+                reload(control)
+                tls.warnOfUnchecked()
+                tls.refresh(isForced: true)
+            }
+        } catch {
+            failure = error
+        }
+        if failure == nil {
+            EventLoop.notifyManager("STOPPING=1")
+            drain(control)
+        } else {
+            // There is nothing to wait for, and the error should be the only line in the log.
+            loops.post { $0.drain() }
+            end(loops)
+        }
+        let others = control.sync { control in
+            control.end()
+            return control.ownLoops
+        }
+        control.stop()
+        let counts = loops.end() + ((others ?? []) + [control.loop]).map { $0.join() }
+        if let failure { throw failure }
+        ShutdownReport.write(counts, to: log)
+        return mainThread.hasFailed ? 1 : 0
+    }
+
+    /// Blocks until a signal or a failure ends the process.
+    private func wait(_ tls: TLSStore, reload: () -> Void) {
+        var reloads = 0
+        let isOver = { mainThread.signalCount > 0 || mainThread.hasFailed }
+        let isDue = { isOver() || mainThread.hangupCount > reloads }
+        // Wait a second, so that the code for the first connections has run as well.
+        _ = mainThread.wait(atMost: 1000, until: isDue)
+        EventLoop.releaseStartupPages()
+        while true {
+            let interval = tls.isEmpty && file?.isWatched != true ? nil : TLSStore.interval
+            while !mainThread.wait(atMost: interval, until: isDue) {
+                tls.refresh()
+                if file?.hasChanged == true { break }
+            }
+            if isOver() { return }
+            reloads = mainThread.hangupCount
+            guard file?.settle(mainThread) ?? true else { return }
+            reload()
+        }
+    }
+
+    private static func fill(
+        _ control: LoopBound<Control>, _ make: @escaping @Sendable (EventLoop) throws(EngineError) -> Control
+    ) throws(EngineError) {
+        let failure = control.loop.sync {
+            EngineError.thrown { () throws(EngineError) in control.value = try make(control.loop) }
+        }
+        if let failure = failure ?? EngineError.closed { throw failure }
+    }
+
+    /// Keeps serving until the work that began before the signal is done, or the grace period is nearly over. Then
+    /// drains the worker loops, and ends them. A second signal ends them at once.
+    /// - Parameters:
+    ///   - interrupted: the grace period after SIGINT; nil: the usual one.
+    ///   - closing: milliseconds from the last accepted client to the end. Later work has this long to finish.
+    package func finish(_ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: UInt64 = DrainPlan.closing) {
+        let began = Self.now
+        var gracePeriod = gracePeriod()
+        if let interrupted, mainThread.wasInterrupted { gracePeriod = min(gracePeriod, interrupted) }
+        if mainThread.hasFailed { gracePeriod = .zero }
+        let open = loops.sync { $0.openCount }.reduce(0, +)
+        // People need the line if they have to wait.
+        log.write(open > 0 && gracePeriod >= .seconds(1) ? .info : log.detail, .stopping) {
+            $0.add("grace_period", gracePeriod.configured)
+            $0.add("open", open)
+        }
+        let grace = gracePeriod.wholeMilliseconds
+        let earlier = { loops.sync { $0.openCount(begunBy: began) }.reduce(0, +) }
+        let remaining = { loops.sync { $0.openCount }.reduce(0, +) }
+        let isIdle = { loops.sync { $0.busyCount }.allSatisfy { $0 == 0 } }
+        loops.post { $0.announceStop() }
+        poll(until: began + grace - min(closing, grace)) { earlier() == 0 }
+        loops.post { $0.drain() }
+        poll(until: min(Self.now + closing, began + grace), unless: isIdle)
+        // Tunnels may still deliver the last bytes of finished work.
+        poll(until: began + grace) { isIdle() || remaining() > 0 && earlier() == 0 }
+        if !isIdle() {
+            let isUrged = mainThread.wasInterrupted || mainThread.signalCount > 1
+            let event: LogEvent = isUrged ? .stoppedAtOnce : Self.now < began + grace ? .laterWorkCut : .gracePeriodOver
+            log.write(.warn, event) { $0.add("cut", remaining()) }
+        }
+        end(loops)
+    }
+
+    private static var now: UInt64 { EventLoop.nanoseconds / 1_000_000 }
+
+    /// Blocks until the deadline or a second signal.
+    private func poll(until deadline: UInt64, unless isDone: () -> Bool) {
+        while mainThread.signalCount < 2, !isDone() {
+            let now = Self.now
+            guard now < deadline else { return }
+            mainThread.rest(atMost: Int(min(deadline - now, 50)))
+        }
+    }
+
+    /// Closes everything on the loops, and aborts whatever does not close in time.
+    package func end(_ loops: LoopGroup<Member>) {
+        loops.post { $0.end() }
+        let isEnded = { loops.sync { $0.isEnded }.allSatisfy { $0 } }
+        if mainThread.wait(atMost: 1000, until: isEnded) { return }
+        loops.post { $0.cut() }
+        // This takes one loop turn; the long timeout only matters on an overloaded machine.
+        _ = mainThread.wait(atMost: 10_000, until: isEnded)
+    }
+}

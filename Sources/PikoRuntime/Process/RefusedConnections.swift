@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: MIT
+// Rejects connections that exceed a port's limit: sends each an error response and closes it. Such a connection stays
+// open until the response is sent and the peer closes (and until a TLS handshake has finished), so their number has its
+// own limit. Loop-confined.
+
+import PikoCore
+import PikoEngine
+
+/// Rejects connections.
+package final class RefusedConnections: ConnectionHandler {
+
+    package init() {}
+    /// Maximum number of rejected connections that are still open; further ones are reset without a response.
+    private static let most = 256
+    private var leaving = 0
+
+    /// Answers with this status and closes the connection, which must not have a handler yet.
+    package func refuse(_ connection: Connection, _ status: UInt16, _ text: StaticString) {
+        guard leaving < Self.most else { return connection.abort() }
+        leaving += 1
+        connection.handler = self
+        var response = ErrorResponse(status, text)
+        response.allowedOrigin = "*"
+        connection.write(response)
+        connection.close()
+    }
+
+    package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { bytes.count }
+
+    package func connectionDidClose(_ connection: Connection, error: EngineError?) { leaving -= 1 }
+}
+
+extension Connection {
+    /// Writes a complete response of this process with `Connection: close`. The caller closes the connection.
+    package func write(_ response: ErrorResponse) {
+        var response = response
+        response.date = Array(WallTime.now.httpDate.utf8)
+        let writer = HeadWriter()
+        response.append(to: writer)
+        write(writer.bytes)
+    }
+}

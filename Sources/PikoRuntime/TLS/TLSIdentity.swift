@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: MIT
+// One TLS configuration: the names of its files and the context that was last read from them. Any thread may use the
+// context; the main thread reads the files, which may block. New files apply to new connections only.
+
+import PikoCore
+import PikoEngine
+import Synchronization
+
+/// The certificate, key and certificate authorities of a port or of a client.
+public final class TLSIdentity: Sendable {
+    /// Paths; nil if not configured.
+    struct Files: Equatable, Sendable {
+        var isServer: Bool
+        var certificate: String?
+        var key: String?
+        var authorities: String?
+        /// Whether a client accepts any certificate.
+        var isUnchecked = false
+        /// What a server sends to peers that do not speak TLS.
+        var plainAnswer: String?
+        /// Whether the server's session tickets are valid for the other nodes of the cluster.
+        var sharesTickets = false
+        /// Whether the certificate is only lent to connections that ask for it.
+        var isLent = false
+    }
+
+    private struct Reading {
+        var context: TLSContext
+        /// The stamps of the files when they were last read or rejected (`stamps`), and when they were last checked
+        /// (`seen`).
+        var stamps: [FileStamp?]
+        var seen: [FileStamp?]
+        var readAt: UInt64
+        /// The secrets of the cluster that protect session tickets; empty: random keys.
+        var ticketSecrets: [[UInt8]] = []
+    }
+
+    /// The configuration section that errors name. If several sections share the identity, it is the first one.
+    private let section: String
+    /// The name that the peer's certificate must have, if it differs from the dialled host.
+    public let serverName: String?
+    let files: Files
+    private let reading: Mutex<Reading>
+
+    /// Nanoseconds after which a server's context is recreated, to renew the keys of its session tickets.
+    private static let ticketLife: UInt64 = 12 * 3600 * 1_000_000_000
+
+    /// Reads the files. Main thread only.
+    init(section: String, files: Files, serverName: String? = nil) throws(ConfigurationError) {
+        self.section = section
+        self.files = files
+        self.serverName = serverName
+        let stamps = Self.stamps(files)
+        let context = try Self.read(files, section)
+        reading = Mutex(Reading(context: context, stamps: stamps, seen: stamps, readAt: EventLoop.nanoseconds))
+    }
+
+    /// The context for new connections. Any thread.
+    public var context: TLSContext { reading.withLock { $0.context } }
+
+    /// A closure that returns the current context; called for each connection.
+    public var source: @Sendable () -> TLSContext { { self.context } }
+
+    /// Accepts the session tickets of all nodes that share these secrets. Main thread only.
+    package func shareTickets(_ secrets: [[UInt8]]) {
+        guard files.sharesTickets, !secrets.isEmpty else { return }
+        reading.withLock { $0.ticketSecrets = secrets }
+        context.shareTickets(secrets)
+    }
+
+    /// The result of checking the files.
+    enum Refresh: Equatable {
+        case unchanged, read
+        /// The new files are invalid; the old context stays in use.
+        case refused(String)
+    }
+
+    /// Reads the files again if they have changed, but have not changed since the last check, to avoid reading a
+    /// half-written change. Reads them immediately if `isForced`. Main thread only.
+    /// - Parameter now: nanoseconds of the engine's clock.
+    func refresh(isForced: Bool, now: UInt64 = EventLoop.nanoseconds) -> Refresh {
+        let stamps = Self.stamps(files)
+        let isDue = reading.withLock { state in
+            let isSettled = stamps == state.seen
+            // Equal stamps share their memory, which matters with thousands of certificates.
+            if !isSettled { state.seen = stamps }
+            let isOld = files.isServer && !files.isLent && now &- state.readAt > Self.ticketLife
+            return isForced || (isSettled && (stamps != state.stamps || isOld))
+        }
+        guard isDue else { return .unchanged }
+        do throws(ConfigurationError) {
+            let context = try Self.read(files, section)
+            let secrets = reading.withLock { $0.ticketSecrets }
+            if !secrets.isEmpty { context.shareTickets(secrets) }
+            reading.withLock {
+                $0 = Reading(context: context, stamps: stamps, seen: stamps, readAt: now, ticketSecrets: secrets)
+            }
+            return .read
+        } catch {
+            reading.withLock {
+                $0.stamps = stamps
+                $0.readAt = now
+            }
+            return .refused(error.message)
+        }
+    }
+
+    private static func stamps(_ files: Files) -> [FileStamp?] {
+        [files.certificate, files.key, files.authorities].map { $0.flatMap(FileStamp.init) }
+    }
+
+    private static func read(_ files: Files, _ section: String) throws(ConfigurationError) -> TLSContext {
+        do throws(TLSFault) {
+            guard files.isServer else {
+                return try .client(
+                    certificate: files.certificate, key: files.key, roots: files.authorities,
+                    isUnchecked: files.isUnchecked)
+            }
+            if files.isLent { return try .lender(certificate: files.certificate ?? "", key: files.key ?? "") }
+            return try .server(
+                certificate: files.certificate, key: files.key, clientAuthorities: files.authorities,
+                plainAnswer: files.plainAnswer)
+        } catch {
+            throw ConfigurationError(Self.words(error, files, section))
+        }
+    }
+
+    private static func words(_ fault: TLSFault, _ files: Files, _ section: String) -> String {
+        switch fault.part {
+        case .certificate: return "\(section).cert: \(ShownText.value(files.certificate ?? "")): \(fault)"
+        case .key: return "\(section).key: \(ShownText.secretFile(files.key ?? "")): \(fault)"
+        case .authorities:
+            let key = files.isServer ? "client_cas" : "root_cas"
+            return "\(section).\(key): \(ShownText.value(files.authorities ?? "")): \(fault)"
+        case .library: return "\(section): \(fault)"
+        }
+    }
+}

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: MIT
+// The files of the inspector's page and of the dashboard. They are part of the program and contain no data. A browser
+// runs only these scripts, loads nothing from elsewhere, and treats everything that they insert as text.
+
+import PikoCore
+
+/// The files that a browser loads before it has any data.
+package enum WebFile {
+    /// Header lines for a page and everything that it loads.
+    package static let protection = """
+        cache-control: no-store\r
+        content-security-policy: default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
+        connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+        require-trusted-types-for 'script'; trusted-types 'none'\r
+        cross-origin-opener-policy: same-origin\r
+        cross-origin-resource-policy: same-origin\r
+        referrer-policy: no-referrer\r
+        x-content-type-options: nosniff\r
+
+        """
+
+    package static var styles: HTTPResponse { response("text/css", PackageResources.pages_css) }
+    package static var icon: HTTPResponse { response("image/svg+xml", PackageResources.icon_svg) }
+
+    package static func response(_ type: String, _ content: [UInt8]) -> HTTPResponse {
+        var answer = HTTPResponse(contentType: "\(type); charset=utf-8", body: content)
+        answer.fields = protection
+        return answer
+    }
+}
