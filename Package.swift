@@ -89,19 +89,19 @@ let package = Package(
         .executableTarget(name: "HeadDump", dependencies: ["PikoCore", "CWire"], path: "Fuzz/HeadDump"),
         .testTarget(name: "CWireTests", dependencies: ["CWire"]),
         .testTarget(name: "PikoACMETests", dependencies: ["PikoCore", "PikoEngine", "PikoControl", "PikoACME"]),
-        .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient"]),
+        .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
             name: "PikoControlTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl", "TestSupport"]),
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
-        .testTarget(name: "PikoEngineTests", dependencies: ["PikoEngine"]),
+        .testTarget(name: "PikoEngineTests", dependencies: ["PikoCore", "PikoEngine", "TestSupport"]),
         .testTarget(
             name: "PikoLoginTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl", "PikoLogin", "TestSupport"]),
         .testTarget(
             name: "PikoRuntimeTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "TestSupport"]),
-        .testTarget(name: "PikoTenantsTests", dependencies: ["PikoCore", "PikoTenants"]),
+        .testTarget(name: "PikoTenantsTests", dependencies: ["PikoCore", "PikoTenants", "TestSupport"]),
         .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoTesting"]),
         .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),
         .testTarget(name: "TestSupport", dependencies: ["PikoCore"]),

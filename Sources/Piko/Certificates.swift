@@ -2,6 +2,7 @@
 // The certificate files of the options. They are read again every minute, so that renewed certificates are used without
 // a restart. Any thread.
 
+import PikoCore
 import PikoEngine
 import Synchronization
 
@@ -9,11 +10,10 @@ import Synchronization
 final class Certificates: Sendable {
     private struct Reading {
         var context: TLSContext
-        var at: UInt64
+        var at: Deadline
     }
 
-    /// Nanoseconds.
-    private static let maxAge: UInt64 = 60_000_000_000
+    private static let maxAge: TimeAmount = .minutes(1)
 
     private let options: PikoOptions
     private let reading = Mutex<Reading?>(nil)
@@ -25,7 +25,7 @@ final class Certificates: Sendable {
 
     /// Reads the files unless that happened within the last minute.
     func read() throws(PikoError) -> TLSContext {
-        let now = EventLoop.nanoseconds
+        let now = Deadline.now
         if let last = reading.withLock({ $0 }), now - last.at < Self.maxAge { return last.context }
         do throws(TLSFault) {
             let context = try TLSContext.client(

@@ -5,6 +5,7 @@
 
 import Logging
 import PikoClient
+import PikoCore
 import PikoEngine
 import Synchronization
 
@@ -33,8 +34,8 @@ final class ListenerBridge: UpstreamTunnelsHandler, Sendable {
 
     /// Connections that may wait for the program. The server sends further ones to other listeners, or refuses them.
     private static let maxPending = 1024
-    /// Milliseconds until tunnels are aborted whose server does not end them.
-    private static let closeTimeout: UInt64 = 2000
+    /// Time until tunnels are aborted whose server does not end them.
+    private static let closeTimeout: TimeAmount = .seconds(2)
 
     let endpoint: String
     let logger: Logger

@@ -40,7 +40,7 @@ final class ServerAccess: Sendable {
         settings.once = true
         settings.firstTimeout = .max / 4
         settings.attemptTimeout = timeout
-        settings.resumeTimeout = options.resume.wholeMilliseconds
+        settings.resumeTimeout = TimeAmount(options.resume)
         return settings
     }
 
@@ -48,11 +48,11 @@ final class ServerAccess: Sendable {
     func dial() throws(PikoError) -> EndpointDial {
         var settings = EndpointDial(try link(to: proxy))
         settings.timeout = timeout
-        settings.resumeTimeout = options.resume.wholeMilliseconds
+        settings.resumeTimeout = TimeAmount(options.resume)
         return settings
     }
 
-    private var timeout: UInt64 { max(options.timeout, .milliseconds(1)).wholeMilliseconds }
+    private var timeout: TimeAmount { max(TimeAmount(options.timeout), .milliseconds(1)) }
 
     private func link(to url: URLText) throws(PikoError) -> ServerLink {
         guard let valid = ConfiguredURL(url.text) else {

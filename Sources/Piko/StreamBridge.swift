@@ -4,6 +4,7 @@
 // that writes waits until the peer has taken enough. Any thread, except for the calls of ConnectionHandler.
 
 import PikoClient
+import PikoCore
 import PikoEngine
 import Synchronization
 
@@ -44,8 +45,8 @@ final class StreamBridge: ConnectionHandler, Sendable {
     /// Bytes that are buffered in each direction before back-pressure begins, and before it ends.
     private static let maxBuffered = 256 * 1024
     private static let resumeLevel = 64 * 1024
-    /// Milliseconds that a closed connection waits for the peer's end after everything was sent.
-    private static let closeTimeout: UInt64 = 5000
+    /// Time that a closed connection waits for the peer's end after everything was sent.
+    private static let closeTimeout: TimeAmount = .seconds(5)
 
     private let connection: LoopBound<Connection>
     /// Runs while the connection waits for the peer's end.

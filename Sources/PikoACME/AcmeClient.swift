@@ -11,8 +11,8 @@ import PikoRuntime
 final class AcmeClient {
     typealias Completion = (Result<String, AcmeFailure>) -> Void
 
-    /// Milliseconds for one answer.
-    private static let timeout: UInt64 = 30_000
+    /// Time for one answer.
+    private static let timeout: TimeAmount = .seconds(30)
     private static let maxResponseSize = 1 << 20
 
     private var order: AcmeOrder
@@ -65,7 +65,7 @@ final class AcmeClient {
     private func perform(_ step: AcmeStep) {
         switch step {
         case .send(let request): send(request)
-        case .wait(let seconds): timer?.arm(seconds * 1000)
+        case .wait(let seconds): timer?.arm(.seconds(seconds))
         case .publish(let name, let token): publish(account.record(for: name, token: token))
         case .done(let certificate): end(.success(certificate))
         case .failed(let failure): end(.failure(failure))

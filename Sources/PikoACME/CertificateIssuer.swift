@@ -27,9 +27,9 @@ final class CertificateIssuer {
 
     /// The kind of the entries with OrderState.
     static let kind = "acme-order"
-    /// Milliseconds between two polls while something is going on, and while nothing is.
-    private static let busyInterval: UInt64 = 500
-    private static let idleInterval: UInt64 = 30_000
+    /// Time between two polls while something is going on, and while nothing is.
+    private static let busyInterval: TimeAmount = .milliseconds(500)
+    private static let idleInterval: TimeAmount = .seconds(30)
 
     private var settings: CertificateSettings
     private var planner: RenewalPlanner
@@ -66,12 +66,13 @@ final class CertificateIssuer {
         self.loop = loop
         self.planner = RenewalPlanner(
             planner, member: settings.member, formerMember: settings.formerMember,
-            jitter: UInt64.random(in: 0...10), at: Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now))
+            jitter: UInt64.random(in: 0...10),
+            at: Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now.uptime.milliseconds))
         timer = Timer(on: loop) { [unowned self] in poll() }
         updateCache()
     }
 
-    private var moment: Moment { Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now) }
+    private var moment: Moment { Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now.uptime.milliseconds) }
 
     private var environment: RenewalPlanner.Environment {
         .init(isAlone: settings.isAlone(), isServed: settings.isServed)
@@ -120,7 +121,7 @@ final class CertificateIssuer {
     }
 
     /// Looks once for all changes of this loop iteration.
-    func pollSoon() { timer?.arm(0) }
+    func pollSoon() { timer?.arm(.zero) }
 
     // MARK: What there is
 

@@ -6,6 +6,7 @@
 import Dispatch
 import Glibc
 import PikoControl
+import PikoCore
 import PikoEngine
 import PikoRuntime
 
@@ -17,8 +18,8 @@ struct DNSHook: Sendable {
         let value: String
     }
 
-    /// Milliseconds after which the program is ended.
-    private static let timeout: UInt64 = 300_000
+    /// Time after which the program is ended.
+    private static let timeout: TimeAmount = .minutes(5)
     /// One call after the other: a program may keep only one record of a name.
     private static let queue = DispatchQueue(label: "piko.dns")
 
@@ -55,13 +56,13 @@ struct DNSHook: Sendable {
 
     /// Returns the last bytes that the program has written before it closed its output; nil if it did not in time.
     private static func read(_ descriptor: Int32) -> [UInt8]? {
-        let end = EventLoop.nanoseconds / 1_000_000 + timeout
+        let end = Deadline.now + timeout
         var output: [UInt8] = []
         var part = [UInt8](repeating: 0, count: 1024)
         while true {
-            let now = EventLoop.nanoseconds / 1_000_000
+            let now = Deadline.now
             var wanted = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-            if now >= end || poll(&wanted, 1, Int32(end - now)) == 0 { return nil }
+            if now >= end || poll(&wanted, 1, Int32((end - now).milliseconds)) == 0 { return nil }
             let count = Glibc.read(descriptor, &part, part.count)
             if count < 0, errno == EINTR { continue }
             if count <= 0 { return output }

@@ -2,6 +2,7 @@
 // Gives an agent's channel further connections to its node while datagrams do not arrive, so that a lost segment
 // delays few packets. Lives on the channel's loop.
 
+import PikoCore
 import PikoEngine
 
 /// The lanes of one channel. Loop-confined.
@@ -9,8 +10,8 @@ public final class ChannelLanes {
     /// Builds the request that opens a lane of the given channel. Returns nil if no request can be made now.
     public typealias Request = (UInt32) -> WebSocketRequest?
 
-    /// Milliseconds for which datagrams have to be missing before lanes open, and be back before they close.
-    private static let (missing, back): (UInt64, UInt64) = (500, 2000)
+    /// How long datagrams have to be missing before lanes open, and be back before they close.
+    private static let (missing, back): (TimeAmount, TimeAmount) = (.milliseconds(500), .seconds(2))
     /// A load balancer leads most dials to other nodes, so this many in a row may be refused before there is a pause.
     private static let quickDials = 30
 
@@ -63,17 +64,17 @@ public final class ChannelLanes {
             channel.add(lane: socket)
             refusals = 0
             backoff.reset()
-            timer.arm(0)
+            timer.arm(.zero)
         case .success(let socket):
             socket.abort()  // an older node has taken it for a tunnel
             pause()
         case .failure(.refused(status: 409, _)) where refusals < Self.quickDials:
             refusals += 1
             if let address = node.address { others = others.suffix(15) + [address] }
-            timer.arm(50)
+            timer.arm(.milliseconds(50))
         case .failure: pause()
         }
     }
 
-    private func pause() { timer.arm(backoff.next(.random(in: 0...1), atLeast: 1000, atMost: Backoff.ceiling)) }
+    private func pause() { timer.arm(backoff.next(.random(in: 0...1), atLeast: .seconds(1), atMost: Backoff.ceiling)) }
 }

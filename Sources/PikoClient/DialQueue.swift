@@ -2,6 +2,7 @@
 // Lets the listeners of a loop dial one after the other if they are many. Thousands of TLS handshakes at once would all
 // be slow, and most would end with a timeout just before they finish. Loop-confined. Starts nothing inside a call.
 
+import PikoCore
 import PikoEngine
 
 /// The dials of a loop that run, and those that wait for their turn.
@@ -9,7 +10,7 @@ public final class DialQueue {
     /// A dial's place in the queue.
     final class Place {
         fileprivate var begin: (() -> Void)?
-        fileprivate var since: UInt64?
+        fileprivate var since: Deadline?
         fileprivate var next: Place?
 
         fileprivate init(_ begin: @escaping () -> Void) { self.begin = begin }
@@ -41,7 +42,9 @@ public final class DialQueue {
     /// - Parameter isShared: the dials are streams of shared connections, which need no TLS handshake.
     public init(on loop: EventLoop, isShared: Bool = false) {
         self.loop = loop
-        limit = isShared ? DialLimit(512...1024, first: 512, slow: 2000) : DialLimit(16...256, first: 16, slow: 2000)
+        limit =
+            isShared
+            ? DialLimit(512...1024, first: 512, slow: .seconds(2)) : DialLimit(16...256, first: 16, slow: .seconds(2))
     }
 
     /// Calls `begin` when it is this dial's turn. `leave` must follow, also if the dial is not needed anymore.
@@ -82,19 +85,19 @@ public final class DialQueue {
 /// How many dials may run at once. A value.
 public struct DialLimit: Sendable {
     private let bounds: ClosedRange<Int>
-    private let slow: UInt64
+    private let slow: TimeAmount
     public private(set) var count: Int
     public var most: Int { bounds.upperBound }
 
-    /// - Parameter slow: a dial that takes so many milliseconds waits for a processor at one of the ends. More dials at
+    /// - Parameter slow: a dial that takes this long waits for a processor at one of the ends. More dials at
     /// once would only take longer.
-    public init(_ bounds: ClosedRange<Int>, first count: Int, slow: UInt64) {
+    public init(_ bounds: ClosedRange<Int>, first count: Int, slow: TimeAmount) {
         self.bounds = bounds
         self.count = count
         self.slow = slow
     }
 
-    public mutating func dialDidEnd(after milliseconds: UInt64) {
-        count = milliseconds < slow ? min(count + 1, bounds.upperBound) : max(count - 1, bounds.lowerBound)
+    public mutating func dialDidEnd(after time: TimeAmount) {
+        count = time < slow ? min(count + 1, bounds.upperBound) : max(count - 1, bounds.lowerBound)
     }
 }

@@ -9,11 +9,11 @@ import PikoEngine
 public final class EndpointConnector {
     public typealias Completion = (Result<Connection, DialFailure>) -> Void
 
-    /// Milliseconds for the first dial. A load balancer may have chosen a node that has just died, so a dial without an
+    /// Time for the first dial. A load balancer may have chosen a node that has just died, so a dial without an
     /// answer is repeated, each time with twice the timeout.
-    private static let firstTimeout: UInt64 = 4000
-    /// The longest pause between two dials, in milliseconds.
-    private static let longestPause: UInt64 = 1000
+    private static let firstTimeout: TimeAmount = .seconds(4)
+    /// The longest pause between two dials.
+    private static let longestPause: TimeAmount = .seconds(1)
 
     private let endpoint: String
     private var settings: EndpointDial
@@ -28,19 +28,19 @@ public final class EndpointConnector {
     /// The agent's listener that holds the other end.
     private var listener = ""
     /// When the connection lost its carrier, or that stalled; nil while it works.
-    private var lostAt: UInt64?
+    private var lostAt: Deadline?
     /// The connection keeps a stalled carrier until a new one is open.
     private var isStalled = false
     /// Whether `onInterruption` was called for this interruption.
     private var hasTold = false
     /// When it last continued, and when it had been lost before.
-    private var resumed: (at: UInt64, lostAt: UInt64)?
+    private var resumed: (at: Deadline, lostAt: Deadline)?
     /// Called when the connection was interrupted and could not be continued within a second, with the reason if known.
     public var onInterruption: (DialFailure?) -> Void = { _ in }
     /// Why the last dial has failed.
     private var lastFailure: DialFailure?
-    /// Called when the connection continues after an interruption, with the length of the pause in milliseconds.
-    public var onResume: (UInt64) -> Void = { _ in }
+    /// Called when the connection continues after an interruption, with the length of the pause.
+    public var onResume: (TimeAmount) -> Void = { _ in }
     private var backoff = Backoff()
     private var timer: Timer?
     /// The nodes have found out that the agent has ended.
@@ -81,14 +81,14 @@ public final class EndpointConnector {
         timer = nil
     }
 
-    /// - Parameter left: milliseconds for this attempt and all further ones.
-    private func start(timeout: UInt64, left: UInt64, spares: SpareDialer? = nil) throws(DialFailure) {
+    /// - Parameter left: time for this attempt and all further ones.
+    private func start(timeout: TimeAmount, left: TimeAmount, spares: SpareDialer? = nil) throws(DialFailure) {
         var request = try settings.request(for: endpoint)
-        let isLast = left < 3 * timeout
+        let isLast = left < timeout * 3
         let spare = spares?.take()
         request.timeout = isLast ? left : timeout
-        let (began, deadline) = (loop.now, loop.now &+ request.timeout)
-        if settings.resumeTimeout > 0 {
+        let (began, deadline) = (loop.now, loop.now + request.timeout)
+        if settings.resumeTimeout > .zero {
             request.fields.append((String(describing: ResumptionTicket.field), ticket.fieldValue))
         }
         let isSpare = spare != nil
@@ -106,7 +106,7 @@ public final class EndpointConnector {
             // The agent may have accepted the last attempt.
             ticket = ResumptionTicket(id: ResumptionID(), attempt: 0)
             do throws(DialFailure) {
-                try start(timeout: isLate ? 2 * timeout : timeout, left: left - min(loop.now &- began, left / 2))
+                try start(timeout: isLate ? timeout * 2 : timeout, left: left - min(loop.now - began, left / 2))
             } catch {
                 pending.give(.failure(error))
             }
@@ -116,12 +116,12 @@ public final class EndpointConnector {
             ?? WebSocketDial.dial(request, on: loop, completion: completion)
         guard let (connection, ackTimeout) = spare else { return }
         // A NAT or a change of networks drops a connection without a reset. A slow agent only delays the response.
-        timer = Timer(on: loop) { if connection.unheardFor > 0 { connection.abort() } }
+        timer = Timer(on: loop) { if connection.unheardFor > .zero { connection.abort() } }
         timer?.arm(ackTimeout)
     }
 
     private func open(_ socket: Connection, _ listener: String?) -> Result<Connection, DialFailure> {
-        guard let listener, settings.resumeTimeout > 0 else { return .success(socket) }
+        guard let listener, settings.resumeTimeout > .zero else { return .success(socket) }
         self.listener = listener
         do throws(EngineError) {
             let resumable = try ResumableConnection.start(on: socket)
@@ -142,7 +142,7 @@ public final class EndpointConnector {
     /// Ends the connection if it has lost its carrier, now or later, because this process is about to end. The agent is
     /// told that, so that it does not wait either.
     public func stopResuming() {
-        settings.resumeTimeout = 0
+        settings.resumeTimeout = .zero
         if lostAt != nil, !isStalled { resumable?.giveUp(.expired) } else { resumable?.leave() }
     }
 
@@ -155,7 +155,7 @@ public final class EndpointConnector {
     /// A path that breaks at once is not better than none: the limit and the pauses continue.
     private func didLose() {
         if isStalled { return isStalled = false }  // it dials already
-        if let resumed, loop.now &- resumed.at < Self.longestPause {
+        if let resumed, loop.now - resumed.at < Self.longestPause {
             lostAt = resumed.lostAt
             return retry()
         }
@@ -163,7 +163,7 @@ public final class EndpointConnector {
     }
 
     private func didStall() {
-        guard settings.resumeTimeout > 0 else { return }
+        guard settings.resumeTimeout > .zero else { return }
         isStalled = true
         beginDialling()
     }
@@ -173,7 +173,7 @@ public final class EndpointConnector {
         dial?.cancel()
         dial = nil
         timer?.disarm()
-        if hasTold, let lostAt { onResume(loop.now &- lostAt) }
+        if hasTold, let lostAt { onResume(loop.now - lostAt) }
         (isStalled, isShutOut, hasTold, lostAt) = (false, false, false, nil)
     }
 
@@ -185,10 +185,10 @@ public final class EndpointConnector {
     }
 
     private func dialAgain() {
-        let waited = loop.now &- (lostAt ?? loop.now)
+        let waited = loop.now - (lostAt ?? loop.now)
         let limit = settings.resumeTimeout
         guard waited < limit else { return resumable?.giveUp(.expired) ?? () }
-        dialAgent(timeout: min(settings.timeout, limit - waited, 5000)) { [self] in
+        dialAgent(timeout: min(settings.timeout, limit - waited, .seconds(5))) { [self] in
             guard let socket = $0 else {
                 if isAgentGone { return giveUp() }
                 // A token that opens no new connection may still keep the stalled one.
@@ -198,7 +198,7 @@ public final class EndpointConnector {
             resumable?.resume(on: socket)
             hasTold = false
             if let lostAt {
-                onResume(loop.now &- lostAt)
+                onResume(loop.now - lostAt)
                 resumed = (loop.now, lostAt)
             }
             lostAt = nil
@@ -206,7 +206,7 @@ public final class EndpointConnector {
     }
 
     /// Dials the agent that holds the other end. Passes nil if it was not reached.
-    private func dialAgent(timeout: UInt64, completion: @escaping (Connection?) -> Void) {
+    private func dialAgent(timeout: TimeAmount, completion: @escaping (Connection?) -> Void) {
         ticket.attempt += 1
         var request: WebSocketRequest
         do throws(DialFailure) {
@@ -246,7 +246,7 @@ public final class EndpointConnector {
     }
 
     private func retry() {
-        if !hasTold, let lostAt, loop.now &- lostAt >= Self.longestPause {
+        if !hasTold, let lostAt, loop.now - lostAt >= Self.longestPause {
             hasTold = true
             onInterruption(lastFailure)
         }
@@ -264,7 +264,7 @@ public final class EndpointConnector {
         resumable = nil
         onResume = { _ in }
         guard lostAt != nil else { return }
-        dialAgent(timeout: 1000) { [self] in
+        dialAgent(timeout: .seconds(1)) { [self] in
             if let socket = $0 { ResumableConnection.refuse(socket) }
             lostAt = nil
             let farewell = self.farewell

@@ -9,10 +9,10 @@ import PikoEngine
 public struct EndpointDial: Sendable {
     /// The server, at its proxy port.
     public var server: ServerLink
-    /// Milliseconds for each attempt.
-    public var timeout: UInt64 = 30_000
-    /// Milliseconds for which a connection waits for its agent after the network or a node failed; 0: it ends.
-    public var resumeTimeout: UInt64 = 0
+    /// Time for each attempt.
+    public var timeout: TimeAmount = .seconds(30)
+    /// How long a connection waits for its agent after the network or a node failed; 0: it ends.
+    public var resumeTimeout: TimeAmount = .zero
     /// tcp or udp.
     public var service = ServiceProtocol.tcp
     /// What a network listener is to connect to; nil for other endpoints.

@@ -2,6 +2,7 @@
 // A local client's connection to an endpoint: dials the server, then joins both connections. Lives on the client's
 // loop. Its owner keeps it alive until `onEnd` has run. Flows copy the payload.
 
+import PikoCore
 import PikoEngine
 
 /// One client connection of a forwarded port, from its acceptance to its end.
@@ -20,9 +21,9 @@ public final class ForwardedConnection: ConnectionHandler {
     private var connector: EndpointConnector?
     private var relay: Relay?
     private var onEnd: ((End) -> Void)?
-    /// Milliseconds for which a client that was not served stays connected. Those of UDP would begin again with their
+    /// How long a client that was not served stays connected. Those of UDP would begin again with their
     /// next packet.
-    public var restAfterFailure: UInt64 = 0
+    public var restAfterFailure: TimeAmount = .zero
     /// For the client of a proxy: returns what it gets before the service's bytes, or before the close after a failure.
     public var reply: ((DialFailure?) -> [UInt8])?
     private var rest: Timer?
@@ -30,8 +31,8 @@ public final class ForwardedConnection: ConnectionHandler {
     public var spares: SpareDialer?
     /// Called when the connection was interrupted and could not be continued within a second, with the reason if known.
     public var onInterruption: (DialFailure?) -> Void = { _ in }
-    /// Called when the connection continues after an interruption, with the length of the pause in milliseconds.
-    public var onResume: (UInt64) -> Void = { _ in }
+    /// Called when the connection continues after an interruption, with the length of the pause.
+    public var onResume: (TimeAmount) -> Void = { _ in }
 
     public init(_ client: Connection) {
         self.client = client
@@ -66,7 +67,7 @@ public final class ForwardedConnection: ConnectionHandler {
         guard let spares, spares.generation == generation, let onEnd else { return }
         spares.prepare(for: endpoint, settings)
         self.onEnd = { [loop = client.loop, start = client.loop.now] end in
-            if spares.generation == generation { spares.prepare(for: endpoint, settings, age: loop.now &- start) }
+            if spares.generation == generation { spares.prepare(for: endpoint, settings, age: loop.now - start) }
             onEnd(end)
         }
     }
@@ -94,7 +95,7 @@ public final class ForwardedConnection: ConnectionHandler {
             client.close()
             return end(.notReached(failure))
         }
-        rest = restAfterFailure == 0 ? nil : Timer(on: client.loop) { [self] in
+        rest = restAfterFailure == .zero ? nil : Timer(on: client.loop) { [self] in
             rest = nil
             client.abort()
         }

@@ -3,6 +3,7 @@
 // either connection fails. Lives on the loop of its connections. Flows copy the bytes, in C; this code knows no
 // protocol.
 
+import PikoCore
 import PikoEngine
 
 /// How a relay ended.
@@ -26,7 +27,8 @@ extension RelayEnd {
     public init(_ client: ChannelClientEnd, isFromChannel: Bool) {
         self.init(
             error: client.error, leftUnread: false, sent: isFromChannel ? client.received : client.sent,
-            received: isFromChannel ? client.sent : client.received, nanoseconds: client.milliseconds * 1_000_000)
+            received: isFromChannel ? client.sent : client.received,
+            nanoseconds: client.duration.milliseconds * 1_000_000)
     }
 }
 
@@ -36,11 +38,11 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private static let forth = 0
     private static let back = 1
 
-    /// Milliseconds without progress after which a side that does not read the rest of a broken connection is aborted.
-    private static let restTimeout: UInt64 = 30_000
+    /// Time without progress after which a side that does not read the rest of a broken connection is aborted.
+    private static let restTimeout: TimeAmount = .seconds(30)
 
-    /// Milliseconds between checks whether the last bytes of the first connection were passed on.
-    private static let flushInterval: UInt64 = 50
+    /// Time between checks whether the last bytes of the first connection were passed on.
+    private static let flushInterval: TimeAmount = .milliseconds(50)
 
     private let first: Connection
     private let second: Connection

@@ -16,12 +16,12 @@ final class ResumableArrivals {
         var isLate = false
     }
 
-    /// Milliseconds within which forwards return when a node restarts or fails. It loses all its connections at once.
-    private static let pause: UInt64 = 10_000
+    /// Time within which forwards return when a node restarts or fails. It loses all its connections at once.
+    private static let pause: TimeAmount = .seconds(10)
 
     private let loop: EventLoop
-    /// Milliseconds for which a connection waits for its forward.
-    var timeout: UInt64
+    /// How long a connection waits for its forward.
+    var timeout: TimeAmount
     /// The maximum number of connections that wait for longer than `pause`. A waiting database session may hold locks.
     var limit: Int
     /// Called when a connection is reset because of `limit`.
@@ -35,7 +35,7 @@ final class ResumableArrivals {
     private let onNew: (Connection, SessionHeader?) -> Void
 
     /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:) does.
-    init(on loop: EventLoop, timeout: UInt64, limit: Int, onNew: @escaping (Connection, SessionHeader?) -> Void) {
+    init(on loop: EventLoop, timeout: TimeAmount, limit: Int, onNew: @escaping (Connection, SessionHeader?) -> Void) {
         self.loop = loop
         self.timeout = timeout
         self.limit = limit
@@ -105,7 +105,7 @@ final class ResumableArrivals {
 
     private func wait(for id: ResumptionID) {
         guard let connection = entries[id]?.connection else { return }
-        guard !isClosed, timeout > 0 else { return connection.giveUp(.expired) }
+        guard !isClosed, timeout > .zero else { return connection.giveUp(.expired) }
         let timer = Timer(on: loop) { [unowned self] in timerDidFire(id) }
         timer.arm(min(timeout, Self.pause))
         entries[id]?.timer = timer

@@ -27,7 +27,7 @@ public final class ServerDial: ConnectionHandler {
     private var isThrough = false
 
     private init(
-        _ target: HostPort, _ proxy: OutboundProxy?, _ tls: TLSContext?, _ serverName: String?, _ timeout: UInt64,
+        _ target: HostPort, _ proxy: OutboundProxy?, _ tls: TLSContext?, _ serverName: String?, _ timeout: TimeAmount,
         last: [SocketAddress], on loop: EventLoop,
         completion: @escaping Completion
     ) {
@@ -37,7 +37,7 @@ public final class ServerDial: ConnectionHandler {
         self.tls = tls
         self.last = last
         self.serverName = serverName ?? target.host
-        pending = PendingAnswer(timeout: max(timeout, 1), on: loop, completion)
+        pending = PendingAnswer(timeout: max(timeout, .milliseconds(1)), on: loop, completion)
     }
 
     /// The completion runs exactly once, never inside this call; the connection arrives open, without a handler.
@@ -45,12 +45,12 @@ public final class ServerDial: ConnectionHandler {
     ///   - proxy: nil for a direct connection.
     ///   - tls: for TLS with the server; nil for plain TCP.
     ///   - serverName: the name that the server's certificate must have; nil for the target's host.
-    ///   - timeout: milliseconds for the whole attempt.
+    ///   - timeout: time for the whole attempt.
     ///   - last: addresses of the server that are tried after its others.
     @discardableResult
     public static func dial(
         _ target: HostPort, through proxy: OutboundProxy?, tls: TLSContext? = nil, serverName: String? = nil,
-        timeout: UInt64, last: [SocketAddress] = [],
+        timeout: TimeAmount, last: [SocketAddress] = [],
         on loop: EventLoop, completion: @escaping Completion
     ) -> ServerDial {
         let dial = ServerDial(target, proxy, tls, serverName, timeout, last: last, on: loop, completion: completion)

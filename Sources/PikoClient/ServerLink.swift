@@ -40,9 +40,8 @@ public struct ServerLink: Sendable {
     }
 
     /// Builds the request for a WebSocket.
-    /// - Parameter timeout: milliseconds.
     /// - Throws: `DialFailure.token`.
-    func request(_ path: String, timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
+    func request(_ path: String, timeout: TimeAmount) throws(DialFailure) -> WebSocketRequest {
         let token = try credential()
         var request = WebSocketRequest(url: url, path: path, proxy: proxy, timeout: timeout)
         request.fields.append(("User-Agent", PikoVersion.agent))

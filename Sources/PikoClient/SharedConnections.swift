@@ -39,10 +39,10 @@ public final class SharedConnections {
         }
     }
 
-    /// Maximum milliseconds for which the answer "already connected" is reused.
-    private static let longestReuse: UInt64 = 1_800_000
-    /// Milliseconds for which a lost node may be restarting. The answer is reused only briefly then.
-    private static let restartTime: UInt64 = 120_000
+    /// Maximum time for which the answer "already connected" is reused.
+    private static let longestReuse: TimeAmount = .minutes(30)
+    /// How long a lost node may be restarting. The answer is reused only briefly then.
+    private static let restartTime: TimeAmount = .minutes(2)
 
     let loop: EventLoop
     /// Identifies these connections, so that a node accepts only one of them.
@@ -56,13 +56,13 @@ public final class SharedConnections {
     /// Whether they are served in the next turn of the loop. Thousands of listeners can begin at once.
     private var isServingSoon = false
     /// When a connection was last opened or lost.
-    private var changedAt: UInt64 = 0
+    private var changedAt: Deadline = .distantPast
     /// The number of dials in a row that were answered "already connected".
     private var refusals = 0
     /// The last node that answered "already connected". Until `reusedUntil`, listeners that look for further nodes get
     /// this answer without a dial.
     private var connectedNode: AnsweringNode?
-    private var reusedUntil: UInt64 = 0
+    private var reusedUntil: Deadline = .distantPast
     /// Called when the last connection has closed.
     private let onEmpty: () -> Void
 
@@ -195,7 +195,7 @@ public final class SharedConnections {
     private func didChange() {
         changedAt = loop.now
         refusals = 0
-        reusedUntil = 0
+        reusedUntil = .distantPast
         connectedNode = nil
     }
 

@@ -11,8 +11,8 @@ public final class SpareConnection: Sendable {
     /// A connection that is ready for a request.
     struct Spare {
         let connection: MovingConnection
-        /// Milliseconds that the handshakes took.
-        let dialTime: UInt64
+        /// Time that the handshakes took.
+        let dialTime: TimeAmount
     }
 
     private struct State {
@@ -43,13 +43,13 @@ public final class SpareConnection: Sendable {
 
 /// Dials and takes the spare connection on one loop. Loop-confined.
 public final class SpareDialer {
-    /// Milliseconds for which a spare is kept. Load balancers commonly close idle connections after 60 s.
-    private static let lifetime: UInt64 = 50_000
-    /// Milliseconds after which an unused spare makes a request. Servers close a connection without one after
+    /// How long a spare is kept. Load balancers commonly close idle connections after 60 s.
+    private static let lifetime: TimeAmount = .seconds(50)
+    /// Time after which an unused spare makes a request. Servers close a connection without one after
     /// `read_header_timeout`. A request at once would count against the rate limit of each burst of clients.
-    private static let requestDelay: UInt64 = 3_000
-    /// Milliseconds after which the end of a client renews the spare.
-    private static let renewal: UInt64 = 5_000
+    private static let requestDelay: TimeAmount = .seconds(3)
+    /// Time after which the end of a client renews the spare.
+    private static let renewal: TimeAmount = .seconds(5)
 
     private let shared: SpareConnection
     private let loop: EventLoop
@@ -66,22 +66,22 @@ public final class SpareDialer {
         self.loop = loop
     }
 
-    /// Returns the spare, which may be dead, with the milliseconds within which its peer acknowledges a request.
-    func take() -> (connection: Connection, timeout: UInt64)? {
+    /// Returns the spare, which may be dead, with the time within which its peer acknowledges a request.
+    func take() -> (connection: Connection, timeout: TimeAmount)? {
         guard let spare = shared.take(), let connection = try? spare.connection.land(on: loop) else { return nil }
-        return (connection, max(1_000, 2 * spare.dialTime))
+        return (connection, max(.seconds(1), spare.dialTime * 2))
     }
 
     /// Dials a spare if there is none.
-    /// - Parameter age: milliseconds since the client connected. After a long session, the spare is about to expire.
-    func prepare(for endpoint: String, _ settings: EndpointDial, age: UInt64 = 0) {
+    /// - Parameter age: time since the client connected. After a long session, the spare is about to expire.
+    func prepare(for endpoint: String, _ settings: EndpointDial, age: TimeAmount = .zero) {
         guard !isStopped, age >= Self.renewal || !shared.isReady, var request = try? settings.request(for: endpoint),
             shared.beginDial()
         else { return }
         (request.isUpgrade, request.keepsConnection) = (false, true)
         let start = loop.now
         let dial = ServerDial.dial(request, on: loop) { [unowned self, request] result in
-            keep(result, dialTime: loop.now &- start, for: Self.requestDelay) { [unowned self] in send(request, on: $0)
+            keep(result, dialTime: loop.now - start, for: Self.requestDelay) { [unowned self] in send(request, on: $0)
             }
         }
         cancelDial = dial.cancel
@@ -98,7 +98,7 @@ public final class SpareDialer {
 
     /// Offers the connection to all loops. If no client takes it in time, `ifUnused` gets it.
     private func keep(
-        _ result: Result<Connection, DialFailure>, dialTime: UInt64, for milliseconds: UInt64,
+        _ result: Result<Connection, DialFailure>, dialTime: TimeAmount, for time: TimeAmount,
         ifUnused: @escaping (SpareConnection.Spare) -> Void
     ) {
         cancelDial = nil
@@ -113,9 +113,9 @@ public final class SpareDialer {
             }
             shared.endDial(SpareConnection.Spare(connection: moving, dialTime: dialTime))
             timer = Timer(on: loop) { [shared, id = ObjectIdentifier(moving)] in shared.take(id).map(ifUnused) }
-            timer?.arm(milliseconds)
+            timer?.arm(time)
         }
-        timer?.arm(0)
+        timer?.arm(.zero)
     }
 
     /// Closes the spare, because the server's address or certificates may have changed. Call it on each loop.

@@ -4,10 +4,12 @@
 // asks for that (docs/development/architecture.md, "Tunnels of an agent"). A value: events in, directives out; the
 // caller passes in the time and the randomness. No sockets.
 
+import PikoCore
+
 /// The plan for the tunnels of one listener. Pass in every event in order, and carry out the returned directives in
 /// order.
 ///
-/// There is at most one dial and one timer at a time. Times are milliseconds of one monotonic clock.
+/// There is at most one dial and one timer at a time.
 struct TunnelPlan: Sendable {
     enum Event: Equatable {
         case started
@@ -32,8 +34,8 @@ struct TunnelPlan: Sendable {
 
     enum Directive: Equatable {
         case dial
-        /// Start the timer with this many milliseconds, replacing an earlier one; send `due` when it fires.
-        case wait(UInt64)
+        /// Start the timer with this delay, replacing an earlier one; send `due` when it fires.
+        case wait(TimeAmount)
         /// Stop the timer.
         case rest
         /// Drain the tunnel: it accepts no new streams and closes after its last one.
@@ -45,7 +47,7 @@ struct TunnelPlan: Sendable {
     private struct Tunnel {
         let number: UInt32
         let node: String?
-        let since: UInt64
+        let since: Deadline
         var state = State.serving
         var nodeLeaves = false
         /// Whether the tunnel fell silent and has not recovered since.
@@ -53,40 +55,40 @@ struct TunnelPlan: Sendable {
         /// A dial began after it fell silent. The node may have replaced the tunnel without our knowledge, so it never
         /// serves again.
         var isObsolete = false
-        var toldAt: UInt64 = 0
+        var toldAt: Deadline = .distantPast
     }
 
     private enum Need { case none, tunnel, look }
 
     /// Maximum retry delay while no tunnel is serving and a node has recently asked to move a tunnel. The load balancer
     /// may still send a few dials to the leaving node, so retries are fast.
-    static let hurryCeiling: UInt64 = 500
-    static let hurry: UInt64 = 10_000
+    static let hurryCeiling: TimeAmount = .milliseconds(500)
+    static let hurry: TimeAmount = .seconds(10)
     /// Maximum retry delay while the only node of the cluster is shutting down: no other node can accept the tunnel.
-    static let loneCeiling: UInt64 = 4000
+    static let loneCeiling: TimeAmount = .seconds(4)
     /// Maximum retry delay while no tunnel is serving and TCP connections wait for their forwards. If an agent dials no
     /// node for 20 s, the nodes consider it gone (AgentSearch).
-    static let missedCeiling: UInt64 = 2000
+    static let missedCeiling: TimeAmount = .seconds(2)
     /// While another tunnel is serving, the maximum retry delay is at least this long: there is no hurry, and thousands
     /// of agents may have lost a tunnel at the same moment.
-    static let calmCeiling: UInt64 = 1000
+    static let calmCeiling: TimeAmount = .seconds(1)
     /// Retry delays after a dial reached a node that already has a tunnel. Load balancers rotate, so the next dial may
     /// reach another node. After `rotations` such dials in a row, the load balancer is assumed to be sticky.
-    static let rotationFloor: UInt64 = 500
-    static let rotationCeiling: UInt64 = 4000
+    static let rotationFloor: TimeAmount = .milliseconds(500)
+    static let rotationCeiling: TimeAmount = .seconds(4)
     static let rotations = 30
-    static let stickyCeiling: UInt64 = 1_800_000
+    static let stickyCeiling: TimeAmount = .minutes(30)
     /// Delays between dials that check whether the cluster has grown. Each dial costs some kilobytes, which matters to
     /// agents on a mobile plan.
-    static let firstLook: UInt64 = 15_000
-    static let longestLook: UInt64 = 1_800_000
+    static let firstLook: TimeAmount = .seconds(15)
+    static let longestLook: TimeAmount = .minutes(30)
     /// The backoff is reset only if a tunnel has lived this long.
-    static let provenAfter: UInt64 = 1000
+    static let provenAfter: TimeAmount = .seconds(1)
     /// A new tunnel can replace another one after serving this long, because the other nodes learn of it by gossip.
-    static let settledAfter: UInt64 = 1000
+    static let settledAfter: TimeAmount = .seconds(1)
     /// If a node is shutting down and another tunnel is serving, the node's tunnel is closed after this time even
     /// without a replacement.
-    static let replacedWithin: UInt64 = 3000
+    static let replacedWithin: TimeAmount = .seconds(3)
 
     /// Whether TCP connections of this listener wait for their forwards.
     var isMissed = false
@@ -97,20 +99,20 @@ struct TunnelPlan: Sendable {
     private var backoff = Backoff()
     private var rotated = 0
     private var lookLimit = TunnelPlan.firstLook
-    private var hurriesUntil: UInt64 = 0
+    private var hurriesUntil: Deadline = .distantPast
     private var isDialling = false
-    private var dialAt: UInt64?
+    private var dialAt: Deadline?
     /// When the next tunnel may be closed by time alone; nil if no tunnel is waiting for that.
-    private var settlesAt: UInt64?
+    private var settlesAt: Deadline?
     /// When the timer fires; nil if it is stopped.
-    private var armedAt: UInt64?
+    private var armedAt: Deadline?
 
     /// - Parameter wanted: the number of tunnels to different nodes, at least 1.
     init(wanted: Int) { self.wanted = max(wanted, 1) }
 
     /// Returns the directives that follow from an event.
     /// - Parameter random: 0 to 1.
-    mutating func handle(_ event: Event, now: UInt64, random: Double) -> [Directive] {
+    mutating func handle(_ event: Event, now: Deadline, random: Double) -> [Directive] {
         switch event {
         case .started: dialAt = now
         case .due: armedAt = nil
@@ -156,18 +158,18 @@ struct TunnelPlan: Sendable {
         lookLimit = Self.firstLook
     }
 
-    private mutating func toldToGo(_ number: UInt32, _ nodeLeaves: Bool, _ now: UInt64) {
+    private mutating func toldToGo(_ number: UInt32, _ nodeLeaves: Bool, _ now: Deadline) {
         guard let index = tunnels.firstIndex(where: { $0.number == number }), tunnels[index].state == .serving else {
             return
         }
         tunnels[index].state = .leaving
         tunnels[index].nodeLeaves = nodeLeaves
         tunnels[index].toldAt = now
-        hurriesUntil = now &+ Self.hurry
+        hurriesUntil = now + Self.hurry
         prove(tunnels[index], now)
     }
 
-    private mutating func fellSilent(_ number: UInt32, _ now: UInt64) {
+    private mutating func fellSilent(_ number: UInt32, _ now: Deadline) {
         guard let index = tunnels.firstIndex(where: { $0.number == number }), tunnels[index].state == .serving else {
             return
         }
@@ -186,14 +188,14 @@ struct TunnelPlan: Sendable {
         tunnels[index].wasSilent = false
     }
 
-    private mutating func ended(_ number: UInt32, _ now: UInt64) {
+    private mutating func ended(_ number: UInt32, _ now: Deadline) {
         guard let index = tunnels.firstIndex(where: { $0.number == number }) else { return }
         if tunnels[index].state == .serving { prove(tunnels[index], now) }
         tunnels.remove(at: index)
     }
 
-    private mutating func prove(_ tunnel: Tunnel, _ now: UInt64) {
-        if now &- tunnel.since >= Self.provenAfter { backoff.reset() }
+    private mutating func prove(_ tunnel: Tunnel, _ now: Deadline) {
+        if now - tunnel.since >= Self.provenAfter { backoff.reset() }
     }
 
     // MARK: What follows
@@ -216,9 +218,9 @@ struct TunnelPlan: Sendable {
 
     /// Releases leaving tunnels: one for each settled tunnel beyond the goal. A tunnel to a node that is shutting down
     /// is also released after `replacedWithin`, even without a replacement.
-    private mutating func releases(_ now: UInt64) -> [Directive] {
+    private mutating func releases(_ now: Deadline) -> [Directive] {
         let serving = tunnels.filter { $0.state == .serving }
-        let unsettled = serving.filter { now &- $0.since < Self.settledAfter }
+        let unsettled = serving.filter { now - $0.since < Self.settledAfter }
         var surplus = serving.count - unsettled.count + count(.leaving) - goal
         defer { settlesAt = nextRelease(unsettled, after: now) }
         guard serving.count > unsettled.count else { return [] }
@@ -232,28 +234,28 @@ struct TunnelPlan: Sendable {
         return directives
     }
 
-    private func isOverdue(_ tunnel: Tunnel, _ now: UInt64) -> Bool {
-        tunnel.nodeLeaves && now &- tunnel.toldAt >= Self.replacedWithin
+    private func isOverdue(_ tunnel: Tunnel, _ now: Deadline) -> Bool {
+        tunnel.nodeLeaves && now - tunnel.toldAt >= Self.replacedWithin
     }
 
     /// When another tunnel may be released; nil if that does not depend on time alone.
-    private func nextRelease(_ unsettled: [Tunnel], after now: UInt64) -> UInt64? {
+    private func nextRelease(_ unsettled: [Tunnel], after now: Deadline) -> Deadline? {
         let leaving = tunnels.filter { $0.state == .leaving }
         guard !leaving.isEmpty, servingCount > 0 else { return nil }
-        let overdue = leaving.filter(\.nodeLeaves).map { $0.toldAt &+ Self.replacedWithin }
-        return (unsettled.map { $0.since &+ Self.settledAfter } + overdue).filter { $0 > now }.min()
+        let overdue = leaving.filter(\.nodeLeaves).map { $0.toldAt + Self.replacedWithin }
+        return (unsettled.map { $0.since + Self.settledAfter } + overdue).filter { $0 > now }.min()
     }
 
-    private mutating func chooseDial(after event: Event, _ now: UInt64, _ random: Double) {
+    private mutating func chooseDial(after event: Event, _ now: Deadline, _ random: Double) {
         if isDialling { return }
         switch need {
         case .none: dialAt = nil
-        case .look: dialAt = dialAt ?? now &+ look(random)
-        case .tunnel: dialAt = min(dialAt ?? .max, now &+ delay(after: event, now, random))
+        case .look: dialAt = dialAt ?? now + look(random)
+        case .tunnel: dialAt = min(dialAt ?? .distantFuture, now + delay(after: event, now, random))
         }
     }
 
-    private mutating func dial(_ now: UInt64) -> [Directive] {
+    private mutating func dial(_ now: Deadline) -> [Directive] {
         guard let due = dialAt, due <= now else { return [] }
         dialAt = nil
         guard !isDialling, need != .none else { return [] }
@@ -262,19 +264,19 @@ struct TunnelPlan: Sendable {
         return [.dial]
     }
 
-    private mutating func arm(_ now: UInt64) -> [Directive] {
-        let next = dialAt.map { min($0, settlesAt ?? .max) } ?? settlesAt
+    private mutating func arm(_ now: Deadline) -> [Directive] {
+        let next = dialAt.map { min($0, settlesAt ?? .distantFuture) } ?? settlesAt
         if next == armedAt { return [] }
         armedAt = next
-        return [next.map { .wait($0 > now ? $0 - now : 0) } ?? .rest]
+        return [next.map { .wait($0 - now) } ?? .rest]
     }
 
-    private mutating func look(_ random: Double) -> UInt64 {
+    private mutating func look(_ random: Double) -> TimeAmount {
         defer { lookLimit = min(lookLimit * 2, Self.longestLook) }
-        return lookLimit / 2 + UInt64(Double(lookLimit / 2) * random)
+        return lookLimit / 2 + (lookLimit / 2).scaled(by: random)
     }
 
-    private mutating func delay(after event: Event, _ now: UInt64, _ random: Double) -> UInt64 {
+    private mutating func delay(after event: Event, _ now: Deadline, _ random: Double) -> TimeAmount {
         let isUrgent = servingCount == 0
         if case .alreadyConnected = event, !isUrgent { return rotate(random) }
         var most = isUrgent && now < hurriesUntil ? hurryCeiling : Backoff.ceiling
@@ -282,12 +284,13 @@ struct TunnelPlan: Sendable {
         return backoff.next(random, atLeast: isUrgent ? Backoff.floor : Self.calmCeiling, atMost: most)
     }
 
-    private var hurryCeiling: UInt64 { nodes <= 1 && count(.leaving) > 0 ? Self.loneCeiling : Self.hurryCeiling }
+    private var hurryCeiling: TimeAmount { nodes <= 1 && count(.leaving) > 0 ? Self.loneCeiling : Self.hurryCeiling }
 
-    private mutating func rotate(_ random: Double) -> UInt64 {
+    private mutating func rotate(_ random: Double) -> TimeAmount {
         let isSticky = rotated >= Self.rotations
-        let ceiling = isSticky ? Self.stickyCeiling : min(Self.rotationFloor << min(rotated, 8), Self.rotationCeiling)
+        let ceiling =
+            isSticky ? Self.stickyCeiling : min(Self.rotationFloor * (1 << min(rotated, 8)), Self.rotationCeiling)
         rotated = min(rotated + 1, Self.rotations)
-        return UInt64(Double(ceiling) * random)
+        return ceiling.scaled(by: random)
     }
 }

@@ -18,17 +18,17 @@ public struct UpstreamTunnelSettings: Sendable {
     public var listeners = 1
     /// Whether to stop if the first dial fails. Otherwise every dial is retried forever.
     public var once = false
-    /// With `once`: milliseconds within which the first dial must succeed.
-    public var firstTimeout: UInt64 = 30_000
-    /// Milliseconds for each attempt.
-    public var attemptTimeout: UInt64 = 10_000
+    /// With `once`: the time within which the first dial must succeed.
+    public var firstTimeout: TimeAmount = .seconds(30)
+    /// Time for each attempt.
+    public var attemptTimeout: TimeAmount = .seconds(10)
     /// The header with the client's address that the node puts in front of each TCP stream; nil: no header.
     public var proxyProtocol: ProxyProtocol?
-    /// Milliseconds without a byte from the server until the tunnel and its streams are aborted. The server uses the
+    /// Time without a byte from the server until the tunnel and its streams are aborted. The server uses the
     /// same timeout.
-    public var lostTimeout: UInt64 = 60_000
-    /// Milliseconds for which a TCP connection waits for its forward after the network or a node failed; 0: it ends.
-    public var resumeTimeout: UInt64 = 0
+    public var lostTimeout: TimeAmount = .minutes(1)
+    /// How long a TCP connection waits for its forward after the network or a node failed; 0: it ends.
+    public var resumeTimeout: TimeAmount = .zero
     /// The maximum number of connections that wait for their forwards for a long time.
     public var resumeLimit = AgentConnectConfiguration().resumeLimit
     /// What the service speaks. If it is HTTP, the agent parses it itself. Services then cannot forge the agent's own
@@ -56,11 +56,11 @@ public struct UpstreamTunnelSettings: Sendable {
         self.server = server
     }
 
-    /// Milliseconds between pings of an idle tunnel, multiplied by the number of tunnels in this process. Chosen so
+    /// Time between pings of an idle tunnel, multiplied by the number of tunnels in this process. Chosen so
     /// that an idle agent with up to three tunnels and TLS uses at most 1 MB a day.
-    private static let idlePing: UInt64 = 25_000
+    private static let idlePing: TimeAmount = .seconds(25)
     /// Common ingresses close a connection after a minute without traffic.
-    private static let longestIdlePing: UInt64 = 50_000
+    private static let longestIdlePing: TimeAmount = .seconds(50)
 
     /// The settings of each tunnel's session.
     var session: TunnelSettings {
@@ -68,7 +68,7 @@ public struct UpstreamTunnelSettings: Sendable {
         session.lostTimeout = lostTimeout
         let idle = min(Self.idlePing * UInt64(tunnels * listeners), Self.longestIdlePing)
         // The interval is short enough to notice a dead server within `lostTimeout`.
-        session.idlePingInterval = max(min(idle, lostTimeout - min(lostTimeout / 2, 10_000)), 2800)
+        session.idlePingInterval = max(min(idle, lostTimeout - min(lostTimeout / 2, .seconds(10))), .milliseconds(2800))
         return session
     }
 
@@ -76,9 +76,8 @@ public struct UpstreamTunnelSettings: Sendable {
     /// - Parameters:
     ///   - id: identifies the agent's shared connections, so that a node can refuse a second one.
     ///   - connected: the nodes that refuse the request because the listener has a tunnel to them.
-    ///   - timeout: milliseconds.
     /// - Throws: `DialFailure.token`.
-    func sharedRequest(id: UInt64, connected: [String], timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
+    func sharedRequest(id: UInt64, connected: [String], timeout: TimeAmount) throws(DialFailure) -> WebSocketRequest {
         var request = try request("", timeout: timeout)
         request.handshake.listener = String(id, radix: 16)
         request.handshake.lostTimeout = lostTimeout
@@ -94,7 +93,7 @@ public struct UpstreamTunnelSettings: Sendable {
         return request
     }
 
-    private func request(_ endpointID: String, timeout: UInt64) throws(DialFailure) -> WebSocketRequest {
+    private func request(_ endpointID: String, timeout: TimeAmount) throws(DialFailure) -> WebSocketRequest {
         // Servers that do not know parts of endpoints refuse such a path.
         let names = endpointID.split(separator: "/").map { PercentEncoding.pathSegment(String($0)) }
         let path = AgentRequest.prefix + names.joined(separator: "/")
@@ -109,9 +108,8 @@ public struct UpstreamTunnelSettings: Sendable {
     /// listener from another agent.
     ///   - connected: the nodes that already have a tunnel of this listener; they refuse the request.
     ///   - visited: the nodes that had a tunnel of this listener.
-    ///   - timeout: milliseconds.
     /// - Throws: `DialFailure.token`.
-    func request(listener: UInt64, connected: [String], visited: [String], timeout: UInt64) throws(DialFailure)
+    func request(listener: UInt64, connected: [String], visited: [String], timeout: TimeAmount) throws(DialFailure)
         -> WebSocketRequest
     {
         var request = try request(endpointID, timeout: timeout)
@@ -125,7 +123,7 @@ public struct UpstreamTunnelSettings: Sendable {
         if !allow.isEmpty { handshake.allow = AllowedClients.fieldValue(allow) }
         handshake.serviceName = service.rawValue
         handshake.lostTimeout = lostTimeout
-        if service.hasConnections, resumeTimeout > 0 { handshake.resumption = .returnsSoon }
+        if service.hasConnections, resumeTimeout > .zero { handshake.resumption = .returnsSoon }
         handshake.wantsCallers = wantsCallers
         handshake.proxyProtocol = proxyProtocol
         // A channel has lanes of its own kind.
@@ -144,10 +142,10 @@ public struct UpstreamTrouble: Sendable {
     public let isNews: Bool
     /// Failures in a row, from 1.
     public let attempt: Int
-    /// Milliseconds until the next retry; nil if a dial is already in progress.
-    public let retryIn: UInt64?
-    /// Milliseconds until there are no more retries; nil: never.
-    public let givesUpIn: UInt64?
+    /// Time until the next retry; nil if a dial is already in progress.
+    public let retryIn: TimeAmount?
+    /// Time until there are no more retries; nil: never.
+    public let givesUpIn: TimeAmount?
     /// The number of tunnels that are still serving.
     public let serving: Int
 }

@@ -33,10 +33,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     private enum Stage { case running, stopping, ended }
 
-    /// Milliseconds until all nodes of a cluster have learned of a new tunnel by gossip.
-    private static let timeToSpread: UInt64 = 1000
-    /// Milliseconds for each attempt while TCP connections wait for their forwards.
-    private static let missedTimeout: UInt64 = 5000
+    /// Time until all nodes of a cluster have learned of a new tunnel by gossip.
+    private static let timeToSpread: TimeAmount = .seconds(1)
+    /// Time for each attempt while TCP connections wait for their forwards.
+    private static let missedTimeout: TimeAmount = .seconds(5)
 
     /// Changes apply to later dials, except that the number of tunnels is fixed at the start.
     public var settings: UpstreamTunnelSettings {
@@ -82,7 +82,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private var reported: Set<String> = []
     private static let maxReported = 16
     private var lastFailure = DialFailure.transport(.timeout)
-    private var startedAt: UInt64 = 0
+    private var startedAt: Deadline = .distantPast
     private lazy var resumables = {
         let arrivals = ResumableArrivals(on: loop, timeout: settings.resumeTimeout, limit: settings.resumeLimit) {
             [unowned self] in deliver($0, $1)
@@ -186,21 +186,21 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     // MARK: The plan
 
-    /// Passes an event to the plan and carries out the directives. Returns the delay of the timer in milliseconds, if
+    /// Passes an event to the plan and carries out the directives. Returns the delay of the timer, if
     /// the plan started it.
     @discardableResult
-    private func take(_ event: TunnelPlan.Event) -> UInt64? {
+    private func take(_ event: TunnelPlan.Event) -> TimeAmount? {
         guard stage == .running else { return nil }
         plan.isMissed = settings.service.hasConnections && resumables.areAwaited
-        var wait: UInt64?
+        var wait: TimeAmount?
         let wasConnected = plan.servingCount > 0
         defer { if wasConnected != (plan.servingCount > 0) { handler.tunnelsDidChange(self) } }
         for directive in plan.handle(event, now: loop.now, random: .random(in: 0...1)) {
             switch directive {
             case .dial: dialInTurn()
-            case .wait(let milliseconds):
-                wait = hasConnected ? milliseconds : min(milliseconds, firstTimeLeft)
-                arm(wait ?? 0)
+            case .wait(let delay):
+                wait = hasConnected ? delay : min(delay, firstTimeLeft)
+                arm(wait ?? .zero)
             case .rest: timer = nil
             case .release(let number): release(number)
             }
@@ -208,24 +208,24 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         return wait
     }
 
-    private func arm(_ milliseconds: UInt64) {
+    private func arm(_ delay: TimeAmount) {
         let timer = timer ?? Timer(on: loop) { [unowned self] in timerDidFire() }
         self.timer = timer
-        timer.arm(milliseconds)
+        timer.arm(delay)
     }
 
     private func timerDidFire() {
-        if !hasConnected && firstTimeLeft == 0 { giveUp(lastFailure) } else { take(.due) }
+        if !hasConnected && firstTimeLeft == .zero { giveUp(lastFailure) } else { take(.due) }
     }
 
     /// The number of tunnels that are serving now.
     public var servingCount: Int { plan.servingCount }
 
-    /// Milliseconds until the timeout of the first dial.
-    private var firstTimeLeft: UInt64 {
+    /// Time until the timeout of the first dial.
+    private var firstTimeLeft: TimeAmount {
         guard settings.once else { return .max }
-        let deadline = startedAt &+ settings.firstTimeout
-        return deadline > loop.now ? deadline - loop.now : 0
+        let deadline = startedAt + settings.firstTimeout
+        return deadline - loop.now
     }
 
     /// Drains a tunnel after a delay, because other nodes send requests through it until they have learned of its
@@ -359,7 +359,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let isTaken = settings.isExclusive && failure.isTaken
         guard hasConnected || !isTaken && (failure.isTransient || !settings.once) else { return giveUp(failure) }
         // The last attempt had only the rest of the time, so the one before it knows the reason.
-        if !hasConnected, failures > 0, firstTimeLeft == 0, case .transport(.timeout) = failure {
+        if !hasConnected, failures > 0, firstTimeLeft == .zero, case .transport(.timeout) = failure {
             return giveUp(lastFailure)
         }
         lastFailure = failure

@@ -21,8 +21,8 @@ public struct WebSocketRequest: Sendable {
     var keepsConnection = false
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
-    /// Milliseconds for the whole attempt.
-    public var timeout: UInt64
+    /// Time for the whole attempt.
+    public var timeout: TimeAmount
     /// Addresses of the server that are tried after its others, because they lead to nodes that are connected already.
     var last: [SocketAddress] = []
     /// For an https URL; nil for the system's root certificates.
@@ -32,7 +32,7 @@ public struct WebSocketRequest: Sendable {
 
     public init(
         url: ConfiguredURL, path: String, fields: [(name: String, value: String)] = [], proxy: OutboundProxy? = nil,
-        timeout: UInt64
+        timeout: TimeAmount
     ) {
         self.url = url
         self.path = path
@@ -117,7 +117,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     private init(_ request: WebSocketRequest, on loop: EventLoop, completion: @escaping Completion) {
         self.loop = loop
         self.request = request
-        pending = PendingAnswer(timeout: max(request.timeout, 1), on: loop, completion)
+        pending = PendingAnswer(timeout: max(request.timeout, .milliseconds(1)), on: loop, completion)
     }
 
     /// The node that answered. Final when the completion runs.

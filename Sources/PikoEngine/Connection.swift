@@ -5,6 +5,7 @@
 // borrow the bytes for the duration of the call.
 
 internal import CUV
+import PikoCore
 
 /// Receives the events of a connection. All calls are made on its loop.
 public protocol ConnectionHandler: AnyObject {
@@ -239,12 +240,14 @@ public final class Connection {
     public var isSilent: Bool { stream.map { cuv_tcp_is_silent($0) } ?? false }
     /// Whether the peer has reset the connection after its end, which the handler does not hear of.
     public var isReset: Bool { stream.map { cuv_tcp_is_reset($0) } ?? true }
-    /// For how many milliseconds the peer's system has sent nothing, although data waits for its acknowledgement. 0 if
+    /// For how long the peer's system has sent nothing, although data waits for its acknowledgement. 0 if
     /// none waits, and for connections that do not run on TCP.
-    public var unheardFor: UInt64 { stream.map { UInt64(cuv_tcp_unheard_ms($0)) } ?? 0 }
-    /// For how many milliseconds no data has arrived, and with `countsAcks` no acknowledgement either. 0 for
+    public var unheardFor: TimeAmount { .milliseconds(stream.map { UInt64(cuv_tcp_unheard_ms($0)) } ?? 0) }
+    /// For how long no data has arrived, and with `countsAcks` no acknowledgement either. 0 for
     /// connections that do not run on TCP.
-    public func silence(countsAcks: Bool) -> UInt64 { stream.map { UInt64(cuv_tcp_silent_ms($0, countsAcks)) } ?? 0 }
+    public func silence(countsAcks: Bool) -> TimeAmount {
+        .milliseconds(stream.map { UInt64(cuv_tcp_silent_ms($0, countsAcks)) } ?? 0)
+    }
     /// "tcp", "tls", "ws" or "yamux".
     public var carrier: String { stream.map { String(cString: cuv_stream_carrier($0)) } ?? "closed" }
 
@@ -261,10 +264,10 @@ public final class Connection {
 
     public var localAddress: SocketAddress? { named?.local ?? address(cuv_tcp_local_address) }
 
-    /// Enables keepalive probes after this many seconds without traffic. Has no effect for carriers other than TCP.
-    public func setProbeIdle(seconds: UInt64) {
+    /// Enables keepalive probes after this long without traffic, rounded up to seconds. Only for TCP.
+    public func setProbeIdle(_ idle: TimeAmount) {
         guard let stream else { return }
-        cuv_tcp_set_probe_idle(stream, UInt32(clamping: seconds))
+        cuv_tcp_set_probe_idle(stream, UInt32(clamping: (idle + .milliseconds(999)).wholeSeconds))
     }
 
     /// Lets the peer send the rest of its message at once. Many programs write head and body separately, and their

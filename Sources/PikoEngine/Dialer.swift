@@ -5,17 +5,20 @@
 
 internal import CUV
 internal import Glibc
+import PikoCore
 
 extension Connection {
     /// Dials a numeric address. The handler receives connectionDidOpen, or connectionDidClose with the reason. Bytes
-    /// written before the connection is open are queued. `timeout` is in milliseconds; 0 means the system's default.
+    /// written before the connection is open are queued. A `timeout` of 0 means the system's default.
     /// - Throws: if no descriptor is left.
     public static func dial(
-        _ address: SocketAddress, timeout: UInt64, on loop: EventLoop, handler: any ConnectionHandler
+        _ address: SocketAddress, timeout: TimeAmount, on loop: EventLoop, handler: any ConnectionHandler
     ) throws(EngineError) -> Connection {
         loop.assertCurrent()
         var raw = address.raw
-        return try Connection(on: loop, handler: handler) { cuv_tcp_dial(loop.raw, &raw, timeout, ownerTable, $0, &$1) }
+        return try Connection(on: loop, handler: handler) {
+            cuv_tcp_dial(loop.raw, &raw, timeout.milliseconds, ownerTable, $0, &$1)
+        }
     }
 }
 
@@ -49,8 +52,8 @@ public final class Dialer: ConnectionHandler {
         let address: SocketAddress
     }
 
-    /// Milliseconds before the next address is tried in parallel (RFC 8305 5).
-    private static let attemptDelay: UInt64 = 250
+    /// Time before the next address is tried in parallel (RFC 8305 5).
+    private static let attemptDelay: TimeAmount = .milliseconds(250)
 
     private let loop: EventLoop
     private let pending: PendingAnswer<Result<Connection, EngineError>>
@@ -68,7 +71,7 @@ public final class Dialer: ConnectionHandler {
     private var timer: Timer?
 
     private init(
-        loop: EventLoop, timeout: UInt64, tls: (TLSContext, String)?, acceptsHTTP2: Bool = false,
+        loop: EventLoop, timeout: TimeAmount, tls: (TLSContext, String)?, acceptsHTTP2: Bool = false,
         last: [SocketAddress] = [], completion: @escaping (Result<Connection, EngineError>) -> Void
     ) {
         self.loop = loop
@@ -79,14 +82,14 @@ public final class Dialer: ConnectionHandler {
     }
 
     /// Dials `host`: a name, a numeric address without brackets, or the path of a Unix socket, beginning with a slash.
-    /// `timeout` is in milliseconds for the whole attempt; 0 disables it. The connection arrives open and without a
+    /// `timeout` is for the whole attempt; 0 disables it. The connection arrives open and without a
     /// handler: set one inside the completion. With `tls` it arrives after the TLS handshake, which verifies the peer
     /// as `serverName`, or as `host` if that is nil, and may select HTTP/2 if `acceptsHTTP2` is set.
     /// Without a timeout, the handshake has a timeout of 10 s.
     /// - Parameter last: addresses that are tried after the others.
     @discardableResult
     public static func dial(
-        host: String, port: UInt16, timeout: UInt64, tls: TLSContext? = nil, serverName: String? = nil,
+        host: String, port: UInt16, timeout: TimeAmount, tls: TLSContext? = nil, serverName: String? = nil,
         acceptsHTTP2: Bool = false, last: [SocketAddress] = [], on loop: EventLoop,
         completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {
@@ -111,7 +114,7 @@ public final class Dialer: ConnectionHandler {
         } catch where error.code == -EAGAIN && !pending.isLate {
             // The service's queue of connections is full.
             timer = Timer(on: loop) { [unowned self] in connectNow(toSocket: path) }
-            timer?.arm(10)
+            timer?.arm(.milliseconds(10))
         } catch {
             finish(.failure(error))
         }
@@ -120,7 +123,7 @@ public final class Dialer: ConnectionHandler {
     /// Dials several addresses of the same host. If no attempt can begin, the completion runs inside this call.
     @discardableResult
     public static func dial(
-        _ addresses: [SocketAddress], timeout: UInt64, on loop: EventLoop,
+        _ addresses: [SocketAddress], timeout: TimeAmount, on loop: EventLoop,
         completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {
         let dialer = Dialer(loop: loop, timeout: timeout, tls: nil, completion: completion)
@@ -128,9 +131,9 @@ public final class Dialer: ConnectionHandler {
         return dialer
     }
 
-    private func resolve(_ host: String, _ port: UInt16, _ timeout: UInt64) {
+    private func resolve(_ host: String, _ port: UInt16, _ timeout: TimeAmount) {
         resolver = Resolver.resolve(host: host, port: port, on: loop) { [self] in didResolve($0) }
-        guard timeout > 0, SocketAddress(host: host, port: port) == nil else { return }
+        guard timeout > .zero, SocketAddress(host: host, port: port) == nil else { return }
         timer = Timer(on: loop) { [unowned self] in nameIsLate() }
         timer?.arm(timeout)
     }
@@ -195,7 +198,8 @@ public final class Dialer: ConnectionHandler {
         let left = pending.left
         do throws(EngineError) {
             secured = try connection.startTLS(
-                context, peer: peer, acceptsHTTP2: acceptsHTTP2, timeout: left == 0 ? 10_000 : left, handler: self)
+                context, peer: peer, acceptsHTTP2: acceptsHTTP2, timeout: left == .zero ? .seconds(10) : left,
+                handler: self)
         } catch {
             connection.abort()
             finish(.failure(error))

@@ -73,10 +73,10 @@ public final class EventLoop: @unchecked Sendable {
     /// True on the loop's own thread. Any thread.
     public var isCurrent: Bool { cuv_loop_is_current(raw) }
 
-    /// Milliseconds of a monotonic clock, read at the start of this loop turn.
-    public var now: UInt64 { cuv_loop_now_ms(raw) }
+    /// The monotonic clock, read at the start of this loop turn.
+    public var now: Deadline { Deadline(milliseconds: cuv_loop_now_ms(raw)) }
 
-    /// Nanoseconds of a monotonic clock, read now. Any thread.
+    /// Nanoseconds of the same clock, read now, to measure latencies. Any thread.
     public static var nanoseconds: UInt64 { cuv_now_ns() }
 
     /// Makes the process ignore SIGPIPE, and raises its limit for file descriptors. For a process that runs nothing but
@@ -115,13 +115,6 @@ public final class EventLoop: @unchecked Sendable {
     public var counts: EngineCounts { EngineCounts(cuv_loop_counts(raw)) }
 
     func assertCurrent() { assert(isCurrent, "this object belongs to another loop") }
-}
-
-/// Gives `now` as a `Deadline` where the context asks for one, until no caller needs the number.
-public protocol LoopClock {}
-extension EventLoop: LoopClock {}
-extension LoopClock where Self == EventLoop {
-    public var now: Deadline { Deadline(uptime: .milliseconds(cuv_loop_now_ms((self as EventLoop).raw))) }
 }
 
 private final class Letter {

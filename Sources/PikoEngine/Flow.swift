@@ -4,6 +4,7 @@
 // owner decides what to do when it ends.
 
 internal import CUV
+import PikoCore
 
 /// How the end of a body is determined.
 public enum FlowFraming: Equatable, Sendable {
@@ -67,12 +68,12 @@ public final class Flow {
     /// - Parameters:
     ///   - isLenient: repairs malformed chunks that a browser would accept; for responses only.
     ///   - keepOpen: an untilEnd flow does not half close the sink.
-    ///   - timeout: the timeout without progress in milliseconds; 0 disables it.
+    ///   - timeout: the timeout without progress; 0 disables it.
     ///   - editTrailer: called once with the trailer section of a chunked body; nil: it is copied unchanged.
     /// - Returns: nil if a connection has already closed.
     public static func start(
         from source: Connection, to sink: Connection, framing: FlowFraming, envelope: FlowEnvelope = .none,
-        isLenient: Bool = false, keepOpen: Bool = false, timeout: UInt64 = 0, editTrailer: EditTrailer? = nil,
+        isLenient: Bool = false, keepOpen: Bool = false, timeout: TimeAmount = .zero, editTrailer: EditTrailer? = nil,
         tag: Int, handler: any FlowHandler
     ) -> Flow? {
         guard let from = source.stream, let to = sink.stream else { return nil }
@@ -84,7 +85,7 @@ public final class Flow {
         config.envelope = cuv_envelope(envelope.rawValue)
         config.lenient = isLenient
         config.keep_open = keepOpen
-        config.timeout_ms = timeout
+        config.timeout_ms = timeout.milliseconds
         config.on_done = { Unmanaged<Flow>.fromOpaque($0!).takeRetainedValue().didEnd($2) }
         if editTrailer != nil {
             config.edit_trailer = {

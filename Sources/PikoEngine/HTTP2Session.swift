@@ -3,6 +3,7 @@
 // on_closed. Each stream is a Connection that carries a single HTTP/1.1 request and its response.
 
 internal import CUV
+import PikoCore
 
 /// Receives the events of a session. All calls are made on its loop.
 public protocol HTTP2SessionHandler: AnyObject {
@@ -57,19 +58,20 @@ public final class HTTP2Session {
     /// - Parameters:
     ///   - isClient: this side sends the requests.
     ///   - maxHeaderBytes: longer requests get a 431.
-    ///   - headTimeout: milliseconds for a complete request head; 0: no limit.
-    ///   - idleTimeout: milliseconds for the longest pause within a gRPC message; 0: no limit.
+    ///   - headTimeout: time for a complete request head; 0: no limit.
+    ///   - idleTimeout: time for the longest pause within a gRPC message; 0: no limit.
     ///   - acceptsWebSockets: clients may open WebSockets (RFC 8441).
     public static func start(
-        on carrier: Connection, isClient: Bool, maxHeaderBytes: Int, headTimeout: UInt64 = 0,
-        idleTimeout: UInt64 = 0, acceptsWebSockets: Bool = false, handler: any HTTP2SessionHandler
+        on carrier: Connection, isClient: Bool, maxHeaderBytes: Int, headTimeout: TimeAmount = .zero,
+        idleTimeout: TimeAmount = .zero, acceptsWebSockets: Bool = false, handler: any HTTP2SessionHandler
     ) throws(EngineError) -> HTTP2Session {
         guard let stream = carrier.stream, !carrier.isClosing else { throw .closed }
         let session = HTTP2Session(loop: carrier.loop, handler: handler)
         let context = Unmanaged.passRetained(session)
         var config = cuv_http2_config(
             client: isClient, max_streams: 0, max_header_bytes: UInt32(clamping: maxHeaderBytes),
-            head_timeout_ms: UInt32(clamping: headTimeout), idle_timeout_ms: UInt32(clamping: idleTimeout),
+            head_timeout_ms: UInt32(clamping: headTimeout.milliseconds),
+            idle_timeout_ms: UInt32(clamping: idleTimeout.milliseconds),
             websockets: acceptsWebSockets)
         guard let raw = cuv_http2_new(stream, &config, eventTable, context.toOpaque()) else {
             context.release()

@@ -3,6 +3,7 @@
 // socket (SO_REUSEPORT). C holds one reference until the listener has closed.
 
 internal import CUV
+import PikoCore
 
 /// Accepts connections on its loop until it is closed.
 public final class Listener {
@@ -10,7 +11,7 @@ public final class Listener {
     private var raw: OpaquePointer?
     private let tls: (@Sendable () -> TLSContext?)?
     private let acceptsHTTP2: Bool
-    private let handshakeTimeout: () -> UInt64
+    private let handshakeTimeout: () -> TimeAmount
     private let onAccept: (Connection) -> Void
     private let onSurplus: (Connection) -> Void
     private let hasRoom: (() -> Bool)?
@@ -24,7 +25,7 @@ public final class Listener {
 
     private init(
         loop: EventLoop, tls: (@Sendable () -> TLSContext?)? = nil, acceptsHTTP2: Bool = false,
-        handshakeTimeout: @escaping () -> UInt64 = { 0 }, surplus: Surplus? = nil,
+        handshakeTimeout: @escaping () -> TimeAmount = { .zero }, surplus: Surplus? = nil,
         hasRoom: (() -> Bool)? = nil, onAccept: @escaping (Connection) -> Void
     ) {
         self.loop = loop
@@ -42,14 +43,15 @@ public final class Listener {
     ///   - tls: called for each connection. `onAccept` then receives a TLS connection whose handshake is still in
     /// progress. nil: TLS does not start yet.
     ///   - acceptsHTTP2: with TLS, clients may select HTTP/2 instead of HTTP/1.1 (ALPN).
-    ///   - handshakeTimeout: called for each connection; milliseconds.
+    ///   - handshakeTimeout: called for each connection.
     ///   - surplus: nil closes such connections.
     ///   - hasRoom: for connections that begin with much work. Only a few of them are accepted in each loop turn, so
     /// that they delay nothing else; the others wait in a line, also while this returns false.
     public static func listen(
         at address: SocketAddress, backlog: Int32 = 1024, shared: Bool = true,
         tls: (@Sendable () -> TLSContext?)? = nil,
-        acceptsHTTP2: Bool = false, handshakeTimeout: @escaping () -> UInt64 = { 10_000 }, surplus: Surplus? = nil,
+        acceptsHTTP2: Bool = false, handshakeTimeout: @escaping () -> TimeAmount = { .seconds(10) },
+        surplus: Surplus? = nil,
         hasRoom: (() -> Bool)? = nil, on loop: EventLoop, onAccept: @escaping (Connection) -> Void
     ) throws(EngineError) -> Listener {
         loop.assertCurrent()

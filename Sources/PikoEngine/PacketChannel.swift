@@ -4,6 +4,7 @@
 // the client exists in C only.
 
 internal import CUV
+import PikoCore
 
 /// A client of a channel that has ended.
 public struct ChannelClientEnd {
@@ -12,7 +13,7 @@ public struct ChannelClientEnd {
     /// Bytes of packets into the channel, and out of it.
     public let sent: UInt64
     public let received: UInt64
-    public let milliseconds: UInt64
+    public let duration: TimeAmount
     public let error: EngineError?
     /// That of the connection that it was joined with.
     public let attachment: AnyObject?
@@ -68,8 +69,8 @@ public final class PacketChannel {
     public var clientCount: Int { Int(state.clients) }
     public var laneCount: Int { Int(state.lanes) }
     public var takesDatagrams: Bool { state.takes_datagrams }
-    /// Milliseconds since the peer's last bytes arrived, by any transport.
-    public var silence: UInt64 { loop.now &- state.heard_ms }
+    /// Time since the peer's last bytes arrived, by any transport.
+    public var silence: TimeAmount { loop.now - Deadline(milliseconds: state.heard_ms) }
     public var isOpen: Bool { state.is_open }
 
     /// Asks the agent to serve a client. The handler receives connectionDidOpen, or connectionDidClose (with
@@ -102,9 +103,9 @@ public final class PacketChannel {
 
     /// Aborts some of the joined clients.
     /// - Parameter isUnwanted: gets `ChannelClientEnd.address`, and since when packets to there have had no answer.
-    public func abortClients(where isUnwanted: (SocketAddress, UInt64?) -> Bool) {
+    public func abortClients(where isUnwanted: (SocketAddress, Deadline?) -> Bool) {
         guard let raw else { return }
-        typealias Test = (SocketAddress, UInt64?) -> Bool
+        typealias Test = (SocketAddress, Deadline?) -> Bool
         withoutActuallyEscaping(isUnwanted) { (test: @escaping Test) in
             var test = test
             withUnsafeMutablePointer(to: &test) {
@@ -112,8 +113,8 @@ public final class PacketChannel {
                     raw,
                     { test, client in
                         let client = client!.pointee
-                        return test!.assumingMemoryBound(to: Test.self)
-                            .pointee(SocketAddress(client.address), client.awaits_answer ? client.sent_ms : nil)
+                        let since = client.awaits_answer ? Deadline(milliseconds: client.sent_ms) : nil
+                        return test!.assumingMemoryBound(to: Test.self).pointee(SocketAddress(client.address), since)
                     }, $0)
             }
         }
@@ -155,7 +156,8 @@ public final class PacketChannel {
         let attachment = client.attachment.map { Unmanaged<AnyObject>.fromOpaque($0).takeRetainedValue() }
         let end = ChannelClientEnd(
             address: SocketAddress(client.address), sent: client.sent, received: client.received,
-            milliseconds: loop.now &- client.since_ms, error: EngineError.unlessZero(status), attachment: attachment)
+            duration: loop.now - Deadline(milliseconds: client.since_ms), error: EngineError.unlessZero(status),
+            attachment: attachment)
         handler?.channel(self, didEnd: end)
     }
 }

@@ -2,31 +2,33 @@
 // The answer that an attempt owes to whoever started it, such as the connection of a dial: given once, before a
 // deadline, or never if the attempt is cancelled. Loop-confined.
 
+import PikoCore
+
 /// An answer that somebody waits for.
 public final class PendingAnswer<Answer> {
     private let loop: EventLoop
     /// By the loop's clock; the maximum if there is none.
-    private let deadline: UInt64
+    private let deadline: Deadline
     private var completion: ((Answer) -> Void)?
     private var timer: Timer?
 
-    /// - Parameter timeout: milliseconds until the deadline; 0: there is none.
-    public init(timeout: UInt64 = 0, on loop: EventLoop, _ completion: @escaping (Answer) -> Void) {
+    /// - Parameter timeout: time until the deadline; 0: there is none.
+    public init(timeout: TimeAmount = .zero, on loop: EventLoop, _ completion: @escaping (Answer) -> Void) {
         self.loop = loop
         self.completion = completion
-        deadline = timeout == 0 ? .max : loop.now &+ timeout
+        deadline = timeout == .zero ? .distantFuture : loop.now + timeout
     }
 
     /// Whether the answer was neither given nor cancelled.
     public var isAwaited: Bool { completion != nil }
-    public var isLate: Bool { deadline != .max && loop.now >= deadline }
-    /// Milliseconds until the deadline, at least 1; 0 if there is none.
-    public var left: UInt64 { deadline == .max ? 0 : (deadline > loop.now ? deadline - loop.now : 1) }
+    public var isLate: Bool { deadline != .distantFuture && loop.now >= deadline }
+    /// Time until the deadline, at least 1 ms; 0 if there is none.
+    public var left: TimeAmount { deadline == .distantFuture ? .zero : max(deadline - loop.now, .milliseconds(1)) }
 
     /// Calls `body` at the deadline, if the answer is still awaited then.
     public func atDeadline(_ body: @escaping () -> Void) {
         timer = Timer(on: loop, onFire: body)
-        if deadline != .max { timer?.arm(left) }
+        if deadline != .distantFuture { timer?.arm(left) }
     }
 
     /// Gives the answer. Further answers are ignored.

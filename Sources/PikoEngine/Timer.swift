@@ -22,12 +22,10 @@ public final class Timer {
         if let raw { cuv_timer_free(raw) }
     }
 
-    /// Fires after `milliseconds`, unless it is armed again or disarmed before. 0: in the next loop turn.
-    public func arm(_ milliseconds: UInt64) {
-        if let raw { cuv_timer_arm(raw, milliseconds) }
+    /// Fires after `delay`, unless it is armed again or disarmed before. Zero: in the next loop turn.
+    public func arm(_ delay: TimeAmount) {
+        if let raw { cuv_timer_arm(raw, delay.milliseconds) }
     }
-
-    public func arm(_ delay: TimeAmount) { arm(delay.milliseconds) }
 
     public func disarm() {
         if let raw { cuv_timer_disarm(raw) }

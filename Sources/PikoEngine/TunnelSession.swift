@@ -3,6 +3,7 @@
 // reference until on_closed. It opens and accepts streams; their handlers process the content.
 
 internal import CUV
+import PikoCore
 
 /// Receives the events of a session. All calls are made on its loop.
 public protocol TunnelSessionHandler: AnyObject {
@@ -48,15 +49,15 @@ public struct TunnelSettings: Sendable {
     public var maxWindow: UInt32 = 0
     /// Bytes.
     public var sessionWindow: UInt64 = 0
-    /// Milliseconds without traffic from the peer before a ping is sent.
-    public var pingInterval: UInt64 = 0
-    /// Milliseconds without traffic after a ping before the session is considered lost.
-    public var pingTimeout: UInt64 = 0
+    /// Time without traffic from the peer before a ping is sent.
+    public var pingInterval: TimeAmount = .zero
+    /// Time without traffic after a ping before the session is considered lost.
+    public var pingTimeout: TimeAmount = .zero
     /// Replaces `pingInterval` while no stream is open. 0: use `pingInterval`.
-    public var idlePingInterval: UInt64 = 0
-    /// Milliseconds without traffic before the session is considered lost, if that is later than the ping timeout. 0:
+    public var idlePingInterval: TimeAmount = .zero
+    /// Time without traffic before the session is considered lost, if that is later than the ping timeout. 0:
     /// the session is lost when a ping times out.
-    public var lostTimeout: UInt64 = 0
+    public var lostTimeout: TimeAmount = .zero
     /// Whether the peer serves streams that were opened before its go away was read (ours do). Otherwise those streams
     /// count as refused if the session is lost.
     public var peerServesLate = false
@@ -68,8 +69,10 @@ public struct TunnelSettings: Sendable {
     fileprivate var raw: cuv_yamux_config {
         cuv_yamux_config(
             client: isClient, max_streams: maxStreams, max_unacknowledged: maxUnacknowledged, max_window: maxWindow,
-            session_window: sessionWindow, ping_interval_ms: pingInterval, ping_timeout_ms: pingTimeout,
-            idle_ping_interval_ms: idlePingInterval, lost_timeout_ms: lostTimeout, peer_serves_late: peerServesLate,
+            session_window: sessionWindow, ping_interval_ms: pingInterval.milliseconds,
+            ping_timeout_ms: pingTimeout.milliseconds,
+            idle_ping_interval_ms: idlePingInterval.milliseconds, lost_timeout_ms: lostTimeout.milliseconds,
+            peer_serves_late: peerServesLate,
             max_lanes: maxLanes)
     }
 }

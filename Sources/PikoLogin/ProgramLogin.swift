@@ -32,7 +32,7 @@ public struct ProgramLogin: Sendable {
     }
 
     private static let path = LoginPath.ofProgram.rawValue
-    private static let timeout: UInt64 = 15_000
+    private static let timeout: TimeAmount = .seconds(15)
 
     private var connect: ForwardConnectConfiguration
     private let agents: ConfiguredURL

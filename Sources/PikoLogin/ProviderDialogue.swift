@@ -31,8 +31,8 @@ final class ProviderDialogue {
         let access: String?
     }
 
-    /// Milliseconds for one answer.
-    private static let timeout: UInt64 = 10_000
+    /// Time for one answer.
+    private static let timeout: TimeAmount = .seconds(10)
     private static let longest = 1 << 20
 
     private let provider: LoginProvider

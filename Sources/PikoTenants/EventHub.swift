@@ -7,8 +7,8 @@ import PikoEngine
 import PikoRuntime
 
 final class EventHub {
-    /// Milliseconds between two polls.
-    private static let interval: UInt64 = 500
+    /// Time between two polls.
+    private static let interval: TimeAmount = .milliseconds(500)
     /// A quarter of the admin port's connections.
     private static let maxStreams = 64
 
@@ -32,7 +32,7 @@ final class EventHub {
         newcomers.append(stream)
         if timer == nil {
             timer = Timer(on: host.loop) { [unowned self] in poll() }
-            timer?.arm(0)
+            timer?.arm(.zero)
         }
         return nil
     }
@@ -77,6 +77,6 @@ final class EventHub {
             newcomers.removeAll { stream in waiting.contains { $0 === stream } }
             streams += waiting
         }
-        timer.arm(newcomers.isEmpty ? Self.interval : 0)
+        timer.arm(newcomers.isEmpty ? Self.interval : .zero)
     }
 }

@@ -119,7 +119,7 @@ final class TenantRoutes {
             delayed[number] = nil
         }
         delayed[lastDelayed] = timer
-        timer.arm(1_020 - now % 1_000_000 / 1_000)
+        timer.arm(.milliseconds(1_020 - now % 1_000_000 / 1_000))
     }
 
     // MARK: Removing

@@ -8,9 +8,9 @@ import PikoEngine
 import PikoRuntime
 
 final class TenantWatch {
-    /// Milliseconds for which new tenants are collected, because each check visits all tunnels and clients.
-    private static let recheckDelay: UInt64 = 100
-    private static let peerInterval: UInt64 = 2_000
+    /// How long new tenants are collected, because each check visits all tunnels and clients.
+    private static let recheckDelay: TimeAmount = .milliseconds(100)
+    private static let peerInterval: TimeAmount = .seconds(2)
 
     private let host: any ServerHost
     private var recheck: Timer?

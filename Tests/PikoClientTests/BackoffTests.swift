@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // How long agents wait between retries. No clock and no random generator: the randomness is passed in.
 
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoClient

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // How many listeners of an agent dial at once. No clock: the durations are passed in.
 
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoClient
@@ -9,8 +11,8 @@ import Testing
     @Test("dials: fast ones allow more at once, slow ones fewer, within bounds")
     func bounds() {
         var limit = DialLimit(16...256, first: 16, slow: 2000)
-        func end(_ count: Int, after milliseconds: UInt64) -> Int {
-            for _ in 0..<count { limit.dialDidEnd(after: milliseconds) }
+        func end(_ count: Int, after time: TimeAmount) -> Int {
+            for _ in 0..<count { limit.dialDidEnd(after: time) }
             return limit.count
         }
         #expect(limit.count == 16)

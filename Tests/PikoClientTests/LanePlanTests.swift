@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // How many lanes a tunnel dials at once, and when it pauses.
 
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoClient
@@ -36,10 +38,10 @@ struct LanePlanTests {
         var plan = LanePlan(nodes: 1)
         var now: UInt64 = 0
         for pause: UInt64 in [1000, 2000, 4000] {
-            for _ in 0..<8 { plan.laneDidBreak(now: now) }
+            for _ in 0..<8 { plan.laneDidBreak(now: .at(now)) }
             now += pause
-            #expect([now - 1, now].map { plan.dials(missing: 1, now: $0) } == [nil, 1])
-            plan.dialDidEnd(.opened, now: now, random: 0)
+            #expect([now - 1, now].map { plan.dials(missing: 1, now: .at($0)) } == [nil, 1])
+            plan.dialDidEnd(.opened, now: .at(now), random: 0)
         }
     }
 
@@ -47,7 +49,7 @@ struct LanePlanTests {
         var plan = LanePlan(nodes: 1)
         _ = plan.dials(missing: 1, now: 0)
         plan.dialDidEnd(.failed, now: 0, random: 1)
-        #expect([1999, 2000].map { plan.dials(missing: 8, now: $0) } == [nil, 1])
+        #expect(([1999, 2000] as [UInt64]).map { plan.dials(missing: 8, now: .at($0)) } == [nil, 1])
         plan.dialDidEnd(.opened, now: 2100, random: 1)
         #expect(plan.dials(missing: 7, now: 2100) == 7)
     }

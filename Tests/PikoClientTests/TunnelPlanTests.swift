@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // When an agent dials, and which tunnels it closes. No sockets; the tests provide the time and the randomness.
 
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoClient
@@ -9,23 +11,23 @@ import Testing
     /// A plan with a clock. `random` is 1, so every wait has its maximum length.
     private struct Script {
         var plan: TunnelPlan
-        var now: UInt64 = 1_000_000
+        var now: Deadline = 1_000_000
         var random = 1.0
 
         init(wanted: Int) { plan = TunnelPlan(wanted: wanted) }
 
-        mutating func take(_ event: TunnelPlan.Event, after milliseconds: UInt64 = 0) -> [TunnelPlan.Directive] {
-            now += milliseconds
+        mutating func take(_ event: TunnelPlan.Event, after time: TimeAmount = 0) -> [TunnelPlan.Directive] {
+            now += time
             return plan.handle(event, now: now, random: random)
         }
 
         mutating func start() { #expect(take(.started) == [.dial]) }
 
         /// Opens a tunnel and returns the directives that follow.
-        mutating func connect(_ number: UInt32, _ node: String?, of nodes: Int, after milliseconds: UInt64 = 0)
+        mutating func connect(_ number: UInt32, _ node: String?, of nodes: Int, after time: TimeAmount = 0)
             -> [TunnelPlan.Directive]
         {
-            take(.connected(number, AnsweringNode(id: node, nodes: nodes)), after: milliseconds)
+            take(.connected(number, AnsweringNode(id: node, nodes: nodes)), after: time)
         }
     }
 
@@ -76,7 +78,7 @@ import Testing
     func single() {
         var script = Script(wanted: 2)
         script.start()
-        var waits: [UInt64] = []
+        var waits: [TimeAmount] = []
         var directives = script.connect(1, "a", of: 1)
         for _ in 0..<9 {
             guard case .wait(let wait)? = directives.first else { break }
@@ -118,7 +120,7 @@ import Testing
         var script = Script(wanted: 2)
         script.start()
         _ = script.connect(1, "a", of: 3)
-        var waits: [UInt64] = []
+        var waits: [TimeAmount] = []
         for _ in 0..<32 {
             #expect(script.take(.due, after: 1_800_000) == [.dial])
             guard case .wait(let wait)? = script.take(.alreadyConnected(AnsweringNode(id: "a", nodes: 3))).first else {
@@ -174,7 +176,7 @@ import Testing
         script.start()
         _ = script.connect(1, "a", of: 1)
         #expect(script.take(.ended(1), after: 60_000) == [.wait(100)])
-        var waits: [UInt64] = []
+        var waits: [TimeAmount] = []
         for _ in 0..<9 {
             #expect(script.take(.due, after: 20_000) == [.dial])
             guard case .wait(let wait)? = script.take(.failed).first else { continue }
@@ -190,7 +192,7 @@ import Testing
         _ = script.connect(1, "a", of: 3)
         script.plan.isMissed = true
         #expect(script.take(.ended(1), after: 60_000) == [.wait(100)])
-        var waits: [UInt64] = []
+        var waits: [TimeAmount] = []
         for _ in 0..<6 {
             #expect(script.take(.due, after: waits.last ?? 100) == [.dial])
             guard case .wait(let wait)? = script.take(.failed).first else { continue }
@@ -212,7 +214,7 @@ import Testing
     func flapping() {
         var script = Script(wanted: 1)
         script.start()
-        var waits: [UInt64] = []
+        var waits: [TimeAmount] = []
         for number in UInt32(1)...6 {
             #expect(script.connect(number, "a", of: 1) == [])
             guard case .wait(let wait)? = script.take(.ended(number), after: 10).first else { continue }
@@ -386,8 +388,8 @@ import Testing
     )
     func storm() {
         var generator = SystemRandomNumberGenerator()
-        for (nodes, most) in [(1, UInt64(100)), (3, 1000)] {
-            var waits: [UInt64] = []
+        for (nodes, most) in [(1, TimeAmount.milliseconds(100)), (3, 1000)] {
+            var waits: [TimeAmount] = []
             for _ in 0..<5000 {
                 var script = Script(wanted: min(2, nodes))
                 script.start()

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoControl

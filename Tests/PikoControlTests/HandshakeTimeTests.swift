@@ -2,6 +2,8 @@
 // The timeout of a client's handshake. Values only.
 
 @testable import PikoControl
+import PikoCore
+import TestSupport
 import Testing
 
 struct HandshakeTimeTests {

@@ -6,6 +6,7 @@
 import Glibc
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoControl
@@ -28,7 +29,7 @@ import Testing
 
     /// Runs a test with a budget, and checks that all of it was given back.
     private static func run(
-        loops: Int = 1, timeout: UInt64 = Stage.never, headTimeout: UInt64 = Stage.never, total: Int = total,
+        loops: Int = 1, timeout: TimeAmount = Stage.never, headTimeout: TimeAmount = Stage.never, total: Int = total,
         _ body: (Stage, ByteBudget) throws -> Void
     ) throws {
         let heads = ByteBudget(bytes: total)
@@ -179,7 +180,8 @@ import Testing
             try client.send("GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n")
             let service = try stage.service.accept()
             _ = try service.read(until: "\r\n\r\n")
-            try service.send("HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nX-Long: " + String(repeating: "l", count: 90_000))
+            try service.send(
+                "HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nX-Long: " + String(repeating: "l", count: 90_000))
             #expect(comesTrue { heads.rest <= Self.total - 90_000 })
             try service.send("\r\n\r\nhello")
             _ = try client.read(until: "\r\n\r\nhello")
@@ -227,7 +229,8 @@ import Testing
             try client.send("GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n")
             let service = try stage.service.accept()
             _ = try service.read(until: "\r\n\r\n")
-            try service.send("HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nX-Long: " + String(repeating: "l", count: 90_000))
+            try service.send(
+                "HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\nX-Long: " + String(repeating: "l", count: 90_000))
             #expect(try client.read(until: "}\n").hasPrefix("HTTP/1.1 502 "))
             #expect(stage.faults(.memory) == 1 && heads.rest == 80_000)
             try client.send("GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n")

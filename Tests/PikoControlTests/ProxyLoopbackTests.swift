@@ -5,6 +5,7 @@
 import Glibc
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoControl

@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import PikoControl
@@ -20,11 +21,12 @@ final class Stage {
 
     var moves: Int { moved.value.load(ordering: .relaxed) }
 
-    /// A timeout in milliseconds that is longer than any test waits.
-    static let never: UInt64 = 600_000
+    /// A timeout that is longer than any test waits.
+    static let never: TimeAmount = 600_000
 
     static func run(
-        loops: Int = 1, timeout: UInt64 = never, headTimeout: UInt64 = never, drainIdleTimeout: UInt64 = never,
+        loops: Int = 1, timeout: TimeAmount = never, headTimeout: TimeAmount = never,
+        drainIdleTimeout: TimeAmount = never,
         servicePort: UInt16? = nil, heads: ByteBudget = ByteBudget(bytes: SystemLimits.current.heads),
         policies: @escaping @Sendable (EventLoop) -> [any Policy] = { _ in [] }, _ body: (Stage) throws -> Void
     ) throws {
@@ -107,11 +109,10 @@ final class Stage {
     }
 }
 
-/// In milliseconds.
 struct Timeouts {
-    let response: UInt64
-    let head: UInt64
-    let drainIdle: UInt64
+    let response: TimeAmount
+    let head: TimeAmount
+    let drainIdle: TimeAmount
 }
 
 final class Counter: Sendable {
@@ -145,7 +146,8 @@ final class Corner {
         self.corners = corners
         self.moved = moved
         proxy = HTTPProxy(
-            settings, policies: policies, phases: ServerPhases(), loop: loop, index: index, provider: provider, heads: heads, owner: self,
+            settings, policies: policies, phases: ServerPhases(), loop: loop, index: index, provider: provider,
+            heads: heads, owner: self,
             log: log, metrics: ProxyMetrics(), accessLog: nil)
     }
 

@@ -2,6 +2,7 @@
 // What a node remembers about the loops that hold another node's tunnels, and the header that lists them. No sockets;
 // the test provides the time.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -29,8 +30,8 @@ import Testing
     func freshness() {
         var routes = NodeRoutes()
         routes.learn("web", loops: [3], now: 100)
-        #expect(routes.loop(for: "web", now: 100 + NodeRoutes.freshness - 1) == 3)
-        let late = 100 + NodeRoutes.freshness
+        #expect(routes.loop(for: "web", now: .at(99) + NodeRoutes.freshness) == 3)
+        let late = Deadline.at(100) + NodeRoutes.freshness
         #expect(routes.loop(for: "web", now: late) == nil)
         #expect(routes.loop(for: "web", now: late) == 3)
         #expect(routes.loop(for: "web", now: late + NodeRoutes.asking) == nil)
@@ -62,7 +63,7 @@ import Testing
             var routes = NodeRoutes()
             #expect(routes.mayDial(now: 50))
             routes.record(setback, now: 50)
-            let wait = (0...100_000).first { routes.mayDial(now: 50 + $0) } ?? 0
+            let wait = (UInt64(0)...100_000).first { routes.mayDial(now: .at(50 + $0)) } ?? 0
             waits.append(wait)
         }
         #expect(waits == [1_000, 5_000, 60_000])

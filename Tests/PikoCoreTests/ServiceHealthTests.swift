@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Which services count as ill, and who gets requests then.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -62,7 +63,7 @@ import Testing
     func clients() {
         var failed = FailedClients()
         let (one, two) = (NumericAddress("192.0.2.1"), NumericAddress("192.0.2.2"))
-        let answers = [(one, 0), (one, 1), (two, 2), (one, 20_000)].map { failed.add($0, now: $1) }
+        let answers = [(one, 0), (one, 1), (two, 2), (one, 20_000)].map { failed.add($0, now: .at($1)) }
         #expect(answers == [false, false, true, false])
     }
 

@@ -2,15 +2,16 @@
 // What an agent reports when its service refuses connections, and how long requests then wait.
 
 import PikoCore
+import TestSupport
 import Testing
 
 struct ServiceOutageTests {
     @Test(arguments: [
-        (isProbe: false, after: UInt64(2_000), wait: UInt64(10_000)),
+        (isProbe: false, after: Deadline.at(2_000), wait: TimeAmount.seconds(10)),
         (isProbe: true, after: 5_000, wait: 5_000),
         (isProbe: false, after: 3_600_000, wait: 3_000),
     ])
-    func requestsWaitForWhatIsLeftOfTheTimeout(isProbe: Bool, after: UInt64, wait: UInt64) throws {
+    func requestsWaitForWhatIsLeftOfTheTimeout(isProbe: Bool, after: Deadline, wait: TimeAmount) throws {
         var tracker = OutageTracker()
         _ = tracker.didConnect(at: 0)
         let (first, second) = (tracker.didFail(isProbe: isProbe, at: after), tracker.didFail(isProbe: false, at: after))

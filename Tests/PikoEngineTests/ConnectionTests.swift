@@ -3,6 +3,8 @@
 // scripts run on the loops' threads.
 
 import Glibc
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoEngine

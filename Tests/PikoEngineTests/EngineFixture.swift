@@ -3,7 +3,9 @@
 // waiting with a timeout. Tests run on their own threads and only post to loops.
 
 import Dispatch
+import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 /// Waits on the test's thread for something on a loop; returns false after a minute.

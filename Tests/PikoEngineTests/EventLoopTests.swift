@@ -3,7 +3,9 @@
 
 import Dispatch
 import Glibc
+import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @Suite struct EventLoopTests {

@@ -2,7 +2,9 @@
 // Flows between TCP connections: framing, bytes behind the end, truncation, back-pressure. Real sockets on loopback;
 // scripts run on the loops' threads.
 
+import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @Suite struct FlowTests {

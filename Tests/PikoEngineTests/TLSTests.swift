@@ -3,7 +3,9 @@
 // sockets on loopback; the openssl command makes the certificates once for the suite.
 
 import Foundation
+import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 /// PEM files of one root and its certificates, in a temporary directory.
@@ -54,7 +56,8 @@ struct TestCertificates {
 
     /// A server that sends back everything it has read after the client's end.
     private func listen(
-        _ loop: EventLoop, _ context: TLSContext, timeout: UInt64 = 10_000, _ closed: @escaping (EngineError?) -> Void
+        _ loop: EventLoop, _ context: TLSContext, timeout: TimeAmount = 10_000,
+        _ closed: @escaping (EngineError?) -> Void
     )
         throws -> Listener
     {
@@ -146,7 +149,7 @@ struct TestCertificates {
         try withLoops { loops in
             let (done, seen) = (Signal(), Seen())
             loops[0].post {
-                for (words, timeout) in [("", UInt64(100)), ("GET / HTTP/1.1\r\n\r\n", 600_000)] {
+                for (words, timeout) in [("", TimeAmount.milliseconds(100)), ("GET / HTTP/1.1\r\n\r\n", 600_000)] {
                     let listener = try! listen(loops[0], server, timeout: timeout) {
                         seen.errors.append($0)
                         done.fire()

@@ -3,7 +3,9 @@
 // the openssl command; the test provides the time.
 
 import Foundation
+import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoRuntime
@@ -24,12 +26,12 @@ import Testing
         let identity = try TLSIdentity(
             section: "proxy.tls", files: .init(isServer: true, certificate: path + ".pem", key: path + ".key"))
         let first = identity.context
-        let now = EventLoop.nanoseconds
-        let life: UInt64 = 12 * 3600 * 1_000_000_000
-        #expect(identity.refresh(isForced: false, now: now + life - 60_000_000_000) == .unchanged)
+        let now = Deadline.now
+        let life = TimeAmount.hours(12)
+        #expect(identity.refresh(isForced: false, now: now + (life - .minutes(1))) == .unchanged)
         #expect(identity.context === first)
-        #expect(identity.refresh(isForced: false, now: now + life + 1) == .read)
+        #expect(identity.refresh(isForced: false, now: now + life + .milliseconds(1)) == .read)
         #expect(identity.context !== first)
-        #expect(identity.refresh(isForced: false, now: now + 2 * life) == .unchanged)
+        #expect(identity.refresh(isForced: false, now: now + life * 2) == .unchanged)
     }
 }

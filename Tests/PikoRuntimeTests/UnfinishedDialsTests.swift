@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The limit for agent connections that have not become tunnels yet. No sockets; the test provides the time.
 
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoClient
@@ -15,7 +17,7 @@ import Testing
         init(limit: Int) { dials = UnfinishedDials(limit: limit) }
         init(limit: DialLimit) { dials = UnfinishedDials(limit: limit) }
 
-        func enter(_ name: Int, at now: UInt64) {
+        func enter(_ name: Int, at now: Deadline) {
             numbers.append(dials.enter(at: now) { [unowned self] in aborted.append(name) })
         }
     }
@@ -54,10 +56,10 @@ import Testing
     @Test("dials: at the limit the oldest connection past its grace period is aborted, one for each new one")
     func oldest() {
         let stage = Stage(limit: 2)
-        for name in 0..<2 { stage.enter(name, at: UInt64(name)) }
+        for name in 0..<2 { stage.enter(name, at: .at(name)) }
         for name in 2..<5 {
-            #expect(stage.dials.room(at: UInt64(2000 * name)) == .made)
-            stage.enter(name, at: UInt64(2000 * name))
+            #expect(stage.dials.room(at: .at(2000 * name)) == .made)
+            stage.enter(name, at: .at(2000 * name))
         }
         #expect(stage.aborted == [0, 1, 2] && stage.dials.count == 2)
     }

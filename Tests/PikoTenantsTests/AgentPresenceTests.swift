@@ -2,6 +2,7 @@
 // Which reports of the nodes become events.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoTenants
@@ -19,7 +20,7 @@ private func report(_ node: String, _ ids: [String]?, isLeaving: Bool = false) -
 }
 
 extension AgentPresence {
-    fileprivate mutating func events(at now: UInt64, _ round: AgentReport...) -> [String] {
+    fileprivate mutating func events(at now: Deadline, _ round: AgentReport...) -> [String] {
         update(round, now: now).map { event in
             switch event {
             case .agentConnected(let agent): "+\(agent.id)"
@@ -37,7 +38,7 @@ extension AgentPresence {
         #expect(presence.events(at: 0, report("a", ["x"]), report("b", ["x"])) == ["+x"])
         #expect(presence.events(at: 500, report("a", []), report("b", nil)) == [])
         #expect(presence.events(at: 60_000, report("a", nil), report("b", [])) == [])
-        #expect(presence.events(at: 60_000 + AgentPresence.grace, report("a", nil), report("b", nil)) == ["-x"])
+        #expect(presence.events(at: .at(60_000) + AgentPresence.grace, report("a", nil), report("b", nil)) == ["-x"])
         #expect(presence.events(at: 90_000, report("a", nil), report("b", nil)) == [])
     }
 
@@ -69,6 +70,7 @@ extension AgentPresence {
             : presence.events(at: 500, report("b", nil))
         #expect(first == [])
         #expect(presence.events(at: 9_000, report("a", []), report("b", ["x"])) == [])
-        #expect(presence.events(at: 500 + AgentPresence.failoverGrace, report("a", nil), report("b", nil)) == ["-y"])
+        #expect(
+            presence.events(at: .at(500) + AgentPresence.failoverGrace, report("a", nil), report("b", nil)) == ["-y"])
     }
 }

@@ -11,11 +11,11 @@ final class AdminForwards {
     private let loop: EventLoop
     private var exchanges: [ObjectIdentifier: HTTPClient] = [:]
 
-    /// Timeout for the whole answer in milliseconds.
-    static let timeout: UInt64 = 10_000
+    /// Timeout for the whole answer.
+    static let timeout: TimeAmount = .seconds(10)
     /// The same for a list, which takes longer the more tunnels the peer has.
-    static func timeout(of peer: ClusterNode) -> UInt64 {
-        timeout + UInt64(clamping: min(peer.upstreamCount, 80_000)) / 2
+    static func timeout(of peer: ClusterNode) -> TimeAmount {
+        timeout + .milliseconds(UInt64(clamping: min(peer.upstreamCount, 80_000)) / 2)
     }
     /// Maximum number of concurrent requests.
     private static let limit = 64
@@ -32,7 +32,7 @@ final class AdminForwards {
 
     /// Sends a request to the admin port at "host:port". Calls `answer` once, unless `end` is called before.
     func ask(
-        _ address: String, _ request: AdminRequest, timeout: UInt64 = AdminForwards.timeout,
+        _ address: String, _ request: AdminRequest, timeout: TimeAmount = AdminForwards.timeout,
         _ answer: @escaping (HTTPResponse) -> Void
     ) {
         guard let hostPort = HostPort(address), !hostPort.host.isEmpty else {

@@ -152,8 +152,8 @@ struct AgentLists {
 
     // MARK: Connected agents
 
-    /// Milliseconds for a report. One slow peer delays all events.
-    private static let reportTimeout: UInt64 = 3_000
+    /// Time for a report. One slow peer delays all events.
+    private static let reportTimeout: TimeAmount = .seconds(3)
 
     /// One report for each active node. A node whose stamp is unchanged lists no agents, so polling is cheap.
     func reports(
@@ -205,16 +205,16 @@ struct AgentLists {
 
     /// - Parameters:
     ///   - target: the page, by the peer's id.
-    ///   - timeout: milliseconds for a peer without tunnels.
+    ///   - timeout: time for a peer without tunnels.
     private func askPeers(
-        _ target: (String) -> String, fallback: String?, timeout: UInt64, for request: AdminRequest,
+        _ target: (String) -> String, fallback: String?, timeout: TimeAmount, for request: AdminRequest,
         _ completion: @escaping ([Reply]) -> Void
     ) {
         let peers = cluster.nodes.filter { $0.id != cluster.localID && $0.status == .active }
         guard !peers.isEmpty else { return completion([]) }
         var replies: [Reply] = []
         let count = peers.count
-        func ask(_ id: String, at address: String, timeout: UInt64, for page: String) {
+        func ask(_ id: String, at address: String, timeout: TimeAmount, for page: String) {
             let lookup = AdminRequest(page, credentials: request.credentials)
             forwards.ask(address, lookup, timeout: timeout) { answer in
                 if answer.status == 404, let fallback, page != fallback {

@@ -7,12 +7,12 @@ import PikoRuntime
 
 package final class EventStream {
     static let contentType = "text/event-stream"
-    /// Milliseconds between two checks of the reader and its token.
-    private static let interval: UInt64 = 500
-    /// Milliseconds without an event after which a comment keeps proxies from closing the connection.
-    private static let heartbeat: UInt64 = 15_000
-    /// Milliseconds for which a reader may be behind, and bytes that may be queued when another event is due.
-    private static let maxLag: UInt64 = 10_000
+    /// Time between two checks of the reader and its token.
+    private static let interval: TimeAmount = .milliseconds(500)
+    /// Time without an event after which a comment keeps proxies from closing the connection.
+    private static let heartbeat: TimeAmount = .seconds(15)
+    /// How long a reader may be behind, and bytes that may be queued when another event is due.
+    private static let maxLag: TimeAmount = .seconds(10)
     private static let maxQueued = 8 << 20
 
     /// The request that has opened the stream.
@@ -22,9 +22,9 @@ package final class EventStream {
     private let isPermitted: () -> Bool
     /// nil before the start and after the end.
     private var timer: Timer?
-    private var sentAt: UInt64 = 0
+    private var sentAt: Deadline = .distantPast
     /// When the queue was last empty.
-    private var drainedAt: UInt64 = 0
+    private var drainedAt: Deadline = .distantPast
 
     init(_ connection: Connection, _ request: AdminRequest, isChunked: Bool, isPermitted: @escaping () -> Bool) {
         self.connection = connection

@@ -13,7 +13,7 @@ final class Overview {
     private var timer: Timer?
     private var lastMinute = LastMinute()
     private var hour = LastHour()
-    private let startedAt = EventLoop.nanoseconds
+    private let startedAt = Deadline.now
     private let builder: PageBuilder
     /// Whether the log has reported that `metrics.endpoints` is reached.
     private var hasReportedLimit = false
@@ -122,7 +122,7 @@ final class Overview {
     /// What the node has had since its start.
     private func total(_ counters: [String: Traffic]) -> JSONValue {
         let sum = counters.values.reduce(into: Traffic()) { $0 += $1 }
-        let seconds = (EventLoop.nanoseconds &- startedAt) / 1_000_000_000
+        let seconds = (Deadline.now - startedAt).wholeSeconds
         return .object([
             ("seconds", .number(seconds)), ("requests", .number(sum.requests)), ("errors", .number(sum.errors)),
         ])

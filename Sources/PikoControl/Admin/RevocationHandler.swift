@@ -20,8 +20,8 @@ final class RevocationHandler {
     private let gossip: LoopBound<GossipShell>
     private let forwards: AdminForwards
     private let loop: EventLoop
-    /// Milliseconds to wait for what other nodes say about a name.
-    private static let timeout: UInt64 = 3_000
+    /// Time to wait for what other nodes say about a name.
+    private static let timeout: TimeAmount = .seconds(3)
 
     init(node: ServerNode, gossip: LoopBound<GossipShell>, forwards: AdminForwards, loop: EventLoop) {
         self.node = node

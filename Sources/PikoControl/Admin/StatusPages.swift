@@ -111,20 +111,20 @@ extension JSONValue {
 
 /// Converts times of a loop's clock to dates.
 struct ClockReading {
-    /// The loop's clock in milliseconds, and the same moment in seconds since 1970.
-    let loopNow: UInt64
-    let wallNow: Double
+    /// The same moment on both clocks.
+    let loopNow: Deadline
+    let wallNow: WallTime
 
-    init(loopNow: UInt64, wallNow: Double = WallTime.now.unixSeconds) {
+    init(loopNow: Deadline, wallNow: WallTime = .now) {
         self.loopNow = loopNow
         self.wallNow = wallNow
     }
 
     /// The date in RFC 3339 format. nil becomes Go's zero time, as in the original.
-    func text(_ moment: UInt64?) -> String {
+    func text(_ moment: Deadline?) -> String {
         guard let moment else { return "0001-01-01T00:00:00Z" }
-        let left = Double(moment) - Double(loopNow)
-        return Date(timeIntervalSince1970: wallNow + left / 1000).formatted(
+        let left = Double(moment.uptime.milliseconds) - Double(loopNow.uptime.milliseconds)
+        return Date(timeIntervalSince1970: wallNow.unixSeconds + left / 1000).formatted(
             Date.ISO8601FormatStyle(includingFractionalSeconds: true))
     }
 }

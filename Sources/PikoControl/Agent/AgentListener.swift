@@ -17,7 +17,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// The end of the open support window, in milliseconds since 1970.
     private(set) var windowEnd: UInt64?
     /// Runs from the moment at which the listener is removed or replaced, until its sessions are aborted.
-    private var expiry: (timer: Timer, at: UInt64)?
+    private var expiry: (timer: Timer, at: Deadline)?
     private let log: Log
     private unowned let owner: AgentLoop
     private var tunnels: UpstreamTunnels?
@@ -28,8 +28,8 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var isOverridden = false
     private var hasToldOfSharing = false
     private var hasToldOfCertificate = false
-    private var nextLimitWarning: UInt64 = 0
-    private var nextLaneReport: UInt64 = 0
+    private var nextLimitWarning: Deadline = .distantPast
+    private var nextLaneReport: Deadline = .distantPast
     /// Whether the listener was removed from the configuration. It then accepts no new streams and ends after its last
     /// one.
     private(set) var isLeaving = false
@@ -173,8 +173,8 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     /// Ends the listener and its sessions after this time at the latest.
     private func expire(after time: Duration) {
-        let delay = time.wholeMilliseconds
-        guard owner.loop.now + delay < expiry?.at ?? .max else { return }
+        let delay = TimeAmount(time)
+        guard owner.loop.now + delay < expiry?.at ?? .distantFuture else { return }
         let timer = Timer(on: owner.loop) { [unowned self] in
             isLeaving = true
             abortSessions("the listener was removed")
@@ -201,11 +201,11 @@ final class AgentListener: UpstreamTunnelsHandler {
         if configuration.sticky, let url = configuration.service { settings.serviceID = Machine.serviceID(of: url) }
         settings.service = configuration.protocol
         if configuration.protocol != .http { settings.proxyProtocol = configuration.proxyProtocol }
-        settings.lostTimeout = connect.lostTimeout.wholeMilliseconds
-        settings.resumeTimeout = connect.resume.wholeMilliseconds
+        settings.lostTimeout = TimeAmount(connect.lostTimeout)
+        settings.resumeTimeout = TimeAmount(connect.resume)
         settings.resumeLimit = connect.resumeLimit
         settings.once = connect.once && mayFail
-        settings.firstTimeout = connect.timeout.wholeMilliseconds
+        settings.firstTimeout = TimeAmount(connect.timeout)
         settings.attemptTimeout = min(settings.attemptTimeout, settings.firstTimeout)
         return settings
     }
@@ -217,7 +217,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// The number of open HTTP streams. TCP streams are counted by the loop.
     var openCount: Int { service.count }
 
-    func openCount(begunBy time: UInt64) -> Int { httpService?.count(begunBy: time) ?? 0 }
+    func openCount(begunBy time: Deadline) -> Int { httpService?.count(begunBy: time) ?? 0 }
 
     /// Whether requests can reach the service.
     var isConnected: Bool { (tunnels?.servingCount ?? 0) > 0 }
@@ -289,7 +289,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             replaced?.leave()
             (replaced, replacement) = (nil, nil)
         }
-        replacement?.arm(1000)
+        replacement?.arm(.seconds(1))
     }
 
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode) {
@@ -392,8 +392,8 @@ final class AgentListener: UpstreamTunnelsHandler {
             $0.add("error", trouble.reason)
             if let hint = trouble.failure.flatMap(hint) { $0.add("hint", hint) }
             $0.add("attempt", trouble.attempt)
-            if let wait = trouble.retryIn { $0.add("retry_in_ms", wait) }
-            if let end = trouble.givesUpIn { $0.add("gives_up_in_ms", end) }
+            if let wait = trouble.retryIn { $0.add("retry_in_ms", wait.milliseconds) }
+            if let end = trouble.givesUpIn { $0.add("gives_up_in_ms", end.milliseconds) }
             $0.add("tunnels", trouble.serving)
         }
     }
@@ -408,7 +408,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels) {
         guard owner.loop.now >= nextLimitWarning else { return }
-        nextLimitWarning = owner.loop.now + 10_000
+        nextLimitWarning = owner.loop.now + .seconds(10)
         log.warn("too many connections wait to resume: resetting further ones") {
             $0.add("endpoint_id", configuration.endpointID)
             $0.add("limit", tunnels.settings.resumeLimit)
@@ -418,7 +418,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {
         guard owner.loop.now >= nextLaneReport else { return }
-        nextLaneReport = owner.loop.now + 10_000
+        nextLaneReport = owner.loop.now + .seconds(10)
         log.write(.info, "lane failed") {
             $0.add("endpoint_id", configuration.endpointID)
             $0.add("error", reason)

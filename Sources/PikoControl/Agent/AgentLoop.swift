@@ -131,7 +131,9 @@ final class AgentLoop: EndingLoop {
     }
 
     /// A listener has another number of tunnels. Thousands can change at once, and an update visits all of them.
-    func tunnelsDidChange() { if !statusUpdate.isArmed { statusUpdate.arm(UInt64(listeners.count / 10)) } }
+    func tunnelsDidChange() {
+        if !statusUpdate.isArmed { statusUpdate.arm(.milliseconds(UInt64(listeners.count / 10))) }
+    }
 
     /// Opens a listener's tunnels and keeps them open.
     private func start(
@@ -187,7 +189,7 @@ final class AgentLoop: EndingLoop {
 
     var openCount: Int { listeners.reduce(openConnections.count) { $0 + $1.openCount } }
 
-    func openCount(begunBy time: UInt64) -> Int {
+    func openCount(begunBy time: Deadline) -> Int {
         listeners.reduce(openConnections.count(begunBy: time)) { $0 + $1.openCount(begunBy: time) }
     }
 

@@ -122,7 +122,7 @@ package final class AgentProcess {
         }
         let isEnding = { mainThread.signalCount > 0 || mainThread.hasFailed }
         let isOver = { isPublished.load(ordering: .acquiring) || isEnding() }
-        if !mainThread.wait(atMost: connect.once ? connect.timeout.wholeMilliseconds : nil, until: isOver) {
+        if !mainThread.wait(atMost: connect.once ? TimeAmount(connect.timeout) : nil, until: isOver) {
             mainThread.fail()
         }
         return !isEnding()

@@ -74,8 +74,8 @@ final class DeviceToken: CredentialSource {
 
     /// Why the device may give up its token.
     private struct Refusals {
-        /// Since when all nodes have refused it, in milliseconds of the loop's clock.
-        var since: UInt64?
+        /// Since when all nodes have refused it.
+        var since: Deadline?
         /// The operator has given the device another key, perhaps that of another server.
         var hasNewKey = false
         /// A tunnel was refused, and the device has not reacted yet.
@@ -84,17 +84,17 @@ final class DeviceToken: CredentialSource {
         var endpoint: String?
     }
 
-    /// Milliseconds of nothing but refusals before the device gives up its token. One node may have a wrong key.
-    private static let refusalTimeout: UInt64 = 600_000
+    /// Time of nothing but refusals before the device gives up its token. One node may have a wrong key.
+    private static let refusalTimeout: TimeAmount = .minutes(10)
     /// A clock that shows an earlier time was not set: the beginning of 2025.
     private static let firstTime = 1_735_689_600.0
     /// Seconds after which a token is renewed.
     private static let month = 30.0 * 86_400
-    /// Milliseconds between two looks whether it is time.
-    private static let interval: UInt64 = 3_600_000
-    private static let timeout: UInt64 = 10_000
+    /// Time between two looks whether it is time.
+    private static let interval: TimeAmount = .hours(1)
+    private static let timeout: TimeAmount = .seconds(10)
     /// The longest pause of a device without a token.
-    private static let longestPause: UInt64 = 60_000
+    private static let longestPause: TimeAmount = .minutes(1)
 
     private let configuration: AgentConfiguration
     private let tls: TLSIdentity?
@@ -117,11 +117,11 @@ final class DeviceToken: CredentialSource {
     private var identity: DeviceIdentity?
     /// The random text while a token is on the disk that the server does not accept.
     private var spare: String?
-    /// When the device got its last token, in milliseconds of the loop's clock; nil: not since the start.
-    private var renewedAt: UInt64?
-    private var pause: UInt64 = 1_000
-    /// When the device may ask again because of a refused tunnel, in milliseconds of the loop's clock.
-    private var nextRequest: UInt64 = 0
+    /// When the device got its last token; nil: not since the start.
+    private var renewedAt: Deadline?
+    private var pause: TimeAmount = .seconds(1)
+    /// When the device may ask again because of a refused tunnel.
+    private var nextRequest: Deadline = .distantPast
     private var reported: Set<String> = []
 
     private var file: String { configuration.connect.tokenFile }
@@ -194,7 +194,7 @@ final class DeviceToken: CredentialSource {
     }
 
     /// Whether the device got no token for a month, or since its start.
-    private var isMonthOver: Bool { renewedAt.map { Double(loop.now - $0) >= 1000 * Self.month } ?? true }
+    private var isMonthOver: Bool { renewedAt.map { (loop.now - $0).seconds >= Self.month } ?? true }
 
     func receive(_ outcome: DialOutcome) {
         guard outcome != .accepted else {
@@ -208,7 +208,7 @@ final class DeviceToken: CredentialSource {
     }
 
     private func doubtToken() {
-        nextRequest = loop.now + 1_000
+        nextRequest = loop.now + .seconds(1)
         refusals.isPending = false
         let last = own
         // Another agent of this machine may have a newer token already.
@@ -358,7 +358,7 @@ final class DeviceToken: CredentialSource {
             tell(name: identity?.name ?? name, token: nil)
             return look()
         }
-        pause = 1_000
+        pause = .seconds(1)
         reported = []
         renewedAt = loop.now
         isDoubtful = false

@@ -47,9 +47,9 @@ final class HTTPService: AgentService {
     private func makeChecks() -> Parts {
         var (settings, pooling) = (settings, pooling)
         // The path of a health check is the service's own, and the check has its own timeout.
-        (settings.strippedPath, settings.timeout) = ("", 0)
+        (settings.strippedPath, settings.timeout) = ("", .zero)
         // An idle connection would not show whether the service accepts new ones.
-        (pooling.maxIdle, pooling.trial) = (0, 0)
+        (pooling.maxIdle, pooling.trial) = (0, .zero)
         let pool = ConnectionPool(pooling, loop: owner.loop, log: .quiet)
         pool.detectsTLS = true
         pool.hint = { [names = owner.names] in $0.serviceHint(names) }
@@ -84,7 +84,7 @@ final class HTTPService: AgentService {
 
     private var settings: HTTPProxySettings {
         var settings = HTTPProxySettings()
-        settings.timeout = configuration.timeout.wholeMilliseconds
+        settings.timeout = TimeAmount(configuration.timeout)
         settings.speaksOnlyHTTP1 = configuration.upstreamProtocol == .http1 && tls == nil
         settings.strippedPath = configuration.strippedPath
         settings.checksForms = !configuration.allowRequests.isEmpty
@@ -98,13 +98,13 @@ final class HTTPService: AgentService {
         let client = configuration.httpClient
         var pooling = ConnectionPoolSettings(
             host: url.host, port: url.port, dialTimeout: configuration.dialTimeout)
-        pooling.trial = 20
+        pooling.trial = .milliseconds(20)
         pooling.serverName = configuration.serverName
-        pooling.idleTimeout = client.idleConnTimeout.wholeMilliseconds
+        pooling.idleTimeout = TimeAmount(client.idleConnTimeout)
         pooling.maxIdle = client.maxIdleConns
         pooling.tls = tls
         pooling.speaksH2C = configuration.upstreamProtocol == .h2c
-        pooling.probeIdle = (client.keepAliveTimeout.wholeMilliseconds + 999) / 1000
+        pooling.probeIdle = TimeAmount(client.keepAliveTimeout)
         return pooling
     }
 
@@ -161,7 +161,7 @@ final class HTTPService: AgentService {
 
     var count: Int { parts?.proxy.connectionCount ?? 0 }
 
-    func count(begunBy time: UInt64) -> Int { parts?.proxy.work(begunBy: time).earlier ?? 0 }
+    func count(begunBy time: Deadline) -> Int { parts?.proxy.work(begunBy: time).earlier ?? 0 }
 }
 
 extension HTTPService: ProxyOwner {

@@ -7,8 +7,8 @@ import PikoEngine
 
 /// The health check of a listener.
 final class HealthCheck {
-    /// Milliseconds for one request or connection.
-    private static let timeout: UInt64 = 3_000
+    /// Time for one request or connection.
+    private static let timeout: TimeAmount = .seconds(3)
 
     private let listener: ListenerConfiguration
     private let loop: EventLoop
@@ -23,11 +23,11 @@ final class HealthCheck {
     private var accepted: HealthProbe?
     /// The check has begun before a node has named the public hosts, so a rejection is not final.
     private var awaitsHosts = false
-    private var lastStart: UInt64 = 0
+    private var lastStart: Deadline = .distantPast
 
     /// The names that clients use for the endpoint; nil before the first tunnel.
     var publicHosts: [String]? {
-        didSet { if awaitsHosts, cancel == nil { timer?.arm(1) } }
+        didSet { if awaitsHosts, cancel == nil { timer?.arm(.milliseconds(1)) } }
     }
 
     /// - Parameters:
@@ -50,7 +50,7 @@ final class HealthCheck {
         timer = Timer(on: loop) { [unowned self] in
             if cancel == nil { check() } else { finish(.isSilent) }
         }
-        timer?.arm(1)
+        timer?.arm(.milliseconds(1))
     }
 
     func end() {
@@ -63,8 +63,8 @@ final class HealthCheck {
     /// The service may have stopped or restarted.
     func checkSoon() {
         guard cancel == nil else { return }
-        let due = lastStart &+ HealthPlan.shortInterval
-        timer?.arm(due > loop.now ? due - loop.now : 1)
+        let due = lastStart + HealthPlan.shortInterval
+        timer?.arm(max(due - loop.now, .milliseconds(1)))
     }
 
     /// The service has refused a connection after it had been up.
@@ -84,7 +84,7 @@ final class HealthCheck {
     private func dial() {
         guard let url = listener.service else { return }
         timer?.arm(Self.timeout)
-        let dialer = Dialer.dial(host: url.host, port: url.port, timeout: 0, on: loop) { [unowned self] in
+        let dialer = Dialer.dial(host: url.host, port: url.port, timeout: .zero, on: loop) { [unowned self] in
             cancel = nil
             switch $0 {
             case .success(let connection):
@@ -118,7 +118,7 @@ final class HealthCheck {
 
     private func didReject(_ health: ServiceHealth) {
         guard awaitsHosts else { return finish(health) }
-        if publicHosts == nil { timer?.disarm() } else { timer?.arm(1) }
+        if publicHosts == nil { timer?.disarm() } else { timer?.arm(.milliseconds(1)) }
     }
 
     private func finish(_ result: ServiceHealth) {

@@ -126,7 +126,7 @@ private final class NetworkSession: ConnectionHandler {
         let permitted = found.filter { service.list.permits(target, at: NumericAddress($0)) }
         guard !permitted.isEmpty else { return fail(.notListed, "\(ProxyError.notListed.text)") }
         addresses = permitted.map { NumericAddress($0) }
-        dialer = Dialer.dial(permitted, timeout: 0, on: loop) { [self] in
+        dialer = Dialer.dial(permitted, timeout: .zero, on: loop) { [self] in
             dialer = nil
             switch $0 {
             case .success(let connection): join(connection)

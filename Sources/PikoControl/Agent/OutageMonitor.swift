@@ -6,8 +6,7 @@ import PikoCore
 import PikoEngine
 
 final class OutageMonitor {
-    /// Milliseconds.
-    private static let probeTimeout: UInt64 = 2_000
+    private static let probeTimeout: TimeAmount = .seconds(2)
 
     private let service: HostPort
     private let loop: EventLoop
@@ -65,7 +64,7 @@ final class OutageMonitor {
         probe = nil
     }
 
-    private func schedule(_ delay: UInt64) {
+    private func schedule(_ delay: TimeAmount) {
         guard report != nil, !isPaused else { return }
         timer = Timer(on: loop) { [unowned self] in startProbe() }
         timer?.arm(delay)

@@ -12,7 +12,7 @@ final class TCPService: AgentService {
     private let url: ConfiguredURL
     private let endpoint: String
     private var policies: [any Policy]
-    private var timeout: UInt64
+    private var timeout: TimeAmount
     private let log: Log
     private let accessLog: Log
     /// nil if connections are not logged.
@@ -103,7 +103,7 @@ private final class ServedStream: ConnectionHandler {
 
     /// Dials the service. The stream's window limits how many bytes the client can send until the service is connected.
     /// The server is told only then that the stream is accepted. If the dial fails, it can try another agent.
-    func dial(host: String, port: UInt16, timeout: UInt64, on loop: EventLoop) {
+    func dial(host: String, port: UInt16, timeout: TimeAmount, on loop: EventLoop) {
         stream.holdAcceptance()
         let dialer = Dialer.dial(host: host, port: port, timeout: timeout, on: loop) { [self] in
             cancelDial = nil

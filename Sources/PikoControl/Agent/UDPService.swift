@@ -9,8 +9,8 @@ import PikoRuntime
 
 /// Serves the clients of all channels of a listener.
 final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
-    /// Milliseconds between two lookups of the service's name, which may have got other addresses.
-    private static let lookInterval: UInt64 = 10_000
+    /// Time between two lookups of the service's name, which may have got other addresses.
+    private static let lookInterval: TimeAmount = .seconds(10)
 
     private var configuration: ListenerConfiguration
     private let url: ConfiguredURL
@@ -150,7 +150,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         let now = owner.loop.now
         for (channel, _) in channels.values {
             channel.abortClients { address, silentSince in
-                now &- (silentSince ?? now) >= Self.lookInterval / 2 && !known.contains(address)
+                now - (silentSince ?? now) >= Self.lookInterval / 2 && !known.contains(address)
             }
         }
     }

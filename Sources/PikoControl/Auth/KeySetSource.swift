@@ -9,12 +9,12 @@ import PikoRuntime
 
 /// Reads one key set. Loop-confined.
 final class KeySetSource {
-    /// Milliseconds between checks whether the file has changed.
-    private static let lookInterval: UInt64 = 1000
+    /// Time between checks whether the file has changed.
+    private static let lookInterval: TimeAmount = .seconds(1)
     private static let longest = 1 << 20
 
     private let source: KeySetLocation
-    private let timeout: UInt64
+    private let timeout: TimeAmount
     private let name: String
     private let log: Log
     private let loop: EventLoop
@@ -40,8 +40,8 @@ final class KeySetSource {
         self.loop = loop
         self.onFailure = onFailure
         self.onEnd = onEnd
-        timeout = configuration.timeout.wholeMilliseconds
-        refresh = KeySetRefresh(age: configuration.cacheTTL.wholeMilliseconds)
+        timeout = TimeAmount(configuration.timeout)
+        refresh = KeySetRefresh(age: TimeAmount(configuration.cacheTTL))
     }
 
     func start() {
@@ -69,7 +69,7 @@ final class KeySetSource {
         for directive in refresh.handle(event, now: loop.now) {
             switch directive {
             case .read: read()
-            case .wait(let milliseconds): timer?.arm(milliseconds)
+            case .wait(let delay): timer?.arm(delay)
             case .settle: onEnd(nil)
             }
         }

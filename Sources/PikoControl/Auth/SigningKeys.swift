@@ -12,14 +12,15 @@ final class SigningKeys: Sendable {
     /// Maximum number of fingerprints, which must fit into gossip.
     private static let maxPublished = FixedLimit.signingTenants.value
     private static let maxRenewals = 100_000
-    /// Seconds for which all dials with an old token are refused, so that each listener returns with the new one.
-    private static let refusal: UInt64 = 5
-    /// Seconds until the next refusal. A device that cannot renew its token stays reachable meanwhile.
-    private static let interval: UInt64 = 3_600
+    /// How long all dials with an old token are refused, so that each listener returns with the new one.
+    private static let refusal: TimeAmount = .seconds(5)
+    /// Time until the next refusal. A device that cannot renew its token stays reachable meanwhile.
+    private static let interval: TimeAmount = .hours(1)
 
-    private let published = Mutex((keys: KeyFingerprints(signing: [], all: "", layout: ""), since: UInt64(0)))
-    /// When each token was refused first, in seconds of a monotonic clock.
-    private let renewals = Mutex<[String: UInt64]>([:])
+    private let published = Mutex(
+        (keys: KeyFingerprints(signing: [], all: "", layout: ""), since: Deadline.distantPast))
+    /// When each token was refused first.
+    private let renewals = Mutex<[String: Deadline]>([:])
     private let log: Log
 
     init(log: Log) { self.log = log }
@@ -30,8 +31,8 @@ final class SigningKeys: Sendable {
     }
 
     var fingerprints: KeyFingerprints { published.withLock { $0.keys } }
-    /// Seconds since the keys have changed.
-    var age: Double { Double(EventLoop.nanoseconds &- published.withLock { $0.since }) / 1e9 }
+    /// Time since the keys have changed.
+    var age: TimeAmount { Deadline.now - published.withLock { $0.since } }
 
     func configure(_ upstream: UpstreamConfiguration) {
         let tenants = upstream.tenants.map { (tenant: $0.id, auth: $0.auth) }.sorted { $0.tenant < $1.tenant }
@@ -45,12 +46,12 @@ final class SigningKeys: Sendable {
         let keys = KeyFingerprints(
             signing: signing, all: Self.id(of: all.joined(separator: "\n")),
             layout: Self.id(of: layout.joined(separator: "\n")))
-        published.withLock { $0 = (keys, $0.keys.all == keys.all ? $0.since : EventLoop.nanoseconds) }
+        published.withLock { $0 = (keys, $0.keys.all == keys.all ? $0.since : .now) }
     }
 
     /// Whether to refuse a dial with this token now, which makes its device renew it.
     func demandsRenewal(of tokenID: String) -> Bool {
-        let now = EventLoop.nanoseconds / 1_000_000_000
+        let now = Deadline.now
         return renewals.withLock { renewals in
             if let first = renewals[tokenID], now < first + Self.interval { return now < first + Self.refusal }
             if renewals.count >= Self.maxRenewals { renewals = [:] }

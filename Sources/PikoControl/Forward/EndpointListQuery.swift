@@ -15,7 +15,7 @@ public enum EndpointListQuery {
             return HTTPClientError(reason: failure.description + (hint.map { "; \($0)" } ?? ""))
         }
         var request = HTTPClientRequest(
-            url: connect.url, target: EndpointList.path, timeout: connect.timeout.wholeMilliseconds)
+            url: connect.url, target: EndpointList.path, timeout: TimeAmount(connect.timeout))
         request.tls = try BlockingHTTPClient.identity(connect.tls, "connect.tls", towards: connect.url)
         request.proxy = connect.proxyURL
         do throws(DialFailure) {

@@ -26,8 +26,8 @@ final class ForwardLoop: EndingLoop {
     private var unprobed: [PortConfiguration] = []
     /// Runs when all endpoints have agents.
     private var onReachable: (() -> Void)?
-    /// Milliseconds until a server that was not reached is asked again, for `piko forward status`.
-    private static let pause: UInt64 = 10_000
+    /// Time until a server that was not reached is asked again, for `piko forward status`.
+    private static let pause: TimeAmount = .seconds(10)
     private var nextProbe: Timer?
     private var isStopping = false
     /// On the first loop of `piko forward proxy`.
@@ -171,7 +171,7 @@ final class ForwardLoop: EndingLoop {
     var busyCount: Int { openConnections.count }
 
     /// UDP clients never finish, so nothing waits for them.
-    func openCount(begunBy time: UInt64) -> Int {
+    func openCount(begunBy time: Deadline) -> Int {
         max(0, openConnections.count(begunBy: time) - packetClients.count(begunBy: time))
     }
 
@@ -202,7 +202,7 @@ final class ForwardLoop: EndingLoop {
         self.forwarded[ObjectIdentifier(forwarded)] = forwarded
         if service == .tcp, standard == nil { forwarded.spares = spares }
         if service == .udp {
-            forwarded.restAfterFailure = 1_000
+            forwarded.restAfterFailure = .seconds(1)
             packetClients.add(forwarded) { forwarded.abort() }
         }
         logInterruptions(of: forwarded, to: endpoint)
@@ -236,7 +236,7 @@ final class ForwardLoop: EndingLoop {
             // A user who has seen the warning above must also see its end.
             log.write(wasReported && isAttached ? .warn : .info, .connectionResumed) {
                 $0.add("endpoint_id", endpoint)
-                $0.add("pause_ms", pause)
+                $0.add("pause_ms", pause.milliseconds)
             }
             wasReported = false
         }
@@ -247,12 +247,12 @@ final class ForwardLoop: EndingLoop {
     private func settings(_ service: ServiceProtocol, _ target: NetworkTarget?) -> EndpointDial {
         let connect = configuration.connect
         var settings = EndpointDial(ServerLink(connect, tls: tls.source))
-        settings.timeout = connect.timeout.wholeMilliseconds
+        settings.timeout = TimeAmount(connect.timeout)
         settings.service = service
         settings.target = target
         if service == .tcp, target == nil { settings.affinity = shared.affinity }
         // Packets that are old are worth nothing.
-        settings.resumeTimeout = service == .udp || isStopping ? 0 : connect.resume.wholeMilliseconds
+        settings.resumeTimeout = service == .udp || isStopping ? .zero : TimeAmount(connect.resume)
         return settings
     }
 

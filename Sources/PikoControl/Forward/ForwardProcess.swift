@@ -45,7 +45,7 @@ public final class ForwardProcess {
                 live.reload { plan throws(ConfigurationError) in try reload(plan.configuration, ports, loops) }
             } drain: { _ in
                 // Clients are refused from then until the next process listens, which should be less than a second.
-                frame.finish(loops, interrupted: .milliseconds(500), closing: 500)
+                frame.finish(loops, interrupted: .milliseconds(500), closing: .milliseconds(500))
             }
         }
         return shared.commandStatus ?? status

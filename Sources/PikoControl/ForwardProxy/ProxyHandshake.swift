@@ -9,8 +9,8 @@ import PikoEngine
 import PikoRuntime
 
 final class ProxyHandshake: ConnectionHandler {
-    /// Milliseconds for the whole handshake, and for the client to read a refusal.
-    private static let timeout: UInt64 = 10_000
+    /// Time for the whole handshake, and for the client to read a refusal.
+    private static let timeout: TimeAmount = .seconds(10)
     private static let headLimits = HeadLimits(bytes: 8 * 1024, fields: 64)
     private static let isFull = "too many connections: raise proxy.max_connections"
 

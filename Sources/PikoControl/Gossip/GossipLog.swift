@@ -22,7 +22,7 @@ extension Log {
         case .endpointTooLong(let bytes):
             peer(.warn, "endpoint not announced: its name fits no packet") { $0.add("bytes", bytes) }
         case .rejected(let reason, let source): rejected(reason, source)
-        case .paused(let milliseconds): warn("this process was suspended") { $0.add("milliseconds", milliseconds) }
+        case .paused(let time): warn("this process was suspended") { $0.add("milliseconds", time.milliseconds) }
         }
     }
 

@@ -10,15 +10,15 @@ import PikoEngine
 final class GossipRoutes {
     private struct Route {
         var address: SocketAddress?
-        /// When the name is resolved again, in milliseconds of the loop's clock; never for a numeric address.
-        var expiry: UInt64
+        /// When the name is resolved again; never for a numeric address.
+        var expiry: Deadline
         var isResolving = false
     }
 
     private static let capacity = 4096
-    private static let lifetime: UInt64 = 30_000
-    /// Milliseconds before a failed lookup is repeated.
-    private static let pause: UInt64 = 1_000
+    private static let lifetime: TimeAmount = .seconds(30)
+    /// Time before a failed lookup is repeated.
+    private static let pause: TimeAmount = .seconds(1)
 
     private let loop: EventLoop
     private let lookups: PeerLookups
@@ -38,7 +38,7 @@ final class GossipRoutes {
         guard let hostPort = HostPort(text) else { return nil }
         if routes.count >= Self.capacity { routes.removeAll() }
         let numeric = SocketAddress(host: hostPort.host, port: hostPort.port)
-        routes[text] = Route(address: numeric, expiry: numeric == nil ? 0 : .max)
+        routes[text] = Route(address: numeric, expiry: numeric == nil ? .distantPast : .distantFuture)
         if numeric == nil { resolve(text) }
         return numeric
     }

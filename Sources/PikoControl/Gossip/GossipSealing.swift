@@ -17,7 +17,7 @@ struct GossipSealing {
     }
 
     /// Creates the state for sealing packets. Call it once per start of the node.
-    func packets(now: UInt64) -> SealedPackets {
+    func packets(now: Deadline) -> SealedPackets {
         var system = SystemRandomNumberGenerator()
         return SealedPackets(keys, life: Self.random(), epoch: system.next(), now: now)
     }

@@ -33,7 +33,7 @@ final class GossipShell {
     private var tables: TableExchange?
     private let table: NodeTable?
     /// When to look again for entries of the table that have ended.
-    private var nextCleaning: UInt64 = 0
+    private var nextCleaning: Deadline = .distantPast
     /// Whether unencrypted messages are accepted as well.
     private var acceptsUnsealed: Bool
     /// The addresses of nodes that encrypt their messages. All others get plain messages while those are accepted.
@@ -49,10 +49,10 @@ final class GossipShell {
     private var leaving = Leaving()
     private var watchers: [(ClusterChange) -> Void] = []
     /// Called several times a second. Returns what this node has to say about missing agents.
-    var notes: (_ now: UInt64) -> [(note: AgentNote, isSet: Bool)] = { _ in [] }
+    var notes: (_ now: Deadline) -> [(note: AgentNote, isSet: Bool)] = { _ in [] }
     private var isEnded = false
-    /// Milliseconds for reading the table at the start.
-    private static let readingTime: UInt64 = 5_000
+    /// Time for reading the table at the start.
+    private static let readingTime: TimeAmount = .seconds(5)
 
     /// How this node gets into its cluster.
     private struct Joining {
@@ -60,7 +60,7 @@ final class GossipShell {
         /// `cluster.join`, for the log.
         let list: String
         /// When the node begins to serve although it has not read the whole table; nil before it has joined.
-        var readingEnd: UInt64?
+        var readingEnd: Deadline?
         /// Each is called at most once: when the node is ready, and when no node could be joined in time.
         var onReady: (() -> Void)?
         var onFailure: (() -> Void)?
@@ -90,10 +90,10 @@ final class GossipShell {
     /// Maximum number of inbound connections. When it is reached, the oldest one is aborted if it has used up its time;
     /// otherwise the new one is refused.
     private static let inboundLimit = 128
-    /// Milliseconds between two looks for entries that have ended.
-    private static let cleaning: UInt64 = 60_000
-    /// Milliseconds before a leave is considered complete without confirmation.
-    private static let leaveTimeout: UInt64 = 1_000
+    /// Time between two looks for entries that have ended.
+    private static let cleaning: TimeAmount = .minutes(1)
+    /// Time before a leave is considered complete without confirmation.
+    private static let leaveTimeout: TimeAmount = .seconds(1)
 
     /// Takes over a bound port. Gossip starts with `run`.
     init(_ start: GossipStart, port: GossipPort, view: Cluster, log: Log, on loop: EventLoop) {
@@ -108,7 +108,7 @@ final class GossipShell {
         encryption = sealing.map { ($0, $0.packets(now: loop.now)) }
         var settings = GossipSettings(
             peer: GossipPeer(id: start.id, address: start.gossipAddress), proxyAddress: start.proxyAddress,
-            adminAddress: start.adminAddress, interval: start.cluster.gossip.interval.wholeMilliseconds,
+            adminAddress: start.adminAddress, interval: TimeAmount(start.cluster.gossip.interval),
             // A restarted node thus writes higher versions than before its restart.
             maxPacketSize: start.cluster.gossip.maxPacketSize, versionBase: WallTime.now.unixMicroseconds,
             envelope: sealing == nil ? 0 : GossipEnvelope.packetSize)
@@ -118,7 +118,7 @@ final class GossipShell {
         let names = start.cluster.seeds(defaultPort: port.address?.port ?? start.cluster.gossipAddress.port)
         joining = Joining(
             progress: JoinProgress(
-                seeds: names, timeout: start.cluster.joinTimeout.wholeMilliseconds, now: loop.now),
+                seeds: names, timeout: TimeAmount(start.cluster.joinTimeout), now: loop.now),
             list: start.cluster.join.joined(separator: ", "))
         seeds = SeedLookup(names, on: loop) { [unowned self] in resolved($0) }
         timer = Timer(on: loop) { [unowned self] in tick() }
@@ -167,7 +167,7 @@ final class GossipShell {
         }
         if let tables { handle(.table(tables.tick())) }
         if joining.onReady != nil { updateProgress() } else { checkTable() }
-        if !isEnded { timer?.arm(gossip.nextTick > loop.now ? gossip.nextTick - loop.now : 0) }
+        if !isEnded { timer?.arm(gossip.nextTick - loop.now) }
     }
 
     private func handle(_ event: GossipEvent, answering stream: GossipStream? = nil) {
@@ -394,7 +394,7 @@ final class GossipShell {
         leaving.onLeft.append(completion)
         leaving.calls.formUnion(callsMade { handle(.leave) })
         leaving.timer = leaving.timer ?? Timer(on: loop) { [unowned self] in left() }
-        leaving.timer?.arm(leaving.calls.isEmpty ? 0 : Self.leaveTimeout)
+        leaving.timer?.arm(leaving.calls.isEmpty ? .zero : Self.leaveTimeout)
     }
 
     private func callsMade(_ body: () -> Void) -> Set<UInt64> {
@@ -421,7 +421,7 @@ final class GossipShell {
     var nodes: [GossipNodeState] { gossip.nodes }
     func state(_ id: String) -> GossipNodeState? { gossip.state(id) }
     /// The nodes that have answered over TCP only, for five seconds.
-    var nodesWithoutPackets: [String] { gossip.nodesWithoutPackets(for: 5_000) }
+    var nodesWithoutPackets: [String] { gossip.nodesWithoutPackets(for: .seconds(5)) }
     /// The keys of a node in the order of their versions; nil if the node is unknown.
     func entries(_ id: String) -> [GossipEntry]? { gossip.entries(id) }
     var counters: GossipCounters { gossip.counters }

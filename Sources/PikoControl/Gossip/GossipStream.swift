@@ -19,14 +19,14 @@ final class GossipStream: ConnectionHandler {
         fileprivate var end: GossipMessageEnd { self == .request ? .ofRequest : .ofReply(toJoin: self == .joinReply) }
     }
 
-    /// The timeout for one direction of an exchange in milliseconds, the same as in the original.
-    static let timeout: UInt64 = 10_000
+    /// The timeout for one direction of an exchange, the same as in the original.
+    static let timeout: TimeAmount = .seconds(10)
     /// Maximum size of a message in bytes. The reply to a join contains the state of the whole cluster.
     static let limits = (request: 16 << 20, reply: 64 << 20)
 
     private let connection: Connection
     private let budget: ByteBudget?
-    private let timeout: UInt64
+    private let timeout: TimeAmount
     private let expected: Expected
     /// The state of the encrypted exchange; nil for a plain one.
     private var exchange: SealedExchange?
@@ -47,11 +47,11 @@ final class GossipStream: ConnectionHandler {
     /// - Parameters:
     ///   - exchange: this side's state of an encrypted exchange; nil without keys.
     ///   - acceptsUnsealed: whether a plain message is accepted as well, and then answered in plain.
-    ///   - timeout: the timeout in milliseconds for receiving the message, and again for sending the answer.
+    ///   - timeout: the timeout for receiving the message, and again for sending the answer.
     init(
         _ connection: Connection, expecting expected: Expected, exchange: SealedExchange? = nil,
         acceptsUnsealed: Bool = false, budget: ByteBudget? = nil,
-        timeout: UInt64 = GossipStream.timeout, onMessage: @escaping (GossipStream, [UInt8]?) -> Void,
+        timeout: TimeAmount = GossipStream.timeout, onMessage: @escaping (GossipStream, [UInt8]?) -> Void,
         onClosed: @escaping (GossipStream) -> Void
     ) {
         self.connection = connection

@@ -19,8 +19,8 @@ final class SeedLookup {
         var isComplete: Bool
     }
 
-    /// Milliseconds to wait for slow lookups before answering.
-    private static let timeout: UInt64 = 1_000
+    /// Time to wait for slow lookups before answering.
+    private static let timeout: TimeAmount = .seconds(1)
 
     private let seeds: [HostPort]
     private let loop: EventLoop

@@ -11,8 +11,8 @@ public enum AdminQuery {
     static let maxResponse = 1 << 30
 
     /// Returns the body of a 200 answer. `path` begins with a slash; `server` contains the address and the connection
-    /// settings. `timeout` is in milliseconds. Do not call it on a loop's thread.
-    public static func get(_ path: String, of server: StatusConfiguration, timeout: UInt64 = 60_000)
+    /// settings. Do not call it on a loop's thread.
+    public static func get(_ path: String, of server: StatusConfiguration, timeout: TimeAmount = .minutes(1))
         throws(HTTPClientError)
         -> String
     {
@@ -22,7 +22,7 @@ public enum AdminQuery {
     /// As `get`, with another method.
     public static func send(
         _ method: String, _ path: String, json: JSONValue? = nil, to server: StatusConfiguration,
-        timeout: UInt64 = 15_000
+        timeout: TimeAmount = .seconds(15)
     ) throws(HTTPClientError) -> String {
         var request = HTTPClientRequest(url: server.url, target: path, timeout: timeout)
         request.method = method

@@ -32,8 +32,8 @@ final class Inspection: StreamObserver {
     }
 
     let recorder: Recorder
-    /// When a page asked last, by the clock of `EventLoop.nanoseconds`.
-    private let lastLook = Atomic<UInt64>(0)
+    /// When a page asked last.
+    private let lastLook = Atomic(Deadline.distantPast)
     private let all = Mutex<[Endpoint]>([])
 
     init(_ recorder: Recorder) { self.recorder = recorder }
@@ -55,10 +55,10 @@ final class Inspection: StreamObserver {
     }
 
     /// A page asks, as each one does at least every half minute while somebody looks at it.
-    func noteLook() { lastLook.store(EventLoop.nanoseconds, ordering: .relaxed) }
+    func noteLook() { lastLook.store(.now, ordering: .relaxed) }
 
-    /// Milliseconds since a page asked.
-    var unwatched: UInt64 { (EventLoop.nanoseconds &- lastLook.load(ordering: .relaxed)) / 1_000_000 }
+    /// Time since a page asked.
+    var unwatched: TimeAmount { Deadline.now - lastLook.load(ordering: .relaxed) }
 
     func setPublicURL(_ url: String, for label: UInt32) { all.withLock { $0[Origin(label: label).endpoint].url = url } }
 }

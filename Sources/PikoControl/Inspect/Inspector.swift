@@ -38,7 +38,7 @@ final class Inspector {
         port.admitsBody = { [weak self] in self?.knowsSecret($0) ?? false }
     }
 
-    private static let refreshed: UInt64 = 3_600_000
+    private static let refreshed: TimeAmount = .hours(1)
 
     /// The secret for the page.
     var secretText: String { secret?.text ?? "" }

@@ -21,17 +21,17 @@ final class InspectorNews {
     private struct Waiting {
         /// The changes that it knows.
         var since: UInt64
-        let deadline: UInt64
+        let deadline: Deadline
         /// Returns nil if there is nothing for it yet.
         let answer: (_ since: UInt64) -> HTTPResponse?
         let late: (_ since: UInt64) -> HTTPResponse
         let then: (HTTPResponse) -> Void
     }
 
-    /// Milliseconds between two looks for news while somebody waits.
-    private static let interval: UInt64 = 250
-    /// Milliseconds after which everybody gets an answer.
-    private static let timeout: UInt64 = 25_000
+    /// Time between two looks for news while somebody waits.
+    private static let interval: TimeAmount = .milliseconds(250)
+    /// Time after which everybody gets an answer.
+    private static let timeout: TimeAmount = .seconds(25)
     /// Requests in one answer, and in the news of a busy agent.
     private static let most = 500, mostIfBusy = 100
     /// Changes between two looks that make an agent busy.

@@ -22,18 +22,18 @@ final class RepeatedRequest: ConnectionHandler {
         return .success(request[..<end] + Array("Connection: close\r\n".utf8) + request[end...])
     }
 
-    /// Milliseconds that a response may last after the last look at the page. A stream of events has no end of its own.
-    static let patience: UInt64 = 600_000
+    /// Time that a response may last after the last look at the page. A stream of events has no end of its own.
+    static let patience: TimeAmount = .minutes(10)
 
-    private let unwatched: () -> UInt64
+    private let unwatched: () -> TimeAmount
     private var timer: Timer?
 
-    private init(unwatched: @escaping () -> UInt64) { self.unwatched = unwatched }
+    private init(unwatched: @escaping () -> TimeAmount) { self.unwatched = unwatched }
 
     /// Sends the request over a new connection and returns the service's end of it. The response is only recorded.
-    /// - Parameter unwatched: returns the milliseconds since somebody looked.
+    /// - Parameter unwatched: returns the time since somebody looked.
     static func send(
-        _ request: [UInt8], on loop: EventLoop, patience: UInt64 = patience, unwatched: @escaping () -> UInt64
+        _ request: [UInt8], on loop: EventLoop, patience: TimeAmount = patience, unwatched: @escaping () -> TimeAmount
     ) throws(EngineError) -> Connection {
         let (near, far) = try Connection.pair(on: loop)
         let client = RepeatedRequest(unwatched: unwatched)

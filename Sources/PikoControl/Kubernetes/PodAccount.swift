@@ -36,7 +36,7 @@ struct PodAccount: Sendable {
     }
 
     /// Kubernetes replaces the token about each hour, so it is read for each request.
-    func request(_ target: String, timeout: UInt64, tls: TLSIdentity?) throws(DialFailure) -> HTTPClientRequest {
+    func request(_ target: String, timeout: TimeAmount, tls: TLSIdentity?) throws(DialFailure) -> HTTPClientRequest {
         var request = HTTPClientRequest(url: server, target: target, timeout: timeout)
         let token = try TokenFile.read("\(Self.folder)/token", otherwise: "", key: "the pod's service account")
         request.fields = [("authorization", "Bearer \(token)")]

@@ -9,9 +9,9 @@ import PikoRuntime
 
 /// Tells what is wrong with Services.
 final class ServiceNotes {
-    private static let timeout: UInt64 = 10_000
-    /// Milliseconds after which a complaint is told again. Kubernetes forgets Events after an hour.
-    private static let interval: UInt64 = 3_660_000
+    private static let timeout: TimeAmount = .seconds(10)
+    /// Time after which a complaint is told again. Kubernetes forgets Events after an hour.
+    private static let interval: TimeAmount = .minutes(61)
     /// Maximum number of Events that wait.
     private static let most = FixedLimit.kubernetesEvents.value
 
@@ -20,7 +20,7 @@ final class ServiceNotes {
     private let log: Log
     private let loop: EventLoop
     /// When each complaint was told, by the loop's clock.
-    private var told: [String: UInt64] = [:]
+    private var told: [String: Deadline] = [:]
     private var waiting: [ServiceWatch.Complaint] = []
     private var exchange: HTTPClient?
     /// The account of the pod may not write Events.

@@ -12,10 +12,10 @@ import PikoRuntime
 final class ServiceWatcher: ListenerSource {
     /// Seconds after which the API server ends an answer with changes.
     private static let watchTime = 300
-    /// Milliseconds for a whole list.
-    private static let listTime: UInt64 = 30_000
-    /// Milliseconds before the next request after a failure.
-    private static let pauses: (first: UInt64, longest: UInt64) = (500, 10_000)
+    /// Time for a whole list.
+    private static let listTime: TimeAmount = .seconds(30)
+    /// Time before the next request after a failure.
+    private static let pauses: (first: TimeAmount, longest: TimeAmount) = (.milliseconds(500), .seconds(10))
     /// The API server accepts no objects of this size.
     private static let longestLine = 8 << 20
 
@@ -38,7 +38,7 @@ final class ServiceWatcher: ListenerSource {
     private var line: [UInt8] = []
     private var pause = pauses.first
     /// When the last request was sent, by the loop's clock.
-    private var askedAt: UInt64 = 0
+    private var askedAt: Deadline = .distantPast
     private var lastFailure = ""
 
     /// - Parameters:
@@ -82,7 +82,7 @@ final class ServiceWatcher: ListenerSource {
 
     private func ask() {
         let isWatch = watch.hasList
-        let time = isWatch ? UInt64(Self.watchTime + 10) * 1000 : Self.listTime
+        let time = isWatch ? TimeAmount.seconds(UInt64(Self.watchTime + 10)) : Self.listTime
         let request: HTTPClientRequest
         do throws(DialFailure) {
             request = try account.request(

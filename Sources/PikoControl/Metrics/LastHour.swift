@@ -6,8 +6,8 @@ import PikoCore
 
 /// Requests and errors in each step, oldest first.
 struct LastHour {
-    /// Milliseconds of a step.
-    static let step: UInt64 = 120_000
+    /// The length of a step.
+    static let step: TimeAmount = .minutes(2)
     static let steps = 30
 
     private struct Step {
@@ -17,13 +17,13 @@ struct LastHour {
 
     private var history: [Step] = []
     private var last: [String: (requests: UInt64, errors: UInt64)] = [:]
-    private var next: UInt64?
+    private var next: Deadline?
 
     /// The counters of these endpoints begin at zero again.
     mutating func forget(_ names: Set<String>) { last = last.filter { !names.contains($0.key) } }
 
     /// Takes the counters of all endpoints. Adds a step if it is time.
-    mutating func look(at counters: [String: Traffic], now: UInt64) {
+    mutating func look(at counters: [String: Traffic], now: Deadline) {
         guard let next else {
             next = now + Self.step
             return

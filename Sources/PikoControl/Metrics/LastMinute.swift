@@ -2,6 +2,7 @@
 // The requests of the last minute, by endpoint: the difference between the counters now and a minute ago. Plain values
 // of one loop. They are sampled, so requests cost nothing more.
 
+import PikoCore
 import PikoRuntime
 
 /// What happened within some time to requests of a node's own clients. Those of other nodes are in their figures.
@@ -58,8 +59,8 @@ struct Traffic: Equatable, Sendable {
 
 /// Samples of the counters, from which the traffic of the last minute follows.
 struct LastMinute {
-    /// Milliseconds between two samples.
-    static let interval: UInt64 = 10_000
+    /// Time between two samples.
+    static let interval: TimeAmount = .seconds(10)
     private static let most = 6
 
     /// Oldest first. The counters begin at zero.

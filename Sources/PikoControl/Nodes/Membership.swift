@@ -30,8 +30,8 @@ public final class Membership {
         let isTrusted: Bool
     }
 
-    /// Milliseconds until these names are looked up again.
-    private static let pause: UInt64 = 1_000
+    /// Time until these names are looked up again.
+    private static let pause: TimeAmount = .seconds(1)
 
     init(of cluster: Cluster, log: Log, on loop: EventLoop) {
         self.cluster = cluster

@@ -24,7 +24,7 @@ extension ServerNode {
             problems.forget(id)
             loops.post { $0.nodeDidChange(id, nil) }
         case .note(let id, let note, let isSet):
-            agents.search { $0.hear(note, isSet: isSet, from: id, now: EventLoop.nanoseconds / 1_000_000) }
+            agents.search { $0.hear(note, isSet: isSet, from: id, now: Deadline.now) }
             guard case .misses(let name) = note, name.id.isEmpty, isSet, id != self.id else { return }
             loops.post { $0.askAgents(of: name.endpoint) }
         case .facts(let id, let part, let text):
@@ -40,17 +40,17 @@ extension ServerNode {
 
 /// The connection pools to the other nodes.
 final class NodePool {
-    /// Milliseconds. Nodes are close to each other, so one that does not answer within a second is given up and another
+    /// Nodes are close to each other, so one that does not answer within a second is given up and another
     /// is tried.
-    static let dialTimeout: UInt64 = 1000
-    /// Milliseconds. Less than half of the idle timeout of this implementation and of Piko 0.9, so the other end rarely
+    static let dialTimeout: TimeAmount = .seconds(1)
+    /// Less than half of the idle timeout of this implementation and of Piko 0.9, so the other end rarely
     /// closes first.
     static let idleTimeout = ConnectionPoolSettings.nodeIdleTimeout
     /// Maximum number of idle connections to one node.
     static let maxIdle = 256
 
-    /// Milliseconds for which a node is not tried again after its TLS handshake failed.
-    private static let unfitTime: UInt64 = 5_000
+    /// How long a node is not tried again after its TLS handshake failed.
+    private static let unfitTime: TimeAmount = .seconds(5)
 
     private struct Entry {
         let address: String
@@ -68,8 +68,8 @@ final class NodePool {
     /// All sessions that have not closed yet.
     let sessions: OpenNodeSessions
     private var entries: [String: Entry] = [:]
-    /// The time until which each node is not tried after a TLS failure, in the loop's milliseconds.
-    private var unfit: [String: UInt64] = [:]
+    /// The time until which each node is not tried after a TLS failure.
+    private var unfit: [String: Deadline] = [:]
     /// Number of TLS failures with other nodes, on all loops.
     private let unfitCount: Counter
     /// Requests of closed pools, kept until their node is forgotten.
@@ -133,7 +133,7 @@ final class NodePool {
     }
 
     private func isUnfit(_ id: String) {
-        unfit[id] = loop.now &+ Self.unfitTime
+        unfit[id] = loop.now + Self.unfitTime
         unfitCount.add()
     }
 

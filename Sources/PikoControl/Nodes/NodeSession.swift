@@ -22,8 +22,7 @@ final class NodeSession: TunnelSessionHandler {
     /// Called once, when no more streams can be opened.
     private var onSetback: ((NodeRoutes.Setback, String) -> Void)?
     private let loop: EventLoop
-    /// Milliseconds of the loop's clock.
-    private var lastUsed: UInt64 = 0
+    private var lastUsed: Deadline = .distantPast
 
     /// - Parameter node: the id of the node that is expected to answer.
     init(
@@ -53,15 +52,15 @@ final class NodeSession: TunnelSessionHandler {
             end()
         case .open(let session):
             state = .retired(session)
-            look(now: loop.now, idleTimeout: 0)
+            look(now: loop.now, idleTimeout: .zero)
         case .retired, .over: break
         }
     }
 
     /// Closes the session if it has been idle for too long, or is retired and has no streams left.
-    func look(now: UInt64, idleTimeout: UInt64) {
+    func look(now: Deadline, idleTimeout: TimeAmount) {
         switch state {
-        case .open(let session) where session.streamCount == 0 && idleTimeout > 0 && now >= lastUsed &+ idleTimeout:
+        case .open(let session) where session.streamCount == 0 && idleTimeout > .zero && now >= lastUsed + idleTimeout:
             setBack(.lost, "idle")
             session.close()
         case .retired(let session) where session.streamCount == 0: session.close()
@@ -155,8 +154,8 @@ extension DialFailure {
 
 /// The sessions of a loop to all other nodes. Retains each until it has closed. Loop-confined.
 final class OpenNodeSessions {
-    /// Milliseconds between checks for sessions that can be closed.
-    private static let interval: UInt64 = 5_000
+    /// Time between checks for sessions that can be closed.
+    private static let interval: TimeAmount = .seconds(5)
 
     let loop: EventLoop
     /// Counts protocol violations of the other nodes.

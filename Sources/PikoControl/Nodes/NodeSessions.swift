@@ -42,7 +42,7 @@ final class NodeSessions: LoopRoutes {
         self.log = log
     }
 
-    private var now: UInt64 { openSessions.loop.now }
+    private var now: Deadline { openSessions.loop.now }
 
     /// Opens a stream to a loop that has tunnels for the endpoint. Returns nil if that loop is unknown or has no open
     /// session yet.

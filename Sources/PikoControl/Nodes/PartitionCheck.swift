@@ -8,8 +8,8 @@ import PikoEngine
 import PikoRuntime
 
 final class PartitionCheck {
-    /// Milliseconds for one round of requests.
-    private static let interval: UInt64 = 1_000
+    /// Time for one round of requests.
+    private static let interval: TimeAmount = .seconds(1)
     /// The round in which agents are asked to move. Load balancers have noticed the 503 by then.
     private static let evacuationRound = 5
     private static let sizeField = "x-piko-nodes"

@@ -16,9 +16,9 @@ struct PeerConnection {
 }
 
 final class SilentPeers {
-    /// Milliseconds. Gossip alone may be wrong, so a connection that still carries data stays.
-    private static let maxSilence: UInt64 = 5_000
-    private static let interval: UInt64 = 250
+    /// Gossip alone may be wrong, so a connection that still carries data stays.
+    private static let maxSilence: TimeAmount = .seconds(5)
+    private static let interval: TimeAmount = .milliseconds(250)
 
     private unowned let server: ServerLoop
     /// The unreachable peers that still have connections.

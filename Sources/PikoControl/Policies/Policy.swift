@@ -25,8 +25,8 @@ package enum PolicyDecision {
 
 /// Something that a policy has to find out.
 package struct PolicyQuestion {
-    /// Milliseconds. Policies always find out earlier, even if nobody responds to them.
-    static let timeout: UInt64 = 120_000
+    /// Policies always find out earlier, even if nobody responds to them.
+    static let timeout: TimeAmount = .minutes(2)
 
     /// Begins to find out. `done` runs once, in a later loop turn, unless the returned function is called before.
     let ask: (_ done: @escaping (_ finding: Any) -> Void) -> () -> Void

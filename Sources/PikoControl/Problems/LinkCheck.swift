@@ -8,8 +8,8 @@ import PikoRuntime
 
 /// Checks the ports of other nodes.
 final class LinkCheck {
-    /// Milliseconds that a port has to answer.
-    private static let timeout: UInt64 = 2_000
+    /// Time that a port has to answer.
+    private static let timeout: TimeAmount = .seconds(2)
     /// Maximum number of nodes that are checked at once. The others have their turn later.
     private static let most = 8
 

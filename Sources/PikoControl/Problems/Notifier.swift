@@ -10,8 +10,8 @@ import PikoRuntime
 final class Notifier {
     /// The records of NotificationPlan in the shared table.
     private static let kind = "told"
-    /// Milliseconds for one response.
-    private static let timeout: UInt64 = 10_000
+    /// Time for one response.
+    private static let timeout: TimeAmount = .seconds(10)
     /// Seconds until a failed message is sent again, and the limit of the exponential backoff.
     private static let backoff = (first: 5.0, max: 600.0)
     private static let maxQueued = 100
@@ -42,7 +42,7 @@ final class Notifier {
 
     var watchedEndpoints: [String] { plan.watchedEndpoints }
 
-    private var now: Double { Double(loop.now) / 1_000 }
+    private var now: Double { loop.now.uptime.seconds }
 
     func end() {
         exchange?.cancel()

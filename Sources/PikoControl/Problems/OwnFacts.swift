@@ -99,8 +99,8 @@ struct MissingKeys {
 
 /// Finds agents whose tokens end within a week. Thousands of them may be connected, so it does not look every second.
 final class EndingTokens {
-    /// Milliseconds between two looks.
-    private static let interval: UInt64 = 5_000
+    /// Time between two looks.
+    private static let interval: TimeAmount = .seconds(5)
     /// Seconds before the end of a token that are worth an entry.
     private static let notice = 7 * 86_400.0
     /// Tokens that are valid for less than this are renewed by a program.
@@ -108,7 +108,7 @@ final class EndingTokens {
 
     private let node: ServerNode
     private let loop: EventLoop
-    private var next: UInt64 = 0
+    private var next: Deadline = .distantPast
     private(set) var ending: [NodeFacts.Token] = []
 
     init(_ node: ServerNode, on loop: EventLoop) {

@@ -9,12 +9,12 @@ import PikoRuntime
 
 /// Keeps the node's list of problems up to date.
 final class ProblemMonitor {
-    /// Milliseconds between two polls.
-    private static let interval: UInt64 = 1_000
-    /// Milliseconds between two connections to the same port.
-    private static let checking: UInt64 = 3_000
-    /// Milliseconds between two messages to the other nodes without news.
-    private static let pause: UInt64 = 10_000
+    /// Time between two polls.
+    private static let interval: TimeAmount = .seconds(1)
+    /// Time between two connections to the same port.
+    private static let checking: TimeAmount = .seconds(3)
+    /// Time between two messages to the other nodes without news.
+    private static let pause: TimeAmount = .seconds(10)
     /// Seconds within which a new node publishes its facts.
     private static let firstFacts = 15.0
     /// Seconds within which all nodes discard the failed requests of a cause that is over.
@@ -31,10 +31,10 @@ final class ProblemMonitor {
     private let log: Log
     private var timer: Timer?
     private let started = WallTime.now.unixSeconds
-    private var nextCheck: UInt64 = 0
-    private var sent: (facts: NodeFacts, at: UInt64)?
+    private var nextCheck: Deadline = .distantPast
+    private var sent: (facts: NodeFacts, at: Deadline)?
     /// The wall clock and the loop's at the last poll.
-    private var last: (time: Double, at: UInt64)
+    private var last: (time: Double, at: Deadline)
     private var history = ProblemHistory()
     private var limits = ReachedLimits()
     private var keys = MissingKeys()
@@ -96,7 +96,7 @@ final class ProblemMonitor {
 
     /// If this node's clock was set, the others get its facts at once.
     private func checkClock(_ now: Double) {
-        let change = now - last.time - Double(loop.now - last.at) / 1_000
+        let change = now - last.time - (loop.now - last.at).seconds
         last = (now, loop.now)
         if abs(change) > 1 { sent = nil }
     }

@@ -5,14 +5,14 @@ import PikoCore
 import PikoEngine
 import PikoRuntime
 
-/// The deadlines of a connection, in milliseconds of the loop's clock. Those of the whole request are part of it.
+/// The deadlines of a connection. Those of the whole request are part of it.
 struct ClientClocks {
     /// The deadline of the connection's state.
-    var state = UInt64.max
+    var state = Deadline.distantFuture
     /// When to check next whether the bodies have stalled, and what the last check found.
-    var check = UInt64.max
+    var check = Deadline.distantFuture
     var bytes: UInt64 = 0
-    var progressAt: UInt64 = 0
+    var progressAt: Deadline = .distantPast
     /// How much of the upload the last check found.
     var uploaded: UInt64 = 0
 }
@@ -20,8 +20,8 @@ struct ClientClocks {
 extension ClientConnection {
     /// Sets the deadline of the current state; 0: no deadline.
     @inline(__always)
-    func setClock(_ milliseconds: UInt64) {
-        clocks.state = milliseconds == 0 ? .max : proxy.loop.now &+ milliseconds
+    func setClock(_ timeout: TimeAmount) {
+        clocks.state = timeout == .zero ? .distantFuture : proxy.loop.now + timeout
         settleDeadline()
     }
 
@@ -40,19 +40,19 @@ extension ClientConnection {
         case .exchange: break
         }
         if request.deadlines.token <= now {
-            guard let wait = WallTime.now.wait(until: WallTime(unixSeconds: request.tokenEnd))?.milliseconds else {
+            guard let wait = WallTime.now.wait(until: WallTime(unixSeconds: request.tokenEnd)) else {
                 return handle(.tokenExpired)
             }
-            request.deadlines.token = now &+ wait
+            request.deadlines.token = now + wait
         }
         if (request.deadlines.read <= now && request.exchange.isUploading) || request.deadlines.write <= now {
             return handle(.overdue)
         }
-        if request.deadlines.read <= now { request.deadlines.read = .max }
+        if request.deadlines.read <= now { request.deadlines.read = .distantFuture }
         if clocks.check <= now { watchFired() }
         guard state == .exchange else { return }
         guard clocks.state <= now else { return settleDeadline() }
-        clocks.state = .max
+        clocks.state = .distantFuture
         settleDeadline()
         let isFinishing = request.exchange.phase == .finishing
         handle(isFinishing ? .lingerFired(moving: uploadMoved()) : .clockFired(stuck: uploadIsStuck()))
@@ -65,31 +65,31 @@ extension ClientConnection {
     func watchUpload() {
         let limit = proxy.settings.idleTimeout
         // Between its messages, a gRPC stream may be idle. The engine watches for pauses within a message.
-        guard limit > 0, !isUntimed || request.traits.framing != .chunked else { return }
+        guard limit > .zero, !isUntimed || request.traits.framing != .chunked else { return }
         clocks.bytes = bodyBytes
-        clocks.check = proxy.loop.now &+ limit
+        clocks.check = proxy.loop.now + limit
         settleDeadline()
     }
 
     /// Raw bytes flow in both directions, for as long as both ends want and the token is valid.
     func stopDeadlines() {
-        request.deadlines.read = .max
-        request.deadlines.write = .max
-        clocks.check = .max
+        request.deadlines.read = .distantFuture
+        request.deadlines.write = .distantFuture
+        clocks.check = .distantFuture
         settleDeadline()
     }
 
-    func stopWatching() { clocks.check = .max }
+    func stopWatching() { clocks.check = .distantFuture }
 
     private func watchFired() {
-        clocks.check = .max
+        clocks.check = .distantFuture
         if known.hasEnded, !request.exchange.isUploading { return watchEndedClient() }
         // If data is queued for the upstream, the client is not to blame; the response timeout covers that.
         handle(.uploadWatched(moving: bodyBytes != clocks.bytes || (upstream.connection?.queued ?? 0) > 0))
     }
 
-    /// Milliseconds without progress after which a response to a client that ended its side is aborted.
-    private static let endedClientTimeout: UInt64 = 60_000
+    /// Time without progress after which a response to a client that ended its side is aborted.
+    private static let endedClientTimeout: TimeAmount = .minutes(1)
 
     func beginWatchingEndedClient() {
         clocks.progressAt = proxy.loop.now
@@ -104,8 +104,8 @@ extension ClientConnection {
         let now = proxy.loop.now
         if phase != .responding || bodyBytes != clocks.bytes { clocks.progressAt = now }
         clocks.bytes = bodyBytes
-        if downstream.isReset || now &- clocks.progressAt >= Self.endedClientTimeout { return handle(.clientGone) }
-        clocks.check = now &+ 1000
+        if downstream.isReset || now - clocks.progressAt >= Self.endedClientTimeout { return handle(.clientGone) }
+        clocks.check = now + .seconds(1)
         settleDeadline()
     }
 

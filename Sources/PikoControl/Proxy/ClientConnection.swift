@@ -10,7 +10,7 @@ struct KnownClient: Sendable {
     /// How many of its requests have ended.
     var requests: UInt64 = 0
     /// When its last request began, or else the connection, by the loop's clock.
-    var beganAt: UInt64 = 0
+    var beganAt: Deadline = .distantPast
     /// The client half-closed its connection. Requests that it sent before are still answered.
     var hasEnded = false
     /// The client, if the connection carries a stream of its HTTP/2 connection.
@@ -76,7 +76,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     var clocks = ClientClocks()
     var wheelPosition = WheelPosition()
     /// The next of all deadlines.
-    var deadline = UInt64.max
+    var deadline = Deadline.distantFuture
 
     init(_ downstream: Connection?, proxy: HTTPProxy, as kind: ClientKind, of origin: HTTP2Client.Origin? = nil) {
         known.origin = origin
@@ -182,8 +182,8 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         }
     }
 
-    /// Maximum milliseconds between a request and a half-close. If the client ends later, it has disconnected.
-    private static let halfCloseDelay: UInt64 = 100
+    /// Maximum time between a request and a half-close. If the client ends later, it has disconnected.
+    private static let halfCloseDelay: TimeAmount = .milliseconds(100)
 
     /// Whether the client only half-closed after its request: `printf ... | nc` does so immediately and waits for the
     /// response. A client that disconnected looks the same; that is noticed when the response is written. Nodes and
@@ -227,7 +227,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         forgetWaitingRequest()
         reader.end(in: proxy)
         state = .over
-        deadline = .max
+        deadline = .distantFuture
         proxy.remove(self)
         if !hasMoved, kind != .http2Stream { proxy.owner?.clientDidEnd() }
     }
@@ -278,14 +278,14 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         }
     }
 
-    /// Milliseconds without a request. On a connection between nodes, the member that opened it closes it: if this node
+    /// Time without a request. On a connection between nodes, the member that opened it closes it: if this node
     /// did, it might cut off the member's next request.
-    private var idleTimeout: UInt64 {
+    private var idleTimeout: TimeAmount {
         let own = proxy.settings.idleTimeout
-        if kind == .peer { return own > 0 ? max(own, 2 * ConnectionPoolSettings.nodeIdleTimeout) : 0 }
+        if kind == .peer { return own > .zero ? max(own, ConnectionPoolSettings.nodeIdleTimeout * 2) : .zero }
         // The node that opened the stream closes it when its client ends.
-        guard proxy.isDraining else { return kind == .nodeStream ? 0 : proxy.settings.idleTimeout(of: peerAddress) }
-        return own > 0 ? min(own, proxy.settings.drainIdleTimeout) : proxy.settings.drainIdleTimeout
+        guard proxy.isDraining else { return kind == .nodeStream ? .zero : proxy.settings.idleTimeout(of: peerAddress) }
+        return own > .zero ? min(own, proxy.settings.drainIdleTimeout) : proxy.settings.drainIdleTimeout
     }
 
     // MARK: Ends
@@ -294,7 +294,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     func close() {
         endLogin()
         state = .over
-        deadline = .max
+        deadline = .distantFuture
         downstream.close()
         if proxy.isDraining || isShed { limitClose() }
     }
@@ -304,13 +304,13 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     private func breakOff() {
         endLogin()
         state = .over
-        deadline = .max
+        deadline = .distantFuture
         downstream.recordBreak()
         if kind == .nodeStream, request.exchange.showsBreak { downstream.close() } else { downstream.breakOff() }
     }
 
-    /// Milliseconds that a client has to close its side of a closed connection while the process drains.
-    private static let drainingClose: UInt64 = 250
+    /// Time that a client has to close its side of a closed connection while the process drains.
+    private static let drainingClose: TimeAmount = .milliseconds(250)
 
     /// A stream ends when its peer has read everything. Before that, an end would be a reset, which can destroy bytes.
     private func limitClose() {
@@ -318,7 +318,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     }
 
     func endDidNotCome() {
-        guard !hasMoved else { return deadline = .max }
+        guard !hasMoved else { return deadline = .distantFuture }
         if downstream.queued == 0 { downstream.finishClosing() } else { setClock(Self.drainingClose) }
     }
 
@@ -329,7 +329,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         endLogin()
         let hasEnded = state == .over
         state = .over
-        deadline = .max
+        deadline = .distantFuture
         guard !hasMoved else { return }
         // The system already has the remaining data and continues to deliver it.
         if hasEnded { downstream?.finishClosing() } else { downstream?.abort() }
@@ -348,7 +348,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     func leaveProxy() {
         endLogin()
         state = .over
-        deadline = .max
+        deadline = .distantFuture
         proxy.remove(self)
     }
 
@@ -357,7 +357,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
         endLogin()
         state = .over
         hasMoved = true
-        deadline = .max
+        deadline = .distantFuture
     }
 
     // MARK: Draining

@@ -11,10 +11,10 @@ struct ConnectionPoolSettings: Sendable {
     /// A name or a numeric address, without brackets.
     var host: String
     var port: UInt16
-    /// Milliseconds for a connection to open; 0: no limit except the system's.
-    var dialTimeout: UInt64
-    /// Milliseconds a connection may be idle; 0: no limit.
-    var idleTimeout: UInt64
+    /// Time for a connection to open; 0: no limit except the system's.
+    var dialTimeout: TimeAmount
+    /// Time a connection may be idle; 0: no limit.
+    var idleTimeout: TimeAmount
     /// Maximum number of idle connections; negative: no limit.
     var maxIdle: Int
     /// The id of the node at this address; nil for a service.
@@ -23,18 +23,20 @@ struct ConnectionPoolSettings: Sendable {
     var serverName: String?
     /// Used for TLS; nil for plain text.
     var tls: TLSIdentity?
-    /// Seconds of silence after which TCP keep-alive probes the service; 0: the engine's default.
-    var probeIdle: UInt64 = 0
-    /// Milliseconds that the first connections to a service are watched before any is reused (ExcessBytes.swift); 0:
+    /// Silence after which TCP keep-alive probes the service; 0: the engine's default.
+    var probeIdle: TimeAmount = .zero
+    /// Time that the first connections to a service are watched before any is reused (ExcessBytes.swift); 0:
     /// they are reused immediately.
-    var trial: UInt64 = 0
+    var trial: TimeAmount = .zero
     /// The service speaks HTTP/2 without TLS.
     var speaksH2C = false
 
     /// For connections between nodes.
-    static let nodeIdleTimeout: UInt64 = 60_000
+    static let nodeIdleTimeout: TimeAmount = .minutes(1)
 
-    init(host: String, port: UInt16, dialTimeout: UInt64, idleTimeout: UInt64 = 90_000, maxIdle: Int = 100) {
+    init(
+        host: String, port: UInt16, dialTimeout: TimeAmount, idleTimeout: TimeAmount = .seconds(90), maxIdle: Int = 100
+    ) {
         self.host = host
         self.port = port
         self.dialTimeout = dialTimeout
@@ -53,9 +55,9 @@ protocol LoopRoutes: AnyObject {
 final class ConnectionPool {
     private struct Idle {
         let connection: Connection
-        let since: UInt64
+        let since: Deadline
         /// When the peer may close the connection. A request sent after that can be lost.
-        let until: UInt64
+        let until: Deadline
     }
 
     private struct PendingDial {
@@ -110,7 +112,7 @@ final class ConnectionPool {
         precondition(
             settings.host == self.settings.host && settings.port == self.settings.port, "a pool serves one address")
         self.settings = settings
-        if settings.idleTimeout == 0 { timer?.disarm() } else if !idle.isEmpty { closeExpired() }
+        if settings.idleTimeout == .zero { timer?.disarm() } else if !idle.isEmpty { closeExpired() }
     }
 
     /// Closes the idle connections and keeps none from now on. Pending dials continue.
@@ -124,8 +126,8 @@ final class ConnectionPool {
 
     /// Number of idle connections.
     var idleCount: Int { idle.count }
-    /// For how many milliseconds a connection has been idle, at most. nil if none is.
-    var longestIdle: UInt64? { idle.first.map { loop.now &- $0.since } }
+    /// For how long a connection has been idle, at most. nil if none is.
+    var longestIdle: TimeAmount? { idle.first.map { loop.now - $0.since } }
 
     /// Returns an idle connection for one request, or dials a new one. Behaves like UpstreamProvider.acquire, but never
     /// returns `none`.
@@ -181,16 +183,18 @@ final class ConnectionPool {
         connection.handler = self
         connection.startReading()
         idle.append(
-            Idle(connection: connection, since: loop.now, until: idleTimeout.map { loop.now + Self.usable($0) } ?? .max)
+            Idle(
+                connection: connection, since: loop.now,
+                until: idleTimeout.map { loop.now + Self.usable($0) } ?? .distantFuture)
         )
-        if settings.idleTimeout > 0, timer?.isArmed == false { timer?.arm(settings.idleTimeout) }
+        if settings.idleTimeout > .zero, timer?.isArmed == false { timer?.arm(settings.idleTimeout) }
     }
 
-    /// Milliseconds for which an idle connection can be reused if the peer closes it after `seconds`. Leaves time for a
+    /// How long an idle connection can be reused if the peer closes it after `seconds`. Leaves time for a
     /// request to arrive: one second, but at most half of the timeout.
-    private static func usable(_ seconds: UInt32) -> UInt64 {
-        let timeout = UInt64(seconds) * 1000
-        return timeout - min(timeout / 2, 1000)
+    private static func usable(_ seconds: UInt32) -> TimeAmount {
+        let timeout = TimeAmount.seconds(UInt64(seconds))
+        return timeout - min(timeout / 2, .seconds(1))
     }
 
     // MARK: Dialling
@@ -218,7 +222,7 @@ final class ConnectionPool {
             connection.handler = dial.handler
             // If clients read slowly, long responses should wait in the service, not in this machine's TCP buffers.
             if !isOfNode { connection.boundReceiving() }
-            if settings.probeIdle > 0 { connection.setProbeIdle(seconds: settings.probeIdle) }
+            if settings.probeIdle > .zero { connection.setProbeIdle(settings.probeIdle) }
             uses &+= 1
             guard dial.prefersHTTP2, settings.speaksH2C || connection.tls?.isHTTP2 == true else {
                 return dial.receiver.upstreamDidOpen(OpenedUpstream(connection, isReused: false, pool: self))
@@ -276,17 +280,18 @@ final class ConnectionPool {
 
     /// Closes the idle connections. Connections returned later are kept again.
     func closeIdle() {
-        closeIdle(before: .max)
+        closeIdle(before: .distantFuture)
         http2?.closeIdle()
     }
 
     private func closeExpired() {
         let now = loop.now
-        closeIdle(before: now >= settings.idleTimeout ? now - settings.idleTimeout + 1 : 0)
+        closeIdle(
+            before: now.uptime >= settings.idleTimeout ? now - settings.idleTimeout + .milliseconds(1) : .distantPast)
         if let first = idle.first { timer?.arm(first.since + settings.idleTimeout - now) }
     }
 
-    private func closeIdle(before time: UInt64) {
+    private func closeIdle(before time: Deadline) {
         let expired = idle.prefix { $0.since < time }
         for each in expired {
             each.connection.handler = nil

@@ -2,12 +2,13 @@
 // A timer wheel: tracks the deadlines of all connections of a proxy with a single timer of the loop. Moving a deadline
 // later is free: the holder is checked at the earlier time and then put into the right slot. Loop-confined.
 
+import PikoCore
 import PikoEngine
 
 /// An object with a deadline.
 protocol DeadlineHolder: AnyObject {
-    /// Milliseconds of the loop's clock; `.max`: no deadline. Call `schedule` if that makes the position late.
-    var deadline: UInt64 { get }
+    /// `.distantFuture`: no deadline. Call `schedule` if that makes the position late.
+    var deadline: Deadline { get }
     /// Managed by the wheel.
     var wheelPosition: WheelPosition { get set }
     func deadlineDidPass()
@@ -15,23 +16,24 @@ protocol DeadlineHolder: AnyObject {
 
 /// The position of a holder in the wheel.
 struct WheelPosition {
-    /// Milliseconds of a tick.
-    fileprivate static let tickLength: UInt64 = 32
+    private static var tickLength: TimeAmount { .milliseconds(32) }
+
+    fileprivate static func tick(at time: Deadline) -> UInt64 { time.uptime.milliseconds / tickLength.milliseconds }
+    fileprivate static func start(of tick: UInt64) -> Deadline { Deadline(uptime: tickLength * tick) }
 
     /// The tick at which the holder is checked; `.max` if it is not in the wheel.
     var tick = UInt64.max
     var index = 0
 
     /// Whether a holder at this position would be checked too late for its deadline.
-    func isLate(for deadline: UInt64) -> Bool {
-        tick == .max ? deadline != .max : tick &* Self.tickLength > deadline
+    func isLate(for deadline: Deadline) -> Bool {
+        tick == .max ? deadline != .distantFuture : Self.start(of: tick) > deadline
     }
 }
 
 /// Calls holders within one tick after their deadlines. Retains a holder until `remove`, or until it is checked and has
 /// no deadline.
 final class DeadlineWheel<Holder: DeadlineHolder> {
-    private var tickLength: UInt64 { WheelPosition.tickLength }
     private let loop: EventLoop
     private var slots: [[Holder]]
     private var visiting: [Holder] = []
@@ -43,7 +45,7 @@ final class DeadlineWheel<Holder: DeadlineHolder> {
     init(loop: EventLoop, slots: Int = 256) {
         self.loop = loop
         self.slots = Array(repeating: [], count: slots)
-        visited = loop.now / WheelPosition.tickLength
+        visited = WheelPosition.tick(at: loop.now)
         timer = Timer(on: loop) { [unowned self] in visit() }
     }
 
@@ -68,8 +70,8 @@ final class DeadlineWheel<Holder: DeadlineHolder> {
 
     private func put(_ holder: Holder) {
         remove(holder)
-        let base = max(visited, loop.now / tickLength)
-        let due = holder.deadline / tickLength + 1
+        let base = max(visited, WheelPosition.tick(at: loop.now))
+        let due = WheelPosition.tick(at: holder.deadline) + 1
         let tick = min(max(due, base + 1), base + UInt64(slots.count) - 1)
         let slot = slotIndex(tick)
         holder.wheelPosition = WheelPosition(tick: tick, index: slots[slot].count)
@@ -79,15 +81,14 @@ final class DeadlineWheel<Holder: DeadlineHolder> {
 
     private func arm(_ tick: UInt64) {
         armed = tick
-        let time = tick * tickLength
-        timer?.arm(time > loop.now ? time - loop.now : 0)
+        timer?.arm(WheelPosition.start(of: tick) - loop.now)
     }
 
     /// Checks all holders whose tick has passed.
     private func visit() {
         armed = .max
         let now = loop.now
-        let tick = now / tickLength
+        let tick = WheelPosition.tick(at: now)
         let first = max(visited + 1, tick >= UInt64(slots.count) ? tick - UInt64(slots.count) + 1 : 0)
         if first <= tick {
             for each in first...tick { visit(slotIndex(each), at: now, tick) }
@@ -95,7 +96,7 @@ final class DeadlineWheel<Holder: DeadlineHolder> {
         rearm(after: tick)
     }
 
-    private func visit(_ slot: Int, at now: UInt64, _ tick: UInt64) {
+    private func visit(_ slot: Int, at now: Deadline, _ tick: UInt64) {
         guard !slots[slot].isEmpty else { return }
         swap(&slots[slot], &visiting)
         for holder in visiting { holder.wheelPosition = WheelPosition() }

@@ -38,7 +38,7 @@ struct ExcessBytes {
 extension ConnectionPool {
     /// Whether the request has to wait for the verdict, because the only free connections were used a moment ago.
     func waitsForVerdict(_ request: UpstreamRequest, _ receiver: any UpstreamReceiver) -> Bool {
-        guard excess.verdict == .unknown, settings.trial > 0, let longestIdle else { return false }
+        guard excess.verdict == .unknown, settings.trial > .zero, let longestIdle else { return false }
         if longestIdle >= settings.trial {
             excess.verdict = .orderly
             return false

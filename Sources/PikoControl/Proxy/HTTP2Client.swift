@@ -20,7 +20,7 @@ final class HTTP2Client: HTTP2SessionHandler {
     /// nil unless the connection came beyond the limit.
     let overdraft: AnyObject?
     /// By the loop's clock.
-    let beganAt: UInt64
+    let beganAt: Deadline
     private let address: SocketAddress?
     private let isSecure: Bool
     private let proxy: HTTPProxy
@@ -30,10 +30,10 @@ final class HTTP2Client: HTTP2SessionHandler {
     /// How often `leave` was called.
     private var requestsToLeave = 0
 
-    /// Milliseconds that an idle client has to answer the announcement that the connection closes.
-    private static let answerTimeout: UInt64 = 1_000
-    /// Milliseconds that a client has to read the end of an idle connection.
-    private static let endTimeout: UInt64 = 30_000
+    /// Time that an idle client has to answer the announcement that the connection closes.
+    private static let answerTimeout: TimeAmount = .seconds(1)
+    /// Time that a client has to read the end of an idle connection.
+    private static let endTimeout: TimeAmount = .seconds(30)
 
     init(_ connection: Connection, proxy: HTTPProxy) {
         self.proxy = proxy
@@ -66,7 +66,7 @@ final class HTTP2Client: HTTP2SessionHandler {
     private func awaitRequest() {
         let settings = proxy.settings
         let timeout = proxy.isDraining ? settings.drainIdleTimeout : settings.idleTimeout(of: address)
-        if timeout > 0 { idleTimer?.arm(timeout) }
+        if timeout > .zero { idleTimer?.arm(timeout) }
     }
 
     func session(_ session: HTTP2Session, didAccept stream: Connection) {

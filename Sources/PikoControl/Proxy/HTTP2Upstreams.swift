@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: MIT
 // The HTTP/2 connections of an agent to its service. Each request uses a stream of one of them. Loop-confined.
 
+import PikoCore
 import PikoEngine
 
 /// Sessions to one service.
 final class HTTP2Upstreams: HTTP2SessionHandler {
     private let loop: EventLoop
-    private let idleTimeout: UInt64
+    private let idleTimeout: TimeAmount
     private var sessions: [HTTP2Session] = []
     private var timer: Timer?
 
-    /// - Parameter idleTimeout: milliseconds after which sessions without a request close; 0: never.
-    init(on loop: EventLoop, idleTimeout: UInt64) {
+    /// - Parameter idleTimeout: time after which sessions without a request close; 0: never.
+    init(on loop: EventLoop, idleTimeout: TimeAmount) {
         self.loop = loop
         self.idleTimeout = idleTimeout
         timer = Timer(on: loop) { [unowned self] in closeIdle() }
@@ -44,7 +45,7 @@ final class HTTP2Upstreams: HTTP2SessionHandler {
     }
 
     func sessionIsIdle(_ session: HTTP2Session) {
-        if idleTimeout > 0 { timer?.arm(idleTimeout) }
+        if idleTimeout > .zero { timer?.arm(idleTimeout) }
     }
 
     func sessionDidClose(_ session: HTTP2Session, error: EngineError?) { sessions.removeAll { $0 === session } }

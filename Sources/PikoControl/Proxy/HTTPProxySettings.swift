@@ -35,38 +35,38 @@ struct HTTPProxySettings: Sendable {
     var redirectsToTLS = false
     /// TCP clients only get tunnels whose agent declared that it serves TCP.
     var tcpMustBeDeclared = false
-    /// Milliseconds until the response head arrives; 0: no limit. The following timeouts use the same units.
-    var timeout: UInt64 = 30_000
+    /// Time until the response head arrives; 0: no limit. The same holds for the following timeouts.
+    var timeout: TimeAmount = .seconds(30)
     /// Until an agent has accepted a TCP connection.
-    var connectTimeout: UInt64 = 10_000
+    var connectTimeout: TimeAmount = .seconds(10)
     /// For the request head, from its first byte, or from the opening of a new connection.
-    var readHeaderTimeout: UInt64 = 10_000
+    var readHeaderTimeout: TimeAmount = .seconds(10)
     /// Between requests. A request whose body stalls, with no data moving in either direction, is aborted after one to
     /// two times this timeout.
-    var idleTimeout: UInt64 = usualIdleTimeout
-    static let usualIdleTimeout: UInt64 = 300_000
+    var idleTimeout: TimeAmount = usualIdleTimeout
+    static let usualIdleTimeout: TimeAmount = .minutes(5)
     /// Load balancers reuse idle connections for up to 600 s, and must be the first to close them.
-    private static let idleTimeoutOfBalancers: UInt64 = 620_000
+    private static let idleTimeoutOfBalancers: TimeAmount = .seconds(620)
     /// The idle timeout while this process drains. Leaves time for a request that is already on its way.
-    var drainIdleTimeout: UInt64 = 2_000
+    var drainIdleTimeout: TimeAmount = .seconds(2)
     /// For the whole request, from the end of its head.
-    var readTimeout: UInt64 = 0
+    var readTimeout: TimeAmount = .zero
     /// For the whole response, from the end of the request's head.
-    var writeTimeout: UInt64 = 0
+    var writeTimeout: TimeAmount = .zero
 
     init() {}
 
     /// Services may send as many header fields as the parser accepts.
     var responseLimits: HeadLimits { HeadLimits(bytes: headLimits.bytes, fields: HeadLimits.maximumFields) }
 
-    /// Milliseconds between the requests of a connection from this address. A configured timeout counts for all.
-    func idleTimeout(of peer: @autoclosure () -> SocketAddress?) -> UInt64 {
+    /// Time between the requests of a connection from this address. A configured timeout counts for all.
+    func idleTimeout(of peer: @autoclosure () -> SocketAddress?) -> TimeAmount {
         guard !trustedProxies.isEmpty, idleTimeout == Self.usualIdleTimeout, let peer = peer(),
             trustedProxies.contains(peer)
         else { return idleTimeout }
         return Self.idleTimeoutOfBalancers
     }
 
-    /// Milliseconds for a client's TLS handshake: the timeout for a request head, or 10 s if that has no limit.
-    var handshakeTimeout: UInt64 { readHeaderTimeout == 0 ? 10_000 : readHeaderTimeout }
+    /// Time for a client's TLS handshake: the timeout for a request head, or 10 s if that has no limit.
+    var handshakeTimeout: TimeAmount { readHeaderTimeout == .zero ? .seconds(10) : readHeaderTimeout }
 }

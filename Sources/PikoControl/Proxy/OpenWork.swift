@@ -7,7 +7,7 @@ import PikoEngine
 extension HTTPProxy {
     /// - Parameter time: that of the signal, by the loop's clock.
     /// - Returns: the requests and connections that began by then, and the later requests that end by themselves.
-    func work(begunBy time: UInt64) -> (earlier: Int, laterRequests: Int) {
+    func work(begunBy time: Deadline) -> (earlier: Int, laterRequests: Int) {
         var (earlier, later) = (0, 0)
         forEachConnection { client in
             guard client.holdsStop else { return }

@@ -9,7 +9,7 @@ struct ProxyMemory {
     /// For long heads, shared by the process's proxies.
     let heads: ByteBudget
     /// When a lack of memory was last logged, by the loop's clock.
-    fileprivate var lastShortage: UInt64 = 0
+    fileprivate var lastShortage: Deadline = .distantPast
     /// Free buffers for requests in progress. A request returns its buffer when its response begins.
     fileprivate var free: [HeadWriter] = []
 
@@ -48,7 +48,7 @@ extension HTTPProxy {
     func noteShortage() {
         metrics?.count(.memory)
         memory.heads.shortages.add(1, ordering: .relaxed)
-        guard loop.now &- memory.lastShortage >= 1000 else { return }
+        guard loop.now - memory.lastShortage >= .seconds(1) else { return }
         memory.lastShortage = loop.now
         log.warn("memory for requests is used up: aborted the slowest ones or refused long heads") {
             $0.add("limit_bytes", SystemLimits.current.buffers)

@@ -47,7 +47,7 @@ struct ProxyRequest: Sendable {
     // The message
     var message = BufferedMessage()
     /// When the last byte arrived, by the loop's clock.
-    var completedAt: UInt64 = 0
+    var completedAt: Deadline = .distantPast
     /// How to write redirects in the client's terms; nil if nothing is rewritten.
     var clientOrigin: ClientOrigin?
 
@@ -141,10 +141,10 @@ struct BufferedMessage: Sendable {
 
 /// The timeouts of a whole request, by the clock that all loops share.
 struct RequestDeadlines: Sendable {
-    var read = UInt64.max
-    var write = UInt64.max
+    var read = Deadline.distantFuture
+    var write = Deadline.distantFuture
     /// When to look whether the token has expired.
-    var token = UInt64.max
+    var token = Deadline.distantFuture
 }
 
 /// A client's connection that arrives from another loop.

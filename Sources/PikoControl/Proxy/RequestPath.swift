@@ -13,8 +13,8 @@ import PikoRuntime
 extension ClientConnection {
     /// Maximum length of a body that is buffered while it is forwarded, so that the request can be sent again.
     static let bufferedBodyLimit: UInt64 = 64 * 1024
-    /// Milliseconds for which a request may outlive its token. Short ones never need to look at the clock.
-    private static let tokenGrace: UInt64 = 1000
+    /// How long a request may outlive its token. Short ones never need to look at the clock.
+    private static let tokenGrace: TimeAmount = .seconds(1)
     /// Bytes that rewriting usually adds to a head, at most.
     private static let usualAddition = 1024
 
@@ -119,11 +119,11 @@ extension ClientConnection {
         let now = proxy.loop.now
         request.completedAt = now
         let settings = proxy.settings
-        if settings.readTimeout > 0, request.exchange.isUploading {
-            request.deadlines.read = now &+ settings.readTimeout
+        if settings.readTimeout > .zero, request.exchange.isUploading {
+            request.deadlines.read = now + settings.readTimeout
         }
-        if settings.writeTimeout > 0 { request.deadlines.write = now &+ settings.writeTimeout }
-        if request.tokenEnd < .infinity { request.deadlines.token = now &+ Self.tokenGrace }
+        if settings.writeTimeout > .zero { request.deadlines.write = now + settings.writeTimeout }
+        if request.tokenEnd < .infinity { request.deadlines.token = now + Self.tokenGrace }
         known.beganAt = now
         if known.requests == 0, !request.isForwarded, request.carries != .udp { proxy.arrivals &+= 1 }
         return buffered
@@ -186,7 +186,7 @@ extension ClientConnection {
         case .startUpload: startUpload()
         case .stopUpload: stopUpload()
         case .startClock: setClock(responseTimeout)
-        case .stopClock: setClock(0)
+        case .stopClock: setClock(.zero)
         case .startLinger: startLinger()
         case .watchUpload: watchUpload()
         case .writeInterim: writeInterim()
@@ -209,9 +209,9 @@ extension ClientConnection {
         }
     }
 
-    /// Milliseconds; 0: no limit.
-    private var responseTimeout: UInt64 {
-        request.tcp == nil ? (isUntimed ? 0 : proxy.settings.timeout) : proxy.settings.connectTimeout
+    /// 0: no limit.
+    private var responseTimeout: TimeAmount {
+        request.tcp == nil ? (isUntimed ? .zero : proxy.settings.timeout) : proxy.settings.connectTimeout
     }
 
     private func selectUpstream() {
@@ -393,8 +393,8 @@ extension ClientConnection {
         downstream.startReading()
     }
 
-    /// Milliseconds between checks of an upload that continues after its response.
-    private static let lingerInterval: UInt64 = 1000
+    /// Time between checks of an upload that continues after its response.
+    private static let lingerInterval: TimeAmount = .seconds(1)
 
     /// The response is complete; only the upload may still be running.
     private func startLinger() {
@@ -733,7 +733,7 @@ extension ClientConnection {
         upstream = UpstreamLeg()
         if silent != nil { dropSilent() }
         stopWatching()
-        request.deadlines.token = .max
+        request.deadlines.token = .distantFuture
         // A stream carries no other request.
         if !kind.isStream { request.reset() }
         state = .idle

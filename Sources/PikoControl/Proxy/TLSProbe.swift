@@ -14,8 +14,8 @@ struct TLSProbe {
     fileprivate var dialer: Dialer?
     fileprivate var waiting: [(_ speaksTLS: Bool) -> Void] = []
 
-    /// Milliseconds. A service that says nothing in this time does not speak TLS.
-    fileprivate static let timeout: UInt64 = 3000
+    /// A service that says nothing in this time does not speak TLS.
+    fileprivate static let timeout: TimeAmount = .seconds(3)
     /// Shared, because a service that dies can fail hundreds of requests at once.
     fileprivate static let context = try? TLSContext.client(isUnchecked: true)
 }

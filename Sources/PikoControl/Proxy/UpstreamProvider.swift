@@ -143,7 +143,7 @@ struct UpstreamWait: Sendable {
     enum Reason { case agent, service, sticky }
 
     let reason: Reason
-    let end: UInt64
+    let end: Deadline
 }
 
 /// Receives the result of a pending request for an upstream: exactly one of these calls, once.

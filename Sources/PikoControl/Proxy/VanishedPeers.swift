@@ -7,8 +7,8 @@ import PikoCore
 import PikoEngine
 
 extension HTTPProxy {
-    /// Milliseconds between checks.
-    private static let interval: UInt64 = 500
+    /// Time between checks.
+    private static let interval: TimeAmount = .milliseconds(500)
 
     /// A request was sent on a connection that had been idle.
     func watchReusedConnections() {
@@ -23,8 +23,8 @@ extension HTTPProxy {
 }
 
 extension ClientConnection {
-    /// Milliseconds without an acknowledgement. On any working network it takes less than half a second.
-    private static let longestSilence: UInt64 = 2_000
+    /// Time without an acknowledgement. On any working network it takes less than half a second.
+    private static let longestSilence: TimeAmount = .seconds(2)
 
     /// Sends the request again, on another connection, if the system behind this one has not acknowledged it for two
     /// seconds and it may be repeated. Returns whether to check again.
@@ -32,10 +32,10 @@ extension ClientConnection {
         guard state == .exchange, request.exchange.phase == .waiting, request.exchange.isRepeatable, upstream.isPooled,
             let connection = upstream.connection
         else { return false }
-        let sentAt = max(request.completedAt, request.record.openedAt / 1_000_000)
+        let sentAt = max(request.completedAt, Deadline(uptime: .milliseconds(request.record.openedAt / 1_000_000)))
         if request.exchange.isUploading || proxy.loop.now < sentAt + Self.longestSilence { return true }
         let silence = connection.unheardFor
-        guard silence >= Self.longestSilence else { return silence > 0 }
+        guard silence >= Self.longestSilence else { return silence > .zero }
         loseUpstream()
         return false
     }

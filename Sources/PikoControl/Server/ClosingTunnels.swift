@@ -2,33 +2,33 @@
 // Closes tunnels of Piko 0.9 agents, which cannot be told to move. A tunnel is removed from selection, then closed when
 // its last stream has ended or its timeout has passed. Loop-confined.
 
+import PikoCore
 import PikoEngine
 
 /// The tunnels of a loop that are waiting to be closed.
 final class ClosingTunnels {
-    /// Milliseconds between checks.
-    private static let interval: UInt64 = 20
+    /// Time between checks.
+    private static let interval: TimeAmount = .milliseconds(20)
 
     private let loop: EventLoop
-    private var leaving: [(tunnel: ServerTunnel, until: UInt64)] = []
+    private var leaving: [(tunnel: ServerTunnel, until: Deadline)] = []
     private var timer: Timer?
 
     init(on loop: EventLoop) { self.loop = loop }
 
     /// Removes a tunnel from selection and closes it later. Adding it again does nothing.
-    /// - Parameter timeout: milliseconds for open streams to end; `.max`: no limit.
-    func add(_ tunnel: ServerTunnel, timeout: UInt64) {
+    /// - Parameter timeout: time for open streams to end; `.max`: no limit.
+    func add(_ tunnel: ServerTunnel, timeout: TimeAmount) {
         guard !leaving.contains(where: { $0.tunnel === tunnel }) else { return }
         tunnel.retire()
-        let (until, overflows) = loop.now.addingReportingOverflow(timeout)
-        leaving.append((tunnel, overflows ? .max : until))
-        if leaving.count == 1 { arm(0) }
+        leaving.append((tunnel, loop.now + timeout))
+        if leaving.count == 1 { arm(.zero) }
     }
 
-    private func arm(_ milliseconds: UInt64) {
+    private func arm(_ delay: TimeAmount) {
         let timer = timer ?? Timer(on: loop) { [unowned self] in look() }
         self.timer = timer
-        timer.arm(milliseconds)
+        timer.arm(delay)
     }
 
     private func look() {

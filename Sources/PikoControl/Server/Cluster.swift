@@ -61,7 +61,7 @@ final class Cluster: Sendable {
     func apply(_ change: ClusterChange) {
         if case .mark(_, let endpoint, .agent(let agent), let isSet) = change {
             isSticky.store(true, ordering: .relaxed)
-            if !isSet { departed.withLock { $0.record(agent, of: endpoint, now: EventLoop.nanoseconds / 1_000_000) } }
+            if !isSet { departed.withLock { $0.record(agent, of: endpoint, now: Deadline.now) } }
         }
         view.withLock { view in
             let endpoints = view.endpoints(in: change)
@@ -126,8 +126,8 @@ final class Cluster: Sendable {
 
     func remoteMarks(of endpoint: String) -> [EndpointMark] { view.withLock { $0.remoteMarks(of: endpoint) } }
 
-    /// When the service of one of these agents was last announced, in milliseconds; nil if that is long ago.
-    func lastSeen(_ agents: [AgentMark], at endpoint: String, now: UInt64) -> UInt64? {
+    /// When the service of one of these agents was last announced; nil if that is long ago.
+    func lastSeen(_ agents: [AgentMark], at endpoint: String, now: Deadline) -> Deadline? {
         if view.withLock({ $0.hasService(of: agents, at: endpoint) }) { return now }
         return departed.withLock { $0.time(of: agents, at: endpoint) }
     }

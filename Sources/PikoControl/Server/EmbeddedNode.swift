@@ -8,8 +8,8 @@ import PikoRuntime
 
 /// A node with one event loop.
 package final class EmbeddedNode: Sendable {
-    /// Milliseconds between two steps of the search for agents.
-    private static let searchInterval: UInt64 = 250
+    /// Time between two steps of the search for agents.
+    private static let searchInterval: TimeAmount = .milliseconds(250)
 
     private let node: ServerNode
     /// The one loop is also their control loop.
@@ -88,7 +88,7 @@ package final class EmbeddedNode: Sendable {
             $0.cut()
         }
         // Nothing on a loop may outlive its state. A loop wakes the thread when something ends.
-        while !node.loops.sync({ $0.isEnded }).allSatisfy({ $0 }) { node.mainThread.rest(atMost: 10) }
+        while !node.loops.sync({ $0.isEnded }).allSatisfy({ $0 }) { node.mainThread.rest(atMost: .milliseconds(10)) }
         _ = node.loops.end()
     }
 }

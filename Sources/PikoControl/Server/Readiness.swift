@@ -14,14 +14,14 @@ final class Readiness: Sendable {
     let hasLeft = Atomic<Bool>(false)
     /// A larger part of the cluster is ready, and this node cannot reach it.
     let isInMinority = Atomic<Bool>(false)
-    private let startedAt = EventLoop.nanoseconds
+    private let startedAt = Deadline.now
 
-    /// Nanoseconds after which agents get in although no other node has answered: all others may be gone.
-    private static let joiningTime: UInt64 = 10_000_000_000
-    /// Nanoseconds after which clients get in although the keys of their tokens could not be read.
-    private static let keyTime: UInt64 = 30_000_000_000
+    /// Time after which agents get in although no other node has answered: all others may be gone.
+    private static let joiningTime: TimeAmount = .seconds(10)
+    /// Time after which clients get in although the keys of their tokens could not be read.
+    private static let keyTime: TimeAmount = .seconds(30)
 
-    private func isOlder(than time: UInt64) -> Bool { EventLoop.nanoseconds &- startedAt >= time }
+    private func isOlder(than time: TimeAmount) -> Bool { Deadline.now - startedAt >= time }
 
     /// Whether agents can connect. A node that restarts first reads who is locked out.
     func admitsAgents(_ configuration: @autoclosure () -> ServerConfiguration) -> Bool {
@@ -33,7 +33,7 @@ final class Readiness: Sendable {
     /// Whether peers that this node has not found may still be there: it has started within the last hour. The
     /// first node of a cluster may have only gossip keys, and wait for the others to join it.
     func expectsPeers(_ cluster: ClusterConfiguration) -> Bool {
-        (!cluster.join.isEmpty || !cluster.gossip.keys.isEmpty) && !isOlder(than: 3_600_000_000_000)
+        (!cluster.join.isEmpty || !cluster.gossip.keys.isEmpty) && !isOlder(than: .hours(1))
     }
 
     /// Whether a load balancer may send clients and agents.

@@ -8,7 +8,7 @@ import PikoRuntime
 
 /// Rebalances a node. Loop-confined.
 final class Rebalancer {
-    private static let interval: UInt64 = 1000
+    private static let interval: TimeAmount = .seconds(1)
 
     private let node: ServerNode
     private let loop: EventLoop

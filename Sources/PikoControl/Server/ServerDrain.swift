@@ -11,20 +11,20 @@ struct ServerDrain {
     let node: ServerNode
     let control: LoopBound<ControlLoop>
     let frame: ProcessFrame<ServerLoop, ControlLoop>
-    let signalledAt = ServerDrain.now
+    let signalledAt = Deadline.now
 
-    /// Maximum milliseconds between checks. The loops wake the thread earlier when something ends.
-    private static let interval = 50
+    /// Maximum time between checks. The loops wake the thread earlier when something ends.
+    private static let interval: TimeAmount = .milliseconds(50)
 
     private var log: Log { frame.log }
 
     /// Blocks until the node has shut down.
     func run() {
         let gracePeriod = frame.gracePeriod()
-        let grace = frame.mainThread.hasFailed ? 0 : gracePeriod.wholeMilliseconds
+        let grace = frame.mainThread.hasFailed ? .zero : TimeAmount(gracePeriod)
         var load = self.load()
         var plan = DrainPlan(grace: grace, now: signalledAt, arrivals: load.arrivals)
-        var steps = plan.look(at: counts(load), now: Self.now)
+        var steps = plan.look(at: counts(load), now: Deadline.now)
         // /ready has changed by the time the log says "stopping".
         if steps.first == .drain { carryOut(steps.removeFirst(), load) }
         let open = load.open
@@ -36,16 +36,14 @@ struct ServerDrain {
         for hook in node.hooks.onDrain { hook() }
         while true {
             for step in steps {
-                carryOut(step, load, isGraceOver: Self.now &- signalledAt >= grace)
+                carryOut(step, load, isGraceOver: Deadline.now - signalledAt >= grace)
                 if step == .end { return }
             }
             if steps.isEmpty { frame.mainThread.rest(atMost: Self.interval) }
             load = self.load()
-            steps = plan.look(at: counts(load), now: Self.now)
+            steps = plan.look(at: counts(load), now: Deadline.now)
         }
     }
-
-    private static var now: UInt64 { EventLoop.nanoseconds / 1_000_000 }
 
     /// A client that is on its way to another loop is missed once.
     private func load() -> ServerLoad {

@@ -52,7 +52,7 @@ final class ServerLoop: EndingLoop {
     /// The unfinished handshakes with agents on a loop: up to 1,024 for the whole node, but enough for a burst on each
     /// loop, and fewer while they are slow.
     private static func dialLimit(loops: Int) -> DialLimit {
-        DialLimit(64...max(64, 1024 / loops), first: max(64, 256 / loops), slow: 1000)
+        DialLimit(64...max(64, 1024 / loops), first: max(64, 256 / loops), slow: .seconds(1))
     }
 
     init(node: ServerNode, index: Int) {
@@ -249,7 +249,7 @@ final class ServerLoop: EndingLoop {
     ///   - resumables: those of the tunnel, if the forward continues the connection on another path when this one ends.
     func join(
         _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, from host: NumericAddress?,
-        isForwarded: Bool, isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: UInt64,
+        isForwarded: Bool, isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: Deadline,
         resumables: OpenConnections?, tunnel: ServerTunnel?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
@@ -471,7 +471,7 @@ final class ServerLoop: EndingLoop {
             if tunnel.speaksGoAway {
                 tunnel.askToMove(.tooManyHere)
             } else {
-                closingTunnels.add(tunnel, timeout: node.configuration.gracePeriod.wholeMilliseconds)
+                closingTunnels.add(tunnel, timeout: TimeAmount(node.configuration.gracePeriod))
             }
         }
     }
@@ -481,7 +481,7 @@ final class ServerLoop: EndingLoop {
 
     /// What this loop carries, for deciding the next step of a drain.
     /// - Parameter signalledAt: by the loop's clock.
-    func load(signalledAt: UInt64) -> ServerLoad {
+    func load(signalledAt: Deadline) -> ServerLoad {
         let work = proxy.work(begunBy: signalledAt)
         let earlierRelays = relays.values.count { $0.beganAt <= signalledAt && $0.holdsStop }
         let idle = proxy.idleCount
@@ -556,7 +556,7 @@ struct OpenRelay {
     let peer: PeerConnection?
     let isResumable: Bool
     let halfCloses: Bool
-    let beganAt: UInt64
+    let beganAt: Deadline
     let tunnel: TunnelID?
     /// nil if another node has the tunnel, and counts the bytes.
     let meter: ConnectionMeter?
@@ -617,12 +617,12 @@ extension HTTPProxySettings {
         http2WebSockets = http.http2WebSockets
         takesAgents = !server.domain.isEmpty && server.upstream.tls.clientCAs.isEmpty
         redirectsToTLS = configuration.redirectAddr != nil
-        timeout = configuration.timeout.wholeMilliseconds
-        connectTimeout = max(connectTimeout, configuration.queueTimeout.wholeMilliseconds)
-        readHeaderTimeout = http.readHeaderTimeout.wholeMilliseconds
-        idleTimeout = http.idleTimeout.wholeMilliseconds
-        drainIdleTimeout = max(1, min(drainIdleTimeout, server.gracePeriod.wholeMilliseconds / 2))
-        readTimeout = http.readTimeout.wholeMilliseconds
-        writeTimeout = http.writeTimeout.wholeMilliseconds
+        timeout = TimeAmount(configuration.timeout)
+        connectTimeout = max(connectTimeout, TimeAmount(configuration.queueTimeout))
+        readHeaderTimeout = TimeAmount(http.readHeaderTimeout)
+        idleTimeout = TimeAmount(http.idleTimeout)
+        drainIdleTimeout = max(.milliseconds(1), min(drainIdleTimeout, TimeAmount(server.gracePeriod) / 2))
+        readTimeout = TimeAmount(http.readTimeout)
+        writeTimeout = TimeAmount(http.writeTimeout)
     }
 }

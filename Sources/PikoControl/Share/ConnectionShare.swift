@@ -9,8 +9,8 @@ import PikoRuntime
 import Synchronization
 
 final class ConnectionShare: Sendable {
-    /// Nanoseconds for which a census names the largest owners.
-    private static let censusLifetime: UInt64 = 1_000_000_000
+    /// How long a census names the largest owners.
+    private static let censusLifetime: TimeAmount = .seconds(1)
 
     let places: ClientPlaces
     let owners: EndpointOwners
@@ -20,7 +20,7 @@ final class ConnectionShare: Sendable {
     /// The connections that stayed beyond the limit since the last census. If a reload lowers the limit, open
     /// connections are not shed for that.
     private let debt = Atomic(0)
-    private let largest = Mutex<(owners: Set<ShareOwner>, end: UInt64)>(([], 0))
+    private let largest = Mutex<(owners: Set<ShareOwner>, end: Deadline)>(([], .distantPast))
 
     init(_ places: ClientPlaces, owners: EndpointOwners, wake: @escaping @Sendable () -> Void) {
         (self.places, self.owners, self.wake) = (places, owners, wake)
@@ -53,7 +53,7 @@ final class ConnectionShare: Sendable {
     func admit(_ overdraft: Overdraft, to endpoint: String?) -> Bool {
         let isFull = places.excess >= 0
         if isFull, let owner = endpoint.map(owners.owner(of:)),
-            largest.withLock({ EventLoop.nanoseconds < $0.end && $0.owners.contains(owner) })
+            largest.withLock({ Deadline.now < $0.end && $0.owners.contains(owner) })
         {
             return false
         }
@@ -80,7 +80,7 @@ final class ConnectionShare: Sendable {
     func takeDebt() -> Int { debt.exchange(0, ordering: .sequentiallyConsistent) }
 
     func record(largest owners: Set<ShareOwner>) {
-        largest.withLock { $0 = (owners, EventLoop.nanoseconds + Self.censusLifetime) }
+        largest.withLock { $0 = (owners, Deadline.now + Self.censusLifetime) }
     }
 
     /// The shedder has finished a round, and its pause.

@@ -8,8 +8,8 @@ import PikoEngine
 import PikoRuntime
 
 final class ConnectionShedder {
-    /// Minimum milliseconds between two rounds. A slow census gets a longer pause.
-    private static let minPause: UInt64 = 10
+    /// Minimum time between two rounds. A slow census gets a longer pause.
+    private static let minPause: TimeAmount = .milliseconds(10)
 
     private let share: ConnectionShare
     private let loops: LoopGroup<ServerLoop>
@@ -32,7 +32,7 @@ final class ConnectionShedder {
             guard !isStopped else { return }
             shed(debt, of: parts)
             timer = Timer(on: loop) { [share] in share.didShed() }
-            timer?.arm(min(max(Self.minPause, 2 * (loop.now &- beganAt)), 200))
+            timer?.arm(min(max(Self.minPause, (loop.now - beganAt) * 2), .milliseconds(200)))
         }
     }
 
@@ -56,7 +56,7 @@ extension ServerLoop {
     fileprivate func census() -> Census {
         let owners = node.share.owners.all
         var census = Census()
-        func add(_ object: AnyObject, _ endpoint: String, isIdle: Bool, _ beganAt: UInt64, _ overdraft: Overdraft?) {
+        func add(_ object: AnyObject, _ endpoint: String, isIdle: Bool, _ beganAt: Deadline, _ overdraft: Overdraft?) {
             let candidate = ShedCandidate(
                 id: ObjectIdentifier(object), owner: owners[endpoint] ?? .unknown, isIdle: isIdle, beganAt: beganAt)
             guard overdraft?.isOpen != true else { return census.overdrafts.append(candidate) }
@@ -67,7 +67,7 @@ extension ServerLoop {
                 return
             }
             // One that was refused goes before those that have not sent their request.
-            let beganAt = client.isShed ? 0 : client.known.beganAt
+            let beganAt = client.isShed ? .distantPast : client.known.beganAt
             add(client, client.endpoint, isIdle: client.state == .idle, beganAt, client.overdraft)
         }
         for (client, endpoint) in http2Clients(ofOneOf: owners) {
@@ -76,7 +76,7 @@ extension ServerLoop {
         for open in relays.values { add(open.relay, open.endpoint, isIdle: false, open.beganAt, nil) }
         for tunnel in tunnels.values {
             guard let channel = tunnel.channel else { continue }
-            for _ in 0..<channel.joinedCount { add(channel, tunnel.endpoint, isIdle: false, 0, nil) }
+            for _ in 0..<channel.joinedCount { add(channel, tunnel.endpoint, isIdle: false, .distantPast, nil) }
         }
         return census
     }
@@ -99,11 +99,13 @@ extension ServerLoop {
     /// - Parameter victims: with the time in their census. A later connection may have the address of one.
     fileprivate func shed(_ victims: [ShedCandidate]) {
         let chosen = Dictionary(grouping: victims, by: \.id)
-        func isChosen(_ object: AnyObject, _ beganAt: UInt64) -> Bool {
+        func isChosen(_ object: AnyObject, _ beganAt: Deadline) -> Bool {
             chosen[ObjectIdentifier(object)]?.first?.beganAt == beganAt
         }
         proxy.forEachConnection { client in
-            guard !client.hasMoved, isChosen(client, client.isShed ? 0 : client.known.beganAt) else { return }
+            guard !client.hasMoved, isChosen(client, client.isShed ? .distantPast : client.known.beganAt) else {
+                return
+            }
             if !client.isShed { recordShed(of: client.endpoint) }
             client.shed()
         }

@@ -7,8 +7,7 @@ import PikoEngine
 import PikoRuntime
 
 final class SwitchWatcher {
-    /// Milliseconds.
-    private static let interval: UInt64 = 200
+    private static let interval: TimeAmount = .milliseconds(200)
 
     private let file: SwitchFile
     private let log: Log

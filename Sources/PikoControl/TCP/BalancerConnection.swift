@@ -23,8 +23,8 @@ final class BalancerConnection: ConnectionHandler {
     private var timer: Timer?
     /// Whether the load balancer has sent a header without a client, and nothing else.
     private var mayBeCheck = false
-    /// For how long such a connection may end in milliseconds, before the service hears of it.
-    private static let checkTime: UInt64 = 100
+    /// For how long such a connection may end, before the service hears of it.
+    private static let checkTime: TimeAmount = .milliseconds(100)
 
     /// - Parameters:
     ///   - port: nil for the port of HTTP clients.

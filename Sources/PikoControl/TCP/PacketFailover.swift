@@ -4,19 +4,20 @@
 // A silent tunnel is not enough of a sign: the system of a hung agent acknowledges the clients' packets, which counts
 // as a slow link.
 
+import PikoCore
 import PikoEngine
 
 /// Watches the agent of an open channel.
 final class PacketFailover {
-    /// Milliseconds between two checks.
-    private static let interval: UInt64 = 500
-    /// Milliseconds for which the answer to a ping may be overdue. It is overdue after 3 s without a byte.
-    private static let timeout: UInt64 = 1_500
+    /// Time between two checks.
+    private static let interval: TimeAmount = .milliseconds(500)
+    /// How long the answer to a ping may be overdue. It is overdue after 3 s without a byte.
+    private static let timeout: TimeAmount = .milliseconds(1500)
 
     private let loop: EventLoop
     private let isOverdue: () -> Bool
     private let failOver: () -> Void
-    private var overdueSince: UInt64?
+    private var overdueSince: Deadline?
     private lazy var timer = Timer(on: loop) { [unowned self] in check() }
 
     /// - Parameters:
@@ -32,6 +33,6 @@ final class PacketFailover {
     private func check() {
         timer.arm(Self.interval)
         overdueSince = isOverdue() ? overdueSince ?? loop.now : nil
-        if let overdueSince, loop.now &- overdueSince >= Self.timeout { failOver() }
+        if let overdueSince, loop.now - overdueSince >= Self.timeout { failOver() }
     }
 }

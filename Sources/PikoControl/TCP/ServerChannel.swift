@@ -57,7 +57,7 @@ final class ServerChannel: PacketChannelHandler {
 
     /// Datagrams and lanes can work while the tunnel does not.
     private var isAgentOverdue: Bool {
-        guard let tunnel, let channel, channel.isOpen, channel.silence >= 3_000 else { return false }
+        guard let tunnel, let channel, channel.isOpen, channel.silence >= .seconds(3) else { return false }
         return tunnel.isSilent || tunnel.awaitsAnswer
     }
 

@@ -20,8 +20,8 @@ final class TableExchange {
     /// Sends a message to a member and gets its answer; nil if there was none.
     typealias Call = (_ message: [UInt8], _ member: String, _ completion: @escaping ([UInt8]?) -> Void) -> Void
 
-    /// Milliseconds to wait for members that must know something now.
-    private static let timeout: UInt64 = 3_000
+    /// Time to wait for members that must know something now.
+    private static let timeout: TimeAmount = .seconds(3)
 
     private let table: NodeTable
     private let loop: EventLoop
@@ -89,7 +89,7 @@ final class TableExchange {
         let reach = TableReach(old: members.filter { reading.mark(of: $0) == nil })
         let timer = Timer(on: loop) { [unowned self] in end(number) }
         tellings[number] = Telling(reach: reach, waiting: Set(reached), timer: timer, completion: completion)
-        timer.arm(reached.isEmpty ? 0 : Self.timeout)
+        timer.arm(reached.isEmpty ? .zero : Self.timeout)
         for member in reached {
             // This query needs no entries in return.
             let query = TableQuery(run: reading.mark(of: member)?.run ?? 0, after: .max, entries: [entry])

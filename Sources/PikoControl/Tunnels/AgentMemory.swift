@@ -181,7 +181,7 @@ final class AgentMemory: Sendable {
     }
 
     /// Asks all nodes whether the endpoint's agents are still there, and forgets what those of this node have answered.
-    func ask(about endpoint: String, now: UInt64) {
+    func ask(about endpoint: String, now: Deadline) {
         state.withLock { state in
             let place = ListenerName(endpoint: endpoint)
             for index in (state.tunnels[place] ?? []).indices { state.tunnels[place]?[index].isThere = nil }
@@ -213,7 +213,7 @@ final class AgentMemory: Sendable {
     func search(_ event: (inout AgentSearch) -> Void) { state.withLock { event(&$0.search) } }
 
     /// Returns what this node must publish or take back by gossip. Called several times a second.
-    func updateSearch(now: UInt64) -> [(note: AgentNote, isSet: Bool)] {
+    func updateSearch(now: Deadline) -> [(note: AgentNote, isSet: Bool)] {
         state.withLock { state in
             state.cuts.tidy(now: now)
             let tunnels = state.tunnels
@@ -225,7 +225,7 @@ final class AgentMemory: Sendable {
 
     /// The connection of an agent has ended. So has its process, unless other agents behind the same address lose
     /// theirs in the same moment: then there is a load balancer between them.
-    func noteCut(_ listener: ListenerName, of agent: AgentIdentity, now: UInt64) {
+    func noteCut(_ listener: ListenerName, of agent: AgentIdentity, now: Deadline) {
         let host = agent.address?.host
         state.withLock { state in
             let (hasEnded, listeners) = state.cuts.note(listener, of: agent.process, at: host, now: now)
@@ -245,9 +245,9 @@ final class AgentMemory: Sendable {
     }
 
     /// Tells all nodes that no request need wait for the endpoint's agent, which was revoked.
-    /// - Parameter timeout: milliseconds for which they would wait. Later outages are those of other agents.
-    func noteRevoked(_ endpoint: String, timeout: UInt64) {
-        let end = WallTime.now.wholeUnixSeconds + timeout / 1000 + 2
+    /// - Parameter timeout: how long they would wait. Later outages are those of other agents.
+    func noteRevoked(_ endpoint: String, timeout: TimeAmount) {
+        let end = WallTime.now.wholeUnixSeconds + timeout.wholeSeconds + 2
         _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: "1", end: end)
     }
 
@@ -260,7 +260,7 @@ final class AgentMemory: Sendable {
 
     /// A forward asks for a listener that has no tunnel here. Returns whether its agent is gone for good.
     /// - Parameter isPartitioned: some peers are unreachable, so that a search without result proves nothing.
-    func isGone(_ listener: ListenerName, isPartitioned: Bool, now: UInt64) -> Bool {
+    func isGone(_ listener: ListenerName, isPartitioned: Bool, now: Deadline) -> Bool {
         if table[Self.gone, listener.text] != nil { return true }
         let (isSearched, isGone) = state.withLock {
             ($0.search.miss(listener, now: now), $0.search.isGone(listener, now: now))
@@ -328,14 +328,14 @@ final class AgentMemory: Sendable {
     func wasServed(_ endpoint: String) -> Bool { state.withLock { $0.gone[endpoint] != nil } }
 
     /// Whether the endpoint had an agent a moment ago, which may only have restarted.
-    /// - Parameter timeout: milliseconds for which an agent may be offline.
-    func mayReturn(_ endpoint: String, within timeout: UInt64, on node: ServerNode) -> Bool {
+    /// - Parameter timeout: how long an agent may be offline.
+    func mayReturn(_ endpoint: String, within timeout: TimeAmount, on node: ServerNode) -> Bool {
         let revocation = table[Self.gone, ListenerName(endpoint: endpoint).text]
         if let end = revocation?.end, WallTime.now.wholeUnixSeconds < end { return false }
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
-        if let goneAt { return WallTime.now.unixSeconds - goneAt < Double(timeout) / 1000 }
+        if let goneAt { return WallTime.now.unixSeconds - goneAt < timeout.seconds }
         if let restartedAt = state.withLock({ $0.restartedAt }),
-            WallTime.now.unixSeconds - restartedAt < Double(timeout) / 1000
+            WallTime.now.unixSeconds - restartedAt < timeout.seconds
         {
             return true
         }

@@ -9,12 +9,12 @@ import PikoRuntime
 
 /// Requests without an upstream that may get one soon.
 final class AwaitedAgents {
-    /// Milliseconds between two polls.
-    private static let interval: UInt64 = 100
-    /// Milliseconds after which a node that had no agent is asked again: it may only have heard of the loss first.
-    private static let timeToSpread: UInt64 = 1_000
-    /// Milliseconds between two tries while a service restarts. Its agent gets none of them.
-    private static let retryInterval: UInt64 = 300
+    /// Time between two polls.
+    private static let interval: TimeAmount = .milliseconds(100)
+    /// Time after which a node that had no agent is asked again: it may only have heard of the loss first.
+    private static let timeToSpread: TimeAmount = .seconds(1)
+    /// Time between two tries while a service restarts. Its agent gets none of them.
+    private static let retryInterval: TimeAmount = .milliseconds(300)
 
     /// What several requests wait for: an upstream of the endpoint besides these nodes.
     private struct Condition: Hashable {
@@ -34,7 +34,7 @@ final class AwaitedAgents {
         let client: Client
         /// Requests continue in the order of their arrival.
         let ticket: UInt64
-        let end: UInt64
+        let end: Deadline
         /// nil if it waits for a service.
         var condition: Condition?
         /// The poll at which it continues, or at which its condition widens.
@@ -94,10 +94,12 @@ final class AwaitedAgents {
         return false
     }
 
-    private func insert(_ one: Waiting, due: UInt64) {
+    private static func slot(at time: Deadline) -> UInt64 { time.uptime.milliseconds / interval.milliseconds }
+
+    private func insert(_ one: Waiting, due: Deadline) {
         var one = one
         let id = ObjectIdentifier(one.receiver)
-        one.slot = (min(due, one.end) - 1) / Self.interval + 1
+        one.slot = Self.slot(at: min(due, one.end) - .milliseconds(1)) + 1
         waiting[id] = one
         bySlot[one.slot, default: []].insert(id)
         if let condition = one.condition { byCondition[condition, default: []].insert(id) }
@@ -124,14 +126,14 @@ final class AwaitedAgents {
     /// Polls begin with their slots, so a deadline is late by one interval at most.
     private func arm() {
         timer = Timer(on: loop) { [unowned self] in poll() }
-        timer?.arm(Self.interval - loop.now % Self.interval)
+        timer?.arm(Deadline(uptime: Self.interval * (Self.slot(at: loop.now) + 1)) - loop.now)
     }
 
     private func poll() {
         timer = nil
         let now = loop.now
         var ready: Set<ObjectIdentifier> = []
-        for id in bySlot.filter({ $0.key <= now / Self.interval }).values.joined() {
+        for id in bySlot.filter({ $0.key <= Self.slot(at: now) }).values.joined() {
             if waiting[id].map({ $0.condition != nil && now < $0.end }) == true, var one = remove(id) {
                 one.condition = Condition(endpoint: one.endpoint, nodes: [])
                 insert(one, due: one.end)

@@ -7,16 +7,16 @@ import PikoEngine
 import PikoRuntime
 
 final class ConflictProbe {
-    /// Milliseconds. Enough for gossip from another node, whose agent does not answer a ping.
-    private static let timeout: UInt64 = 6_000
-    private static let interval: UInt64 = 100
+    /// Enough for gossip from another node, whose agent does not answer a ping.
+    private static let timeout: TimeAmount = .seconds(6)
+    private static let interval: TimeAmount = .milliseconds(100)
 
     /// A feature has accepted the agent despite a conflict, and need not probe again.
     var isTolerated = false
     /// Decides the request again.
     var resume: (() -> Void)?
     private let server: ServerLoop
-    private var startedAt: UInt64?
+    private var startedAt: Deadline?
     private var timer: Timer?
 
     init(on server: ServerLoop) { self.server = server }
@@ -26,7 +26,7 @@ final class ConflictProbe {
         guard resume != nil else { return false }
         let (node, loop) = (server.node, server.loop)
         if let startedAt {
-            guard loop.now &- startedAt < Self.timeout, node.agents.mayBeAlone(agent, endpoint, on: node) else {
+            guard loop.now - startedAt < Self.timeout, node.agents.mayBeAlone(agent, endpoint, on: node) else {
                 return false
             }
         } else {

@@ -95,9 +95,9 @@ final class ServerTunnel: TunnelSessionHandler {
     let condition = ServiceCondition()
     /// Whether the agent did not answer the last ping.
     private(set) var isSilent = false
-    /// Milliseconds for which streams survive while the agent is silent; 0: they end with the first ping that times
+    /// How long streams survive while the agent is silent; 0: they end with the first ping that times
     /// out.
-    private var lostTimeout: UInt64 = 0
+    private var lostTimeout: TimeAmount = .zero
     /// When the agent is disconnected, in seconds since 1970; infinite: never.
     let expiry: Double
     private var expiryWatch: TokenExpiry?
@@ -210,7 +210,7 @@ final class ServerTunnel: TunnelSessionHandler {
 
     /// The agent replaced this tunnel because it received nothing on it. Open streams continue if the network recovers.
     func wasReplaced() {
-        if lostTimeout > 0, streamCount > 0 { retire() } else { abort() }
+        if lostTimeout > .zero, streamCount > 0 { retire() } else { abort() }
     }
 
     /// Removes a silent tunnel from selection until the agent is heard again.
@@ -232,8 +232,8 @@ final class ServerTunnel: TunnelSessionHandler {
         if condition.isStopping { registry.setStopping(id) }
     }
 
-    /// Milliseconds for a silent agent to answer after another process has come from its address.
-    private static let lastChance: UInt64 = 2_000
+    /// Time for a silent agent to answer after another process has come from its address.
+    private static let lastChance: TimeAmount = .seconds(2)
 
     /// Ends the tunnel if the agent stays silent.
     func awaitSuccessor(on loop: EventLoop) {

@@ -36,9 +36,9 @@ final class ServiceCondition {
         onChange()
     }
 
-    /// Requests wait for the service for so many milliseconds from now; 0: no longer.
-    func expectRestart(within time: UInt64, on loop: EventLoop) {
-        restart = time == 0 ? nil : Timer(on: loop) { [unowned self] in expectRestart(within: 0, on: loop) }
+    /// Requests wait for the service for this long from now; 0: no longer.
+    func expectRestart(within time: TimeAmount, on loop: EventLoop) {
+        restart = time == .zero ? nil : Timer(on: loop) { [unowned self] in expectRestart(within: .zero, on: loop) }
         restart?.arm(time)
         onChange()
     }

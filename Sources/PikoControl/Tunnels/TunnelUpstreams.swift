@@ -16,8 +16,8 @@ final class TunnelUpstreams: UpstreamProvider {
     private let loop: Int
     /// Whether requests are balanced over all tunnels of the cluster, instead of preferring those of this node.
     private var spreads = false
-    /// Milliseconds for which a request waits for an agent or a service that restarts.
-    private(set) var queueTimeout: UInt64 = 0
+    /// How long a request waits for an agent or a service that restarts.
+    private(set) var queueTimeout: TimeAmount = .zero
     /// A fast generator: a system call per selection would cost as much as the selection.
     private var random = GossipRandom(seed: .random(in: 0 ... .max))
     private var probed = ProbedTunnels()
@@ -32,7 +32,7 @@ final class TunnelUpstreams: UpstreamProvider {
 
     func configure(_ proxy: ProxyConfiguration) {
         spreads = proxy.loadBalancing == .cluster
-        queueTimeout = proxy.queueTimeout.wholeMilliseconds
+        queueTimeout = TimeAmount(proxy.queueTimeout)
     }
 
     private lazy var awaited = AwaitedAgents(on: server.loop, owners: node.agents.owners, log: node.log) {
@@ -48,7 +48,7 @@ final class TunnelUpstreams: UpstreamProvider {
         if case .probing(let tunnel) = answer { probed.add(receiver, to: tunnel) }
         guard case .none(let error) = answer, let reason = reasonToWait(request, after: error) else { return answer }
         let earlier = request.attempts.wait.flatMap { $0.reason == .sticky ? nil : $0.end }
-        let wait = UpstreamWait(reason: reason, end: earlier ?? server.loop.now &+ queueTimeout)
+        let wait = UpstreamWait(reason: reason, end: earlier ?? server.loop.now + queueTimeout)
         if waitsHere(request), awaited.add(receiver, for: request, wait) { return .later(wait) }
         return reason == .service ? .none(.restarting) : answer
     }
@@ -261,7 +261,7 @@ final class TunnelUpstreams: UpstreamProvider {
         guard here != nil || elsewhere != nil, elsewhere?.isSticky != true,
             let seen = node.cluster.lastSeen(attempts.agents, at: request.endpoint, now: now)
         else { return nil }
-        let end = attempts.wait?.end ?? seen &+ min(DepartedAgents.maxWait, queueTimeout)
+        let end = attempts.wait?.end ?? seen + min(DepartedAgents.maxWait, queueTimeout)
         return now < end ? UpstreamWait(reason: .sticky, end: end) : nil
     }
 

@@ -9,8 +9,8 @@ import PikoRuntime
 
 /// The handshake that turns a connection into a tunnel. Retained by its connection.
 final class UpstreamHandshake: ConnectionHandler {
-    /// Timeout for the whole handshake, in milliseconds.
-    private static let timeout: UInt64 = 10_000
+    /// Timeout for the whole handshake.
+    private static let timeout: TimeAmount = .seconds(10)
     static let headLimits = HeadLimits(bytes: 64 * 1024, fields: 100)
 
     private let server: ServerLoop
@@ -390,7 +390,7 @@ final class UpstreamHandshake: ConnectionHandler {
         connection.write(response)
         isOver = true
         connection.shut()
-        timer?.arm(1000)  // time for the agent to read the answer; further data is discarded
+        timer?.arm(.seconds(1))  // time for the agent to read the answer; further data is discarded
         return .done
     }
 

@@ -52,8 +52,8 @@ extension ServerNode {
 }
 
 extension ServerLoop {
-    /// Milliseconds until the tunnels are checked. Many changes may come at once.
-    private static let recheckDelay: UInt64 = 1_000
+    /// Time until the tunnels are checked. Many changes may come at once.
+    private static let recheckDelay: TimeAmount = .seconds(1)
 
     /// Aborts the tunnels that a TunnelGuard no longer keeps.
     func recheckTunnels() {

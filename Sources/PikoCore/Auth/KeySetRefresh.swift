@@ -3,7 +3,7 @@
 // unknown key, when the operator requests it, and some time after a failed read. Unknown keys cause at most one read in
 // ten seconds, so that attackers cannot flood the issuer with requests. Until the new set is read, the current keys
 // stay in use.
-// A plain value without sockets: takes events and returns directives. The caller passes the time in, in milliseconds.
+// A plain value without sockets: takes events and returns directives. The caller passes the time in.
 
 /// The state of a key set's refresh. The caller passes in every event in order, and carries out the returned directives
 /// in order.
@@ -23,28 +23,28 @@ public struct KeySetRefresh: Sendable {
 
     public enum Directive: Equatable, Sendable {
         case read
-        /// Send `due` after this many milliseconds. Replaces any earlier `wait`.
-        case wait(UInt64)
+        /// Send `due` after this long. Replaces any earlier `wait`.
+        case wait(TimeAmount)
         /// Verify the waiting tokens with the current keys.
         case settle
     }
 
-    /// Minimum time between two reads caused by unknown keys, and the delay after a failed read, in milliseconds.
-    public static let interval: UInt64 = 10_000
-    /// How long a key set is used by default, in milliseconds.
-    public static let usualAge: UInt64 = 3_600_000
-    private static let leastAge: UInt64 = 1_000
+    /// Minimum time between two reads caused by unknown keys, and the delay after a failed read.
+    public static let interval: TimeAmount = .seconds(10)
+    /// How long a key set is used by default.
+    public static let usualAge: TimeAmount = .hours(1)
+    private static let leastAge: TimeAmount = .seconds(1)
 
-    private let age: UInt64
+    private let age: TimeAmount
     private var isReading = false
     /// The current read was started before the last change.
     private var isOutdated = false
-    private var lastAsked: UInt64?
+    private var lastAsked: Deadline?
 
-    /// - Parameter age: how long a set is used before it is read again, in milliseconds. 0: `usualAge`.
-    public init(age: UInt64) { self.age = age == 0 ? Self.usualAge : max(age, Self.leastAge) }
+    /// - Parameter age: how long a set is used before it is read again. 0: `usualAge`.
+    public init(age: TimeAmount) { self.age = age == .zero ? Self.usualAge : max(age, Self.leastAge) }
 
-    public mutating func handle(_ event: Event, now: UInt64) -> [Directive] {
+    public mutating func handle(_ event: Event, now: Deadline) -> [Directive] {
         switch event {
         case .started, .due: return read()
         case .changed:
@@ -56,16 +56,16 @@ public struct KeySetRefresh: Sendable {
         }
     }
 
-    private mutating func end(thenWait milliseconds: UInt64) -> [Directive] {
+    private mutating func end(thenWait delay: TimeAmount) -> [Directive] {
         isReading = false
-        guard isOutdated else { return [.wait(milliseconds), .settle] }
+        guard isOutdated else { return [.wait(delay), .settle] }
         isOutdated = false
         return read()
     }
 
-    private mutating func keyIsUnknown(_ now: UInt64) -> [Directive] {
+    private mutating func keyIsUnknown(_ now: Deadline) -> [Directive] {
         if isReading { return [] }
-        if let lastAsked, now &- lastAsked < Self.interval { return [.settle] }
+        if let lastAsked, now - lastAsked < Self.interval { return [.settle] }
         lastAsked = now
         return read()
     }

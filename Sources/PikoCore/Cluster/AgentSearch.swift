@@ -50,49 +50,49 @@ public enum AgentNote: Hashable, Sendable {
 }
 
 /// The agents that somebody misses, as one node knows it: a forward with an interrupted connection, or an agent that
-/// wants the endpoint for itself. Times are milliseconds of one monotonic clock.
+/// wants the endpoint for itself.
 public struct AgentSearch: Sendable {
     /// How long nobody may hear of an agent until it counts as gone: 20 s, and a second for news from other nodes.
-    static let longestAbsence: UInt64 = 21_000
+    static let longestAbsence: TimeAmount = .seconds(21)
     /// The same if a node has seen the end of its process. An agent that lives dials again within 2 s.
-    static let absenceOfEnded: UInt64 = 2_500
+    static let absenceOfEnded: TimeAmount = .milliseconds(2500)
     /// How long a node remembers such an end.
-    private static let memoryOfEnds: UInt64 = 30_000
+    private static let memoryOfEnds: TimeAmount = .seconds(30)
     /// A forward usually finds its agent at once through another node. Only then are the others asked.
-    static let pause: UInt64 = 1_000
+    static let pause: TimeAmount = .seconds(1)
     /// A search ends when no forward has asked for that long. They ask every 6 s. Shorter than `longestAbsence`: older
     /// nodes do not say that they have the agent.
-    static let memory: UInt64 = 15_000
+    static let memory: TimeAmount = .seconds(15)
     /// The maximum number of searches. Forwards of further listeners wait until their own timeout.
     static let limit = FixedLimit.agentSearches.value
     /// How long an agent may return that did not close its tunnel itself: as long as forwards wait.
-    private static let timeToReturn: UInt64 = 120_000
+    private static let timeToReturn: TimeAmount = .minutes(2)
     /// How long a sign of life counts, so that `update` notices it.
-    private static let sign: UInt64 = 2_000
+    private static let sign: TimeAmount = .seconds(2)
     /// How long the other nodes ask the agents of an endpoint.
-    private static let lookupTime: UInt64 = 5_000
+    private static let lookupTime: TimeAmount = .seconds(5)
 
     private struct Search {
-        let since: UInt64
+        let since: Deadline
         /// When a forward last missed the listener on this node; nil: only on others.
-        var missedAt: UInt64?
+        var missedAt: Deadline?
         /// The nodes that miss it, and those that have it, by id. This node is one of them.
         var seekers: Set<String> = []
         var holders: Set<String> = []
         /// The nodes that have seen its process end.
         var witnesses: Set<String> = []
         /// Since when all nodes look for it in vain.
-        var goneSince: UInt64?
+        var goneSince: Deadline?
     }
 
     private let localID: String
     private var searches: [ListenerName: Search] = [:]
     /// Listeners without a tunnel here that may be there, with the time until which they count as present.
-    private var heard: [ListenerName: UInt64] = [:]
+    private var heard: [ListenerName: Deadline] = [:]
     /// Listeners whose processes have ended, as far as this node has seen, with the time until which it remembers them.
-    private var ends: [ListenerName: UInt64] = [:]
+    private var ends: [ListenerName: Deadline] = [:]
     /// Endpoints about which the other nodes are asked: until when, and whether they know.
-    private var lookups: [String: (end: UInt64, isPublished: Bool)] = [:]
+    private var lookups: [String: (end: Deadline, isPublished: Bool)] = [:]
 
     public init(localID: String) { self.localID = localID }
 
@@ -102,37 +102,37 @@ public struct AgentSearch: Sendable {
     /// A forward asks this node for a listener that has no tunnel here.
     /// - Returns: false if there are too many searches.
     @discardableResult
-    public mutating func miss(_ name: ListenerName, now: UInt64) -> Bool {
+    public mutating func miss(_ name: ListenerName, now: Deadline) -> Bool {
         if searches[name] == nil, searches.count >= Self.limit { return false }
         searches[name, default: Search(since: now)].missedAt = now
         return true
     }
 
     /// Whether the agent is gone for good.
-    public func isGone(_ name: ListenerName, now: UInt64) -> Bool {
+    public func isGone(_ name: ListenerName, now: Deadline) -> Bool {
         guard let search = searches[name], let since = search.goneSince else { return false }
-        return now &- since >= (search.witnesses.isEmpty ? Self.longestAbsence : Self.absenceOfEnded)
+        return now - since >= (search.witnesses.isEmpty ? Self.longestAbsence : Self.absenceOfEnded)
     }
 
     /// The process of a listener seems to have ended, or it was something else.
-    public mutating func noteEnd(of name: ListenerName, _ hasEnded: Bool = true, now: UInt64) {
-        ends[name] = hasEnded ? now &+ Self.memoryOfEnds : nil
+    public mutating func noteEnd(of name: ListenerName, _ hasEnded: Bool = true, now: Deadline) {
+        ends[name] = hasEnded ? now + Self.memoryOfEnds : nil
         if hasEnded { heard[name] = nil }
     }
 
     /// The agent has dialled this node, but got no tunnel.
     /// - Parameter hadTunnel: instead, its tunnel has ended in a way that does not show that the agent has ended.
-    public mutating func wasHeard(_ name: ListenerName, hadTunnel: Bool = false, now: UInt64) {
-        heard[name] = max(heard[name] ?? 0, now &+ (hadTunnel ? Self.timeToReturn : Self.sign))
+    public mutating func wasHeard(_ name: ListenerName, hadTunnel: Bool = false, now: Deadline) {
+        heard[name] = max(heard[name] ?? .distantPast, now + (hadTunnel ? Self.timeToReturn : Self.sign))
     }
 
     /// Lets the other nodes ask the endpoint's agents whether they are still there.
-    public mutating func ask(about endpoint: String, now: UInt64) {
-        lookups[endpoint] = (now &+ Self.lookupTime, lookups[endpoint]?.isPublished ?? false)
+    public mutating func ask(about endpoint: String, now: Deadline) {
+        lookups[endpoint] = (now + Self.lookupTime, lookups[endpoint]?.isPublished ?? false)
     }
 
     /// A node, perhaps this one, has published a note or taken it back.
-    public mutating func hear(_ note: AgentNote, isSet: Bool, from node: String, now: UInt64) {
+    public mutating func hear(_ note: AgentNote, isSet: Bool, from node: String, now: Deadline) {
         let name = note.name
         guard !name.id.isEmpty, searches[name] != nil || isSet && searches.count < Self.limit else { return }
         var search = searches[name] ?? Search(since: now)
@@ -158,7 +158,7 @@ public struct AgentSearch: Sendable {
 
     /// Call it several times a second. Returns the notes that this node must publish or take back.
     /// - Parameter isHere: whether the listener has a tunnel to this node.
-    public mutating func update(now: UInt64, isHere: (ListenerName) -> Bool) -> [(note: AgentNote, isSet: Bool)] {
+    public mutating func update(now: Deadline, isHere: (ListenerName) -> Bool) -> [(note: AgentNote, isSet: Bool)] {
         var notes: [(note: AgentNote, isSet: Bool)] = []
         for (endpoint, lookup) in lookups {
             let isOpen = lookup.end > now
@@ -169,8 +169,8 @@ public struct AgentSearch: Sendable {
         if !ends.isEmpty { ends = ends.filter { $0.value > now } }
         for (name, search) in searches {
             let isHere = heard[name] != nil || isHere(name)
-            let isMissed = search.missedAt.map { now &- $0 < Self.memory } ?? false
-            let misses = isMissed && !isHere && now &- search.since >= Self.pause
+            let isMissed = search.missedAt.map { now - $0 < Self.memory } ?? false
+            let misses = isMissed && !isHere && now - search.since >= Self.pause
             let has = isHere && !search.seekers.subtracting([localID]).isEmpty
             if misses != search.seekers.contains(localID) { notes.append((.misses(name), misses)) }
             if has != search.holders.contains(localID) { notes.append((.has(name), has)) }

@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: MIT
 // Tells an agent that has ended from a load balancer that has restarted. Both cut a connection, but the balancer cuts
-// those of other agents at its address in the same moment. A plain value; times are milliseconds of one clock.
+// those of other agents at its address in the same moment. A plain value.
 
 /// The connections of agents that were cut a moment ago, without a clean close.
 public struct ConnectionCuts: Sendable {
     /// Cuts within this time can come from the restart of one load balancer.
-    private static let moment: UInt64 = 1_000
+    private static let moment: TimeAmount = .seconds(1)
 
     private struct Host {
         /// Of the last cut.
         var process: UInt64?
-        var time: UInt64
+        var time: Deadline
         /// When the last connection of another process was cut.
-        var otherTime: UInt64?
+        var otherTime: Deadline?
         /// The listeners that count as ended, and since when.
-        var ended: [ListenerName: UInt64] = [:]
+        var ended: [ListenerName: Deadline] = [:]
     }
 
     private var hosts: [String?: Host] = [:]
@@ -23,7 +23,7 @@ public struct ConnectionCuts: Sendable {
 
     /// Notes a cut. Returns whether the process has ended, and the listeners for which that holds. If it has not, these
     /// include the ones that counted as ended a moment ago.
-    public mutating func note(_ listener: ListenerName, of process: UInt64?, at address: String?, now: UInt64)
+    public mutating func note(_ listener: ListenerName, of process: UInt64?, at address: String?, now: Deadline)
         -> (hasEnded: Bool, listeners: [ListenerName])
     {
         var host = hosts.removeValue(forKey: address) ?? Host(process: process, time: now)
@@ -40,10 +40,10 @@ public struct ConnectionCuts: Sendable {
     }
 
     /// Forgets old cuts. Call it now and then.
-    public mutating func tidy(now: UInt64) {
+    public mutating func tidy(now: Deadline) {
         if !hosts.isEmpty { hosts = hosts.filter { Self.isRecent($0.value.time, now) } }
     }
 
     /// The clocks of loops can differ a little.
-    private static func isRecent(_ time: UInt64, _ now: UInt64) -> Bool { now <= time &+ moment }
+    private static func isRecent(_ time: Deadline, _ now: Deadline) -> Bool { now <= time + moment }
 }

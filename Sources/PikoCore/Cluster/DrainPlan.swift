@@ -49,37 +49,37 @@ public enum DrainStep: Equatable, Sendable {
     case end
 }
 
-/// The order and timing of the drain steps. Everything ends within the grace period. Times are in milliseconds.
+/// The order and timing of the drain steps. Everything ends within the grace period.
 public struct DrainPlan: Sendable {
     private enum Phase { case serving, listening, finishing, leaving, over }
 
     /// How long before its end a process stops accepting clients. Later work has this long to finish.
-    public static let closing: UInt64 = 1000
+    public static let closing: TimeAmount = .seconds(1)
     /// The ports stay open until no new client has arrived for this long.
-    public static let quiet: UInt64 = 1000
+    public static let quiet: TimeAmount = .seconds(1)
     /// How long agents have to move. After that, they are assumed not to find another node.
-    public static let moves: UInt64 = 10_000
+    public static let moves: TimeAmount = .seconds(10)
     /// An agent that reached this node again this many times has no other address. This applies only after `noticed`,
     /// when load balancers had time to notice that the node is draining.
     public static let refusals = 8
-    public static let noticed: UInt64 = 3_000
+    public static let noticed: TimeAmount = .seconds(3)
     /// This node tells this many others, which spread the news.
     public static let toldNodes = 3
     /// Time for the news to spread.
-    public static let spreading: UInt64 = 400
+    public static let spreading: TimeAmount = .milliseconds(400)
 
-    private let grace: UInt64
-    private let began: UInt64
+    private let grace: TimeAmount
+    private let began: Deadline
     private var phase = Phase.serving
-    private var drainedAt: UInt64 = 0
-    private var closedAt: UInt64 = 0
+    private var drainedAt: Deadline = .distantPast
+    private var closedAt: Deadline = .distantPast
     private var arrivals: UInt64
-    private var lastArrival: UInt64
+    private var lastArrival: Deadline
     private var hasRetired = false
-    private var toldOthers: UInt64?
+    private var toldOthers: Deadline?
 
     /// - Parameter grace: the time within which the last step is returned.
-    public init(grace: UInt64, now: UInt64, arrivals: UInt64) {
+    public init(grace: TimeAmount, now: Deadline, arrivals: UInt64) {
         self.grace = grace
         began = now
         self.arrivals = arrivals
@@ -88,9 +88,9 @@ public struct DrainPlan: Sendable {
 
     /// Returns the steps that are due, in order. Call it again after any step, at least every 50 ms, and whenever a
     /// connection or tunnel has closed, until it returns `.end`.
-    public mutating func look(at counts: DrainCounts, now: UInt64) -> [DrainStep] {
+    public mutating func look(at counts: DrainCounts, now: Deadline) -> [DrainStep] {
         guard phase != .over else { return [] }
-        let age = now &- began
+        let age = now - began
         var steps: [DrainStep] = []
         if counts.isUrged || age >= grace { return end(counts, now, steps) }
         if phase == .serving { serve(counts, now, age, &steps) }
@@ -106,19 +106,20 @@ public struct DrainPlan: Sendable {
         return steps
     }
 
-    private var quiet: UInt64 { min(Self.quiet, grace / 2) }
+    private var quiet: TimeAmount { min(Self.quiet, grace / 2) }
     /// Also the time for telling the other nodes.
-    private var closing: UInt64 { min(Self.closing, grace / 4) }
+    private var closing: TimeAmount { min(Self.closing, grace / 4) }
 
     /// A single server has no replacement, so nothing changes for its clients and agents while it waits.
-    private mutating func serve(_ counts: DrainCounts, _ now: UInt64, _ age: UInt64, _ steps: inout [DrainStep]) {
+    private mutating func serve(_ counts: DrainCounts, _ now: Deadline, _ age: TimeAmount, _ steps: inout [DrainStep]) {
         guard counts.otherNodes > 0 || counts.earlier == 0 || age >= grace - closing - quiet else { return }
         phase = .listening
         drainedAt = now
         steps.append(.drain)
     }
 
-    private mutating func listen(_ counts: DrainCounts, _ now: UInt64, _ age: UInt64, _ steps: inout [DrainStep]) {
+    private mutating func listen(_ counts: DrainCounts, _ now: Deadline, _ age: TimeAmount, _ steps: inout [DrainStep])
+    {
         if counts.arrivals != arrivals {
             arrivals = counts.arrivals
             lastArrival = now
@@ -126,14 +127,14 @@ public struct DrainPlan: Sendable {
         let isAlone = counts.otherNodes == 0
         let isEmpty = isAlone && counts.clients == 0 && counts.tunnels == 0
         let isLast = age >= grace - closing
-        guard isEmpty || isLast || now &- drainedAt >= quiet else { return }
+        guard isEmpty || isLast || now - drainedAt >= quiet else { return }
         if !hasRetired, !isAlone {
             hasRetired = true
             steps.append(.retireOriginals)
         }
         // Only this node can serve the clients of agents that have not moved.
         let isNeeded = counts.earlier > 0 && (isAlone || counts.listed > 0)
-        let isReplaced = now &- lastArrival >= quiet && !awaitsMoves(counts, age) || age >= grace / 2
+        let isReplaced = now - lastArrival >= quiet && !awaitsMoves(counts, age) || age >= grace / 2
         guard isLast || !isNeeded && (isAlone || isReplaced) else { return }
         phase = .finishing
         closedAt = now
@@ -142,33 +143,33 @@ public struct DrainPlan: Sendable {
 
     /// Whether to wait for agents to move. Other nodes forward requests here as long as a tunnel is listed. Without
     /// other nodes, the agents cannot move.
-    private func awaitsMoves(_ counts: DrainCounts, _ age: UInt64) -> Bool {
+    private func awaitsMoves(_ counts: DrainCounts, _ age: TimeAmount) -> Bool {
         let movable = counts.listed - (age >= Self.noticed ? counts.stuck : 0)
         return counts.otherNodes > 0 && movable > 0 && age < min(Self.moves, grace / 2)
     }
 
     /// A cluster node also finishes the requests that a load balancer sent before it noticed the stop. No client waits
     /// for that, because other nodes serve.
-    private func isFinished(_ counts: DrainCounts, _ now: UInt64) -> Bool {
+    private func isFinished(_ counts: DrainCounts, _ now: Deadline) -> Bool {
         if counts.clients == 0 { return true }
         let awaited = counts.earlier + (counts.otherNodes > 0 ? counts.laterRequests : 0)
-        return awaited == 0 && counts.clients > counts.idle && now &- closedAt >= closing
+        return awaited == 0 && counts.clients > counts.idle && now - closedAt >= closing
     }
 
-    private mutating func depart(_ counts: DrainCounts, _ now: UInt64, _ steps: inout [DrainStep]) {
+    private mutating func depart(_ counts: DrainCounts, _ now: Deadline, _ steps: inout [DrainStep]) {
         phase = .leaving
         toldOthers = now
         if counts.otherNodes > 0 { steps.append(.leave) }
     }
 
-    private func hasParted(_ counts: DrainCounts, _ now: UInt64) -> Bool {
-        let passed = now &- (toldOthers ?? now)
+    private func hasParted(_ counts: DrainCounts, _ now: Deadline) -> Bool {
+        let passed = now - (toldOthers ?? now)
         if counts.otherNodes == 0 || passed >= closing { return true }
         return counts.hasLeft && (counts.otherNodes <= Self.toldNodes || passed >= Self.spreading)
     }
 
     /// Ends the drain at once, with all steps that are still missing.
-    private mutating func end(_ counts: DrainCounts, _ now: UInt64, _ before: [DrainStep]) -> [DrainStep] {
+    private mutating func end(_ counts: DrainCounts, _ now: Deadline, _ before: [DrainStep]) -> [DrainStep] {
         var steps = before
         if phase == .serving { steps.append(.drain) }
         if phase == .serving || phase == .listening { steps.append(.stopListening) }

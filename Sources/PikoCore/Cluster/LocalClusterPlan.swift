@@ -12,7 +12,7 @@ public enum LocalClusterStep: Equatable, Sendable {
     case kill(Int)
 }
 
-/// The nodes of a cluster on one machine. Times are in milliseconds on one monotonic clock.
+/// The nodes of a cluster on one machine.
 public struct LocalClusterPlan: Sendable {
     private struct Node {
         let number: Int
@@ -20,42 +20,42 @@ public struct LocalClusterPlan: Sendable {
         /// The node is stopped as soon as all others are ready.
         var isReplaced = false
         /// When the node is killed. Set when it was asked to stop.
-        var killTime: UInt64?
+        var killTime: Deadline?
     }
 
     /// Oldest first.
     private var nodes: [Node] = []
     private var wanted: Int
     /// Time between two replacements. 0: nodes are never replaced.
-    private var churn: UInt64
-    private var nextChurn: UInt64
+    private var churn: TimeAmount
+    private var nextChurn: Deadline
     /// How long a node may take to stop before it is killed.
-    private let grace: UInt64
-    private var nextStart: UInt64 = 0
+    private let grace: TimeAmount
+    private var nextStart: Deadline = .distantPast
     private var lastNumber = 0
 
-    /// Delay before a node that ended unexpectedly is replaced, in milliseconds.
-    public static let pause: UInt64 = 1_000
+    /// Delay before a node that ended unexpectedly is replaced.
+    public static let pause: TimeAmount = .seconds(1)
 
-    public init(nodes: Int, churn: UInt64, grace: UInt64, now: UInt64) {
+    public init(nodes: Int, churn: TimeAmount, grace: TimeAmount, now: Deadline) {
         wanted = nodes
         self.churn = churn
         self.grace = grace
-        nextChurn = now &+ churn
+        nextChurn = now + churn
     }
 
     // MARK: Events
 
-    public mutating func configure(nodes: Int, churn: UInt64, now: UInt64) {
+    public mutating func configure(nodes: Int, churn: TimeAmount, now: Deadline) {
         wanted = nodes
-        if churn != self.churn { nextChurn = now &+ churn }
+        if churn != self.churn { nextChurn = now + churn }
         self.churn = churn
     }
 
     /// Stops all nodes and starts no more.
     public mutating func stopAll() {
         wanted = 0
-        churn = 0
+        churn = .zero
     }
 
     public mutating func setReady(_ number: Int, _ isReady: Bool) {
@@ -65,10 +65,10 @@ public struct LocalClusterPlan: Sendable {
     /// Records that the process of a node has ended.
     /// - Returns: false if the node ended unexpectedly.
     @discardableResult
-    public mutating func ended(_ number: Int, now: UInt64) -> Bool {
+    public mutating func ended(_ number: Int, now: Deadline) -> Bool {
         guard let index = nodes.firstIndex(where: { $0.number == number }) else { return true }
         let wasToEnd = nodes.remove(at: index).killTime != nil
-        if !wasToEnd { nextStart = now &+ Self.pause }
+        if !wasToEnd { nextStart = now + Self.pause }
         return wasToEnd
     }
 
@@ -79,34 +79,34 @@ public struct LocalClusterPlan: Sendable {
     public var isEnded: Bool { nodes.isEmpty }
 
     /// Returns the steps that are due. Call it several times a second.
-    public mutating func tick(now: UInt64) -> [LocalClusterStep] {
-        if churn > 0, now >= nextChurn { replaceOldest(now) }
+    public mutating func tick(now: Deadline) -> [LocalClusterStep] {
+        if churn > .zero, now >= nextChurn { replaceOldest(now) }
         return stopSurplus(now) + start(now) + killOverdue(now)
     }
 
     /// Replaces the oldest node, unless another replacement is still in progress.
-    private mutating func replaceOldest(_ now: UInt64) {
+    private mutating func replaceOldest(_ now: Deadline) {
         let live = nodes.indices.filter { nodes[$0].killTime == nil }
         guard let oldest = live.first, live.allSatisfy({ nodes[$0].isReady && !nodes[$0].isReplaced }) else { return }
         nodes[oldest].isReplaced = true
-        nextChurn = now &+ churn
+        nextChurn = now + churn
     }
 
     private var staying: [Node] { nodes.filter { $0.killTime == nil && !$0.isReplaced } }
 
-    private mutating func stopSurplus(_ now: UInt64) -> [LocalClusterStep] {
+    private mutating func stopSurplus(_ now: Deadline) -> [LocalClusterStep] {
         let surplus = staying.prefix(max(staying.count - wanted, 0)).map(\.number)
         let areEnough = staying.count { $0.isReady } >= wanted
         var steps: [LocalClusterStep] = []
         for index in nodes.indices where nodes[index].killTime == nil {
             guard surplus.contains(nodes[index].number) || (nodes[index].isReplaced && areEnough) else { continue }
-            nodes[index].killTime = now &+ grace
+            nodes[index].killTime = now + grace
             steps.append(.stop(nodes[index].number))
         }
         return steps
     }
 
-    private mutating func start(_ now: UInt64) -> [LocalClusterStep] {
+    private mutating func start(_ now: Deadline) -> [LocalClusterStep] {
         guard now >= nextStart else { return [] }
         return (0..<max(wanted - staying.count, 0)).map { _ in
             lastNumber += 1
@@ -115,10 +115,10 @@ public struct LocalClusterPlan: Sendable {
         }
     }
 
-    private mutating func killOverdue(_ now: UInt64) -> [LocalClusterStep] {
+    private mutating func killOverdue(_ now: Deadline) -> [LocalClusterStep] {
         var steps: [LocalClusterStep] = []
         for index in nodes.indices where nodes[index].killTime.map({ $0 <= now }) == true {
-            nodes[index].killTime = .max
+            nodes[index].killTime = .distantFuture
             steps.append(.kill(nodes[index].number))
         }
         return steps

@@ -20,17 +20,17 @@ public struct KeyFingerprints: Codable, Equatable, Sendable {
 public struct NodeAgreement: Sendable {
     /// Seconds by which clocks may differ. Tokens of devices are valid for a year.
     private static let clockTolerance = 3_600.0
-    /// Seconds that an operator has to notice a wrong key that the peers cannot compare.
-    public static let probation = 3_600.0
+    /// Time that an operator has to notice a wrong key that the peers cannot compare.
+    public static let probation = TimeAmount.hours(1)
 
     private let own: KeyFingerprints
-    private let age: Double
+    private let age: TimeAmount
     private let peers: [NodeFacts?]
 
     /// - Parameters:
-    ///   - age: seconds since this node got its keys.
+    ///   - age: the time since this node got its keys.
     ///   - peers: the facts of each peer; nil if it has sent none.
-    public init(own: KeyFingerprints, age: Double, peers: [NodeFacts?]) {
+    public init(own: KeyFingerprints, age: TimeAmount, peers: [NodeFacts?]) {
         (self.own, self.age, self.peers) = (own, age, peers)
     }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Decides whether this node is in the smaller part of a partitioned cluster. That needs proof: a node outside its group
 // answers that it is ready, and that its own group is larger. Silence proves nothing, because the others may be gone.
-// A plain value; times are in milliseconds.
+// A plain value.
 
 public struct PartitionState: Sendable {
     /// A node to ask for its `/ready`.
@@ -17,14 +17,14 @@ public struct PartitionState: Sendable {
     }
 
     /// Gossip forgets an unreachable node long before a partition may heal.
-    private static let memory: UInt64 = 86_400_000
+    private static let memory: TimeAmount = .days(1)
     private static let maxMissing = 1_000
     private static let maxTargets = 8
     /// While a cluster splits, its nodes notice that at different times. So one proof is not enough.
     private static let proofsNeeded = 2
 
     /// The peers that have become unreachable, and when they last mattered.
-    private var missing: [Target: UInt64] = [:]
+    private var missing: [Target: Deadline] = [:]
     private var witness: Target?
     private var proofs = 0
     private var turn = 0
@@ -39,7 +39,7 @@ public struct PartitionState: Sendable {
     /// - Parameters:
     ///   - peers: all other nodes that gossip knows.
     ///   - seeds: the admin ports of the hosts in `cluster.join`. A node that has started alone knows no others.
-    public mutating func targets(peers: [ClusterNode], seeds: [String], now: UInt64) -> [Target] {
+    public mutating func targets(peers: [ClusterNode], seeds: [String], now: Deadline) -> [Target] {
         let active = peers.filter { $0.status == .active }
         groupSize = active.count + 1
         for peer in peers where peer.status == .unreachable && !peer.hidesAdminPort && missing.count < Self.maxMissing {
@@ -49,7 +49,7 @@ public struct PartitionState: Sendable {
             let ids = Set(peers.filter { $0.status != .unreachable }.map(\.id))
             let addresses = Set(active.map(\.adminAddress))
             missing = missing.filter {
-                now &- $0.value < Self.memory && !ids.contains($0.key.id) && !addresses.contains($0.key.adminAddress)
+                now - $0.value < Self.memory && !ids.contains($0.key.id) && !addresses.contains($0.key.adminAddress)
             }
         }
         var all = missing.count > groupSize ? missing.keys.sorted { $0.id < $1.id } : []
@@ -62,7 +62,7 @@ public struct PartitionState: Sendable {
 
     /// Ends the round.
     /// - Parameter ready: the targets that are ready, with the size of their group without this node.
-    public mutating func record(ready: [Target: Int], now: UInt64) {
+    public mutating func record(ready: [Target: Int], now: Deadline) {
         witness = ready.first { $0.value > groupSize }?.key
         proofs = witness == nil ? 0 : min(proofs + 1, Self.proofsNeeded)
         if witness != nil { missing = missing.mapValues { _ in now } }

@@ -121,8 +121,8 @@ public struct ListenerConfiguration: Equatable, Sendable {
         return permits ? setResponseHeaders.map { "\($0)\r\n" }.joined() : ""
     }
 
-    /// Timeout for connecting to the service, in milliseconds.
-    public var dialTimeout: UInt64 { timeout > .zero ? timeout.wholeMilliseconds : 10_000 }
+    /// Timeout for connecting to the service.
+    public var dialTimeout: TimeAmount { timeout > .zero ? TimeAmount(timeout) : .seconds(10) }
 
     /// The address of the service: `addr` parsed according to `protocol`. A port alone is on `localhost`; a missing
     /// scheme means http. Scheme and path are irrelevant for tcp. nil if `addr` is invalid, which the configuration

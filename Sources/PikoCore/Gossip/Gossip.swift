@@ -10,40 +10,42 @@
 /// The caller passes each event to `handle` and carries out the returned directives in order. It sends `.tick` when
 /// `nextTick` has come. The first tick is due at once and returns the changes that add this node itself.
 public struct Gossip: Sendable {
-    /// Limits and intervals. Times are in milliseconds.
+    /// Limits and intervals.
     enum Limit {
         static let nodes = 2048
         static let tombstones = 1024
         /// Every node is contacted within this many intervals.
         static let rotation = 10
-        static let expiry: UInt64 = 60_000
-        static let remembered: UInt64 = 600_000
-        static let probe: UInt64 = 1_000
+        static let expiry: TimeAmount = .minutes(1)
+        static let remembered: TimeAmount = .minutes(10)
+        static let probe: TimeAmount = .seconds(1)
         /// Time between contacts to the seeds: until the node has joined, while a seed is missing, and while all are
         /// active.
-        static let seeds: (joining: UInt64, missing: UInt64, complete: UInt64) = (500, 2_000, 30_000)
+        static let seeds: (joining: TimeAmount, missing: TimeAmount, complete: TimeAmount) = (
+            .milliseconds(500), .seconds(2), .seconds(30)
+        )
         static let seedCount = FixedLimit.gossipSeeds.value
         /// A join carries a state of up to this many keys. A peer gets a larger one after it has answered this many
         /// joins in a row without sending a digest.
         static let pushedEntries = 100
         static let joinsWithoutPull = 5
         static let dials = 3
-        static let dialTime: UInt64 = 11_000
+        static let dialTime: TimeAmount = .seconds(11)
         static let pullsPerSecond: UInt64 = 200
         static let answersPerSecond: UInt64 = 1_000
         /// Maximum packets per second from unknown nodes, because each packet could add a node.
         static let strangersPerSecond: UInt64 = 200
         /// Maximum connections per second that verify the addresses of nodes, and the minimum time between two of them
-        /// to the same node, in milliseconds.
+        /// to the same node.
         static let proofsPerSecond: UInt64 = 5
-        static let proof: UInt64 = 10_000
+        static let proof: TimeAmount = .seconds(10)
         /// Nodes with entries newer than this come first in digests.
-        static let hot: UInt64 = 2_000
+        static let hot: TimeAmount = .seconds(2)
         /// A node that reports a lower version of itself than this node knows, for this long, has restarted.
-        static let lowClaims: UInt64 = 2_000
+        static let lowClaims: TimeAmount = .seconds(2)
         /// How long other nodes may still spread the state of a node's previous run. Piko 0.9 nodes do so until they
         /// have removed it.
-        static let earlierLife: UInt64 = 2 * expiry
+        static let earlierLife = expiry * 2
         static let leaveNotices = 3
         /// Maximum memory for the state of all other nodes, in bytes.
         static let weight = 1 << 30
@@ -59,15 +61,15 @@ public struct Gossip: Sendable {
 
     /// When each kind of warning may be logged again.
     struct NextLines {
-        var twin: UInt64 = 0
-        var bound: UInt64 = 0
-        var rejection: [GossipRejection: UInt64] = [:]
+        var twin: Deadline = .distantPast
+        var bound: Deadline = .distantPast
+        var rejection: [GossipRejection: Deadline] = [:]
     }
 
     public let settings: GossipSettings
     public internal(set) var counters = GossipCounters()
     /// When the next `.tick` is due.
-    public internal(set) var nextTick: UInt64
+    public internal(set) var nextTick: Deadline
     /// Whether a seed has ever replied or contacted this node.
     public internal(set) var isJoined = false
 
@@ -79,27 +81,27 @@ public struct Gossip: Sendable {
     var order: [String] = []
     var tombstones: [String: Tombstone] = [:]
     var random: GossipRandom
-    var now: UInt64
+    var now: Deadline
     var out: [GossipDirective]
 
     /// The active nodes that are still to be contacted in this round.
     var rotation: [String] = []
     var activeCount = 0
     var budgets = Budgets()
-    var lastTick: UInt64?
+    var lastTick: Deadline?
     var ticks: UInt64 = 0
     var seeds: [String] = []
     /// Seeds that turned out to be this node itself.
     var aliases: Set<String> = []
-    var nextSeedCheck: UInt64
+    var nextSeedCheck: Deadline
     /// The addresses of pending joins, with their deadlines.
-    var dialing: [String: UInt64] = [:]
-    var nextRise: UInt64 = 0
+    var dialing: [String: Deadline] = [:]
+    var nextRise: Deadline = .distantPast
     var nextLine = NextLines()
     /// The size of the state of all other nodes: as of the last tick, plus what was received since.
     var weight = 0
 
-    public init(_ settings: GossipSettings, random: GossipRandom, now: UInt64) {
+    public init(_ settings: GossipSettings, random: GossipRandom, now: Deadline) {
         self.settings = settings
         self.random = random
         self.now = now
@@ -116,7 +118,7 @@ public struct Gossip: Sendable {
     }
 
     /// Handles an event and returns the directives to carry out, in order.
-    public mutating func handle(_ event: GossipEvent, now time: UInt64) -> [GossipDirective] {
+    public mutating func handle(_ event: GossipEvent, now time: Deadline) -> [GossipDirective] {
         now = max(now, time)
         switch event {
         case .tick: tick()
@@ -200,7 +202,7 @@ public struct Gossip: Sendable {
     /// versions, so that the current ones win. Ignores versions so high that too few would be left.
     mutating func refute(_ version: UInt64) {
         guard version > own.version, version < GossipKey.versionLimit / 2, now >= nextRise else { return }
-        nextRise = now + 1_000
+        nextRise = now + .seconds(1)
         own.rise(above: version)
         out.append(.log(.earlierLife(version: version)))
     }
@@ -225,9 +227,9 @@ public struct Gossip: Sendable {
         }
     }
 
-    /// The active nodes that have answered over TCP only, for at least `silence` milliseconds.
-    public func nodesWithoutPackets(for silence: UInt64) -> [String] {
-        activeIDs.filter { members[$0].map { now - min($0.lastPacket, now) >= silence } ?? false }
+    /// The active nodes that have answered over TCP only, for at least `silence`.
+    public func nodesWithoutPackets(for silence: TimeAmount) -> [String] {
+        activeIDs.filter { members[$0].map { now - $0.lastPacket >= silence } ?? false }
     }
 
     /// Returns the keys of a node in the order of their versions, without its secret, or nil if the node is unknown.
@@ -255,8 +257,8 @@ public struct Gossip: Sendable {
     /// Counts a rejected message. `source` is empty if it is unknown.
     mutating func reject(_ reason: GossipRejection, _ source: String) {
         counters.rejected[reason, default: 0] += 1
-        guard now >= nextLine.rejection[reason] ?? 0 else { return }
-        nextLine.rejection[reason] = now + 10_000
+        guard now >= nextLine.rejection[reason] ?? .distantPast else { return }
+        nextLine.rejection[reason] = now + .seconds(10)
         out.append(.log(.rejected(reason, from: source)))
     }
 

@@ -72,7 +72,7 @@ extension Gossip {
     mutating func meetBound(_ fact: GossipFact) {
         counters.rejected[.bound, default: 0] += 1
         guard now >= nextLine.bound else { return }
-        nextLine.bound = now + 10_000
+        nextLine.bound = now + .seconds(10)
         out.append(.log(fact))
     }
 

@@ -33,7 +33,7 @@ extension Gossip {
         guard peer.id == settings.peer.id else { return hasName(peer, source) }
         counters.rejected[.ownID, default: 0] += 1
         if peer.address != settings.peer.address, now >= nextLine.twin {
-            nextLine.twin = now + 10_000
+            nextLine.twin = now + .seconds(10)
             out.append(.log(.sameID(address: source)))
         }
         return false

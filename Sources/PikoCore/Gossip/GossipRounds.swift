@@ -12,23 +12,23 @@ extension Gossip {
         askForgotten()
         checkSeeds()
         ticks &+= 1
-        nextTick = now + settings.interval + UInt64.random(in: 0...settings.interval / 10, using: &random)
+        nextTick = now + settings.interval + TimeAmount.random(in: .zero...settings.interval / 10, using: &random)
     }
 
     /// If this process was paused, the time must not count as silence of the other nodes.
     private mutating func forgivePause() {
         defer { lastTick = now }
-        guard let lastTick, now - lastTick > 10 * settings.interval else { return }
+        guard let lastTick, now - lastTick > settings.interval * 10 else { return }
         let pause = now - lastTick - settings.interval
         for id in order { members[id]?.arrivals.forgive(pause) }
-        out.append(.log(.paused(milliseconds: pause)))
+        out.append(.log(.paused(pause)))
     }
 
     // MARK: Detecting silent nodes
 
-    /// The minimum for the mean interval of a node's deltas: the expected interval if everything works.
+    /// The minimum for the mean interval of a node's deltas, in milliseconds: the expected one if everything works.
     var leastMean: Double {
-        Double(settings.interval) * max(1, Double(min(activeCount, Limit.rotation)) / 2)
+        Double(settings.interval.milliseconds) * max(1, Double(min(activeCount, Limit.rotation)) / 2)
     }
 
     private mutating func judge() {
@@ -121,7 +121,7 @@ extension Gossip {
         var chosen = named.filter { fits($0, &room) }
         let isNamed = Set(ids)
         let others = order.shuffled(using: &random).compactMap { isNamed.contains($0) ? nil : members[$0] }
-        let isHot = { [now] (member: Member) in member.changed > 0 && member.changed + Limit.hot > now }
+        let isHot = { [now] (member: Member) in member.changed > .distantPast && member.changed + Limit.hot > now }
         let half = room / 2
         var left: [Member] = []
         for member in others where member.status != .unreachable {
@@ -156,7 +156,7 @@ extension Gossip {
         let isComplete = isJoined && !seeds.isEmpty && others.allSatisfy { addresses.contains($0) }
         let isSearching = !isJoined && (seeds.isEmpty || !others.isEmpty)
         let wait = isSearching ? Limit.seeds.joining : isComplete ? Limit.seeds.complete : Limit.seeds.missing
-        nextSeedCheck = now + wait + UInt64.random(in: 0...wait / 10, using: &random)
+        nextSeedCheck = now + wait + TimeAmount.random(in: .zero...wait / 10, using: &random)
         out.append(.resolveSeeds)
         // Other nodes may contact this one before the resolver has named them.
         if !isJoined, seeds.isEmpty, let address = addresses.min() { join(address) }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
 // The interface of Gossip: settings, events, directives and counters. Plain values, usable on any thread. Times are in
-// milliseconds on one monotonic clock.
 
 /// The settings of a node's gossip.
 public struct GossipSettings: Sendable {
@@ -9,8 +8,8 @@ public struct GossipSettings: Sendable {
     public var adminAddress: String
     /// Sent to the other nodes, so that they recognise this one as a member. Empty: not sent.
     public var memberProof = ""
-    /// Time between two digests, in milliseconds.
-    public var interval: UInt64
+    /// Time between two digests.
+    public var interval: TimeAmount
     /// Maximum packet size in bytes, without the overhead of encryption.
     public var maxPacketSize: Int
     /// The number of bytes that encryption adds to a packet.
@@ -20,13 +19,14 @@ public struct GossipSettings: Sendable {
     public var versionBase: UInt64
 
     public init(
-        peer: GossipPeer, proxyAddress: String, adminAddress: String, interval: UInt64 = 100, maxPacketSize: Int = 1200,
+        peer: GossipPeer, proxyAddress: String, adminAddress: String, interval: TimeAmount = .milliseconds(100),
+        maxPacketSize: Int = 1200,
         versionBase: UInt64 = 0, envelope: Int = 0
     ) {
         self.peer = peer
         self.proxyAddress = proxyAddress
         self.adminAddress = adminAddress
-        self.interval = max(interval, 1)
+        self.interval = max(interval, .milliseconds(1))
         self.maxPacketSize = max(maxPacketSize, 512) - envelope
         self.envelope = envelope
         self.versionBase = versionBase
@@ -110,7 +110,7 @@ public enum GossipFact: Equatable, Sendable {
     /// An endpoint is not announced, because its name does not fit into a packet.
     case endpointTooLong(bytes: Int)
     /// This process was paused for this long.
-    case paused(milliseconds: UInt64)
+    case paused(TimeAmount)
     /// Received data was rejected. Logged from time to time for each reason.
     case rejected(GossipRejection, from: String)
 }
@@ -142,7 +142,7 @@ public struct GossipNodeState: Equatable, Sendable {
     public let peer: GossipPeer
     public let version: UInt64
     public let status: NodeStatus
-    /// When the node is removed, in milliseconds on the caller's clock; nil while it is active.
-    public let expiry: UInt64?
+    /// When the node is removed; nil while it is active.
+    public let expiry: Deadline?
     public let counts: EntryCounts
 }

@@ -5,12 +5,12 @@
 
 /// The progress of joining the cluster when a node starts.
 public struct JoinProgress: Sendable {
-    /// How long the other nodes have to reply if the seeds include this node itself, in milliseconds. Then this node
+    /// How long the other nodes have to reply if the seeds include this node itself. Then this node
     /// starts a cluster. Connections to nodes that never existed may take long to fail.
-    public static let replyTimeout: UInt64 = 3_000
-    /// How long the seeds must resolve to no other node before this node starts a cluster, in milliseconds. A headless
+    public static let replyTimeout: TimeAmount = .seconds(3)
+    /// How long the seeds must resolve to no other node before this node starts a cluster. A headless
     /// service of Kubernetes names the other nodes only when they run.
-    public static let quietTime: UInt64 = 5_000
+    public static let quietTime: TimeAmount = .seconds(5)
 
     public enum Outcome: Equatable, Sendable {
         case searching
@@ -25,8 +25,8 @@ public struct JoinProgress: Sendable {
     public private(set) var outcome: Outcome
     /// Whether the node may report that it is ready.
     public var isReady: Bool { outcome == .joined || outcome == .first }
-    private let started: UInt64
-    private let timeout: UInt64
+    private let started: Deadline
+    private let timeout: TimeAmount
     /// Whether a later lookup may name other nodes.
     private let canChange: Bool
     private var failed: Set<String> = []
@@ -35,12 +35,11 @@ public struct JoinProgress: Sendable {
     private var isListed = false
     private var isComplete = false
     /// Since when the seeds have resolved to no other node.
-    private var quietSince: UInt64?
+    private var quietSince: Deadline?
 
     /// - Parameters:
     ///   - seeds: the nodes to join. Without any, the node is a cluster of its own.
-    ///   - timeout: in milliseconds.
-    public init(seeds: [HostPort], timeout: UInt64, now: UInt64) {
+    public init(seeds: [HostPort], timeout: TimeAmount, now: Deadline) {
         outcome = seeds.isEmpty ? .first : .searching
         canChange = seeds.contains { $0.host != "localhost" && NumericAddress($0.host) == nil }
         started = now
@@ -49,7 +48,7 @@ public struct JoinProgress: Sendable {
 
     /// Records what the seeds currently resolve to: other nodes, and whether this node is one of them.
     /// - Parameter isComplete: no lookup is still running.
-    public mutating func resolved(others: Set<String>, isListed: Bool, isComplete: Bool, now: UInt64) {
+    public mutating func resolved(others: Set<String>, isListed: Bool, isComplete: Bool, now: Deadline) {
         self.others = others
         self.isListed = isListed
         self.isComplete = isComplete
@@ -58,7 +57,7 @@ public struct JoinProgress: Sendable {
     }
 
     /// Records that a seed did not reply.
-    public mutating func missed(_ address: String, now: UInt64) {
+    public mutating func missed(_ address: String, now: Deadline) {
         failed.insert(address)
         update(now)
     }
@@ -69,9 +68,9 @@ public struct JoinProgress: Sendable {
     }
 
     /// Updates the outcome for the current time.
-    public mutating func update(_ now: UInt64) {
+    public mutating func update(_ now: Deadline) {
         guard outcome == .searching else { return }
-        let passed = now - min(started, now)
+        let passed = now - started
         if let quietSince, !canChange || now >= quietSince + Self.quietTime {
             outcome = .first
         } else if isListed, isComplete, others?.isSubset(of: failed) == true, others?.isEmpty == false {

@@ -9,32 +9,32 @@ struct Member: Sendable {
     var arrivals: ArrivalWindow
     var status = NodeStatus.active
     /// When the node is removed; nil while it is active.
-    var expiry: UInt64?
+    var expiry: Deadline?
     /// Since when the node has reported a lower version of itself than this node knows.
-    var lowSince: UInt64?
+    var lowSince: Deadline?
     /// When its last packet arrived.
-    var lastPacket: UInt64
+    var lastPacket: Deadline
     /// The node restarted. Until this time, information about it from other nodes is ignored, because they may know
     /// only its previous run.
-    var speaksForItselfUntil: UInt64 = 0
+    var speaksForItselfUntil: Deadline = .distantPast
     /// An address at which the node replied over a connection. Unlike the sender address of a packet, it cannot be
     /// forged.
     var provenAddress = ""
     /// When the node's address may be verified again.
-    var nextProof: UInt64 = 0
+    var nextProof: Deadline = .distantPast
     /// How many digests in a row reported news of this node that had not arrived, and the version known meanwhile.
     private var missed: (version: UInt64, digests: Int) = (0, 0)
     /// This node's version when the peer last sent a digest, and how many joins the peer has answered since.
     var lastPull: (version: UInt64, joinsSince: Int) = (0, 0)
     /// When the last entry arrived.
-    private(set) var changed: UInt64 = 0
+    private(set) var changed: Deadline = .distantPast
 
     /// Limits for one node. The number of listeners of one endpoint has its own limit, `maxListeners`.
     static let maxEntries = FixedLimit.gossipKeys.value
     static let maxText = 4096
     static let maxListeners = 1 << 24
 
-    init(peer: GossipPeer, interval: UInt64, now: UInt64) {
+    init(peer: GossipPeer, interval: TimeAmount, now: Deadline) {
         self.peer = peer
         // Piko 0.9 assumes twice the interval. A node that joins while another one is silent would then send it
         // requests for 4 s instead of 2.
@@ -48,7 +48,7 @@ struct Member: Sendable {
     /// Applies the entries that are newer than the known ones, in order. Stops at the first entry that no node could
     /// have written.
     /// - Returns: the number of newer entries.
-    mutating func apply(_ delta: [GossipEntry], now: UInt64, _ changes: inout [ClusterChange]) -> Int {
+    mutating func apply(_ delta: [GossipEntry], now: Deadline, _ changes: inout [ClusterChange]) -> Int {
         var applied = 0
         for entry in delta where entry.version > entries.version {
             guard isAcceptable(entry) else { break }
@@ -129,7 +129,7 @@ struct Tombstone: Sendable {
     var peer: GossipPeer
     let hasLeft: Bool
     /// When the tombstone itself is removed.
-    var expiry: UInt64
+    var expiry: Deadline
     /// The node is not contacted again before this time.
-    var nextProbe: UInt64
+    var nextProbe: Deadline
 }

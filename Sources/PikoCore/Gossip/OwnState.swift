@@ -51,8 +51,8 @@ struct OwnState: Sendable {
     static let burst = 100
     /// About as many keys as a peer pulls in a millisecond. Deletions are held no longer than their pull would take.
     private static let keysPerMillisecond = 3
-    /// Milliseconds with few deletions after which a burst is over.
-    private static let calm: UInt64 = 300
+    /// Time with few deletions after which a burst is over.
+    private static let calm: TimeAmount = .milliseconds(300)
 
     private(set) var entries: VersionedEntries
     private(set) var hasLeft = false
@@ -67,8 +67,8 @@ struct OwnState: Sendable {
     /// The keys of a burst of deletions, which peers do not know of yet. If most keys leave, one compaction at the end
     /// replaces all their deletions.
     private var held: Set<String> = []
-    /// Milliseconds since the ticks that followed the first and the last of them.
-    private var heldFor: (first: UInt64, last: UInt64) = (0, 0)
+    /// Time since the ticks that followed the first and the last of them.
+    private var heldFor: (first: TimeAmount, last: TimeAmount) = (.zero, .zero)
     private var deletionsInTick = 0
 
     /// - Parameter base: all versions of this run are higher, and keys of previous runs up to it are discarded. 0 if
@@ -116,12 +116,12 @@ struct OwnState: Sendable {
         isSet ? set(key, "", isInternal: true) : remove(key, holds: held.contains(parent))
     }
 
-    /// - Parameter interval: milliseconds between two ticks.
-    mutating func tick(interval: UInt64) {
-        if deletionsInTick > Self.burst / 10 { heldFor.last = 0 }
+    /// - Parameter interval: time between two ticks.
+    mutating func tick(interval: TimeAmount) {
+        if deletionsInTick > Self.burst / 10 { heldFor.last = .zero }
         deletionsInTick = 0
         if !held.isEmpty {
-            let isDue = heldFor.last >= Self.calm || heldFor.first >= held.count / Self.keysPerMillisecond
+            let isDue = heldFor.last >= Self.calm || heldFor.first.milliseconds >= held.count / Self.keysPerMillisecond
             if isDue { publishHeld() } else { heldFor = (heldFor.first + interval, heldFor.last + interval) }
         }
         compact(20)
@@ -130,7 +130,7 @@ struct OwnState: Sendable {
     private mutating func publishHeld() {
         guard 2 * held.count < entries.count - entries.deletedCount else { return rise(above: version) }
         for key in held.sorted() { put(key, "", isInternal: entries[key]?.isInternal ?? false, isDeleted: true) }
-        (held, heldFor) = ([], (0, 0))
+        (held, heldFor) = ([], (.zero, .zero))
     }
 
     /// Publishes that this node leaves. Returns false if it already did.
@@ -145,7 +145,7 @@ struct OwnState: Sendable {
     /// Writes all keys again with versions above `heard`, which peers may know, and discards all others.
     mutating func rise(above heard: UInt64) {
         let live = entries.entries().filter { !$0.isDeleted && $0.key != GossipKey.compact && !held.contains($0.key) }
-        (held, heldFor) = ([], (0, 0))
+        (held, heldFor) = ([], (.zero, .zero))
         let first = [GossipKey.proxyAddress, GossipKey.adminAddress]
         entries = VersionedEntries(version: max(heard, version))
         compaction = nil

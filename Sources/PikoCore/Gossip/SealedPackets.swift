@@ -10,16 +10,16 @@
 /// Encrypts and decrypts the packets of one node.
 public struct SealedPackets {
     enum Limit {
-        /// How long an echo is valid, in microseconds.
-        static let age: UInt64 = 10_000_000
-        /// How long another node's timestamp is echoed, in milliseconds. After that it would be too old on arrival.
-        static let echo: UInt64 = 5_000
-        /// How long a sender is remembered, in milliseconds. After that, all its earlier packets are too old to be
+        /// How long an echo is valid.
+        static let age: TimeAmount = .seconds(10)
+        /// How long another node's timestamp is echoed. After that it would be too old on arrival.
+        static let echo: TimeAmount = .seconds(5)
+        /// How long a sender is remembered. After that, all its earlier packets are too old to be
         /// accepted.
-        static let memory: UInt64 = 2 * age / 1000
-        /// How long a node keeps its address after its last packet, in milliseconds. Until then, replies from other
+        static let memory = age * 2
+        /// How long a node keeps its address after its last packet. Until then, replies from other
         /// nodes cannot take the address over, because replies can be redirected.
-        static let loyalty: UInt64 = 1_000
+        static let loyalty: TimeAmount = .seconds(1)
         static let senders = 4096
         /// Number of runs for which the answered packets are remembered. If there are more, all are discarded.
         static let answered = 4096
@@ -43,8 +43,8 @@ public struct SealedPackets {
 
     private struct Sender {
         var window = StampWindow()
-        /// When a packet was last accepted, in milliseconds.
-        var heard: UInt64
+        /// When a packet was last accepted.
+        var heard: Deadline
         /// Indexed by key ID.
         var ciphers: [UInt32: any GossipCipher] = [:]
     }
@@ -77,14 +77,13 @@ public struct SealedPackets {
     ///   - keys: the first encrypts, any of them can decrypt. Not empty.
     ///   - life: `GossipEnvelope.randomSize` random bytes.
     ///   - epoch: a random number, so that timestamps of other runs or other nodes are not valid for this one.
-    ///   - now: milliseconds on a monotonic clock.
-    public init(_ keys: [any GossipSharedKey], life: [UInt8], epoch: UInt64, now: UInt64) {
+    public init(_ keys: [any GossipSharedKey], life: [UInt8], epoch: UInt64, now: Deadline) {
         precondition(!keys.isEmpty && life.count == GossipEnvelope.randomSize)
         self.keys = keys
         self.life = life
         // The upper half of the range is left for later timestamps.
         self.epoch = epoch >> 1 | 1 << 32
-        latest = self.epoch &+ now &* 1000
+        latest = self.epoch &+ now.uptime.milliseconds &* 1000
         own = keys[0].cipher(salt: life, purpose: Self.purpose)
         greetingAnswers = TokenBucket(perSecond: Limit.answers, most: 200)
         otherAnswers = greetingAnswers
@@ -101,8 +100,8 @@ public struct SealedPackets {
     // MARK: Sending
 
     /// Returns the packet to send to an address now: the encrypted message, or a greeting that has to come first.
-    public mutating func seal(_ message: [UInt8], to address: String, now: UInt64) -> [UInt8] {
-        if let life = peers[address]?.life, let sender = senders[life], now - min(sender.heard, now) <= Limit.echo {
+    public mutating func seal(_ message: [UInt8], to address: String, now: Deadline) -> [UInt8] {
+        if let life = peers[address]?.life, let sender = senders[life], now - sender.heard <= Limit.echo {
             return packet(message[...], echo: sender.window.latest, to: address, now)
         }
         if peers.count >= Limit.addresses, peers[address] == nil { peers.removeAll() }
@@ -110,7 +109,8 @@ public struct SealedPackets {
         return packet([], echo: 0, to: address, now)
     }
 
-    private mutating func packet(_ text: ArraySlice<UInt8>, echo: UInt64, to address: String?, _ now: UInt64) -> [UInt8]
+    private mutating func packet(_ text: ArraySlice<UInt8>, echo: UInt64, to address: String?, _ now: Deadline)
+        -> [UInt8]
     {
         latest = max(latest + 1, clock(now))
         if let address { remember(latest, address) }
@@ -118,7 +118,7 @@ public struct SealedPackets {
         return head + own.seal(text, nonce: latest, head: head[...])
     }
 
-    private func clock(_ now: UInt64) -> UInt64 { epoch &+ now &* 1000 }
+    private func clock(_ now: Deadline) -> UInt64 { epoch &+ now.uptime.milliseconds &* 1000 }
 
     private mutating func remember(_ stamp: UInt64, _ address: String) {
         if sent.count < Limit.sent { return sent.append((stamp, address)) }
@@ -130,7 +130,7 @@ public struct SealedPackets {
 
     /// Decrypts and validates a packet. Packets that are old, meant for another node, or written without a key do not
     /// change the state of any sender.
-    public mutating func open(_ packet: ArraySlice<UInt8>, now: UInt64) -> Opened {
+    public mutating func open(_ packet: ArraySlice<UInt8>, now: Deadline) -> Opened {
         guard let envelope = PacketEnvelope.read(packet) else {
             return .rejected(GossipEnvelope.isSealed(packet) ? .malformed : .unsealed)
         }
@@ -153,15 +153,15 @@ public struct SealedPackets {
     }
 
     /// Whether an echo is a timestamp that this run sent in the last ten seconds.
-    private func isFresh(_ echo: UInt64, _ now: UInt64) -> Bool {
+    private func isFresh(_ echo: UInt64, _ now: Deadline) -> Bool {
         let clock = max(latest, clock(now))
-        return echo >= epoch && echo <= latest && clock - echo <= Limit.age
+        return echo >= epoch && echo <= latest && clock - echo <= Limit.age.milliseconds * 1000
     }
 
     /// Handles a greeting or a packet that may be old: replies with a timestamp for the sender to echo. Replies are
     /// never answered, and no packet is answered twice, so that recorded packets cannot use up the limit for new
     /// senders.
-    private mutating func unproven(_ envelope: PacketEnvelope, isEmpty: Bool, _ now: UInt64) -> Opened {
+    private mutating func unproven(_ envelope: PacketEnvelope, isEmpty: Bool, _ now: Deadline) -> Opened {
         let isGreeting = isEmpty && envelope.echo == 0
         guard isGreeting || !isEmpty else { return .rejected(.stale) }
         if answered.count >= Limit.answered, answered[envelope.life] == nil { answered.removeAll() }
@@ -170,13 +170,13 @@ public struct SealedPackets {
         return .answer(packet([], echo: envelope.stamp, to: nil, now), isGreeting: isGreeting)
     }
 
-    private mutating func makeRoom(_ life: [UInt8], _ now: UInt64) -> Bool {
+    private mutating func makeRoom(_ life: [UInt8], _ now: Deadline) -> Bool {
         guard senders[life] == nil, senders.count >= Limit.senders else { return true }
-        senders = senders.filter { now - min($0.value.heard, now) <= Limit.memory }
+        senders = senders.filter { now - $0.value.heard <= Limit.memory }
         return senders.count < Limit.senders
     }
 
-    private mutating func take(_ text: [UInt8], _ envelope: PacketEnvelope, _ now: UInt64) -> Opened {
+    private mutating func take(_ text: [UInt8], _ envelope: PacketEnvelope, _ now: Deadline) -> Opened {
         guard !text.isEmpty else { return answered(envelope, now) }
         guard let message = try? GossipMessage.read(text[...]), let address = message.packetSender?.address else {
             return .rejected(.malformed)
@@ -187,12 +187,12 @@ public struct SealedPackets {
     }
 
     /// Handles the reply to a greeting: its sender is reachable at the address that the echoed timestamp was sent to.
-    private mutating func answered(_ envelope: PacketEnvelope, _ now: UInt64) -> Opened {
+    private mutating func answered(_ envelope: PacketEnvelope, _ now: Deadline) -> Opened {
         guard let asked = sent.firstIndex(where: { $0.stamp == envelope.echo }) else { return .nothing }
         let address = sent[asked].address
         sent[asked].stamp = 0
         if let known = peers[address]?.life, known != envelope.life, let sender = senders[known],
-            now - min(sender.heard, now) < Limit.loyalty
+            now - sender.heard < Limit.loyalty
         {
             return .nothing
         }

@@ -32,8 +32,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var visited: [String] = []
     /// The service's protocol by name, because a newer agent may send one that this node does not know.
     public var serviceName: String?
-    /// Milliseconds for which the agent waits for a silent node.
-    public var lostTimeout: UInt64?
+    /// How long the agent waits for a silent node.
+    public var lostTimeout: TimeAmount?
     public var resumption: Resumption?
     /// The node is to name the caller of each stream.
     public var wantsCallers = false
@@ -67,7 +67,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         allow = fields.text(.allow, limit: .max)
         visited = fields.text(.visited)?.split(separator: ",").map(String.init) ?? []
         serviceName = fields.text(.service, limit: 16)
-        lostTimeout = fields.text(.lostTimeout, limit: 16).flatMap { UInt64($0) }
+        lostTimeout = fields.text(.lostTimeout, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         resumption = fields.text(.resume).map { Resumption(rawValue: $0) ?? .supported }
         wantsCallers = fields.has(.callers)
         offersChannel = fields.has(.channel)
@@ -100,7 +100,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.allow, allow)
         writer.add(.visited, list: visited)
         writer.add(.service, serviceName)
-        writer.add(.lostTimeout, lostTimeout)
+        writer.add(.lostTimeout, lostTimeout?.milliseconds)
         writer.add(.resume, resumption?.rawValue)
         writer.add(.callers, if: wantsCallers)
         writer.add(.channel, if: offersChannel)

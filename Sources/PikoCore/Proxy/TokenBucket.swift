@@ -14,8 +14,11 @@ struct TokenBucket: Sendable {
         self.fullAt = fullAt
     }
 
-    /// - Parameter perSecond: at most 1,000, for a clock in milliseconds.
+    /// A bucket for the loop's clock.
+    /// - Parameter perSecond: at most 1,000.
     init(perSecond: UInt64, most: UInt64) { self.init(interval: 1000 / perSecond, most: most) }
+
+    mutating func take(_ now: Deadline) -> Bool { take(now.uptime.milliseconds) }
 
     mutating func take(_ now: UInt64) -> Bool {
         let full = max(fullAt, now)

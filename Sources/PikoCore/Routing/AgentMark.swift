@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Sticky sessions: what names an agent and its service to the clients that return to it. Plain values without a clock;
-// times are in milliseconds.
+// Sticky sessions: what names an agent and its service to the clients that return to it. Plain values without a clock.
 
 /// Names an agent in the cookie of a client that returns to it. It selects an agent, and permits nothing.
 ///
@@ -66,14 +65,14 @@ public struct AgentMark: Hashable, Sendable, CustomStringConvertible {
 
 /// The sticky services that became unavailable a moment ago. Their clients wait, because the agent may be restarting.
 public struct DepartedAgents: Sendable {
-    public static let maxWait: UInt64 = 3_000
+    public static let maxWait: TimeAmount = .seconds(3)
 
-    private var departures: [String: [(agent: AgentMark, time: UInt64)]] = [:]
-    private var nextCleanup: UInt64 = 0
+    private var departures: [String: [(agent: AgentMark, time: Deadline)]] = [:]
+    private var nextCleanup: Deadline = .distantPast
 
     public init() {}
 
-    public mutating func record(_ agent: AgentMark, of endpoint: String, now: UInt64) {
+    public mutating func record(_ agent: AgentMark, of endpoint: String, now: Deadline) {
         if now >= nextCleanup {
             departures = departures.mapValues { $0.filter { $0.time + Self.maxWait > now } }.filter { !$1.isEmpty }
             nextCleanup = now + Self.maxWait
@@ -82,7 +81,7 @@ public struct DepartedAgents: Sendable {
     }
 
     /// When the service of one of these agents left last; nil if that is forgotten.
-    public func time(of agents: [AgentMark], at endpoint: String) -> UInt64? {
+    public func time(of agents: [AgentMark], at endpoint: String) -> Deadline? {
         departures[endpoint]?.last { agents.contains(where: $0.agent.hasService) }?.time
     }
 }

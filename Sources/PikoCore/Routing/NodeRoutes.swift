@@ -3,7 +3,7 @@
 // session to the node may be dialled. A plain value without clock or sockets. A request without a known route uses a
 // connection of its own, and its response provides the route.
 
-/// The routes to one other node. All times are in milliseconds; the caller chooses the clock.
+/// The routes to one other node.
 public struct NodeRoutes: Sendable {
     /// Why a session failed.
     public enum Setback: Sendable {
@@ -18,7 +18,7 @@ public struct NodeRoutes: Sendable {
     private struct Route {
         var loops: [UInt8]
         var turn = 0
-        var freshUntil: UInt64
+        var freshUntil: Deadline
 
         mutating func next() -> UInt8 {
             turn = turn + 1 < loops.count ? turn + 1 : 0
@@ -27,35 +27,35 @@ public struct NodeRoutes: Sendable {
     }
 
     /// How long a route is used before it is learned again, because tunnels come and go.
-    public static let freshness: UInt64 = 5_000
+    public static let freshness: TimeAmount = .seconds(5)
     /// While one request refreshes a route, the others keep using the old one for this long.
-    static let asking: UInt64 = 1_000
+    static let asking: TimeAmount = .seconds(1)
     /// Maximum number of endpoints that are remembered.
     static let maxRoutes = 16_384
 
     private var routes: [String: Route] = [:]
-    private var nextDial: UInt64 = 0
+    private var nextDial: Deadline = .distantPast
 
     public init() {}
 
     /// Stores the loops that the node reported for an endpoint. If the table is full, it is cleared first.
-    public mutating func learn(_ endpoint: String, loops: [UInt8], now: UInt64) {
+    public mutating func learn(_ endpoint: String, loops: [UInt8], now: Deadline) {
         guard !loops.isEmpty else { return forget(endpoint) }
         if let index = routes.index(forKey: endpoint) {
             routes.values[index].loops = loops
-            routes.values[index].freshUntil = now &+ Self.freshness
+            routes.values[index].freshUntil = now + Self.freshness
             return
         }
         if routes.count >= Self.maxRoutes { routes.removeAll(keepingCapacity: true) }
-        routes[endpoint] = Route(loops: loops, freshUntil: now &+ Self.freshness)
+        routes[endpoint] = Route(loops: loops, freshUntil: now + Self.freshness)
     }
 
     /// Returns the loop of the node that gets the next request, taking the tunnels in turn. Returns nil if the request
     /// has to use a connection of its own.
-    public mutating func loop(for endpoint: String, now: UInt64) -> Int? {
+    public mutating func loop(for endpoint: String, now: Deadline) -> Int? {
         guard let index = routes.index(forKey: endpoint) else { return nil }
         guard routes.values[index].freshUntil > now else {
-            routes.values[index].freshUntil = now &+ Self.asking
+            routes.values[index].freshUntil = now + Self.asking
             return nil
         }
         return Int(routes.values[index].next())
@@ -65,16 +65,16 @@ public struct NodeRoutes: Sendable {
     public mutating func forget(_ endpoint: String) { routes[endpoint] = nil }
 
     /// Whether a session may be dialled now.
-    public func mayDial(now: UInt64) -> Bool { now >= nextDial }
+    public func mayDial(now: Deadline) -> Bool { now >= nextDial }
 
     /// Records a failed session: no new one is dialled for a while.
-    public mutating func record(_ setback: Setback, now: UInt64) {
-        let wait: UInt64 =
+    public mutating func record(_ setback: Setback, now: Deadline) {
+        let wait: TimeAmount =
             switch setback {
-            case .lost: 1_000
-            case .notNow: 5_000
-            case .unknown: 60_000
+            case .lost: .seconds(1)
+            case .notNow: .seconds(5)
+            case .unknown: .minutes(1)
             }
-        nextDial = max(nextDial, now &+ wait)
+        nextDial = max(nextDial, now + wait)
     }
 }

@@ -120,9 +120,9 @@ public enum ServiceHealth: Equatable, Sendable {
 
 /// Decides when an agent checks its service next, and when the service is healthy.
 public struct HealthPlan: Sendable {
-    /// Milliseconds between two checks, and after a failure until the service has recovered.
-    private static let interval: UInt64 = 10_000
-    public static let shortInterval: UInt64 = 1_000
+    /// Time between two checks, and after a failure until the service has recovered.
+    private static let interval: TimeAmount = .seconds(10)
+    public static let shortInterval: TimeAmount = .seconds(1)
     private static let maxFailures = 3
     /// So many good checks in a row end a series of failures.
     private static let passesToRecover = 3
@@ -137,13 +137,13 @@ public struct HealthPlan: Sendable {
         failures = health == .well || health == .unchecked ? 0 : Self.maxFailures
     }
 
-    /// Takes the result of a check. Returns the milliseconds until the next one.
-    public mutating func take(_ result: ServiceHealth) -> UInt64 {
+    /// Takes the result of a check. Returns the time until the next one.
+    public mutating func take(_ result: ServiceHealth) -> TimeAmount {
         guard result == .well else {
             (failures, passes) = (min(failures + 1, Self.maxFailures), 0)
             if failures == Self.maxFailures { health = result }
             // A service that hangs has taken its time already.
-            return result == .isSilent ? 1 : Self.shortInterval
+            return result == .isSilent ? .milliseconds(1) : Self.shortInterval
         }
         if failures > 0 { passes += 1 }
         guard failures == 0 || passes == Self.passesToRecover else { return Self.shortInterval }
@@ -161,18 +161,18 @@ public struct HealthPlan: Sendable {
 /// The clients whose connections a service has refused or broken off. If there are several, it comes last for a while:
 /// one alone may have sent something that no service takes.
 public struct FailedClients: Sendable {
-    /// Milliseconds for which a failure counts, and for which the service comes last.
-    public static let memory: UInt64 = 10_000
+    /// How long a failure counts, and for which the service comes last.
+    public static let memory: TimeAmount = .seconds(10)
 
-    private var last: (client: NumericAddress?, time: UInt64)?
+    private var last: (client: NumericAddress?, time: Deadline)?
 
     public init() {}
 
     /// Returns whether several clients have failed within a short time.
-    public mutating func add(_ client: NumericAddress?, now: UInt64) -> Bool {
+    public mutating func add(_ client: NumericAddress?, now: Deadline) -> Bool {
         guard let client else { return false }
         defer { last = (client, now) }
         guard let last else { return false }
-        return now &- last.time < Self.memory && last.client != client
+        return now - last.time < Self.memory && last.client != client
     }
 }

@@ -9,9 +9,9 @@ public struct ShedCandidate: Hashable, Sendable {
     /// It carries no request.
     public let isIdle: Bool
     /// When it, or its last request, began.
-    public let beganAt: UInt64
+    public let beganAt: Deadline
 
-    public init(id: ObjectIdentifier, owner: ShareOwner, isIdle: Bool, beganAt: UInt64) {
+    public init(id: ObjectIdentifier, owner: ShareOwner, isIdle: Bool, beganAt: Deadline) {
         (self.id, self.owner, self.isIdle, self.beganAt) = (id, owner, isIdle, beganAt)
     }
 

@@ -3,7 +3,7 @@
 // One that says something new, and whose table is not equal anyway, is asked for what came since the last time. A plain
 // value: no sockets and no clock.
 
-/// What this node has read from the tables of other members. Times are milliseconds of one monotonic clock.
+/// What this node has read from the tables of other members.
 public struct TableReading: Sendable {
     /// The next query to a member.
     public struct Query: Equatable, Sendable {
@@ -21,7 +21,7 @@ public struct TableReading: Sendable {
         /// Whether the member can be reached.
         var isThere = true
         /// After a failure, the member is not asked before this time.
-        var pause: UInt64 = 0
+        var pause = Deadline.distantPast
         var failures: UInt64 = 0
 
         var hasNews: Bool { isThere && mark.changes > (run == mark.run ? after : 0) }
@@ -30,8 +30,8 @@ public struct TableReading: Sendable {
     /// The maximum number of queries at the same time.
     private static let maxQueries = 3
     /// The pause after a failure grows by this time.
-    private static let pause: UInt64 = 1_000
-    private static let longestPause: UInt64 = 15_000
+    private static let pause: TimeAmount = .seconds(1)
+    private static let longestPause: TimeAmount = .seconds(15)
 
     private var members: [String: Member] = [:]
 
@@ -52,7 +52,7 @@ public struct TableReading: Sendable {
     /// A member became unreachable, or can be reached again.
     public mutating func hear(_ id: String, isThere: Bool) {
         members[id]?.isThere = isThere
-        members[id]?.pause = 0
+        members[id]?.pause = .distantPast
         members[id]?.failures = 0
     }
 
@@ -64,7 +64,7 @@ public struct TableReading: Sendable {
 
     /// Returns the queries that are due.
     /// - Parameter own: the state of this node's table.
-    public mutating func due(own: TableMark, now: UInt64, using random: inout some RandomNumberGenerator) -> [Query] {
+    public mutating func due(own: TableMark, now: Deadline, using random: inout some RandomNumberGenerator) -> [Query] {
         let news = members.filter { $0.value.hasNews }
         if news.isEmpty { return [] }
         var queries: [Query] = []
@@ -84,7 +84,7 @@ public struct TableReading: Sendable {
     }
 
     /// A member has answered; nil: it has not.
-    public mutating func answered(_ id: String, _ part: TablePart?, now: UInt64) {
+    public mutating func answered(_ id: String, _ part: TablePart?, now: Deadline) {
         guard let member = members[id] else { return }
         members[id]?.isAsked = false
         if let part {
@@ -93,7 +93,7 @@ public struct TableReading: Sendable {
             members[id]?.failures = 0
         } else {
             members[id]?.failures = member.failures + 1
-            members[id]?.pause = now + min((member.failures + 1) * Self.pause, Self.longestPause)
+            members[id]?.pause = now + min(Self.pause * (member.failures + 1), Self.longestPause)
         }
     }
 }

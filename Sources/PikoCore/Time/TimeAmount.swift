@@ -26,6 +26,19 @@ public struct TimeAmount: Hashable, Comparable, AdditiveArithmetic, Sendable {
     @inlinable public var wholeSeconds: UInt64 { milliseconds / 1000 }
     @inlinable public var duration: Duration { .milliseconds(milliseconds) }
 
+    /// Rounds down.
+    @inlinable public func scaled(by factor: Double) -> Self {
+        .milliseconds(UInt64(saturating: Double(milliseconds) * factor))
+    }
+
+    public static func random(in range: ClosedRange<Self>, using generator: inout some RandomNumberGenerator) -> Self {
+        .milliseconds(.random(in: range.lowerBound.milliseconds...range.upperBound.milliseconds, using: &generator))
+    }
+
+    public static func random(in range: ClosedRange<Self>) -> Self {
+        .milliseconds(.random(in: range.lowerBound.milliseconds...range.upperBound.milliseconds))
+    }
+
     @inlinable public static func < (left: Self, right: Self) -> Bool { left.milliseconds < right.milliseconds }
 
     @inlinable public static func == (left: Self, right: Self) -> Bool { left.milliseconds == right.milliseconds }

@@ -48,12 +48,12 @@ package struct HTTPClientRequest: Sendable {
     package var tls: TLSIdentity?
     /// nil for a direct connection to the server.
     package var proxy: OutboundProxy?
-    /// Milliseconds from `start` to the end of the answer.
-    var timeout: UInt64
+    /// Time from `start` to the end of the answer.
+    var timeout: TimeAmount
     /// Maximum size of the body in bytes; a longer one is an error.
     package var longest = 64 * 1024 * 1024
 
-    package init(url: ConfiguredURL, target: String, timeout: UInt64) {
+    package init(url: ConfiguredURL, target: String, timeout: TimeAmount) {
         self.url = url
         self.target = target
         self.timeout = timeout
@@ -65,7 +65,7 @@ package struct HTTPClientRequest: Sendable {
 package final class HTTPClient: ConnectionHandler {
     package typealias Completion = (Result<HTTPClientResponse, HTTPClientError>) -> Void
 
-    private static let probeIdle: UInt64 = 30
+    private static let probeIdle: TimeAmount = .seconds(30)
 
     private let request: HTTPClientRequest
     private let lease: ByteBudget.Lease?
@@ -89,7 +89,7 @@ package final class HTTPClient: ConnectionHandler {
         self.request = request
         self.lease = lease
         self.loop = loop
-        pending = PendingAnswer(timeout: max(request.timeout, 1), on: loop, completion)
+        pending = PendingAnswer(timeout: max(request.timeout, .milliseconds(1)), on: loop, completion)
     }
 
     package func start() {
@@ -131,7 +131,7 @@ package final class HTTPClient: ConnectionHandler {
         self.connection = connection
         connection.handler = self
         // An answer that is silent for minutes may have lost its sender.
-        if onText != nil { connection.setProbeIdle(seconds: Self.probeIdle) }
+        if onText != nil { connection.setProbeIdle(Self.probeIdle) }
         var fields = request.fields.map { "\($0.name): \($0.value)\r\n" }.joined()
         let method = request.content != nil && request.method == "GET" ? "POST" : request.method
         if let (type, text) = request.content {

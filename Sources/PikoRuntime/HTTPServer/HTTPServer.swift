@@ -88,7 +88,7 @@ package final class HTTPServer {
     private func longestIdle(_ isCandidate: (HTTPServerConnection) -> Bool) -> HTTPServerConnection? {
         let byAddress = Dictionary(grouping: clients.values.filter(isCandidate)) { $0.address }
         let crowd = byAddress.values.max { $0.count < $1.count } ?? []
-        return crowd.min { $0.idleSince ?? .max < $1.idleSince ?? .max }
+        return crowd.min { ($0.idleSince ?? .distantFuture) < ($1.idleSince ?? .distantFuture) }
     }
 
     /// Stops listening and aborts all client connections.

@@ -8,12 +8,12 @@ import PikoEngine
 /// The underlying connection keeps it alive.
 package final class HTTPServerConnection: ConnectionHandler {
     private static let limits = HeadLimits(bytes: 16 * 1024, fields: 100)
-    /// Timeout for the first head in milliseconds, including a TLS handshake.
-    private static let headTimeout: UInt64 = 10_000
-    /// Timeout in milliseconds without progress in sending an answer, and from there to the end of the next head.
-    private static let timeout: UInt64 = 60_000
-    /// Milliseconds that a client has to close the connection after its last answer was sent.
-    private static let closeTimeout: UInt64 = 1_000
+    /// Timeout for the first head, including a TLS handshake.
+    private static let headTimeout: TimeAmount = .seconds(10)
+    /// Timeout without progress in sending an answer, and from there to the end of the next head.
+    private static let timeout: TimeAmount = .minutes(1)
+    /// Time that a client has to close the connection after its last answer was sent.
+    private static let closeTimeout: TimeAmount = .seconds(1)
 
     /// A handler that streams its response writes to it, and never calls `respond`.
     package let connection: Connection
@@ -26,7 +26,7 @@ package final class HTTPServerConnection: ConnectionHandler {
     package var head: RequestHead { reader.head }
     private var timer: Timer?
     /// When the connection began to wait for a head, on the loop's clock; nil while a request is being answered.
-    private(set) var idleSince: UInt64?
+    private(set) var idleSince: Deadline?
     private var hasAnswered = false
     /// Whether the last answer is written, and whether the client has half-closed the connection.
     private var isClosing = false

@@ -14,7 +14,7 @@ extension Log {
     /// Logs once, until the limit has not been reached for a minute.
     package func reached(_ limit: FixedLimit, _ fields: (inout LogLine) -> Void = { _ in }) {
         sink.limits.counter.add(limit.rawValue)
-        guard sink.limits.episodes[limit]?.begins(at: EventLoop.nanoseconds / 1_000_000) == true else { return }
+        guard sink.limits.episodes[limit]?.begins(at: Deadline.now) == true else { return }
         limitReached(limit.rawValue, value: limit.value, effect: limit.effect, fields)
     }
 

@@ -14,8 +14,8 @@ public final class LiveFile {
     /// steps.
     private var known: [String: FileStamp]
 
-    /// How long nobody must have changed a file, in milliseconds.
-    private static let rest: UInt64 = 1000
+    /// How long nobody must have changed a file.
+    private static let rest: TimeAmount = .seconds(1)
 
     public init(isWatched: Bool, _ paths: @escaping () -> [String]) {
         self.paths = paths

@@ -2,6 +2,7 @@
 // Lets the main thread wait for signals, or for the loops to finish draining. Any thread may wake it.
 
 import Dispatch
+import PikoCore
 import PikoEngine
 import Synchronization
 
@@ -48,13 +49,17 @@ package final class MainThread: Sendable {
     var hangupCount: Int { hangups.load(ordering: .sequentiallyConsistent) }
     package var signalCount: Int { signals.load(ordering: .sequentiallyConsistent) }
 
-    /// Waits until another thread calls `wake`, at most this many milliseconds.
-    package func rest(atMost milliseconds: Int) { _ = semaphore.wait(timeout: .now() + .milliseconds(milliseconds)) }
+    /// Waits until another thread calls `wake`, at most for `timeout`.
+    package func rest(atMost timeout: TimeAmount) { _ = semaphore.wait(timeout: Self.deadline(after: timeout)) }
 
-    /// Waits until `isOver` returns true, or until the optional timeout in milliseconds. Returns the last result of
+    private static func deadline(after timeout: TimeAmount) -> DispatchTime {
+        .now() + .milliseconds(Int(clamping: timeout.milliseconds))
+    }
+
+    /// Waits until `isOver` returns true, or until the optional timeout. Returns the last result of
     /// `isOver`.
-    package func wait(atMost milliseconds: UInt64? = nil, until isOver: () -> Bool) -> Bool {
-        let deadline = milliseconds.map { DispatchTime.now() + .milliseconds(Int(clamping: $0)) } ?? .distantFuture
+    package func wait(atMost timeout: TimeAmount? = nil, until isOver: () -> Bool) -> Bool {
+        let deadline = timeout.map(Self.deadline) ?? .distantFuture
         while !isOver() {
             if semaphore.wait(timeout: deadline) == .timedOut { return isOver() }
         }

@@ -21,7 +21,7 @@ package protocol EndingLoop: AnyObject, SendableMetatype {
     /// The number of requests and connections that an end would cut. At most `busyCount`.
     var openCount: Int { get }
     /// Those of them that began by this time of the loops' clock.
-    func openCount(begunBy time: UInt64) -> Int
+    func openCount(begunBy time: Deadline) -> Int
     /// Closes everything, cleanly where possible.
     func end()
     /// Aborts whatever `end` has not closed yet.
@@ -33,7 +33,7 @@ package protocol EndingLoop: AnyObject, SendableMetatype {
 extension EndingLoop {
     package func announceStop() {}
     package var openCount: Int { busyCount }
-    package func openCount(begunBy time: UInt64) -> Int { openCount }
+    package func openCount(begunBy time: Deadline) -> Int { openCount }
 }
 
 /// A command's state on the control loop. Loop-confined.
@@ -151,7 +151,7 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
         let isOver = { mainThread.signalCount > 0 || mainThread.hasFailed }
         let isDue = { isOver() || mainThread.hangupCount > reloads }
         // Wait a second, so that the code for the first connections has run as well.
-        _ = mainThread.wait(atMost: 1000, until: isDue)
+        _ = mainThread.wait(atMost: .seconds(1), until: isDue)
         EventLoop.releaseStartupPages()
         while true {
             let interval = tls.isEmpty && file?.isWatched != true ? nil : TLSStore.interval
@@ -179,9 +179,11 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     /// drains the worker loops, and ends them. A second signal ends them at once.
     /// - Parameters:
     ///   - interrupted: the grace period after SIGINT; nil: the usual one.
-    ///   - closing: milliseconds from the last accepted client to the end. Later work has this long to finish.
-    package func finish(_ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: UInt64 = DrainPlan.closing) {
-        let began = Self.now
+    ///   - closing: time from the last accepted client to the end. Later work has this long to finish.
+    package func finish(
+        _ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: TimeAmount = DrainPlan.closing
+    ) {
+        let began = Deadline.now
         var gracePeriod = gracePeriod()
         if let interrupted, mainThread.wasInterrupted { gracePeriod = min(gracePeriod, interrupted) }
         if mainThread.hasFailed { gracePeriod = .zero }
@@ -191,32 +193,31 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
             $0.add("grace_period", gracePeriod.configured)
             $0.add("open", open)
         }
-        let grace = gracePeriod.wholeMilliseconds
+        let grace = TimeAmount(gracePeriod)
         let earlier = { loops.sync { $0.openCount(begunBy: began) }.reduce(0, +) }
         let remaining = { loops.sync { $0.openCount }.reduce(0, +) }
         let isIdle = { loops.sync { $0.busyCount }.allSatisfy { $0 == 0 } }
         loops.post { $0.announceStop() }
         poll(until: began + grace - min(closing, grace)) { earlier() == 0 }
         loops.post { $0.drain() }
-        poll(until: min(Self.now + closing, began + grace), unless: isIdle)
+        poll(until: min(Deadline.now + closing, began + grace), unless: isIdle)
         // Tunnels may still deliver the last bytes of finished work.
         poll(until: began + grace) { isIdle() || remaining() > 0 && earlier() == 0 }
         if !isIdle() {
             let isUrged = mainThread.wasInterrupted || mainThread.signalCount > 1
-            let event: LogEvent = isUrged ? .stoppedAtOnce : Self.now < began + grace ? .laterWorkCut : .gracePeriodOver
+            let event: LogEvent =
+                isUrged ? .stoppedAtOnce : Deadline.now < began + grace ? .laterWorkCut : .gracePeriodOver
             log.write(.warn, event) { $0.add("cut", remaining()) }
         }
         end(loops)
     }
 
-    private static var now: UInt64 { EventLoop.nanoseconds / 1_000_000 }
-
     /// Blocks until the deadline or a second signal.
-    private func poll(until deadline: UInt64, unless isDone: () -> Bool) {
+    private func poll(until deadline: Deadline, unless isDone: () -> Bool) {
         while mainThread.signalCount < 2, !isDone() {
-            let now = Self.now
+            let now = Deadline.now
             guard now < deadline else { return }
-            mainThread.rest(atMost: Int(min(deadline - now, 50)))
+            mainThread.rest(atMost: min(deadline - now, .milliseconds(50)))
         }
     }
 
@@ -224,9 +225,9 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     package func end(_ loops: LoopGroup<Member>) {
         loops.post { $0.end() }
         let isEnded = { loops.sync { $0.isEnded }.allSatisfy { $0 } }
-        if mainThread.wait(atMost: 1000, until: isEnded) { return }
+        if mainThread.wait(atMost: .seconds(1), until: isEnded) { return }
         loops.post { $0.cut() }
         // This takes one loop turn; the long timeout only matters on an overloaded machine.
-        _ = mainThread.wait(atMost: 10_000, until: isEnded)
+        _ = mainThread.wait(atMost: .seconds(10), until: isEnded)
     }
 }

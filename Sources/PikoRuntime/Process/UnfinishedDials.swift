@@ -4,12 +4,13 @@
 // the limit keeps silent peers from using up the descriptors and slots of others. Loop-confined.
 
 import PikoClient
+import PikoCore
 
 /// The connections that have not completed their purpose yet. Each `enter` must be followed by a `leave`.
 package final class UnfinishedDials {
-    /// Milliseconds that each connection gets, no matter how many others arrive. With a shorter time, a burst of honest
+    /// Time that each connection gets, no matter how many others arrive. With a shorter time, a burst of honest
     /// agents using TLS would abort each other's handshakes.
-    private static let grace: UInt64 = 2_000
+    private static let grace: TimeAmount = .seconds(2)
 
     package enum Room {
         case free
@@ -19,7 +20,7 @@ package final class UnfinishedDials {
     }
 
     private struct Dial {
-        let since: UInt64
+        let since: Deadline
         let abort: () -> Void
     }
 
@@ -33,7 +34,7 @@ package final class UnfinishedDials {
 
     package init(limit: DialLimit) { self.limit = limit }
 
-    package convenience init(limit: Int) { self.init(limit: DialLimit(limit...limit, first: limit, slow: 0)) }
+    package convenience init(limit: Int) { self.init(limit: DialLimit(limit...limit, first: limit, slow: .zero)) }
 
     package var count: Int { dials.count }
 
@@ -44,13 +45,12 @@ package final class UnfinishedDials {
     }
 
     /// Whether one more connection should enter now, if it can wait outside.
-    package func hasRoom(at now: UInt64) -> Bool {
+    package func hasRoom(at now: Deadline) -> Bool {
         dials.count < limit.count || oldest.map { now >= $0.since + Self.grace } ?? true
     }
 
     /// Checks whether one more connection may enter, and aborts the oldest one if necessary.
-    /// - Parameter now: milliseconds on the loop's clock.
-    package func room(at now: UInt64) -> Room {
+    package func room(at now: Deadline) -> Room {
         // Not every connection can wait outside, so none is refused because others are slow.
         guard dials.count >= limit.most else { return .free }
         guard let oldest, now >= oldest.since + Self.grace else { return .none }
@@ -62,14 +62,14 @@ package final class UnfinishedDials {
     /// Registers a connection.
     /// - Parameter abort: must abort the connection immediately and lead to a call of `leave`.
     /// - Returns: the number to pass to `leave`.
-    package func enter(at now: UInt64, abort: @escaping () -> Void) -> UInt64 {
+    package func enter(at now: Deadline, abort: @escaping () -> Void) -> UInt64 {
         defer { next += 1 }
         dials[next] = Dial(since: now, abort: abort)
         return next
     }
 
     /// - Parameter now: if the connection has completed its purpose. Many slow ones lower the limit.
-    package func leave(_ number: UInt64, completedAt now: UInt64? = nil) {
+    package func leave(_ number: UInt64, completedAt now: Deadline? = nil) {
         guard let dial = dials.removeValue(forKey: number) else { return }
         if let now { limit.dialDidEnd(after: now - dial.since) }
         if dials.isEmpty { onEmpty() }

@@ -30,7 +30,7 @@ public final class TLSIdentity: Sendable {
         /// (`seen`).
         var stamps: [FileStamp?]
         var seen: [FileStamp?]
-        var readAt: UInt64
+        var readAt: Deadline
         /// The secrets of the cluster that protect session tickets; empty: random keys.
         var ticketSecrets: [[UInt8]] = []
     }
@@ -42,8 +42,8 @@ public final class TLSIdentity: Sendable {
     let files: Files
     private let reading: Mutex<Reading>
 
-    /// Nanoseconds after which a server's context is recreated, to renew the keys of its session tickets.
-    private static let ticketLife: UInt64 = 12 * 3600 * 1_000_000_000
+    /// Time after which a server's context is recreated, to renew the keys of its session tickets.
+    private static let ticketLife: TimeAmount = .hours(12)
 
     /// Reads the files. Main thread only.
     init(section: String, files: Files, serverName: String? = nil) throws(ConfigurationError) {
@@ -52,7 +52,7 @@ public final class TLSIdentity: Sendable {
         self.serverName = serverName
         let stamps = Self.stamps(files)
         let context = try Self.read(files, section)
-        reading = Mutex(Reading(context: context, stamps: stamps, seen: stamps, readAt: EventLoop.nanoseconds))
+        reading = Mutex(Reading(context: context, stamps: stamps, seen: stamps, readAt: .now))
     }
 
     /// The context for new connections. Any thread.
@@ -77,14 +77,13 @@ public final class TLSIdentity: Sendable {
 
     /// Reads the files again if they have changed, but have not changed since the last check, to avoid reading a
     /// half-written change. Reads them immediately if `isForced`. Main thread only.
-    /// - Parameter now: nanoseconds of the engine's clock.
-    func refresh(isForced: Bool, now: UInt64 = EventLoop.nanoseconds) -> Refresh {
+    func refresh(isForced: Bool, now: Deadline = .now) -> Refresh {
         let stamps = Self.stamps(files)
         let isDue = reading.withLock { state in
             let isSettled = stamps == state.seen
             // Equal stamps share their memory, which matters with thousands of certificates.
             if !isSettled { state.seen = stamps }
-            let isOld = files.isServer && !files.isLent && now &- state.readAt > Self.ticketLife
+            let isOld = files.isServer && !files.isLent && now - state.readAt > Self.ticketLife
             return isForced || (isSettled && (stamps != state.stamps || isOld))
         }
         guard isDue else { return .unchanged }

@@ -9,8 +9,8 @@ import PikoEngine
 
 /// All TLS identities of a process.
 package final class TLSStore {
-    /// Milliseconds between two checks of the files.
-    static let interval: UInt64 = 1000
+    /// Time between two checks of the files.
+    static let interval: TimeAmount = .seconds(1)
 
     /// An identity and all configuration sections that use it.
     private struct End {

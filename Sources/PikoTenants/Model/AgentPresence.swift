@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: MIT
 // Which agents are connected to the cluster, from the reports of its nodes. An agent is one process with all its
-// tunnels, and is disconnected once no node has had it for a while. A plain value; times are milliseconds of a
-// monotonic clock.
+// tunnels, and is disconnected once no node has had it for a while. A plain value.
 
 import PikoCore
 
 struct AgentPresence: Sendable {
     /// The nodes report at different moments, so an agent that moves can be missing in one round.
-    static let grace: UInt64 = 1_500
+    static let grace: TimeAmount = .milliseconds(1500)
     /// For an agent whose node has stopped or failed. It needs time to notice that, and to dial another node.
-    static let failoverGrace: UInt64 = 15_000
+    static let failoverGrace: TimeAmount = .seconds(15)
 
     private struct Key: Hashable {
         let tenant: String
@@ -18,7 +17,7 @@ struct AgentPresence: Sendable {
 
     private struct Known {
         let agent: FleetAgent
-        var missingSince: UInt64?
+        var missingSince: Deadline?
         var isFailingOver = false
     }
 
@@ -32,7 +31,7 @@ struct AgentPresence: Sendable {
     var agents: [FleetAgent] { Self.sorted(known.values.map(\.agent)) }
 
     /// - Parameter round: one report for each active node.
-    mutating func update(_ round: [AgentReport], now: UInt64) -> [ClusterEvent] {
+    mutating func update(_ round: [AgentReport], now: Deadline) -> [ClusterEvent] {
         let hasNews = round.contains { $0.agents != nil } || round.count != reports.count
         let before = reports
         reports = [:]
@@ -45,7 +44,7 @@ struct AgentPresence: Sendable {
     }
 
     /// Returns the new agents.
-    private mutating func merge(now: UInt64) -> [FleetAgent] {
+    private mutating func merge(now: Deadline) -> [FleetAgent] {
         var connected: [FleetAgent] = []
         missing = Set(known.keys)
         for agent in Fleet.mergedByTenant(reports.values.flatMap { $0.agents ?? [] }) {
@@ -58,7 +57,7 @@ struct AgentPresence: Sendable {
     }
 
     /// Returns the agents that have been missing for too long.
-    private mutating func expire(now: UInt64) -> [FleetAgent] {
+    private mutating func expire(now: Deadline) -> [FleetAgent] {
         var disconnected: [FleetAgent] = []
         for key in missing {
             guard var entry = known[key], let since = entry.missingSince else { continue }

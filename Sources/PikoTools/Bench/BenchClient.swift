@@ -29,8 +29,8 @@ final class BenchClient: ConnectionHandler {
     /// Chooses the next endpoint. Uses xorshift, because a system random number costs a system call.
     private var random = UInt64.random(in: 1 ... .max)
 
-    /// Milliseconds before the next attempt if the server could not be reached.
-    private static let pause: UInt64 = 100
+    /// Time before the next attempt if the server could not be reached.
+    private static let pause: TimeAmount = .milliseconds(100)
 
     init(requests: Int, owner: BenchLoop) {
         remaining = requests
@@ -50,11 +50,11 @@ final class BenchClient: ConnectionHandler {
 
     private func dial() {
         let connect = owner.configuration.connect
-        let milliseconds = connect.timeout.wholeMilliseconds
+        let timeout = TimeAmount(connect.timeout)
         ServerDial.dial(
             connect.proxyURL.hostPort, through: connect.proxyRoute,
             tls: connect.proxyURL.scheme == .https ? owner.tls?.context : nil,
-            timeout: milliseconds, on: owner.loop
+            timeout: timeout, on: owner.loop
         ) { [self] in
             switch $0 {
             case .success(let connection): didConnect(connection)
@@ -98,7 +98,7 @@ final class BenchClient: ConnectionHandler {
         request.append("\r\n\r\n")
         phase = .head
         startedAt = EventLoop.nanoseconds
-        timer?.arm(owner.configuration.connect.timeout.wholeMilliseconds)
+        timer?.arm(TimeAmount(owner.configuration.connect.timeout))
         connection.write(request.bytes, more: payload.count > 0)
         if payload.count > 0 { _ = payload.withBytes { connection.write($0) } }
     }

@@ -68,9 +68,9 @@ public final class BenchProcess {
         _ loops: LoopGroup<BenchLoop>, _ tls: TLSIdentity?, _ progress: (String) -> Void
     ) -> Result<BenchReport, BenchFailure> {
         openTunnels(loops, tls)
-        let timeout = configuration.connect.timeout.wholeMilliseconds
+        let timeout = TimeAmount(configuration.connect.timeout)
         let wanted = configuration.upstreams
-        let isReady = mainThread.wait(atMost: timeout &* 2) { [mainThread] in
+        let isReady = mainThread.wait(atMost: timeout * 2) { [mainThread] in
             mainThread.signalCount > 0 || mainThread.hasFailed || Self.counts(loops).ready == wanted
         }
         let counts = Self.counts(loops)
@@ -122,7 +122,7 @@ public final class BenchProcess {
         var last = start
         var lastDone: UInt64 = 0
         let isOver = { [mainThread] in mainThread.signalCount > 0 || Self.counts(loops).openClients == 0 }
-        while !mainThread.wait(atMost: 1000, until: isOver) {
+        while !mainThread.wait(atMost: .seconds(1), until: isOver) {
             let counts = Self.counts(loops)
             let (now, done) = (EventLoop.nanoseconds, counts.answered + counts.failed)
             let rate = Double(done - lastDone) / (Double(max(now &- last, 1)) / 1e9)
@@ -142,7 +142,7 @@ public final class BenchProcess {
 
     private func end(_ loops: LoopGroup<BenchLoop>) {
         loops.post { $0.end() }
-        _ = mainThread.wait(atMost: 5000) { loops.sync { $0.isEnded }.allSatisfy { $0 } }
+        _ = mainThread.wait(atMost: .seconds(5)) { loops.sync { $0.isEnded }.allSatisfy { $0 } }
     }
 
     private static func counts(_ loops: LoopGroup<BenchLoop>) -> BenchCounts { .sum(loops.sync { $0.counts }) }

@@ -27,7 +27,7 @@ final class BenchUpstream: UpstreamTunnelsHandler {
         server.tls = owner.tls?.source
         var settings = UpstreamTunnelSettings(endpointID: endpoint, server)
         settings.once = true
-        settings.firstTimeout = connect.timeout.wholeMilliseconds
+        settings.firstTimeout = TimeAmount(connect.timeout)
         tunnels = UpstreamTunnels(settings, on: owner.loop, handler: self)
         tunnels?.start()
     }

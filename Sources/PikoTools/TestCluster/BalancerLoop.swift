@@ -4,6 +4,7 @@
 
 import PikoClient
 import PikoControl
+import PikoCore
 import PikoEngine
 import PikoRuntime
 
@@ -39,7 +40,7 @@ final class BalancerLoop: EndingLoop {
     }
 
     var busyCount: Int { openConnections.count }
-    func openCount(begunBy time: UInt64) -> Int { openConnections.count(begunBy: time) }
+    func openCount(begunBy time: Deadline) -> Int { openConnections.count(begunBy: time) }
     func end() { openConnections.abortAll() }
     func cut() { end() }
     var isEnded: Bool { busyCount == 0 }
@@ -56,8 +57,8 @@ final class BalancedConnection: ConnectionHandler {
     private var isOver = false
     private let onEnd: (BalancedConnection) -> Void
 
-    /// Timeout for connecting to one node, in milliseconds.
-    private static let timeout: UInt64 = 1_000
+    /// Timeout for connecting to one node.
+    private static let timeout: TimeAmount = .seconds(1)
 
     init(
         _ client: Connection, candidates: [SocketAddress], on loop: EventLoop,

@@ -39,8 +39,8 @@ final class LocalNode {
     let process: ChildProcess
     private var probe: HTTPClient?
 
-    /// Timeout for an answer in milliseconds.
-    private static let timeout: UInt64 = 2_000
+    /// Timeout for an answer.
+    private static let timeout: TimeAmount = .seconds(2)
 
     /// Starts the process.
     /// - Parameter seeds: the gossip addresses of other nodes.

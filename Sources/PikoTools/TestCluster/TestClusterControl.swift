@@ -22,10 +22,10 @@ final class TestClusterControl: EndingControl {
     private var plan: LocalClusterPlan
     private var nodes: [Int: LocalNode] = [:]
 
-    /// Milliseconds between two checks.
-    private static let interval: UInt64 = 200
-    /// Milliseconds that a node may need to stop, in addition to its grace period.
-    private static let slack: UInt64 = 5_000
+    /// Time between two checks.
+    private static let interval: TimeAmount = .milliseconds(200)
+    /// Time that a node may need to stop, in addition to its grace period.
+    private static let slack: TimeAmount = .seconds(5)
 
     init(
         _ configuration: TestClusterConfiguration, roster: Roster, log: Log, mainThread: MainThread, on loop: EventLoop
@@ -39,8 +39,8 @@ final class TestClusterControl: EndingControl {
         // If SIGCHLD is inherited as ignored, the system reaps the nodes and their exit statuses are lost.
         signal(SIGCHLD, SIG_DFL)
         plan = LocalClusterPlan(
-            nodes: configuration.nodes, churn: configuration.churn.interval.wholeMilliseconds,
-            grace: configuration.gracePeriod.wholeMilliseconds &+ Self.slack, now: loop.now)
+            nodes: configuration.nodes, churn: TimeAmount(configuration.churn.interval),
+            grace: TimeAmount(configuration.gracePeriod) + Self.slack, now: loop.now)
         timer = Timer(on: loop) { [unowned self] in look() }
     }
 
@@ -51,7 +51,7 @@ final class TestClusterControl: EndingControl {
     /// later.
     func configure(_ configuration: TestClusterConfiguration) {
         self.configuration = configuration
-        plan.configure(nodes: configuration.nodes, churn: configuration.churn.interval.wholeMilliseconds, now: loop.now)
+        plan.configure(nodes: configuration.nodes, churn: TimeAmount(configuration.churn.interval), now: loop.now)
         look()
     }
 

@@ -2,6 +2,7 @@
 // Which node answers a request to the admin port, and what the pages contain. No sockets, no clock.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoControl
@@ -72,7 +73,7 @@ import Testing
             GossipSettings(peer: GossipPeer(id: "n", address: "g:1"), proxyAddress: "p:1", adminAddress: "a:1"),
             random: GossipRandom(seed: 1), now: 0)
         _ = gossip.handle(.listeners(endpoint: "web", 2), now: 0)
-        let clock = ClockReading(loopNow: 0, wallNow: 0)
+        let clock = ClockReading(loopNow: 0, wallNow: WallTime(unixSeconds: 0))
         let facts =
             #"{"id":"n","addr":"g:1","version":3,"left":false,"unreachable":false,"expiry":"0001-01-01T00:00:00Z""#
         #expect(JSONValue(gossip.nodes[0], clock: clock).text == facts + "}")
@@ -86,8 +87,12 @@ import Testing
 
     @Test("an expiry is shown as a date")
     func expiry() {
-        #expect(ClockReading(loopNow: 5_000, wallNow: 1_000_000_000).text(65_250) == "2001-09-09T01:47:40.250Z")
-        #expect(ClockReading(loopNow: 5_000, wallNow: 1_000_000_000).text(4_000) == "2001-09-09T01:46:39.000Z")
+        #expect(
+            ClockReading(loopNow: 5_000, wallNow: WallTime(unixSeconds: 1_000_000_000)).text(65_250)
+                == "2001-09-09T01:47:40.250Z")
+        #expect(
+            ClockReading(loopNow: 5_000, wallNow: WallTime(unixSeconds: 1_000_000_000)).text(4_000)
+                == "2001-09-09T01:46:39.000Z")
     }
 
     @Test("JSON: only characters that need it are escaped")

@@ -5,6 +5,7 @@ import Foundation
 import PikoCore
 import PikoEngine
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import PikoControl

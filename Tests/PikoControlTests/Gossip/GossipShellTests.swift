@@ -5,6 +5,7 @@
 import Dispatch
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoControl

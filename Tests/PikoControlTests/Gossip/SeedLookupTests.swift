@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoControl

@@ -2,8 +2,10 @@
 // How long the response to a request from the inspector may last: as long as somebody looks, and a while longer. The
 // connection is real, and its loop has a thread of its own.
 
+import PikoCore
 import PikoEngine
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import PikoControl

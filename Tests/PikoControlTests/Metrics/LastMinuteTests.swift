@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The traffic of the last minute follows from counters that only grow. Values only.
 
+import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoControl
@@ -31,14 +33,14 @@ import Testing
     @Test("an endpoint whose counters began again has no other errors than its new ones")
     func forgotten() {
         var (lastMinute, hour) = (LastMinute(), LastHour())
-        for time: UInt64 in [0, LastHour.step] {
+        for time in [Deadline.distantPast, Deadline(uptime: LastHour.step)] {
             lastMinute.add(["a": counters(5, errors: 5)])
             hour.look(at: ["a": counters(5, errors: 5)], now: time)
         }
         lastMinute.forget(["a"])
         hour.forget(["a"])
         #expect(lastMinute.traffic(until: ["a": counters(8)])["a"]?.errors == 0)
-        hour.look(at: ["a": counters(8)], now: 2 * LastHour.step)
+        hour.look(at: ["a": counters(8)], now: Deadline(uptime: LastHour.step * 2))
         #expect(hour.json(of: "a").text == "[[5,8],[5,0]]")
     }
 

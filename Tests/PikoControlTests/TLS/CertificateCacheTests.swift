@@ -7,6 +7,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import PikoControl

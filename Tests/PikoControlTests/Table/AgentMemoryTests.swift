@@ -2,6 +2,7 @@
 // For how long a node remembers who was connected. The clock is simulated, so an hour takes no time.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoControl

@@ -2,6 +2,7 @@
 // Key sets: when they are read again, their location, and chunked responses that contain them. No sockets, no clock.
 
 import PikoCore
+import TestSupport
 import Testing
 
 struct KeySetDecisionTests {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Nodes find out together whether an agent is gone. The nodes are values that pass each other their notes.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -21,8 +22,8 @@ private struct Nodes {
         while now < start + milliseconds {
             now += 100
             for node in asked where !holders.contains(node) {
-                searches[node].miss(name, now: now)
-                if searches[node].isGone(name, now: now) { return now - start }
+                searches[node].miss(name, now: .at(now))
+                if searches[node].isGone(name, now: .at(now)) { return now - start }
             }
             turn()
         }
@@ -37,7 +38,7 @@ private struct Nodes {
         }
         for node in searches.indices {
             let isHere = holders.contains(node)
-            for (note, isSet) in searches[node].update(now: now, isHere: { _ in isHere }) {
+            for (note, isSet) in searches[node].update(now: .at(now), isHere: { _ in isHere }) {
                 hear(note, isSet, node, at: node)
                 news.append((now + 1000, note, isSet, node))
             }
@@ -45,7 +46,7 @@ private struct Nodes {
     }
 
     private mutating func hear(_ note: AgentNote, _ isSet: Bool, _ from: Int, at node: Int) {
-        searches[node].hear(note, isSet: isSet, from: ["a", "b", "c"][from], now: now)
+        searches[node].hear(note, isSet: isSet, from: ["a", "b", "c"][from], now: .at(now))
     }
 }
 

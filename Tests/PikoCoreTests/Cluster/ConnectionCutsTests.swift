@@ -2,6 +2,7 @@
 // Whether a cut connection means that its agent has ended.
 
 import PikoCore
+import TestSupport
 import Testing
 
 struct ConnectionCutsTests {

@@ -2,6 +2,7 @@
 // The steps of a node's shutdown and their times. No node: a few counts, and time in steps of 10 ms.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @Suite struct DrainPlanTests {
@@ -14,7 +15,7 @@ import Testing
 
         init(grace: UInt64 = 60_000, _ counts: DrainCounts) {
             self.counts = counts
-            plan = DrainPlan(grace: grace, now: 5_000, arrivals: counts.arrivals)
+            plan = DrainPlan(grace: .milliseconds(grace), now: 5_000, arrivals: counts.arrivals)
         }
 
         /// Lets time pass until the last step or `limit`. `change` is called before each check, with the time since the
@@ -22,7 +23,7 @@ import Testing
         mutating func run(until limit: UInt64 = 120_000, _ change: (inout DrainCounts, UInt64) -> Void = { _, _ in }) {
             while now - 5_000 <= limit, steps.last?.step != .end {
                 change(&counts, now - 5_000)
-                let due = plan.look(at: counts, now: now)
+                let due = plan.look(at: counts, now: .at(now))
                 for step in due { steps.append((step, now - 5_000)) }
                 if due.isEmpty { now += 10 }
             }
@@ -92,9 +93,9 @@ import Testing
     func lastClient() {
         var node = Node(Self.counts(listed: 1))
         node.run(until: 990)
-        #expect(node.plan.look(at: node.counts, now: node.now) == [.stopListening])
+        #expect(node.plan.look(at: node.counts, now: .at(node.now)) == [.stopListening])
         node.counts.clients = 1
-        #expect(node.plan.look(at: node.counts, now: node.now).isEmpty)
+        #expect(node.plan.look(at: node.counts, now: .at(node.now)).isEmpty)
     }
 
     @Test("drain: later work does not prolong the wait of a single server")
@@ -220,7 +221,7 @@ import Testing
             let expected: [DrainStep] = [.drain, .stopListening, .leave, .end]
             let order = node.order.filter { $0 != .retireOriginals }
             #expect(order == expected.filter { others > 0 || $0 != .leave })
-            #expect(node.plan.look(at: node.counts, now: node.now).isEmpty)
+            #expect(node.plan.look(at: node.counts, now: .at(node.now)).isEmpty)
         }
     }
 }

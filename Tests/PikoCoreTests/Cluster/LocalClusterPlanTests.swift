@@ -3,6 +3,7 @@
 // The value alone: time is a number.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @Suite struct LocalClusterPlanTests {
@@ -10,19 +11,19 @@ import Testing
     private final class Cluster {
         var plan: LocalClusterPlan
 
-        init(nodes: Int, churn: UInt64 = 0) {
+        init(nodes: Int, churn: TimeAmount = 0) {
             plan = LocalClusterPlan(nodes: nodes, churn: churn, grace: 5_000, now: 0)
         }
 
-        func tick(now: UInt64) -> [LocalClusterStep] { plan.tick(now: now) }
+        func tick(now: Deadline) -> [LocalClusterStep] { plan.tick(now: now) }
         @discardableResult
-        func ended(_ number: Int, now: UInt64) -> Bool { plan.ended(number, now: now) }
+        func ended(_ number: Int, now: Deadline) -> Bool { plan.ended(number, now: now) }
         func setReady(_ number: Int, _ isReady: Bool) { plan.setReady(number, isReady) }
         var serving: [Int] { plan.serving }
     }
 
     /// Three nodes, all ready.
-    private func three(churn: UInt64 = 0) -> Cluster {
+    private func three(churn: TimeAmount = 0) -> Cluster {
         let cluster = Cluster(nodes: 3, churn: churn)
         _ = cluster.tick(now: 0)
         for number in 1...3 { cluster.setReady(number, true) }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // When a node has proof that it is in the smaller part of a partition, and which nodes it asks.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore

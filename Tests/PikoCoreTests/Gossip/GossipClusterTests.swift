@@ -2,6 +2,7 @@
 // Whole gossip clusters in virtual time: joins, crashes, restarts, partitions. Seeded; no sockets. A debug build runs
 // smaller clusters than an optimised one: 30 nodes instead of 200, and fewer seeds.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore

@@ -3,6 +3,7 @@
 // No sockets; the vectors are read from Tests/vectors.
 
 import Foundation
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -119,9 +120,9 @@ import Testing
         var rounds = 0
         while let message = toOwner.popLast(), rounds < 100 {
             rounds += 1
-            for answer in sent(owner.handle(.message(message, from: "b"), now: UInt64(10 * rounds))) {
+            for answer in sent(owner.handle(.message(message, from: "b"), now: .at(10 * rounds))) {
                 #expect(answer.bytes.count <= 1200)
-                toOwner += sent(other.handle(.packet(answer.bytes[...], from: "a"), now: UInt64(10 * rounds)))
+                toOwner += sent(other.handle(.packet(answer.bytes[...], from: "a"), now: .at(10 * rounds)))
             }
         }
         #expect(other.entries("node-a") == owner.entries("node-a"))
@@ -217,7 +218,7 @@ import Testing
             answers +=
                 sent(
                     node.handle(
-                        .message(.digest(from: stranger, isRequest: false, []), from: "h:1"), now: UInt64(turn / 10))
+                        .message(.digest(from: stranger, isRequest: false, []), from: "h:1"), now: .at(turn / 10))
                 ).count
         }
         #expect((1_000...1_250).contains(answers))
@@ -248,7 +249,7 @@ import Testing
         _ = node.handle(.joinReply(reply[...], from: "s:1"), now: 700)
         var resolved: [UInt64] = []
         for time in stride(from: 1_000 as UInt64, to: 1_200_000, by: 110)
-        where node.handle(.tick, now: time).contains(.resolveSeeds) {
+        where node.handle(.tick, now: .at(time)).contains(.resolveSeeds) {
             resolved.append(time)
         }
         #expect(zip(resolved, resolved.dropFirst()).allSatisfy { $1 - $0 <= 2_500 })
@@ -300,11 +301,11 @@ import Testing
             }
             _ = node.handle(
                 .message(.delta(from: teller, [NodeDelta(peer: reborn, entries: entries)]), from: teller.address),
-                now: now)
+                now: .at(now))
         }
         func claim(_ version: UInt64, at now: UInt64) {
             let digest = [DigestEntry(peer: reborn, version: version, left: false)]
-            _ = node.handle(.message(.digest(from: reborn, isRequest: false, digest), from: "h:2"), now: now)
+            _ = node.handle(.message(.digest(from: reborn, isRequest: false, digest), from: "h:2"), now: .at(now))
         }
         life(100, "old", from: reborn, at: 1)
         claim(3, at: 1_000)
@@ -395,9 +396,9 @@ import Testing
         var unreachable: UInt64?
         for now in stride(from: UInt64(0), to: 5_000, by: 50) where unreachable == nil {
             var directives = node.handle(
-                .message(.digest(from: other, isRequest: false, [silent]), from: other.address), now: now)
-            directives += node.handle(.message(.delta(from: other, []), from: other.address), now: now)
-            directives += node.handle(.tick, now: now)
+                .message(.digest(from: other, isRequest: false, [silent]), from: other.address), now: .at(now))
+            directives += node.handle(.message(.delta(from: other, []), from: other.address), now: .at(now))
+            directives += node.handle(.tick, now: .at(now))
             if directives.contains(.change(.status(id: "node-c", .unreachable))) { unreachable = now }
         }
         #expect(unreachable.map { $0 <= 2_200 } == true, "\(String(describing: unreachable))")
@@ -418,7 +419,8 @@ import Testing
                 DigestEntry(peer: settings.peer, version: 0, left: false),
             ])
         let answers = { (gossip: inout Gossip, now: UInt64) in
-            gossip.handle(.packet(question.bytes[...], from: victim.address), now: now).reduce(0) { sum, directive in
+            gossip.handle(.packet(question.bytes[...], from: victim.address), now: .at(now)).reduce(0) {
+                sum, directive in
                 if case .send(let message, to: victim.address) = directive { sum + message.bytes.count } else { sum }
             }
         }

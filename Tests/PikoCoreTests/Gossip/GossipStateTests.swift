@@ -2,6 +2,7 @@
 // The parts of gossip on their own: entries and compaction, failure detection, sizes, and the view used for routing. No
 // sockets, no clock. GossipClusterTests tests whole clusters.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -87,11 +88,11 @@ import Testing
     func silence() {
         var window = ArrivalWindow(first: 200, now: 0)
         #expect(window.suspicion(4_000, least: 1) == 20)
-        for turn in 1...60 { window.heard(UInt64(turn) * 100) }
-        #expect(window.suspicion(6_000 + 2_000, least: 1) == 20)
-        for turn in 1...49 { window.heard(6_000 + UInt64(turn) * 10) }
-        #expect(window.suspicion(6_490 + 118, least: 1) == 10)
-        #expect(window.suspicion(6_490 + 1_000, least: 100) == 10)
+        for turn in 1...60 { window.heard(.at(turn * 100)) }
+        #expect(window.suspicion(.at(6_000 + 2_000), least: 1) == 20)
+        for turn in 1...49 { window.heard(.at(6_000 + turn * 10)) }
+        #expect(window.suspicion(.at(6_490 + 118), least: 1) == 10)
+        #expect(window.suspicion(.at(6_490 + 1_000), least: 100) == 10)
         window.forgive(5_000)
         #expect(window.suspicion(7_000, least: 100) == 0)
     }

@@ -2,6 +2,7 @@
 // When a starting node reports that it is ready, and when it gives up. No sockets; the test provides the time.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @Suite struct JoinProgressTests {
@@ -83,9 +84,9 @@ import Testing
         #expect(missed.outcome == .first)
         var silent = progress()
         silent.resolved(others: ["a:1"], isListed: true, isComplete: true, now: 1_001)
-        silent.update(1_000 + JoinProgress.replyTimeout - 1)
+        silent.update(.at(999) + JoinProgress.replyTimeout)
         #expect(!silent.isReady)
-        silent.update(1_000 + JoinProgress.replyTimeout)
+        silent.update(.at(1_000) + JoinProgress.replyTimeout)
         #expect(silent.outcome == .first)
     }
 }

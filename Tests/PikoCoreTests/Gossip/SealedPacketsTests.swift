@@ -2,6 +2,7 @@
 // Encrypted packets between simulated nodes: which ones are accepted, when, and how often. No sockets; the test
 // provides the time. SealedClusterTests tests whole clusters with keys.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -12,7 +13,7 @@ import Testing
         let address: String
         var packets: SealedPackets
 
-        init(_ number: UInt8, keys: [UInt32] = [1], epoch: UInt64? = nil, now: UInt64 = 1_000) {
+        init(_ number: UInt8, keys: [UInt32] = [1], epoch: UInt64? = nil, now: Deadline = 1_000) {
             address = "n\(number):1"
             packets = SealedPackets(
                 keys.map { ToyKey(id: $0) }, life: [UInt8](repeating: number, count: 16),
@@ -26,7 +27,7 @@ import Testing
 
         var message: GossipMessage { .digest(from: GossipPeer(id: address, address: address), isRequest: true, []) }
 
-        func packet(to other: End, _ now: UInt64) -> [UInt8] {
+        func packet(to other: End, _ now: Deadline) -> [UInt8] {
             packets.seal(message.bytes, to: other.address, now: now)
         }
     }
@@ -48,7 +49,7 @@ import Testing
     }
 
     /// Lets `one` greet the other, and returns the first packet that contains a message.
-    private func meet(_ one: End, _ other: End, _ now: UInt64) throws -> [UInt8] {
+    private func meet(_ one: End, _ other: End, _ now: Deadline) throws -> [UInt8] {
         let greeting = one.packet(to: other, now)
         let answered = try #require(answer(other.packets.open(greeting[...], now: now)))
         return try #require(pending(one.packets.open(answered[...], now: now)))
@@ -73,7 +74,7 @@ import Testing
         let (a, b) = (End(1), End(2))
         var recorded = [try meet(a, b, 1_000)]
         #expect(message(b.packets.open(recorded[0][...], now: 1_000)) != nil)
-        for turn in 0..<200 { recorded.append(a.packet(to: b, 1_001 + UInt64(turn))) }
+        for turn in 0..<200 { recorded.append(a.packet(to: b, .at(1_001 + turn))) }
         let early = recorded.dropFirst().reversed().suffix(60)
         for packet in early { #expect(message(b.packets.open(packet[...], now: 1_300)) != nil) }
         for packet in recorded.suffix(60) { #expect(message(b.packets.open(packet[...], now: 1_300)) != nil) }
@@ -199,7 +200,7 @@ import Testing
         #expect(answer(b.packets.open(recorded[...], now: 1_000)) != nil)
         var others: [[UInt8]?] = []
         for number in 0..<5_000 {
-            let now = 1_000 + UInt64(number) / 5
+            let now = Deadline.at(1_000 + number / 5)
             #expect(rejection(b.packets.open(recorded[...], now: now)) == .replayed)
             guard number % 100 == 0 else { continue }
             let other = End(UInt8(10 + number / 100))

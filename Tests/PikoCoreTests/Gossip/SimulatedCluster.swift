@@ -3,6 +3,8 @@
 // reorders packets, with partitions, crashes and restarts. No sockets and no clock. Packets are passed as values, each
 // checked against the size limit; joins as bytes.
 
+import TestSupport
+
 @testable import PikoCore
 
 struct SimulatedCluster {
@@ -85,12 +87,12 @@ struct SimulatedCluster {
         addresses[nodes[index].address] = index
         var settings = GossipSettings(
             peer: GossipPeer(id: nodes[index].id, address: nodes[index].address), proxyAddress: "p\(index):8000",
-            adminAddress: "a\(index):8002", interval: interval,
+            adminAddress: "a\(index):8002", interval: .milliseconds(interval),
             versionBase: hasClock ? (1_700_000_000_000 + now) * 1000 : 0,
             envelope: nodes[index].keys.isEmpty ? 0 : GossipEnvelope.packetSize)
         if let size = nodes[index].packetSize { settings.maxPacketSize = size - settings.envelope }
         beginSealing(index)
-        nodes[index].gossip = Gossip(settings, random: GossipRandom(seed: random.next()), now: now)
+        nodes[index].gossip = Gossip(settings, random: GossipRandom(seed: random.next()), now: .at(now))
         nodes[index].view = ClusterView(localID: nodes[index].id)
         nodes[index].life += 1
         nodes[index].isFrozen = false
@@ -107,7 +109,7 @@ struct SimulatedCluster {
             nodes[index].packets = nil
             return
         }
-        nodes[index].packets = SealedPackets(keys, life: randomBytes(), epoch: random.next(), now: now)
+        nodes[index].packets = SealedPackets(keys, life: randomBytes(), epoch: random.next(), now: .at(now))
     }
 
     /// Gives a running node other keys.
@@ -175,7 +177,7 @@ struct SimulatedCluster {
         switch happening {
         case .event(let node, let life, let from, let event):
             guard life == nil || life == nodes[node].life, connected(from, node) else { return }
-            if case .tick = event, let next = nodes[node].gossip?.nextTick, next > now { return }
+            if case .tick = event, let next = nodes[node].gossip?.nextTick.uptime.milliseconds, next > now { return }
             handle(node, event)
         case .datagram(let node, let from, let bytes):
             if connected(from, node) { receive(bytes, node, from) }
@@ -235,7 +237,7 @@ struct SimulatedCluster {
         guard nodes[node].gossip != nil, !nodes[node].isFrozen else { return }
         let source = nodes[from].address
         guard nodes[node].packets != nil else { return handle(node, .packet(bytes[...], from: source)) }
-        switch nodes[node].packets!.open(bytes[...], now: now) {
+        switch nodes[node].packets!.open(bytes[...], now: .at(now)) {
         case .message(let message): handle(node, .message(message, from: source))
         case .answer(let packet, _): carry(packet, from: node, to: source)
         case .pending(let packet, let address): carry(packet, from: node, to: address)
@@ -250,9 +252,9 @@ struct SimulatedCluster {
             if case .message = event, nodes[index].backlog.count < 100 { nodes[index].backlog.append(event) }
             return
         }
-        let directives = nodes[index].gossip!.handle(event, now: now)
+        let directives = nodes[index].gossip!.handle(event, now: .at(now))
         for directive in directives { carryOut(directive, of: index, answer) }
-        if case .tick = event, let next = nodes[index].gossip?.nextTick {
+        if case .tick = event, let next = nodes[index].gossip?.nextTick.uptime.milliseconds {
             later(.event(node: index, life: nodes[index].life, from: index, .tick), after: max(next, now + 1) - now)
         }
     }
@@ -281,7 +283,7 @@ struct SimulatedCluster {
         let source = nodes[from].address
         if nodes[from].packets != nil || nodes[to].packets != nil {
             let bytes = message.bytes
-            return carry(nodes[from].packets?.seal(bytes, to: address, now: now) ?? bytes, from: from, to: address)
+            return carry(nodes[from].packets?.seal(bytes, to: address, now: .at(now)) ?? bytes, from: from, to: address)
         }
         let event =
             network.asBytes ? GossipEvent.packet(message.bytes[...], from: source) : .message(message, from: source)

@@ -33,7 +33,9 @@ import Testing
         (sent.tenant, sent.listener, sent.process, sent.machineID) = ("acme", "1f", "2e", "m1")
         (sent.takesNotes, sent.takesCertificateNotes, sent.isExclusive, sent.isUnchecked) = (true, true, true, true)
         (sent.stickyService, sent.allow, sent.visited, sent.connected) = ("s1", "a%40b", ["n1", "n2"], ["n3"])
-        (sent.serviceName, sent.lostTimeout, sent.resumption, sent.proxyProtocol) = ("udp", 60_000, .returnsSoon, .v2)
+        (sent.serviceName, sent.lostTimeout, sent.resumption, sent.proxyProtocol) = (
+            "udp", .minutes(1), .returnsSoon, .v2
+        )
         (sent.wantsCallers, sent.offersChannel, sent.offersDatagrams, sent.offersHalfClose) = (true, true, true, true)
         (sent.lane, sent.lanes) = ("7", 3)
         let wire = lines(

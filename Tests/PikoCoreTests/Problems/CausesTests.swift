@@ -196,10 +196,11 @@ import Testing
     }
 
     @Test func withoutGossipKeysNodesCompareTheNumberOfKeysAndRefuseDevicesAfterAnHour() {
-        func agreement(layout: String, age: Double, isPeerNew: Bool? = nil) -> NodeAgreement {
+        func agreement(layout: String, age: UInt64, isPeerNew: Bool? = nil) -> NodeAgreement {
             var peer = NodeFacts(id: "b", version: "1", time: 1)
             (peer.keyLayout, peer.hasNewKeys) = (layout, isPeerNew)
-            return NodeAgreement(own: .init(signing: ["new"], all: "all", layout: "two"), age: age, peers: [peer])
+            return NodeAgreement(
+                own: .init(signing: ["new"], all: "all", layout: "two"), age: .seconds(age), peers: [peer])
         }
         let (same, other) = (agreement(layout: "two", age: 3_599), agreement(layout: "one", age: 3_600))
         #expect(same.allSign(with: "new") && !same.isComplete && agreement(layout: "two", age: 3_600).isComplete)

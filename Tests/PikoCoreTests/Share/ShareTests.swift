@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Owners share a limit: the one with the most gives way.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -49,7 +50,7 @@ import Testing
             let candidates = rows.enumerated().map {
                 ShedCandidate(
                     id: ObjectIdentifier(Self.self), owner: Self.owners[$1.owner], isIdle: $1.isIdle,
-                    beganAt: UInt64($0))
+                    beganAt: .at($0))
             }
             return ShedPlan(candidates, excess: excess)
         }

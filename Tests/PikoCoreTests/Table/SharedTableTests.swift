@@ -2,6 +2,7 @@
 // The table that the members of a cluster share: whatever is lost, repeated or late, all members end with the same
 // table. Values only; each failure can be repeated with its seed.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -18,7 +19,7 @@ import Testing
     private struct Cluster {
         var random: GossipRandom
         var members: [Member]
-        var now: UInt64 = 1_000
+        var now: Deadline = 1_000
 
         init(seed: UInt64) {
             random = GossipRandom(seed: seed)

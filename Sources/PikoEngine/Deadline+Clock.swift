@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: MIT
+// Reads the monotonic clock, and lets threads share its times.
+
+internal import CUV
+import PikoCore
+import Synchronization
+
+extension Deadline {
+    /// The clock of `EventLoop.now`, read now. Any thread.
+    public static var now: Deadline { Deadline(milliseconds: cuv_now_ns() / 1_000_000) }
+
+    init(milliseconds: UInt64) { self.init(uptime: .milliseconds(milliseconds)) }
+}
+
+extension Deadline: AtomicRepresentable {
+    public typealias AtomicRepresentation = UInt64.AtomicRepresentation
+
+    @inlinable public static func encodeAtomicRepresentation(_ value: consuming Deadline) -> AtomicRepresentation {
+        UInt64.encodeAtomicRepresentation(value.uptime.milliseconds)
+    }
+
+    @inlinable public static func decodeAtomicRepresentation(_ stored: consuming AtomicRepresentation) -> Deadline {
+        Deadline(uptime: .milliseconds(UInt64.decodeAtomicRepresentation(stored)))
+    }
+}
