@@ -120,7 +120,7 @@ struct Logout: KeyedCommand {
             try configuration.check()
             try configuration.takeProxy(from: .process)
             do {
-                try ProgramLogin.end(login, configuration.connect)
+                try ProgramLogin.logOut(login, configuration.connect)
             } catch {
                 failures.append("\(login.url) did not revoke it and accepts copies until it expires: \(error.reason)")
             }

@@ -16,7 +16,7 @@ public enum LoginCheck {
         }
         let answered = DispatchSemaphore(value: 0)
         loop.post {
-            ask(LoginProvider(configuration, log: log), on: loop) { answered.signal() }
+            ask(OIDCProvider(configuration, log: log), on: loop) { answered.signal() }
         }
         answered.wait()
         loop.stop()
@@ -25,12 +25,12 @@ public enum LoginCheck {
 
     /// Asks the provider on its loop. Cancel the question before the loop ends.
     @discardableResult
-    static func ask(_ provider: LoginProvider, on loop: EventLoop, then completion: @escaping () -> Void = {})
-        -> ProviderDialogue
+    static func ask(_ provider: OIDCProvider, on loop: EventLoop, then completion: @escaping () -> Void = {})
+        -> OIDCClient
     {
-        let dialogue = ProviderDialogue(provider, on: loop)
-        dialogue.readMetadata { [dialogue] answer in
-            withExtendedLifetime(dialogue) {
+        let client = OIDCClient(provider, on: loop)
+        client.readMetadata { [client] answer in
+            withExtendedLifetime(client) {
                 if case .failure(let failure) = answer {
                     provider.log.warn("nobody can log in") {
                         $0.add("issuer", provider.configuration.issuer)
@@ -40,6 +40,6 @@ public enum LoginCheck {
                 completion()
             }
         }
-        return dialogue
+        return client
     }
 }

@@ -10,7 +10,7 @@ package final class LoginFeature: ServerFeature {
 
     private let logins: Logins
     private let loop: EventLoop
-    private var check: ProviderDialogue?
+    private var check: OIDCClient?
 
     package init?(_ configuration: ServerConfiguration, host: any ServerHost) {
         guard let logins = Logins(configuration.login, host.logouts, log: host.log) else { return nil }

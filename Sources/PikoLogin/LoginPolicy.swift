@@ -11,7 +11,7 @@ import PikoRuntime
 /// Made anew after each reload. Loop-confined.
 final class LoginPolicy: Policy {
     /// Maximum number of questions to the provider at once on a loop.
-    private static let maxDialogues = 64
+    private static let maxPending = 64
 
     let answers: LoginAnswers
     let permissions: Permissions
@@ -21,10 +21,10 @@ final class LoginPolicy: Policy {
     private let loop: EventLoop
     private let refusals: Refusals
     let log: Log
-    private let dialogues = Dialogues()
+    private let pending = PendingRequests()
 
-    /// Counts the open dialogues. They may end after the policy was replaced.
-    private final class Dialogues {
+    /// Counts the pending requests to the provider. They may end after the policy was replaced.
+    private final class PendingRequests {
         var count = 0
     }
 
@@ -78,11 +78,11 @@ final class LoginPolicy: Policy {
                 return follow(visit.enterAgain(code, answers.names), visit, line, request)
             }
             // The browser gets another cookie for its next login, so this code is worthless on all nodes.
-            let lines = answers.logins.line(for: code.identity, at: visit.place) + Self.end(of: OwnCookies.browser)
+            let lines = answers.logins.line(for: code.identity, at: visit.place) + Self.expire(OwnCookies.browser)
             return .answer(open(code.goal, request.head, lines))
-        case .ask(let goal, let asksWho):
+        case .ask(let goal, let forcesPrompt):
             let attempt = LoginAttempt(
-                id: RandomText.make(), browser: visit.browser, start: visit.now, goal: goal, asksWho: asksWho)
+                id: RandomText.make(), browser: visit.browser, start: visit.now, goal: goal, forcesPrompt: forcesPrompt)
             return ask(attempt, line, request)
         case .askAgain(let attempt): return ask(attempt, line, request)
         case .identify(let attempt, let code): return identify(attempt, code, visit, request)
@@ -130,7 +130,7 @@ final class LoginPolicy: Policy {
         switch request.finding(Result<PersonClaims, LoginFailure>.self, of: self) {
         case nil:
             let seal = answers.logins.seal
-            let proof = ProviderDialogue.Proof(
+            let proof = OIDCClient.Proof(
                 code: code, verifier: seal.derived(from: attempt.id, for: "verifier"),
                 nonce: seal.derived(from: attempt.id, for: "nonce"), callback: answers.names.url(of: .callback),
                 needsGroups: rules.nameGroups)
@@ -148,7 +148,7 @@ final class LoginPolicy: Policy {
     {
         let logins = answers.logins
         logins.provider.logRefused(attempt.scopes?.refused ?? [])
-        switch attempt.isAnswered(by: claims) ?? (logins.provider.canAsk ? true : nil) {
+        switch attempt.isAnswered(by: claims) ?? (logins.provider.supportsPrompt ? true : nil) {
         case true?: break
         case false?:
             log.peer(.warn, "login failed") { $0.add("error", "the provider did not reauthenticate (prompt=login)") }
@@ -173,7 +173,7 @@ final class LoginPolicy: Policy {
             if let hint { $0.add("hint", hint) }
         }
         return answers.enter(
-            attempt.goal, as: identity, logins.line(for: identity, at: "") + Self.end(of: OwnCookies.logout))
+            attempt.goal, as: identity, logins.line(for: identity, at: "") + Self.expire(OwnCookies.logout))
     }
 
     /// Opens the page that the person wanted.
@@ -189,20 +189,20 @@ final class LoginPolicy: Policy {
 
     private func logOut(_ identity: Identity?, from client: NumericAddress?) -> ErrorResponse {
         if let identity {
-            answers.logins.end(identity)
+            answers.logins.logOut(identity)
             log.named("audit").info("logged out") {
                 $0.add("user", identity.account)
                 if let client { $0.add("peer", "\(client)") }
             }
         }
         var response = ErrorResponse(LoginPage.loggedOut(login: answers.names.url(of: .begin)))
-        response.lines += Self.end(of: OwnCookies.login)
+        response.lines += Self.expire(OwnCookies.login)
         response.lines += Logins.line(OwnCookies.logout, "1", seconds: 365 * 86_400)
         return response
     }
 
     /// The line that removes a cookie.
-    private static func end(of cookie: StaticString) -> String { Logins.line(cookie, "", seconds: 0) }
+    private static func expire(_ cookie: StaticString) -> String { Logins.line(cookie, "", seconds: 0) }
 
     // MARK: Failures
 
@@ -221,24 +221,24 @@ final class LoginPolicy: Policy {
 
     /// Lets the request wait for an answer of the provider.
     private func wait<Value>(
-        _ ask: @escaping (ProviderDialogue, @escaping ProviderDialogue.Answer<Value>) -> Void
+        _ ask: @escaping (OIDCClient, @escaping OIDCClient.Answer<Value>) -> Void
     ) -> PolicyDecision {
         let failure = Result<Value, LoginFailure>.failure(LoginFailure(reason: "the request is too long"))
-        guard dialogues.count < Self.maxDialogues else {
+        guard pending.count < Self.maxPending else {
             refusals.logins.add(1, ordering: .relaxed)
             return .refuse(.overloaded)
         }
         return .wait(
-            PolicyQuestion { [provider = answers.logins.provider, loop, dialogues] done in
-                let dialogue = ProviderDialogue(provider, on: loop)
-                dialogues.count += 1
-                ask(dialogue) {
-                    dialogues.count -= 1
+            PolicyQuestion { [provider = answers.logins.provider, loop, pending] done in
+                let client = OIDCClient(provider, on: loop)
+                pending.count += 1
+                ask(client) {
+                    pending.count -= 1
                     done($0)
                 }
                 return {
-                    dialogue.cancel()
-                    dialogues.count -= 1
+                    client.cancel()
+                    pending.count -= 1
                 }
             } askNow: {
                 failure

@@ -10,7 +10,7 @@ import Synchronization
 
 final class Logins: Sendable {
     /// Names with the time until which they are kept, in milliseconds since 1970.
-    private struct Notes {
+    private struct ExpiringSet {
         private var all: [String: UInt64] = [:]
         private var limit = 1024
 
@@ -25,15 +25,15 @@ final class Logins: Sendable {
     }
 
     let seal: LoginSeal
-    let provider: LoginProvider
-    private let usedCodes = Mutex(Notes())
+    let provider: OIDCProvider
+    private let usedCodes = Mutex(ExpiringSet())
     private let logouts: any Logouts
 
     /// Returns nil if nobody can log in.
     init?(_ configuration: LoginConfiguration, _ logouts: any Logouts, log: Log) {
         guard configuration.isEnabled else { return nil }
         seal = LoginSeal(configuration)
-        provider = LoginProvider(configuration, log: log.named("auth"))
+        provider = OIDCProvider(configuration, log: log.named("auth"))
         self.logouts = logouts
     }
 
@@ -80,7 +80,7 @@ final class Logins: Sendable {
     }
 
     /// Ends all logins of a person that have begun until now, on all nodes.
-    func end(_ identity: Identity) {
+    func logOut(_ identity: Identity) {
         // The login may come from a node whose clock is ahead.
         let now = max(Self.now, identity.start)
         do throws(TableFault) {

@@ -80,7 +80,7 @@ public struct ProgramLogin: Sendable {
     }
 
     /// Ends all logins of the person, also those in browsers.
-    public static func end(_ kept: KeptLogin, _ connect: ForwardConnectConfiguration) throws(HTTPClientError) {
+    public static func logOut(_ kept: KeptLogin, _ connect: ForwardConnectConfiguration) throws(HTTPClientError) {
         let reply = try send("DELETE", kept.login, connect)
         // Others have ended already.
         guard reply.status == 200 || reply.status == 401 else { throw failure(reply) }

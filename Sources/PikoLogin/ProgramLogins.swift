@@ -28,7 +28,7 @@ extension LoginPolicy {
         }
         if head.traits.method == .delete {
             guard let identity = answers.logins.identity(ofProgram: token) else { return Self.invalid }
-            answers.logins.end(identity)
+            answers.logins.logOut(identity)
             log.named("audit").info("logged out") { $0.add("user", identity.account) }
             return answer([("user", .text(identity.account))])
         }

@@ -21,7 +21,7 @@ import Testing
     }
 
     @Test("other errors, and a refusal of openid alone, end the login")
-    func end() throws {
+    func logOut() throws {
         let scopes = LoginScopes(supported: ["groups"], needsGroups: false)
         #expect(scopes.parameter == "openid email")
         #expect(scopes.retry(after: "access_denied", "") == nil)

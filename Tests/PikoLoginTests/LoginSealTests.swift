@@ -71,7 +71,7 @@ struct LoginSealTests {
         let version = revocations.version
         #expect(isIn(ann) && isIn(ben))
         let other = NodeTable(log: log)
-        try self.logins(Revocations(other)).end(ann)
+        try self.logins(Revocations(other)).logOut(ann)
         #expect(isIn(ann))
         table.merge(other.entries(of: "logout"))
         #expect(!isIn(ann) && isIn(ben) && revocations.version != version)
@@ -96,7 +96,7 @@ struct LoginSealTests {
             let goal = LoginGoal(endpoint: label, path: path, browser: mark, retries: 3, isInTab: true)
             #expect(goal.path == path)
             let attempt = LoginAttempt(
-                id: RandomText.make(), browser: mark, start: .max, goal: goal, asksWho: true)
+                id: RandomText.make(), browser: mark, start: .max, goal: goal, forcesPrompt: true)
             let state = LoginSeal(configuration()).close(attempt.text, for: .attempt, at: "")
             #expect(state.utf8.count < 1000)
         }

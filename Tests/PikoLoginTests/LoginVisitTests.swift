@@ -58,21 +58,21 @@ struct LoginVisitTests {
     func begin() throws {
         let goal = LoginGoal(endpoint: "web", path: "/a?b=c", browser: "x", isInTab: true)
         let target = goal.query.added(to: "/_piko/login")
-        #expect(try answer(visit(target)) == .ask(goal, asksWho: false))
+        #expect(try answer(visit(target)) == .ask(goal, forcesPrompt: false))
         #expect(try answer(visit(target)) { $0.login = ann } == .enter(goal, ann))
         // A node does not accept this login.
-        #expect(try answer(visit("\(target)&after=\(ann.start)")) { $0.login = ann } == .ask(goal, asksWho: false))
+        #expect(try answer(visit("\(target)&after=\(ann.start)")) { $0.login = ann } == .ask(goal, forcesPrompt: false))
     }
 
     @Test("after a logout, the provider asks who it is, unless the person has pressed our button")
     func loggedOut() throws {
         let goal = LoginGoal(endpoint: "web", path: "/a", browser: "x")
         let target = goal.query.added(to: "/_piko/login")
-        #expect(try answer(visit(target)) { $0.hasLoggedOut = true } == .ask(goal, asksWho: true))
-        #expect(try answer(visit("\(target)&asked=1")) { $0.hasLoggedOut = true } == .ask(goal, asksWho: false))
+        #expect(try answer(visit(target)) { $0.hasLoggedOut = true } == .ask(goal, forcesPrompt: true))
+        #expect(try answer(visit("\(target)&asked=1")) { $0.hasLoggedOut = true } == .ask(goal, forcesPrompt: false))
         let link = visit("\(target)&asked=1", at: "piko", "GET", "Sec-Fetch-Site: cross-site\r\n")
-        #expect(try answer(link) { $0.hasLoggedOut = true } == .ask(goal, asksWho: true), "a link on another page")
-        let attempt = LoginAttempt(id: "i", browser: "b", start: Self.now, goal: goal, asksWho: true)
+        #expect(try answer(link) { $0.hasLoggedOut = true } == .ask(goal, forcesPrompt: true), "a link on another page")
+        let attempt = LoginAttempt(id: "i", browser: "b", start: Self.now, goal: goal, forcesPrompt: true)
         #expect(LoginAttempt(text: attempt.text) == attempt)
     }
 

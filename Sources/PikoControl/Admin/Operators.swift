@@ -65,18 +65,18 @@ final class Operators {
 
     /// Returns who has the token or the login, if its owner may operate the server.
     func admit(_ grant: TokenGrant) -> Result<TokenGrant?, AdminRefusal> {
-        guard let objection = access.objection(to: Asker(grant), .operate) else { return .success(grant) }
+        guard let denial = access.denial(for: Principal(grant), .operate) else { return .success(grant) }
         let text: String? =
-            switch objection {
+            switch denial {
             case .otherToken: "token for endpoints only"
             case .otherPerson, .closed: "admin.allow does not name \(grant.name)"
-            case .lockedOut where grant.identity != nil: "locked out"
+            case .revoked where grant.identity != nil: "locked out"
             default: nil
             }
-        return .failure(AdminRefusal(TokenFault(objection), text, name: grant.bearer.name))
+        return .failure(AdminRefusal(TokenFault(denial), text, name: grant.bearer.name))
     }
 
-    func isAdmitted(_ grant: TokenGrant) -> Bool { access.objection(to: Asker(grant), .operate) == nil }
+    func isAdmitted(_ grant: TokenGrant) -> Bool { access.denial(for: Principal(grant), .operate) == nil }
 
     /// Why an operator's scope does not cover a request; nil if it does.
     func refusal(of request: AdminRequest, by grant: TokenGrant) -> AdminRefusal? {

@@ -57,7 +57,7 @@ final class RevocationHandler {
         }
         guard order.by.isForTenantsOnly else { return findKeys(order, answer) }
         guard let id = node.tenants.id(revokedAs: order.name) else { return answer(.error(404, "no such tenant")) }
-        if !order.revokes, isLockedOut(id) { return answer(.error(403, "an operator has revoked \(id)")) }
+        if !order.revokes, isRevoked(id) { return answer(.error(403, "an operator has revoked \(id)")) }
         var order = order
         order.name = TokenBearer.name(ofTenant: id)
         findKeys(order, answer)
@@ -73,13 +73,13 @@ final class RevocationHandler {
             let before = node.agents.rows(of: order.name).compactMap(\.key)
             let keys = Set(here.flatMap { $0 } + before)
             // An answer that somebody is let in again names only those keys that are still locked out.
-            let others = keys.subtracting([order.name]).filter { order.revokes || isLockedOut($0) }
-            let isKnown = !keys.isEmpty || isLockedOut(order.name) || node.tenants.id(revokedAs: order.name) != nil
+            let others = keys.subtracting([order.name]).filter { order.revokes || isRevoked($0) }
+            let isKnown = !keys.isEmpty || isRevoked(order.name) || node.tenants.id(revokedAs: order.name) != nil
             write(order, keys: others.sorted(), isKnown: isKnown, answer)
         }
     }
 
-    private func isLockedOut(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
+    private func isRevoked(_ name: String) -> Bool { node.revocations.isRevoked([BearerName(name)]) }
 
     /// The names of the entries that an order writes. One name can be spelled in several ways.
     private func entries(_ order: Order, _ keys: [String]) -> [String] {
@@ -93,7 +93,7 @@ final class RevocationHandler {
     private func write(
         _ order: Order, keys: [String], isKnown: Bool, _ answer: @escaping (HTTPResponse) -> Void
     ) {
-        let wasLockedOut = isLockedOut(order.name)
+        let wasRevoked = isRevoked(order.name)
         let (names, value) = (entries(order, keys), order.revokes ? text(of: order) : "")
         TableBroadcast.write(Revocations.kind, names, value: value, to: node.table, gossip: gossip, from: loop) {
             [self] end in
@@ -104,7 +104,7 @@ final class RevocationHandler {
             case .written(let outcome):
                 record(order, keys)
                 follow(order, outcome) { [self] in
-                    answer(report(order, keys, isKnown: isKnown, changes: wasLockedOut != order.revokes, outcome, $0))
+                    answer(report(order, keys, isKnown: isKnown, changes: wasRevoked != order.revokes, outcome, $0))
                 }
             }
         }

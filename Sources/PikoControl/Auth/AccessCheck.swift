@@ -13,13 +13,13 @@ struct AccessCheck: Sendable {
         self.revocations = revocations
     }
 
-    /// Returns why the asker may not do it; nil: it may.
-    func objection(to asker: Asker, _ purpose: Purpose) -> Objection? {
-        permissions.objection(to: asker, purpose, revocations, now: WallTime.now.unixSeconds)
+    /// Returns why the principal may not do it; nil: it may.
+    func denial(for principal: Principal, _ action: Action) -> DenialReason? {
+        permissions.denial(for: principal, action, revocations, now: WallTime.now.unixSeconds)
     }
 
     /// The same for an endpoint whose rule the caller knows already.
-    func objection(to asker: Asker, using endpoint: String, by rule: AccessRules.Rule?) -> Objection? {
-        Permissions.objection(to: asker, using: endpoint, by: rule, revocations, now: WallTime.now.unixSeconds)
+    func denial(for principal: Principal, using endpoint: String, by rule: AccessRules.Rule?) -> DenialReason? {
+        Permissions.denial(for: principal, using: endpoint, by: rule, revocations, now: WallTime.now.unixSeconds)
     }
 }

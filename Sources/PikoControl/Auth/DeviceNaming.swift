@@ -236,7 +236,7 @@ extension DeviceNaming {
         String(address[..<(address.lastIndex(of: ":") ?? address.endIndex)])
     }
 
-    private func isLockedOut(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
+    private func isLockedOut(_ name: String) -> Bool { node.revocations.isRevoked([BearerName(name)]) }
 
     func renewal(of bearer: TokenBearer, _ agent: AgentIdentity) -> TokenRenewal {
         let (last, newest) = (table.machine(of: bearer.name), table.newest(of: bearer.name))

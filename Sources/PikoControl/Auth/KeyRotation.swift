@@ -57,7 +57,7 @@ extension ServerNode {
             row.isRecorded = keepsRecords && isConfirmed == true
             // Its present token does not show with which credential a device without storage starts.
             let mayStartOld = keepsRecords ? isUnproven && isConfirmed == nil : isUnproven || isConfirmed == true
-            row.needsOldKey = (isOld || mayStartOld) && !row.isRecorded && !revocations.isLockedOut([BearerName(name)])
+            row.needsOldKey = (isOld || mayStartOld) && !row.isRecorded && !revocations.isRevoked([BearerName(name)])
             return row
         }
     }

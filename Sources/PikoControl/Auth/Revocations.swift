@@ -30,9 +30,9 @@ final class Revocations: Exclusions, Logouts {
     private let table: NodeTable
     private let changes = Atomic<UInt64>(1)
     /// The names of the entries "revoked" with their versions. Several may mean the same name.
-    private let lockOuts = Mutex<[BearerName: [String: UInt64]]>([:])
+    private let revoked = Mutex<[BearerName: [String: UInt64]]>([:])
     /// So that requests take no lock while nobody is locked out.
-    private let isAnybodyOut = Atomic<Bool>(false)
+    private let hasRevocations = Atomic<Bool>(false)
 
     init(_ table: NodeTable) {
         self.table = table
@@ -45,13 +45,13 @@ final class Revocations: Exclusions, Logouts {
     }
 
     private func read(_ names: [String]) {
-        lockOuts.withLock { lockOuts in
+        revoked.withLock { revoked in
             for name in names {
                 let key = BearerName(name)
-                lockOuts[key, default: [:]][name] = table.version(of: Self.kind, name)
-                if lockOuts[key]?.isEmpty == true { lockOuts[key] = nil }
+                revoked[key, default: [:]][name] = table.version(of: Self.kind, name)
+                if revoked[key]?.isEmpty == true { revoked[key] = nil }
             }
-            isAnybodyOut.store(!lockOuts.isEmpty || table.hasUnread, ordering: .sequentiallyConsistent)
+            hasRevocations.store(!revoked.isEmpty || table.hasUnread, ordering: .sequentiallyConsistent)
         }
     }
 
@@ -60,12 +60,12 @@ final class Revocations: Exclusions, Logouts {
 
     // MARK: Locked out
 
-    func isLockedOut(_ names: [BearerName]) -> Bool { lockOut(of: names) != nil }
+    func isRevoked(_ names: [BearerName]) -> Bool { revocation(of: names) != nil }
 
     /// The newest version of the entries that lock out whoever has these names; nil if there are none.
-    func lockOut(of names: [BearerName]) -> UInt64? {
-        guard isAnybodyOut.load(ordering: .relaxed) else { return nil }
-        let known = lockOuts.withLock { lockOuts in names.compactMap { lockOuts[$0]?.values.max() }.max() }
+    func revocation(of names: [BearerName]) -> UInt64? {
+        guard hasRevocations.load(ordering: .relaxed) else { return nil }
+        let known = revoked.withLock { revoked in names.compactMap { revoked[$0]?.values.max() }.max() }
         if known != nil || !table.hasUnread { return known }
         // The table knows an entry that it cannot read by its exact name only.
         let spellings = names.flatMap { [$0.spelling, $0.text] }
@@ -74,7 +74,7 @@ final class Revocations: Exclusions, Logouts {
 
     /// The entries that lock out this name, as they are spelled.
     func entries(of name: String) -> [String] {
-        lockOuts.withLock { ($0[BearerName(name)] ?? [:]).keys.sorted() }
+        revoked.withLock { ($0[BearerName(name)] ?? [:]).keys.sorted() }
     }
 
     // MARK: Tenants
@@ -83,7 +83,7 @@ final class Revocations: Exclusions, Logouts {
 
     /// Whether an operator has ended the access of an agent with these names, which is then not a problem.
     func isOffboarded(_ names: [BearerName]) -> Bool {
-        isLockedOut(names) || names.contains { tenants.isRemoved($0.text) }
+        isRevoked(names) || names.contains { tenants.isRemoved($0.text) }
     }
 
     // MARK: Logged out

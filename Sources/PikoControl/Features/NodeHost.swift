@@ -39,7 +39,7 @@ struct NodeHost: ServerHost {
 
     var logouts: any Logouts { node.revocations }
 
-    func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
+    func isRevoked(_ name: String) -> Bool { node.revocations.isRevoked([BearerName(name)]) }
 
     var recheckAccess: @Sendable () -> Void {
         { [loops = node.loops] in

@@ -67,7 +67,7 @@ final class AccessPolicy: Policy {
     {
         if let answer = decision.answer { return (answer, nil) }
         guard let authenticator, decision.readsLogin else { return (nil, nil) }
-        noteChanges()
+        checkForChanges()
         // A login that was admitted before is known for the rule of its site, not for that of another path.
         let isUsual = decision.rule === request.site.rule
         let known = isUsual ? repeatedLogin(request) : nil
@@ -101,7 +101,7 @@ final class AccessPolicy: Policy {
             !foreignTokens.contains(value, version: gate.tokens.version)
         else { return passToHTTPServices() }
         if case .failure(let fault)? = request.finding(TokenGate.Verdict.self, of: self), fault.status != 503 {
-            foreignTokens.note(value)
+            foreignTokens.record(value)
         }
         return decideByToken(request, visit, decision, nil) { _ in passToHTTPServices() }
     }
@@ -125,7 +125,7 @@ final class AccessPolicy: Policy {
     // MARK: Logins
 
     /// Forgets logins if somebody has logged out or was locked out.
-    private func noteChanges() {
+    private func checkForChanges() {
         let current = UInt64(truncatingIfNeeded: check.permissions.access.id) &+ check.revocations.version
         guard current != version else { return }
         version = current

@@ -56,11 +56,11 @@ struct EndpointListPolicy: Policy {
 
     private func list(for grant: TokenGrant, _ request: any RequestFacts) -> PolicyDecision {
         request.user = grant.name
-        if check.revocations.isLockedOut(grant.names) {
+        if check.revocations.isRevoked(grant.names) {
             return grant.identity == nil ? .refuse(ProxyError(.revoked)) : .answer(ErrorResponse(403, "locked out"))
         }
-        if let objection = check.revocations.objection(toTenantOf: grant.bearer) {
-            return .refuse(ProxyError(TokenFault(objection)))
+        if let denial = check.revocations.denial(forTenantOf: grant.bearer) {
+            return .refuse(ProxyError(TokenFault(denial)))
         }
         let list = EndpointList(
             for: grant, from: request.client.verified, online: offers.online, offline: offers.offline,

@@ -102,13 +102,13 @@ extension [any Policy] {
     /// Asks one policy after the other, until one does not let the request pass.
     /// - Parameter canWait: the decision may be `wait`.
     func decide(about request: any RequestFacts, canWait: Bool) -> PolicyDecision {
-        let decision = firstObjection(to: request)
+        let decision = firstDenial(to: request)
         guard case .wait(let question) = decision, !canWait else { return decision }
         request.findings.append(PolicyFinding(of: question, question.askNow()))
         return decide(about: request, canWait: canWait)
     }
 
-    private func firstObjection(to request: any RequestFacts) -> PolicyDecision {
+    private func firstDenial(to request: any RequestFacts) -> PolicyDecision {
         // A loop over the array would copy each policy.
         withUnsafeBufferPointer { policies in
             for index in policies.indices {

@@ -72,7 +72,7 @@ final class TokenRemovalPolicy: Policy {
         case .success(let checked): request.edits.removesAuthorization = checked.grant != nil
         // Nobody knows yet whose token it is.
         case .failure(let fault) where fault.status == 503: return .refuse(ProxyError(fault))
-        case .failure: others.note(value)
+        case .failure: others.record(value)
         }
         return .pass
     }
@@ -80,7 +80,7 @@ final class TokenRemovalPolicy: Policy {
 
 /// Remembers for a minute which fields are for services, because clients repeat them with each request.
 struct FieldsForServices {
-    private static let most = 4096
+    private static let maxCount = 4096
     /// In seconds.
     private static let lifetime = 60.0
 
@@ -101,8 +101,8 @@ struct FieldsForServices {
         return !hashes.isEmpty && hashes.contains(Self.hash(value))
     }
 
-    mutating func note(_ value: UnsafeRawBufferPointer) {
-        if hashes.count >= Self.most { hashes = [] }
+    mutating func record(_ value: UnsafeRawBufferPointer) {
+        if hashes.count >= Self.maxCount { hashes = [] }
         hashes.insert(Self.hash(value))
     }
 

@@ -14,7 +14,7 @@ extension ClientConnection: RequestFacts {
     var client: ClientAddress { request.client }
 
     /// Who has sent the request, to check it again.
-    var asker: Asker { Asker(request.checked?.grant, from: request.client.verified, isConnected: true) }
+    var principal: Principal { Principal(request.checked?.grant, from: request.client.verified, isConnected: true) }
 
     /// Whether the policies have let the request in, and it has not ended.
     var isServed: Bool {

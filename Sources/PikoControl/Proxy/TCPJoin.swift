@@ -63,7 +63,7 @@ extension ServerPhases {
             client.known.node.map { PeerConnection(node: $0, connection: socket, isSending: true) }
             ?? client.peerConnection
         let request = client.request
-        let asker = client.asker
+        let principal = client.principal
         // From now on `server.join` counts the connection for its endpoint.
         client.countClosed()
         client.request.use(Resolution())
@@ -73,7 +73,7 @@ extension ServerPhases {
             offer.withUnsafeBytes { _ = socket.write($0) }
         }
         // Only the node with the tunnel joins a client that has a name.
-        if let name = asker.grant?.bearer.name {
+        if let name = principal.grant?.bearer.name {
             server.node.audit.log.peer(.info, "connected") {
                 $0.add("name", name)
                 $0.add("endpoint_id", request.endpoint)
@@ -83,7 +83,7 @@ extension ServerPhases {
             }
         }
         server.join(
-            socket, stream, endpoint: request.endpoint, client: asker, from: request.client.host,
+            socket, stream, endpoint: request.endpoint, client: principal, from: request.client.host,
             isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
             resumables: listener == nil ? nil : tunnel?.resumables, tunnel: tunnel)

@@ -248,9 +248,9 @@ final class ServerLoop: EndingLoop {
     ///   - beganAt: when the client asked for the connection, by the loop's clock.
     ///   - resumables: those of the tunnel, if the forward continues the connection on another path when this one ends.
     func join(
-        _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Asker, from host: NumericAddress?,
-        isForwarded: Bool, isUDP: Bool, user: String, peer: PeerConnection?, halfCloses: Bool, beganAt: Deadline,
-        resumables: OpenConnections?, tunnel: ServerTunnel?
+        _ downstream: Connection, _ upstream: Connection, endpoint: String, client: Principal,
+        from host: NumericAddress?, isForwarded: Bool, isUDP: Bool, user: String, peer: PeerConnection?,
+        halfCloses: Bool, beganAt: Deadline, resumables: OpenConnections?, tunnel: ServerTunnel?
     ) {
         let counters = metrics.endpoints?.counters(of: endpoint, exists: true)
         counters?.connected(isPassedOn: isForwarded)
@@ -548,7 +548,7 @@ extension ServerLoop: ProxyOwner {
 /// A TCP connection, and who has opened it.
 struct OpenRelay {
     let relay: Relay
-    let client: Asker
+    let client: Principal
     let endpoint: String
     let isForwarded: Bool
     let isUDP: Bool

@@ -103,8 +103,8 @@ final class ServerChannel: PacketChannelHandler {
     func endRefused() {
         channel?.abortClients { address, _ in
             let from = ClientAddress(peer: address, nil, server.proxy.settings.trustedProxies)
-            let client = Asker(nil, from: from.verified, isConnected: true)
-            return server.access.objection(to: client, .use(endpoint, isUDP: true)) != nil
+            let client = Principal(nil, from: from.verified, isConnected: true)
+            return server.access.denial(for: client, .use(endpoint, isUDP: true)) != nil
         }
     }
 

@@ -168,7 +168,7 @@ final class UpstreamHandshake: ConnectionHandler {
     // MARK: What the decision needs
 
     private var authorization: AgentAuthorization {
-        var principal = Asker(grant, from: client.verified)
+        var principal = Principal(grant, from: client.verified)
         principal.names = grant.map { grant in
             server.node.tunnelGuards.reduce(grant.bearer) { $1.current($0, tenant: tenant) }.names
         }

@@ -50,14 +50,14 @@ public struct AccessDecision<Excluded: Exclusions> {
         self.now = now
     }
 
-    private func objection(to grant: TokenGrant?) -> Objection? {
-        Permissions.objection(
-            to: Asker(grant, from: visit.address), using: visit.scope, by: rule, exclusions, now: now)
+    private func denial(for grant: TokenGrant?) -> DenialReason? {
+        Permissions.denial(
+            for: Principal(grant, from: visit.address), using: visit.scope, by: rule, exclusions, now: now)
     }
 
     /// The answer whoever is asking; nil: it depends on that.
     public var answer: AccessAnswer? {
-        switch objection(to: nil) {
+        switch denial(for: nil) {
         case nil: .pass(nil)
         case .unidentified: rule?.takesPreflight == true && visit.head.asksForPermission ? .passPreflight : nil
         case .unknownNetwork: .refuse(.unknownNetwork)
@@ -77,9 +77,9 @@ public struct AccessDecision<Excluded: Exclusions> {
     /// - Parameter isKnown: the same login was admitted here before, and nothing has changed since.
     public func answer(toLogin grant: TokenGrant, isKnown: Bool = false) -> AccessAnswer {
         guard let identity = grant.identity else { return .refuse(.unidentified(.invalid)) }
-        return switch isKnown ? nil : objection(to: grant) {
+        return switch isKnown ? nil : denial(for: grant) {
         case nil: visit.isActionOfForeignPage ? .refuse(.foreignOrigin) : .pass(grant)
-        case .lockedOut: .refuse(.lockedOut(identity))
+        case .revoked: .refuse(.revoked(identity))
         default: .refuse(.otherPerson(identity))
         }
     }
@@ -96,10 +96,10 @@ public struct AccessDecision<Excluded: Exclusions> {
         var fault = TokenFault.missing
         switch verdict {
         case .success(let grant):
-            guard let objection = objection(to: grant) else {
+            guard let denial = denial(for: grant) else {
                 return isPassword && visit.isActionOfForeignPage ? .refuse(.foreignOrigin) : .pass(grant)
             }
-            fault = TokenFault(objection)
+            fault = TokenFault(denial)
         case .failure(let reason): fault = reason
         }
         // If the rules name other groups than before, a new login may change the answer.

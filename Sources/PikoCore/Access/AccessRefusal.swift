@@ -6,7 +6,7 @@ public enum AccessRefusal: Equatable, Sendable {
     /// No rule is for the endpoint.
     case closed
     case unknownNetwork, otherNetwork
-    case lockedOut(Identity)
+    case revoked(Identity)
     /// The rule does not let this person in.
     case otherPerson(Identity)
     /// A page of another host makes a browser act, which sends its login by itself.
@@ -31,7 +31,7 @@ public enum AccessRefusal: Equatable, Sendable {
             let notice = ErrorNotice(
                 "Access denied from your network", "Your IP address is not in the allowlist.")
             return Self.page("network not allowed", notice, visit)
-        case .lockedOut(let identity):
+        case .revoked(let identity):
             return Self.page("locked out", names.map { identity.refusal(at: visit.endpoint, $0) }, visit)
         case .otherPerson(let identity):
             guard visit.isTCP, let names else {

@@ -23,14 +23,14 @@ public struct EndpointList: Sendable {
         offline: [String: [ServiceOffer]], rules: AccessRules, _ exclusions: some Exclusions, now: Double
     ) {
         let (named, anonymous) = (ServiceOffer.hashes(admitting: grant), ServiceOffer.hashes(admitting: nil))
-        let asker = Asker(grant, from: address)
+        let principal = Principal(grant, from: address)
         var rows: Set<Row> = []
         for (endpoint, offers) in online.merging(offline, uniquingKeysWith: { first, _ in first }) {
             let own = EndpointRules(for: endpoint, by: rules)
             for offer in offers {
                 // Where only `everyone` opens an endpoint, its name may be the only protection.
                 guard let rule = own.rulingWithoutPath(isUDP: offer.service == .udp).rule,
-                    Permissions.objection(to: asker, using: endpoint, by: rule, exclusions, now: now) == nil,
+                    Permissions.denial(for: principal, using: endpoint, by: rule, exclusions, now: now) == nil,
                     !rule.admitsEveryone || rule.names(grant) && (grant.identity != nil || grant.permits(endpoint)),
                     grant.bearer.tenant.map({ exclusions.belongs(endpoint, to: $0) }) ?? true,
                     offer.admits(rule.admitsEveryone ? anonymous : named)

@@ -3,7 +3,7 @@
 // again whoever is connected when something has changed. Pure: the caller says who is asking, from where and when.
 
 /// What somebody wants to do.
-public enum Purpose: Equatable, Sendable {
+public enum Action: Equatable, Sendable {
     /// Connect to an endpoint with TCP, TLS or UDP. The rule for an HTTP request is in its Resolution.
     case use(String, isUDP: Bool = false)
     /// Serve an endpoint. nil: open a connection for tunnels, each of which is checked by itself.
@@ -13,7 +13,7 @@ public enum Purpose: Equatable, Sendable {
 }
 
 /// Who is asking.
-public struct Asker: Sendable {
+public struct Principal: Sendable {
     /// What the token or the login says; nil if there is neither.
     public var grant: TokenGrant?
     /// nil if unknown.
@@ -33,21 +33,21 @@ public struct Asker: Sendable {
 /// Who was locked out, and who has logged out.
 public protocol Exclusions {
     /// - Parameter names: all names of somebody.
-    func isLockedOut(_ names: [BearerName]) -> Bool
+    func isRevoked(_ names: [BearerName]) -> Bool
     /// Whether the person has logged out since the login began.
     func hasLoggedOut(_ identity: Identity) -> Bool
     func standing(ofTenant id: String) -> TenantStanding
 }
 
 /// Why somebody may not do something.
-public enum Objection: Error, CaseIterable, Sendable {
+public enum DenialReason: Error, CaseIterable, Sendable {
     /// No rule is for the endpoint.
     case closed
-    /// The rule is for certain networks, and the asker's is unknown, or another one.
+    /// The rule is for certain networks, and the principal's is unknown, or another one.
     case unknownNetwork, otherNetwork
     /// A token or a login is needed.
     case unidentified
-    case lockedOut
+    case revoked
     case loggedOut
     case expired
     /// The token does not permit it.
@@ -59,10 +59,10 @@ public enum Objection: Error, CaseIterable, Sendable {
 }
 
 extension TokenFault {
-    public init(_ objection: Objection) {
-        switch objection {
+    public init(_ denial: DenialReason) {
+        switch denial {
         case .unidentified: self = .missing
-        case .lockedOut: self = .revoked
+        case .revoked: self = .revoked
         case .unknownTenant: self = .unknownTenant
         case .unreadTenants: self = .tenantsUnavailable
         case .expired, .loggedOut: self = .expired
@@ -91,13 +91,13 @@ public struct Permissions: Sendable {
         asksOperators = server.admin.isProtected
     }
 
-    /// Returns why the asker may not do it; nil: it may.
+    /// Returns why the principal may not do it; nil: it may.
     /// - Parameter now: seconds since 1970.
-    public func objection(to asker: Asker, _ purpose: Purpose, _ exclusions: some Exclusions, now: Double)
-        -> Objection?
+    public func denial(for principal: Principal, _ action: Action, _ exclusions: some Exclusions, now: Double)
+        -> DenialReason?
     {
-        do throws(Objection) {
-            try check(asker, purpose, exclusions, now)
+        do throws(DenialReason) {
+            try check(principal, action, exclusions, now)
             return nil
         } catch {
             return error
@@ -106,11 +106,12 @@ public struct Permissions: Sendable {
 
     /// The same for an endpoint whose rule the caller knows already.
     /// - Parameter rule: the one of `access`; nil if there is none.
-    public static func objection(
-        to asker: Asker, using endpoint: String, by rule: AccessRules.Rule?, _ exclusions: some Exclusions, now: Double
-    ) -> Objection? {
-        do throws(Objection) {
-            try check(asker, using: endpoint, by: rule, exclusions, now)
+    public static func denial(
+        for principal: Principal, using endpoint: String, by rule: AccessRules.Rule?, _ exclusions: some Exclusions,
+        now: Double
+    ) -> DenialReason? {
+        do throws(DenialReason) {
+            try check(principal, using: endpoint, by: rule, exclusions, now)
             return nil
         } catch {
             return error
@@ -120,24 +121,24 @@ public struct Permissions: Sendable {
     /// The names that somebody may serve, such as "dev-*".
     public func names(for grant: TokenGrant) -> [String] { asksAgents ? serve.names(for: grant) : ["*"] }
 
-    private func check(_ asker: Asker, _ purpose: Purpose, _ exclusions: some Exclusions, _ now: Double)
-        throws(Objection)
+    private func check(_ principal: Principal, _ action: Action, _ exclusions: some Exclusions, _ now: Double)
+        throws(DenialReason)
     {
-        switch purpose {
+        switch action {
         case .use(let endpoint, let isUDP):
             let rule = EndpointRules(for: endpoint, by: access).rulingWithoutPath(isUDP: isUDP).rule
-            try Self.check(asker, using: endpoint, by: rule, exclusions, now)
+            try Self.check(principal, using: endpoint, by: rule, exclusions, now)
         case .serve(let endpoint, let tenant):
             guard asksAgents else { return }
-            let grant = try Self.identify(asker, exclusions, now)
+            let grant = try Self.identify(principal, exclusions, now)
             let owner = endpoint.flatMap { exclusions.owner(of: $0) }
             guard owner == nil || owner == grant.bearer.tenant else { throw .otherToken }
             if grant.identity != nil {
-                if let endpoint { try Self.check(asker, grant, serve.rule(for: endpoint)) }
+                if let endpoint { try Self.check(principal, grant, serve.rule(for: endpoint)) }
                 return
             }
             // Agents that came before there were tenants stay connected.
-            let isEarlier = asker.isConnected && tenant == nil
+            let isEarlier = principal.isConnected && tenant == nil
             var isOfTenant = tenants.isEmpty || isEarlier || tenants.permit(endpoint, to: tenant ?? "")
             if let named = grant.bearer.tenant, !tenants.contains(named) {
                 isOfTenant = endpoint == nil || owner != nil
@@ -145,20 +146,21 @@ public struct Permissions: Sendable {
             guard isOfTenant, endpoint.map(grant.permits) ?? true else { throw .otherToken }
         case .operate:
             guard asksOperators else { return }
-            guard asker.grant?.bearer.tenant == nil else { throw .otherToken }
-            let grant = try Self.identify(asker, exclusions, now)
-            if grant.identity != nil { return try Self.check(asker, grant, operate.rule(for: "")) }
+            guard principal.grant?.bearer.tenant == nil else { throw .otherToken }
+            let grant = try Self.identify(principal, exclusions, now)
+            if grant.identity != nil { return try Self.check(principal, grant, operate.rule(for: "")) }
             guard grant.permitsAdmin else { throw .otherToken }
         }
     }
 
     private static func check(
-        _ asker: Asker, using endpoint: String, by rule: AccessRules.Rule?, _ exclusions: some Exclusions, _ now: Double
-    ) throws(Objection) {
+        _ principal: Principal, using endpoint: String, by rule: AccessRules.Rule?, _ exclusions: some Exclusions,
+        _ now: Double
+    ) throws(DenialReason) {
         guard let rule else { throw .closed }
-        try check(asker.address, rule)
+        try check(principal.address, rule)
         if rule.admitsEveryone { return }
-        let grant = try identify(asker, exclusions, now)
+        let grant = try identify(principal, exclusions, now)
         guard rule.admits(grant) else { throw grant.identity == nil ? .otherToken : .otherPerson }
         // A request that names no endpoint gets an error that says so.
         guard grant.identity == nil, !endpoint.isEmpty else { return }
@@ -166,27 +168,30 @@ public struct Permissions: Sendable {
         if let tenant = grant.bearer.tenant, !exclusions.belongs(endpoint, to: tenant) { throw .otherToken }
     }
 
-    /// Returns what the asker's token or login says, if that still counts.
-    private static func identify(_ asker: Asker, _ exclusions: some Exclusions, _ now: Double) throws(Objection)
+    /// Returns what the principal's token or login says, if that still counts.
+    private static func identify(_ principal: Principal, _ exclusions: some Exclusions, _ now: Double)
+        throws(DenialReason)
         -> TokenGrant
     {
-        guard let grant = asker.grant else { throw .unidentified }
+        guard let grant = principal.grant else { throw .unidentified }
         // First, because a device may renew an expired token.
-        if exclusions.isLockedOut(asker.names ?? grant.names) { throw .lockedOut }
-        if let objection = exclusions.objection(toTenantOf: grant.bearer) { throw objection }
-        guard now < (asker.isConnected ? grant.disconnect : grant.end) else { throw .expired }
+        if exclusions.isRevoked(principal.names ?? grant.names) { throw .revoked }
+        if let denial = exclusions.denial(forTenantOf: grant.bearer) { throw denial }
+        guard now < (principal.isConnected ? grant.disconnect : grant.end) else { throw .expired }
         if let identity = grant.identity, exclusions.hasLoggedOut(identity) { throw .loggedOut }
         return grant
     }
 
     /// Checks a person by a rule of `serve` or `admin.allow`.
-    private static func check(_ asker: Asker, _ grant: TokenGrant, _ rule: AccessRules.Rule?) throws(Objection) {
+    private static func check(_ principal: Principal, _ grant: TokenGrant, _ rule: AccessRules.Rule?)
+        throws(DenialReason)
+    {
         guard let rule else { throw .closed }
-        try check(asker.address, rule)
+        try check(principal.address, rule)
         guard rule.admits(grant) else { throw .otherPerson }
     }
 
-    private static func check(_ address: NumericAddress?, _ rule: AccessRules.Rule) throws(Objection) {
+    private static func check(_ address: NumericAddress?, _ rule: AccessRules.Rule) throws(DenialReason) {
         if rule.admitsEveryNetwork { return }
         guard let address else { throw .unknownNetwork }
         guard rule.admits(address) else { throw .otherNetwork }

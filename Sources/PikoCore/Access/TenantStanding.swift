@@ -66,14 +66,14 @@ extension Exclusions {
     }
 
     /// Why a token is not valid for the tenant that it names; nil if it is, or if it names none.
-    public func objection(toTenantOf bearer: TokenBearer) -> Objection? {
+    public func denial(forTenantOf bearer: TokenBearer) -> DenialReason? {
         guard let id = bearer.tenant else { return nil }
         switch standing(ofTenant: id) {
         case .unknown: return .unknownTenant
         case .unread: return .unreadTenants
-        case .removed: return .lockedOut
+        case .removed: return .revoked
         case .configured: return nil
-        case .stored(let epoch, _): return epoch.admits(bearer) ? nil : .lockedOut
+        case .stored(let epoch, _): return epoch.admits(bearer) ? nil : .revoked
         }
     }
 

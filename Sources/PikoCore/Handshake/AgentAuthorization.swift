@@ -6,7 +6,7 @@ public struct AgentAuthorization {
     private static let maxListedEndpoints = 3
 
     let permissions: Permissions
-    private let agent: Asker
+    private let agent: Principal
     private let tenant: String?
     private let exclusions: any Exclusions
     private let now: Double
@@ -17,7 +17,7 @@ public struct AgentAuthorization {
     ///   - tenant: the one that the token names, or whose keys have verified it.
     ///   - now: seconds since 1970.
     public init(
-        of agent: Asker, tenant: String?, _ permissions: Permissions, _ exclusions: any Exclusions, now: Double
+        of agent: Principal, tenant: String?, _ permissions: Permissions, _ exclusions: any Exclusions, now: Double
     ) {
         self.agent = agent
         self.tenant = tenant
@@ -28,11 +28,11 @@ public struct AgentAuthorization {
 
     /// Returns nil if the agent may serve the endpoint, or without one, open a shared connection.
     func refusal(toServe endpoint: String?) -> HandshakeRefusal? {
-        guard let objection = objection(toServe: endpoint) else { return nil }
-        guard let identity = agent.grant?.identity, objection != .lockedOut else {
-            return HandshakeRefusal(fault(for: objection))
+        guard let denial = denial(toServe: endpoint) else { return nil }
+        guard let identity = agent.grant?.identity, denial != .revoked else {
+            return HandshakeRefusal(fault(for: denial))
         }
-        if objection == .loggedOut || objection == .expired { return .loginRequired }
+        if denial == .loggedOut || denial == .expired { return .loginRequired }
         let names = permissions.names(for: TokenGrant(identity)).prefix(Self.maxListedEndpoints)
         let others = names.isEmpty ? "" : ", only \(names.joined(separator: ", "))"
         let advice = "ask the operator of \(host ?? "this server")"
@@ -42,19 +42,19 @@ public struct AgentAuthorization {
 
     /// Returns nil if the agent may use a feature's route. An expired token gets here only if the route accepted it.
     public func refusalOfRoute() -> HandshakeRefusal? {
-        guard let objection = objection(toServe: nil), objection != .expired else { return nil }
-        return HandshakeRefusal(fault(for: objection))
+        guard let denial = denial(toServe: nil), denial != .expired else { return nil }
+        return HandshakeRefusal(fault(for: denial))
     }
 
-    private func objection(toServe endpoint: String?) -> Objection? {
-        permissions.objection(to: agent, .serve(endpoint, tenant: tenant), exclusions, now: now)
+    private func denial(toServe endpoint: String?) -> DenialReason? {
+        permissions.denial(for: agent, .serve(endpoint, tenant: tenant), exclusions, now: now)
     }
 
     /// Unlike a revoked agent, that of a removed tenant may return with a new key.
-    private func fault(for objection: Objection) -> TokenFault {
-        guard objection == .lockedOut, let grant = agent.grant, grant.bearer.tenant != nil,
-            !exclusions.isLockedOut(agent.names ?? grant.names)
-        else { return TokenFault(objection) }
+    private func fault(for denial: DenialReason) -> TokenFault {
+        guard denial == .revoked, let grant = agent.grant, grant.bearer.tenant != nil,
+            !exclusions.isRevoked(agent.names ?? grant.names)
+        else { return TokenFault(denial) }
         return .removedTenant
     }
 }

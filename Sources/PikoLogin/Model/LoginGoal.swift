@@ -19,7 +19,7 @@ struct LoginGoal: Equatable, Sendable {
 
     /// Maximum bytes of the path in a URL. Some providers refuse a `state` of more than 1000 bytes. Longer paths lead
     /// to the first page, unless the tab remembers the address.
-    private static let longestPath = 400
+    private static let maxPathLength = 400
     /// Several tabs that log in at once overwrite each other's cookies, twice at most. A browser that keeps no cookies
     /// would begin forever.
     private static let maxRetries = 3
@@ -29,7 +29,7 @@ struct LoginGoal: Equatable, Sendable {
     ) {
         let isPath = path.hasPrefix("/") && path.utf8.allSatisfy { $0 > 0x20 && $0 != 0x7F }
         let leadsBack = !endpoint.isEmpty || path.hasPrefix("\(LoginPath.program.rawValue)?")
-        let isShort = PercentEncoding.pathSegment(path).utf8.count <= Self.longestPath
+        let isShort = PercentEncoding.pathSegment(path).utf8.count <= Self.maxPathLength
         self.endpoint = endpoint.lowercased()
         self.path = leadsBack && isPath && isShort ? path : "/"
         self.isInTab = isInTab
@@ -70,21 +70,21 @@ struct LoginAttempt: Equatable, Sendable {
     let start: UInt64
     let goal: LoginGoal
     /// The provider had to ask who it is, because the person has logged out before.
-    let asksWho: Bool
+    let forcesPrompt: Bool
     /// nil until the browser is sent to the provider, and if an older node has sent it.
     var scopes: LoginScopes?
 
-    init(id: String, browser: String, start: UInt64, goal: LoginGoal, asksWho: Bool = false) {
+    init(id: String, browser: String, start: UInt64, goal: LoginGoal, forcesPrompt: Bool = false) {
         self.id = id
         self.browser = browser
         self.start = start
         self.goal = goal
-        self.asksWho = asksWho
+        self.forcesPrompt = forcesPrompt
     }
 
     var text: String {
         var query = goal.query
-        if asksWho { query.append("who", "1") }
+        if forcesPrompt { query.append("who", "1") }
         if let scopes { query.append("scopes", scopes.text) }
         return "\(id)\n\(browser)\n\(start)\n\(query.text)"
     }
@@ -95,7 +95,7 @@ struct LoginAttempt: Equatable, Sendable {
         let query = QueryFields(text: lines[3].utf8)
         self.init(
             id: String(lines[0]), browser: String(lines[1]), start: start, goal: LoginGoal(query),
-            asksWho: query["who"] != nil)
+            forcesPrompt: query["who"] != nil)
         scopes = query["scopes"].flatMap { LoginScopes(text: $0) }
     }
 }

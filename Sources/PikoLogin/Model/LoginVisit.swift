@@ -11,7 +11,7 @@ struct LoginVisit {
     /// Milliseconds that a person has to log in at the provider.
     private static let attemptLifetime: UInt64 = 3_600_000
     /// A login that is older begins again, so that a program's lasts a whole day. In milliseconds.
-    private static let longestAge: UInt64 = 300_000
+    private static let maxAge: UInt64 = 300_000
     /// The length of a SHA-256 digest in Base64url.
     private static let challengeLength = 43
 
@@ -88,7 +88,7 @@ struct LoginVisit {
         if let person, person.start > after { return .enter(goal, person) }
         // Only our own page can have asked.
         let hasAsked = query["asked"] != nil && !comesFromForeignPage
-        return .ask(goal, asksWho: hasLoggedOut && !hasAsked)
+        return .ask(goal, forcesPrompt: hasLoggedOut && !hasAsked)
     }
 
     /// The provider has sent the browser back.
@@ -135,9 +135,9 @@ struct LoginVisit {
         guard goal.path != "/", let challenge = query["challenge"], challenge.utf8.count == Self.challengeLength else {
             return .failed("Run piko login again: this address is not complete.", LoginGoal())
         }
-        guard let person, isConfirmed || now < person.start + Self.longestAge else {
+        guard let person, isConfirmed || now < person.start + Self.maxAge else {
             var begin = goal.query
-            begin.append("after", String(now - Self.longestAge))
+            begin.append("after", String(now - Self.maxAge))
             return .redirect(begin.added(to: names.url(of: .begin)))
         }
         let program: LoginPage.Program = query["for"] == "dashboard" ? .dashboard : .terminal
@@ -162,8 +162,8 @@ enum LoginAnswer: Equatable, Sendable {
     /// Gives the endpoint its cookie, unless the code was used before.
     case admit(LoginCode)
     /// Sends the browser to the provider.
-    /// - asksWho: the provider must ask, even if it knows the browser.
-    case ask(LoginGoal, asksWho: Bool)
+    /// - forcesPrompt: the provider must ask, even if it knows the browser.
+    case ask(LoginGoal, forcesPrompt: Bool)
     /// Asks the provider who has logged in.
     case identify(LoginAttempt, code: String)
     /// Asks the provider again with other scopes, because the client lacks one there.

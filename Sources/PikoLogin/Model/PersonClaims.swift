@@ -111,6 +111,6 @@ extension LoginAttempt {
 
     /// Whether the provider has asked who it is, if it had to; nil: it does not say.
     func isAnswered(by claims: PersonClaims) -> Bool? {
-        asksWho ? claims.loginTime.map { $0 + Self.leeway > Double(start) / 1000 } : true
+        forcesPrompt ? claims.loginTime.map { $0 + Self.leeway > Double(start) / 1000 } : true
     }
 }

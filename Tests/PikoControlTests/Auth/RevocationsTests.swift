@@ -22,15 +22,15 @@ struct RevocationsTests {
         try table.write(Revocations.kind, "Bob@Example.com", value: "{}")
         let revocations = Revocations(table)
         let bob = [BearerName("bob@example.com ")]
-        #expect(revocations.isLockedOut(bob) && !revocations.isLockedOut([BearerName("rob@example.com")]))
+        #expect(revocations.isRevoked(bob) && !revocations.isRevoked([BearerName("rob@example.com")]))
         let version = revocations.version
         let newest = try table.write(Revocations.kind, "bob@example.com", value: "{}").version
-        #expect(revocations.version != version && revocations.lockOut(of: bob) ?? 0 >= newest)
+        #expect(revocations.version != version && revocations.revocation(of: bob) ?? 0 >= newest)
         #expect(revocations.entries(of: "BOB@example.com") == ["Bob@Example.com", "bob@example.com"])
         try table.write(Revocations.kind, "bob@example.com", value: "")
-        #expect(revocations.isLockedOut(bob))
+        #expect(revocations.isRevoked(bob))
         try table.write(Revocations.kind, "Bob@Example.com", value: "")
-        #expect(!revocations.isLockedOut(bob) && revocations.entries(of: "bob@example.com").isEmpty)
+        #expect(!revocations.isRevoked(bob) && revocations.entries(of: "bob@example.com").isEmpty)
     }
 
     @Test("an operator hears what a lock-out has ended, and which name was probably meant")

@@ -10,7 +10,7 @@ import Testing
 private struct Out: Exclusions {
     var name = ""
 
-    func isLockedOut(_ names: [BearerName]) -> Bool { names.contains(BearerName(name)) }
+    func isRevoked(_ names: [BearerName]) -> Bool { names.contains(BearerName(name)) }
     func hasLoggedOut(_ identity: Identity) -> Bool { false }
 }
 
@@ -75,8 +75,8 @@ struct AccessDecisionTests {
         #expect(try told("GET /", by: people, "eve@example.org", token: token) == "in")
         #expect(try told("GET /", Self.page, by: people, "eve@example.org") == "403 eve@example.org cannot open app")
         #expect(try told("GET /", by: AccessRules([])) == "403 no access rule for this endpoint")
-        let lockedOut = try told("GET /", Self.page, by: people, "ann@example.com", Out(name: "ANN@example.com"))
-        #expect(lockedOut == "403 ann@example.com cannot open app")
+        let revoked = try told("GET /", Self.page, by: people, "ann@example.com", Out(name: "ANN@example.com"))
+        #expect(revoked == "403 ann@example.com cannot open app")
         #expect(try told("GET /", by: people, token: .failure(.expired)).hasSuffix(", password?"))
         let command = try told("GET /", by: people, "eve@example.org", isTCP: true)
         #expect(command.hasPrefix("403 not allowed{\"error\":\"eve@example.org cannot open app: ask"))

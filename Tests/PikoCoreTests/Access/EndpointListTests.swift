@@ -6,7 +6,7 @@ import Testing
 @testable import PikoCore
 
 private struct NoExclusions: Exclusions {
-    func isLockedOut(_ names: [BearerName]) -> Bool { false }
+    func isRevoked(_ names: [BearerName]) -> Bool { false }
     func hasLoggedOut(_ identity: Identity) -> Bool { false }
 }
 
@@ -39,7 +39,7 @@ struct EndpointListTests {
     /// Whether a connection passes the server's rule and then the agent's list.
     private static func connects(_ grant: TokenGrant, _ allow: [String], _ allowed: AllowedClients?) -> Bool {
         let rule = rules(allow).rule(for: "db")
-        return Permissions.objection(to: Asker(grant), using: "db", by: rule, NoExclusions(), now: 0) == nil
+        return Permissions.denial(for: Principal(grant), using: "db", by: rule, NoExclusions(), now: 0) == nil
             && allowed?.admit(allow.contains("everyone") ? nil : grant) != false
     }
 

@@ -7,10 +7,10 @@ import Testing
 
 /// Those who are out in a test.
 private struct Out: Exclusions {
-    var lockedOut: Set<BearerName> = []
+    var revoked: Set<BearerName> = []
     var loggedOut: Set<String> = []
 
-    func isLockedOut(_ names: [BearerName]) -> Bool { !lockedOut.isDisjoint(with: names) }
+    func isRevoked(_ names: [BearerName]) -> Bool { !revoked.isDisjoint(with: names) }
     func hasLoggedOut(_ identity: Identity) -> Bool { loggedOut.contains(identity.subject) }
 }
 
@@ -42,7 +42,7 @@ struct PermissionsTests {
         }
     }
 
-    private enum Standing: CaseIterable { case good, expired, lockedOut, loggedOut }
+    private enum Standing: CaseIterable { case good, expired, revoked, loggedOut }
 
     private static func rule(_ endpoint: String, _ allow: [String], networks: [String] = []) -> AccessRule {
         var rule = AccessRule()
@@ -64,7 +64,7 @@ struct PermissionsTests {
     }
 
     /// Who may do what if nothing has ended.
-    private static let allowed: [(Purpose, nearOnly: Bool, Set<Who>)] = [
+    private static let allowed: [(Action, nearOnly: Bool, Set<Who>)] = [
         (.use("hooks"), false, Set(Who.allCases)), (.use("near"), true, Set(Who.allCases)),
         (.use("WEB"), false, [.robot, .ann, .dev]), (.use("web"), false, [.robot, .agentOfWeb, .ann, .dev]),
         (.use("vault"), false, [.robot]), (.use("team"), false, [.dev]), (.use("other"), false, []),
@@ -79,24 +79,24 @@ struct PermissionsTests {
     @Test("who may do what, in every combination")
     func everyCombination() throws {
         let permissions = Permissions(Self.server)
-        for (purpose, nearOnly, people) in Self.allowed {
+        for (action, nearOnly, people) in Self.allowed {
             for who in Who.allCases {
                 for standing in Standing.allCases {
                     for (place, address) in Self.places.enumerated() {
-                        let isOpen = [.use("hooks"), .use("near")].contains(purpose)
+                        let isOpen = [.use("hooks"), .use("near")].contains(action)
                         let isHere =
-                            place == 1 || !nearOnly && !(purpose == .serve("vault", tenant: nil) && who == .ann)
+                            place == 1 || !nearOnly && !(action == .serve("vault", tenant: nil) && who == .ann)
                         let isLogin = [.ann, .dev, .stranger].contains(who)
                         let isOut = standing != .good && (standing != .loggedOut || isLogin)
                         let expected = people.contains(who) && isHere && (isOpen || !isOut)
                         let out = Out(
-                            lockedOut: standing == .lockedOut ? [BearerName(" ROBOT"), BearerName("id-1 ")] : [],
+                            revoked: standing == .revoked ? [BearerName(" ROBOT"), BearerName("id-1 ")] : [],
                             loggedOut: standing == .loggedOut ? ["id-1"] : [])
                         for isConnected in [false, true] {
-                            let objection = permissions.objection(
-                                to: Asker(who.grant, from: address, isConnected: isConnected), purpose, out,
+                            let denial = permissions.denial(
+                                for: Principal(who.grant, from: address, isConnected: isConnected), action, out,
                                 now: standing == .expired ? 1000 : 999)
-                            #expect((objection == nil) == expected, "\(who) \(purpose) \(standing) \(place)")
+                            #expect((denial == nil) == expected, "\(who) \(action) \(standing) \(place)")
                         }
                     }
                 }
@@ -104,21 +104,21 @@ struct PermissionsTests {
         }
     }
 
-    @Test("each objection says what is wrong")
-    func objections() {
+    @Test("each denial says what is wrong")
+    func denials() {
         let permissions = Permissions(Self.server)
-        func objection(_ who: Who, _ purpose: Purpose, from: String? = nil, _ out: Out = Out()) -> Objection? {
-            permissions.objection(
-                to: Asker(who.grant, from: from.flatMap { NumericAddress($0) }), purpose, out, now: 1)
+        func denial(_ who: Who, _ action: Action, from: String? = nil, _ out: Out = Out()) -> DenialReason? {
+            permissions.denial(
+                for: Principal(who.grant, from: from.flatMap { NumericAddress($0) }), action, out, now: 1)
         }
-        #expect(objection(.ann, .use("other")) == .closed && objection(.ann, .use("near")) == .unknownNetwork)
-        #expect(objection(.ann, .use("near"), from: "8.8.8.8") == .otherNetwork)
-        #expect(objection(.nobody, .use("web")) == .unidentified && objection(.nobody, .operate) == .unidentified)
-        #expect(objection(.stranger, .use("web")) == .otherPerson && objection(.ann, .use("vault")) == .otherPerson)
-        #expect(objection(.agentOfWeb, .use("vault")) == .otherToken && objection(.agentOfWeb, .operate) == .otherToken)
-        #expect(objection(.ann, .use("web"), Out(lockedOut: [BearerName("ann@EXAMPLE.com")])) == .lockedOut)
-        #expect(objection(.ann, .use("web"), Out(loggedOut: ["id-1"])) == .loggedOut)
-        #expect(objection(.ann, .serve("x", tenant: nil)) == .closed)
+        #expect(denial(.ann, .use("other")) == .closed && denial(.ann, .use("near")) == .unknownNetwork)
+        #expect(denial(.ann, .use("near"), from: "8.8.8.8") == .otherNetwork)
+        #expect(denial(.nobody, .use("web")) == .unidentified && denial(.nobody, .operate) == .unidentified)
+        #expect(denial(.stranger, .use("web")) == .otherPerson && denial(.ann, .use("vault")) == .otherPerson)
+        #expect(denial(.agentOfWeb, .use("vault")) == .otherToken && denial(.agentOfWeb, .operate) == .otherToken)
+        #expect(denial(.ann, .use("web"), Out(revoked: [BearerName("ann@EXAMPLE.com")])) == .revoked)
+        #expect(denial(.ann, .use("web"), Out(loggedOut: ["id-1"])) == .loggedOut)
+        #expect(denial(.ann, .serve("x", tenant: nil)) == .closed)
     }
 
     @Test("a server without rules is open, or asks for the token of each port")
@@ -127,7 +127,7 @@ struct PermissionsTests {
         func mayAll(_ who: Who) -> [Bool] {
             let permissions = Permissions(server)
             return [.use("web"), .serve("web", tenant: "a"), .operate].map {
-                permissions.objection(to: Asker(who.grant), $0, Out(), now: 1) == nil
+                permissions.denial(for: Principal(who.grant), $0, Out(), now: 1) == nil
             }
         }
         #expect(mayAll(.nobody) == [true, true, true])

@@ -9,7 +9,7 @@ private struct Revoked: Exclusions {
     var names: Set<BearerName> = []
     var isLoggedOut = false
 
-    func isLockedOut(_ names: [BearerName]) -> Bool { !self.names.isDisjoint(with: names) }
+    func isRevoked(_ names: [BearerName]) -> Bool { !self.names.isDisjoint(with: names) }
     func hasLoggedOut(_ identity: Identity) -> Bool { isLoggedOut }
 }
 
@@ -18,14 +18,14 @@ private struct Dial {
     var target = AgentRequest.endpoint("web")
     var request = HandshakeRequest()
     var facts = HandshakeDecision.Facts(nodeID: "n1")
-    var agent: Asker
+    var agent: Principal
     var revoked = Revoked()
     var now = 0.0
 
     init() throws {
         var claims = TokenClaims()
         (claims.endpoints, claims.bearer.subject, claims.expiry) = (["web", "db"], "robot", 1000)
-        agent = Asker(try TokenRules().grant(claims, now: 0).get())
+        agent = Principal(try TokenRules().grant(claims, now: 0).get())
     }
 
     var authorization: AgentAuthorization {
@@ -133,7 +133,7 @@ private struct Dial {
         var dial = try Dial()
         let identity = Identity(
             subject: "id-1", account: "ann@example.com", hasAddress: true, groups: [], mark: 0, start: 0, end: 9000)
-        dial.agent = Asker(TokenGrant(try #require(identity)))
+        dial.agent = Principal(TokenGrant(try #require(identity)))
         #expect(dial.outcome == "403 ann@example.com cannot serve web, only blog: ask the operator of this server")
         #expect(dial.outcome { $0.target = .endpoint("blog") } == "tunnel blog")
         #expect(dial.outcome { $0.revoked.isLoggedOut = true } == "401 login required")

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The identity provider of `login`: what it says about itself, and its keys. Both are read when somebody logs in, and
-// kept for an hour, or longer while the provider does not answer. Any thread; ProviderDialogue asks the provider.
+// kept for an hour, or longer while the provider does not answer. Any thread; OIDCClient asks the provider.
 
 import PikoControl
 import PikoCore
@@ -16,10 +16,10 @@ struct LoginFailure: Error, Sendable {
 
     /// An error of OAuth for the log (RFC 6749 4.1.2.1 and 5.2). Anybody can have made it up.
     static func text(_ error: String, _ description: String) -> String {
-        String((description.isEmpty ? error : "\(error): \(description)").prefix(longest))
+        String((description.isEmpty ? error : "\(error): \(description)").prefix(maxLength))
     }
 
-    private static let longest = 300
+    private static let maxLength = 300
 }
 
 /// What a provider says about itself (OpenID Connect Discovery 1.0, 3).
@@ -48,7 +48,7 @@ struct ProviderMetadata: Decodable, Sendable {
     var takesSecretInForm: Bool { methods.map { !$0.contains("client_secret_basic") } ?? false }
 }
 
-final class LoginProvider: Sendable {
+final class OIDCProvider: Sendable {
     private struct Known {
         var metadata: ProviderMetadata?
         /// In milliseconds since 1970.
@@ -89,7 +89,7 @@ final class LoginProvider: Sendable {
     }
 
     /// Whether the provider is known to ask who it is if it has to.
-    var canAsk: Bool {
+    var supportsPrompt: Bool {
         configuration.isMicrosoft || configuration.isGoogle
             || known.withLock { $0.metadata?.prompts?.contains(configuration.prompt) ?? false }
     }
@@ -134,7 +134,7 @@ final class LoginProvider: Sendable {
             "state": state, "nonce": nonce, "code_challenge_method": "S256",
             "code_challenge": Base64URL.encode(Digest.sha256.hash(Array(verifier.utf8))),
         ]
-        if attempt.asksWho { query.append("prompt", configuration.prompt) }
+        if attempt.forcesPrompt { query.append("prompt", configuration.prompt) }
         return query.added(to: metadata.authorization)
     }
 }

@@ -8,7 +8,7 @@ import PikoCore
 import PikoEngine
 import PikoRuntime
 
-final class ProviderDialogue {
+final class OIDCClient {
     typealias Answer<Value> = (Result<Value, LoginFailure>) -> Void
 
     /// What the browser has brought from the provider, and what belongs to it.
@@ -33,18 +33,18 @@ final class ProviderDialogue {
 
     /// Time for one answer.
     private static let timeout: TimeAmount = .seconds(10)
-    private static let longest = 1 << 20
+    private static let maxResponseSize = 1 << 20
 
-    private let provider: LoginProvider
+    private let provider: OIDCProvider
     private let loop: EventLoop
     private var exchange: HTTPClient?
 
-    init(_ provider: LoginProvider, on loop: EventLoop) {
+    init(_ provider: OIDCProvider, on loop: EventLoop) {
         self.provider = provider
         self.loop = loop
     }
 
-    /// Ends the dialogue; no answer comes any more.
+    /// Cancels the request; its completion does not run.
     func cancel() {
         exchange?.cancel()
         exchange = nil
@@ -187,7 +187,7 @@ final class ProviderDialogue {
     ) {
         guard let (url, target) = KeySetLocation(text)?.page else { return }  // checked with the metadata
         var request = HTTPClientRequest(url: url, target: target, timeout: Self.timeout)
-        request.longest = Self.longest
+        request.longest = Self.maxResponseSize
         request.content = form.map { (type: "application/x-www-form-urlencoded", text: $0.text) }
         request.fields = fields
         request.proxy = (try? ProxyEnvironment.process.proxy(for: url)) ?? nil
