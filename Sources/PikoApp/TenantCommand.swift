@@ -24,8 +24,8 @@ struct TenantCommand: ParsableCommand {
                 about: """
                     Adds a tenant on all nodes, and prints a token for its agents. The tenant owns
                     the endpoints ID and ID-*. For an existing tenant, it prints another token and
-                    changes the given limits. It needs a login in admin.allow, or a token of
-                    'piko token --port admin --scope tenants'.
+                    changes the given limits. It needs single sign-on (SSO) with admin.allow, or
+                    a token of 'piko token --port admin --scope tenants'.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.addKeys, help, takesID: true)
             let answer = try query.send("PUT", json: body(query.flags))

@@ -18,7 +18,8 @@ public enum AdminAction: Sendable {
         case (.read, _), (.order, nil), (.revokeTenant, nil), (.revokeTenant, .tenants), (.changeTenants, .tenants):
             return nil
         case (.changeTenants, _):
-            return "changing tenants needs a login in admin.allow, or 'piko token --port admin --scope tenants'"
+            return "changing tenants needs single sign-on (SSO) with admin.allow, "
+                + "or 'piko token --port admin --scope tenants'"
         case (_, .tenants): return "not an existing tenant: the scope tenants changes nothing else"
         case (_, .read): return "the scope read changes nothing"
         }

@@ -93,7 +93,7 @@ struct LoginPage: Equatable, Sendable {
 
     /// A page of an endpoint that leads to the login. The tab remembers where the person wanted to go.
     static func leaving(to url: String) -> Self {
-        Self("Log in", "This page requires a login.", "Log in", url, .keep)
+        Self("Log in", "This page requires single sign-on (SSO).", "Log in", url, .keep)
     }
 
     /// Leads back to the endpoint. A file that is saved leaves this page open.
