@@ -44,9 +44,10 @@ let package = Package(
             resources: [
                 .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
             ]),
+        .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(
             name: "PikoControl",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
                 .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
@@ -56,13 +57,15 @@ let package = Package(
                 .embedInCode("Web/messages.js"), .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"),
                 .embedInCode("Web/text.js"), .embedInCode("Web/warnings.js"),
             ]),
-        .target(name: "PikoACME", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
+        .target(
+            name: "PikoACME",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
         .target(
             name: "PikoLogin",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
         .target(
             name: "PikoTenants",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl"],
             resources: [
                 .embedInCode("openapi.json"),
             ]),
@@ -82,27 +85,37 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoCore", "PikoRuntime", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
+                "PikoCore", "PikoRuntime", "PikoTokens", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants",
+                "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
         .executableTarget(name: "HeadDump", dependencies: ["PikoCore", "CWire"], path: "Fuzz/HeadDump"),
         .testTarget(name: "CWireTests", dependencies: ["CWire"]),
-        .testTarget(name: "PikoACMETests", dependencies: ["PikoCore", "PikoEngine", "PikoControl", "PikoACME"]),
+        .testTarget(
+            name: "PikoACMETests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoTokens", "PikoControl", "PikoACME"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
             name: "PikoControlTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl", "TestSupport"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl", "TestSupport",
+            ]),
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
         .testTarget(name: "PikoEngineTests", dependencies: ["PikoCore", "PikoEngine", "TestSupport"]),
         .testTarget(
             name: "PikoLoginTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl", "PikoLogin", "TestSupport"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl", "PikoLogin", "TestSupport",
+            ]),
         .testTarget(
             name: "PikoRuntimeTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "TestSupport"]),
         .testTarget(name: "PikoTenantsTests", dependencies: ["PikoCore", "PikoTenants", "TestSupport"]),
         .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoTesting"]),
+        .testTarget(
+            name: "PikoTokensTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "TestSupport"]),
         .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),
         .testTarget(name: "TestSupport", dependencies: ["PikoCore"]),
     ],

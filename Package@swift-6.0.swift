@@ -27,9 +27,10 @@ let package = Package(
             resources: [
                 .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
             ]),
+        .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(
             name: "PikoControl",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
                 .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
@@ -39,13 +40,15 @@ let package = Package(
                 .embedInCode("Web/messages.js"), .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"),
                 .embedInCode("Web/text.js"), .embedInCode("Web/warnings.js"),
             ]),
-        .target(name: "PikoACME", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
+        .target(
+            name: "PikoACME",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
         .target(
             name: "PikoLogin",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
         .target(
             name: "PikoTenants",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl"],
             resources: [
                 .embedInCode("openapi.json"),
             ]),
@@ -55,7 +58,8 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoCore", "PikoRuntime", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants", "PikoTools", "CYAML",
+                "PikoCore", "PikoRuntime", "PikoTokens", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants",
+                "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
     ],

@@ -3,6 +3,7 @@
 
 import PikoControl
 import PikoCore
+import PikoRuntime
 
 package final class ACMEFeature: ServerFeature {
     package static let name = FeatureName.acme

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoTokens
 
 struct AcmeAccount: Sendable {
     /// The entries of the table, by the URL of the CA's directory.

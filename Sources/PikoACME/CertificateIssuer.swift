@@ -6,6 +6,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 import Synchronization
 
 /// What the issuer needs to know.

@@ -6,6 +6,7 @@ import ArgumentParser
 import PikoControl
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 struct Revoke: KeyedCommand {
     static let configuration = CommandConfiguration(

@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoControl
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 struct Token: KeyedCommand {
     static let configuration = CommandConfiguration(

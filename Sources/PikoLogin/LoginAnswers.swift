@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoTokens
 
 struct LoginAnswers {
     /// Milliseconds for which a code is valid.

@@ -7,6 +7,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// Made anew after each reload. Loop-confined.
 final class LoginPolicy: Policy {

@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoTokens
 
 struct LoginSeal: Sendable {
     /// What a text is for. A text for one purpose is nothing for another.

@@ -3,6 +3,7 @@
 
 import PikoControl
 import PikoCore
+import PikoTokens
 
 extension Logins: Authenticator {
     func identity(ofCookie cookie: UnsafeRawBufferPointer, at place: String) -> Identity? {

@@ -7,6 +7,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 final class OIDCClient {
     typealias Answer<Value> = (Result<Value, LoginFailure>) -> Void

@@ -6,6 +6,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 import Synchronization
 
 /// Why a login failed, for the log.

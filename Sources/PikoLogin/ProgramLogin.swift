@@ -8,6 +8,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// A login that begins on the command line.
 public struct ProgramLogin: Sendable {

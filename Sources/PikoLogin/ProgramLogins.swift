@@ -7,6 +7,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 extension LoginPolicy {
     /// Milliseconds for which a code is valid: a person may have to copy it.

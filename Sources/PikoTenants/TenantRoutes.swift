@@ -5,6 +5,7 @@ import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 final class TenantRoutes {
     typealias Answer = (HTTPResponse) -> Void

@@ -11,6 +11,7 @@ import Testing
 @testable import PikoACME
 @testable import PikoControl
 @testable import PikoCore
+@testable import PikoTokens
 
 struct AcmeAccountTests {
     private struct Signed: Decodable {

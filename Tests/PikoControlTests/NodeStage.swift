@@ -8,6 +8,7 @@ import Testing
 
 @testable import PikoControl
 @testable import PikoRuntime
+@testable import PikoTokens
 @testable import TestSupport
 
 /// A node under test. Made, used and ended on the test's thread.

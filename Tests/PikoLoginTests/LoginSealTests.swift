@@ -9,6 +9,7 @@ import Testing
 @testable import PikoCore
 @testable import PikoLogin
 @testable import PikoRuntime
+@testable import PikoTokens
 
 struct LoginSealTests {
     private func configuration(_ secret: String = "secret of the client") -> LoginConfiguration {

@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The pages of the admin port.
 final class AdminPages {

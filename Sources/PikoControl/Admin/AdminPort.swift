@@ -4,6 +4,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 final class AdminPort {
     let server: HTTPServer

@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// Answers `/status/overview`.
 final class Overview {

@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// Who gives an order, for the log and for the list of those who are locked out.
 package struct AdminOperator: Sendable {

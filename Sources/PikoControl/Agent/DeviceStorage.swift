@@ -6,6 +6,7 @@ import Glibc
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 struct DeviceStorage {
     /// The operator's file.

@@ -9,6 +9,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The device's name and token.
 struct DeviceIdentity: AgentCredential, Equatable {

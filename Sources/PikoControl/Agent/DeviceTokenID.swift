@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoCore
+import PikoTokens
 
 extension TokenID {
     /// Returns the name under which the token in a file is locked out: its id. For a device it is the device's name,

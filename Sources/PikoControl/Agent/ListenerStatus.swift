@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension AgentListener {
     /// Lines for the callers of one listener.

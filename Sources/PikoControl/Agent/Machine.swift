@@ -7,6 +7,7 @@ import Glibc
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 enum Machine {
     /// The same for all agents that use this file on this machine, until it starts again. Another one for each copy of

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 enum DeviceAdmission {
     case granted(TokenGrant)

@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// What the nodes remember about the names of devices.
 struct DeviceNaming: Sendable {

@@ -4,6 +4,7 @@
 // again and gets the same name. Decides only; DeviceNaming knows who is there. Any thread.
 
 import PikoCore
+import PikoTokens
 
 /// A device's request for a token.
 struct DeviceTokens {

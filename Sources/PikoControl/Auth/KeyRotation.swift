@@ -2,6 +2,7 @@
 // Key rotation across the cluster: when a new key signs, and which devices still need an old one. Any thread.
 
 import PikoCore
+import PikoTokens
 
 extension ServerNode {
     /// Includes unreachable peers, which return with the keys that they had.

@@ -3,6 +3,7 @@
 // needs the old secret again at its next start. A start without an enrolment proves storage. Any thread.
 
 import PikoCore
+import PikoTokens
 
 extension DeviceNaming {
     /// An agent of 0.1.0 sends nothing that identifies its process until it opens a tunnel.

@@ -6,6 +6,7 @@ import Glibc
 import PikoClient
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 public struct ProxyPassword: Sendable {
     /// RFC 1929 has one byte for the length.

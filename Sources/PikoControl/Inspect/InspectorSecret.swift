@@ -6,6 +6,7 @@ import Glibc
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The secret for one port: if another program takes the port, no agent elsewhere accepts what the page tells it.
 final class InspectorSecret {

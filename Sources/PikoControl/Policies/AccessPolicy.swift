@@ -6,6 +6,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// Made anew after each reload. Loop-confined.
 final class AccessPolicy: Policy {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 /// Made anew after each reload. Loop-confined.
 struct EndpointListPolicy: Policy {

@@ -3,6 +3,7 @@
 // policy has a file beside this one, and PolicyList.swift names them all in their order.
 
 import PikoCore
+import PikoTokens
 
 /// A rule for requests and TCP connections. Loop-confined. Made from the configuration, and made anew after a reload;
 /// what has to outlive a reload, such as counters, belongs to the node.

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 /// Made anew after each reload. Loop-confined.
 final class TokenRemovalPolicy: Policy {

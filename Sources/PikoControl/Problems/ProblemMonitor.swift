@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// Keeps the node's list of problems up to date.
 final class ProblemMonitor {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoTokens
 
 extension ClientConnection: RequestFacts {
     var head: RequestHead { proxy.head(of: self) }

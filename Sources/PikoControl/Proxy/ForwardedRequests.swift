@@ -3,6 +3,7 @@
 // member sent it, and `x-piko-node` which nodes it has passed. Loop-confined.
 
 import PikoCore
+import PikoTokens
 
 extension ClientConnection {
     /// The connection of its own on which the request comes from another node, or goes to one.

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoTokens
 
 /// One request on its way through the proxy.
 struct ProxyRequest: Sendable {

@@ -7,6 +7,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 // MARK: 1. Site and policies
 

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoTokens
 
 /// Serves the clients of a server.
 final class ServerPhases: RequestPhases {

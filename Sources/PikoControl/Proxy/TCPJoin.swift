@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension TCPClient {
     /// What an agent's tunnel expects before the bytes of the client.

@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The parts of a server node that live on the control loop.
 final class ControlLoop: EndingControl {

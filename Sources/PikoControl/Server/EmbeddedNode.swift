@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// A node with one event loop.
 package final class EmbeddedNode: Sendable {

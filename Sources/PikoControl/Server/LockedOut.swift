@@ -5,6 +5,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 extension ServerLoop {
     /// Ends what its owner may no longer have: somebody was locked out or has logged out, or a rule has changed. What

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoTokens
 import Synchronization
 
 final class Readiness: Sendable {

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoRuntime
+import PikoTokens
 
 /// The files of a server that were read to check them, for its start. Main thread only.
 public struct ServerFiles {

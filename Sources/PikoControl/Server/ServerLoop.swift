@@ -6,6 +6,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The parts of a server node that live on one worker loop.
 final class ServerLoop: EndingLoop {

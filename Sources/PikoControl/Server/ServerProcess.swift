@@ -4,6 +4,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The server command.
 public final class ServerProcess {

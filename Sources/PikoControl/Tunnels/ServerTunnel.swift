@@ -6,6 +6,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// What an agent says of its service.
 struct AnnouncedService {

@@ -6,6 +6,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 
 /// The handshake that turns a connection into a tunnel. Retained by its connection.
 final class UpstreamHandshake: ConnectionHandler {

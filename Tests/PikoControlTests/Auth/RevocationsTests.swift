@@ -6,6 +6,7 @@ import Testing
 
 @testable import PikoControl
 @testable import PikoRuntime
+@testable import PikoTokens
 
 struct RevocationsTests {
     private let log = Log(sink: LogSink(configuration: LogConfiguration()) { _ in true })

@@ -6,6 +6,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoTokens
 @testable import TestSupport
 
 /// Accepts the cookie "USER.PLACE" at that place, and the login "login_USER".

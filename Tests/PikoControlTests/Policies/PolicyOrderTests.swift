@@ -7,6 +7,7 @@ import Testing
 
 @testable import PikoControl
 @testable import PikoRuntime
+@testable import PikoTokens
 
 private struct Added: Policy {
     let name: String

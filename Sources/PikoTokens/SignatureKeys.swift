@@ -9,7 +9,7 @@ import PikoEngine
 /// Why a text contains no usable keys.
 package struct KeyFault: Error {
     /// What was expected, for a log line.
-    let expected: String
+    package let expected: String
 }
 
 /// One key and the algorithms that it verifies.

@@ -4,6 +4,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import PikoTokens
 
 struct VerificationQueueTests {
     private func all(_ jobs: inout VerificationQueue<String>) -> [String] {

@@ -39,7 +39,7 @@ package struct TokenVerifier: Sendable {
 }
 
 extension TokenClaims {
-    init(_ claims: JOSEText.Claims) {
+    package init(_ claims: JOSEText.Claims) {
         self.init()
         expiry = claims.exp
         notBefore = claims.nbf

@@ -24,7 +24,7 @@ package struct JOSEText {
     private static let headerLimit = 4096
 
     package struct Claims: Decodable {
-        struct Piko: Decodable {
+        package struct Piko: Decodable {
             private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
             private enum Label: String, CodingKey {
                 case key, device, generation
@@ -34,13 +34,13 @@ package struct JOSEText {
             }
 
             let endpoints: [String]?
-            let key: String?
-            let device: String?
+            package let key: String?
+            package let device: String?
             let tenant: String?
             let scope: String?
             let generation: Int?
 
-            init(from decoder: any Decoder) throws {
+            package init(from decoder: any Decoder) throws {
                 let claims = try Spelling.container(decoder, Name.self)
                 endpoints = try claims.decodeIfPresent([String].self, forKey: .endpoints)
                 // Null is an error: an issuer's missing value must not make a token for all endpoints.
@@ -72,14 +72,14 @@ package struct JOSEText {
         /// Names that permit nothing, so a token is valid whatever they contain.
         private enum Label: String, CodingKey { case sub, jti, iat }
 
-        let exp: Double?
+        package let exp: Double?
         let nbf: Double?
         package let aud: Audience?
         package let iss: String?
-        let piko: Piko?
-        let sub: String?
+        package let piko: Piko?
+        package let sub: String?
         let jti: String?
-        let iat: Double?
+        package let iat: Double?
 
         package init(from decoder: any Decoder) throws {
             let claims = try Spelling.container(decoder, Name.self)
@@ -119,7 +119,7 @@ package struct JOSEText {
     }
 
     /// The claim `piko.tenant` of a token that is not verified yet. It only selects the keys.
-    static func claimedTenant(of token: [UInt8]) -> String? { JOSEText(token)?.claims?.piko?.tenant }
+    package static func claimedTenant(of token: [UInt8]) -> String? { JOSEText(token)?.claims?.piko?.tenant }
 
     /// Other claims than those of `claims`; nil if they do not have this form.
     package func claims<Others: Decodable>(as type: Others.Type) -> Others? {

@@ -6,14 +6,14 @@ import FoundationEssentials
 import PikoCore
 
 /// A password that looks like a token.
-struct TokenPassword {
+package struct TokenPassword {
     let field: TokenField
     /// The whole value of the field. Valid as long as the head.
     let value: UnsafeRawBufferPointer
     let token: [UInt8]
 
     /// nil if the field has no such password.
-    init?(_ value: UnsafeRawBufferPointer, in field: TokenField) {
+    package init?(_ value: UnsafeRawBufferPointer, in field: TokenField) {
         guard CheckedToken.isPassword(value), value.count <= 2 * PresentedToken.longest,
             let text = Data(base64Encoded: Data(value.dropFirst(6))), let colon = text.firstIndex(of: UInt8(ascii: ":"))
         else { return nil }
@@ -27,7 +27,7 @@ struct TokenPassword {
 
 extension RequestHead {
     /// nil if the request has no such password.
-    var tokenAsPassword: TokenPassword? {
+    package var tokenAsPassword: TokenPassword? {
         guard let (field, value, _) = try? credentials() else { return nil }
         return TokenPassword(value, in: field)
     }
@@ -35,7 +35,7 @@ extension RequestHead {
 
 extension CheckedToken {
     /// Whether the token came as the password of Basic authentication.
-    var isPassword: Bool { value.withUnsafeBytes { Self.isPassword($0) } }
+    package var isPassword: Bool { value.withUnsafeBytes { Self.isPassword($0) } }
 
     fileprivate static func isPassword(_ value: UnsafeRawBufferPointer) -> Bool {
         value.count > 6 && zip(value, "basic ".utf8).allSatisfy { $0 | 0x20 == $1 }
@@ -44,7 +44,7 @@ extension CheckedToken {
 
 extension TokenGate {
     /// Checks whether a token is accepted that was sent as a password.
-    func admit(_ password: TokenPassword, known: CheckedToken? = nil) -> TokenAnswer {
+    package func admit(_ password: TokenPassword, known: CheckedToken? = nil) -> TokenAnswer {
         password.token.withUnsafeBytes {
             admit(PresentedToken(password: $0, value: password.value, in: password.field), known: known)
         }

@@ -8,7 +8,7 @@ import PikoRuntime
 import Synchronization
 
 /// The token verification of one port of a node.
-final class PortTokens: Sendable {
+package final class PortTokens: Sendable {
     /// Authorities that have been created but are not in effect until they are adopted.
     struct Authorities: Sendable {
         fileprivate(set) var own: TokenAuthority?
@@ -20,8 +20,8 @@ final class PortTokens: Sendable {
     }
 
     /// The port's label in metrics: proxy, upstream or admin.
-    let port: String
-    let visitors: Visitors
+    package let port: String
+    package let visitors: Visitors
     private let log: Log
     private let authorities = Mutex(Authorities())
     private let asks = Atomic<Bool>(false)
@@ -47,13 +47,13 @@ final class PortTokens: Sendable {
     }
 
     /// Whether the port requires tokens or logins.
-    var areAsked: Bool { asks.load(ordering: .relaxed) }
+    package var areAsked: Bool { asks.load(ordering: .relaxed) }
 
     /// Whether operators may give orders on this port. Without tokens, everybody who reaches it could.
-    var takesOrders: Bool { areAsked }
+    package var takesOrders: Bool { areAsked }
 
     /// Changes whenever cached answers may have become invalid.
-    var version: UInt64 { changes.number.load(ordering: .acquiring) }
+    package var version: UInt64 { changes.number.load(ordering: .acquiring) }
 
     /// Returns the authority that verifies the tokens of a tenant, or of clients without a tenant if `tenant` is empty.
     /// If tenants are configured, every client must name one, in `x-piko-tenant-id` or in its token. Tenants of the
@@ -74,10 +74,10 @@ final class PortTokens: Sendable {
     }
 
     /// False until every key set was read once.
-    var haveKeys: Bool { authorities.withLock { $0.all }.allSatisfy(\.hasKeys) }
+    package var haveKeys: Bool { authorities.withLock { $0.all }.allSatisfy(\.hasKeys) }
 
     /// Counts a rejected request.
-    func count(_ fault: TokenFault) { counters.refused.add(port, fault.label) }
+    package func count(_ fault: TokenFault) { counters.refused.add(port, fault.label) }
 
     // MARK: Configuration
 
@@ -144,28 +144,28 @@ final class PortTokens: Sendable {
 }
 
 /// The counters of rejected tokens and of failed reads of key sets. The original has no such metrics.
-struct TokenCounters: Sendable {
+package struct TokenCounters: Sendable {
     private static let ports = ["proxy", "upstream", "admin"]
 
-    let refused = Counter(
+    package let refused = Counter(
         "piko_auth_rejected_total", "Requests and agents that were refused because of their token, by reason.",
         by: ["port", "reason"], known: ports.flatMap { port in TokenFault.allCases.map { [port, $0.label] } })
-    let failures = Counter(
+    package let failures = Counter(
         "piko_auth_key_set_failures_total", "Key sets that could not be read. The old keys stay in use.", by: ["port"],
         known: ports.map { [$0] })
 }
 
 /// The tokens of all ports of a node. Any thread.
-final class NodeTokens: Sendable {
-    let visitors = Visitors()
-    let proxy: PortTokens
-    let upstream: PortTokens
-    let admin: PortTokens
-    let counters = TokenCounters()
-    let signing: SigningKeys
+package final class NodeTokens: Sendable {
+    package let visitors = Visitors()
+    package let proxy: PortTokens
+    package let upstream: PortTokens
+    package let admin: PortTokens
+    package let counters = TokenCounters()
+    package let signing: SigningKeys
 
     /// - Throws: an error that names the key, if a configured key is invalid.
-    init(_ configuration: ServerConfiguration, log: Log) throws(ConfigurationError) {
+    package init(_ configuration: ServerConfiguration, log: Log) throws(ConfigurationError) {
         let log = log.named("auth")
         signing = SigningKeys(log: log)
         let (visitors, counters) = (visitors, counters)
@@ -182,12 +182,12 @@ final class NodeTokens: Sendable {
         signing.configure(configuration.upstream)
     }
 
-    var all: [PortTokens] { [proxy, upstream, admin] }
+    package var all: [PortTokens] { [proxy, upstream, admin] }
 
     /// Applies the token settings of a new configuration asynchronously. If a configured key is invalid, nothing
     /// changes. Main thread only.
     /// - Parameter loop: the control loop.
-    func replace(_ configuration: ServerConfiguration, on loop: EventLoop) throws(ConfigurationError) {
+    package func replace(_ configuration: ServerConfiguration, on loop: EventLoop) throws(ConfigurationError) {
         let forProxy = try proxy.make(configuration.proxy.auth)
         let forUpstream = try upstream.make(configuration.upstream.auth, configuration.upstream.tenants)
         let forAdmin = try admin.make(
@@ -200,10 +200,10 @@ final class NodeTokens: Sendable {
         }
     }
 
-    func start(on loop: EventLoop) { for port in all { port.start(on: loop) } }
+    package func start(on loop: EventLoop) { for port in all { port.start(on: loop) } }
 
     /// Control loop only.
-    func readAgain() { for port in all { port.readAgain() } }
+    package func readAgain() { for port in all { port.readAgain() } }
 
-    func end() { for port in all { port.end() } }
+    package func end() { for port in all { port.end() } }
 }

@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import PikoTokens
 @testable import TestSupport
 
 struct TokenDecisionTests {

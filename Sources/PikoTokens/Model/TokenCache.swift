@@ -3,12 +3,14 @@
 // when their token expires. Only valid tokens are stored, so clients without one cannot evict others. A plain value,
 // confined to one event loop; the caller passes the time in, in seconds since 1970.
 
+import PikoCore
+
 /// Verified tokens, indexed by their bytes and by the tenant whose keys verified them. Two tenants may have the same
 /// key but different rules.
 ///
 /// The cache has two halves. Entries that are used move to the young half. When it is full, it becomes the old half,
 /// and the previous old half is dropped.
-public struct TokenCache {
+package struct TokenCache {
     private struct Entry {
         let token: [UInt8]
         let tenant: [UInt8]
@@ -33,16 +35,16 @@ public struct TokenCache {
     private var young = Half()
     private var old = Half()
 
-    public init(entries: Int = 4096, bytes: Int = 2 << 20) {
+    package init(entries: Int = 4096, bytes: Int = 2 << 20) {
         maxEntries = entries
         maxBytes = bytes
     }
 
-    public var count: Int { young.entries.count + old.entries.count }
+    var count: Int { young.entries.count + old.entries.count }
 
     /// Returns what the token grants, or nil if it must be verified.
     /// - Parameter tenant: empty if there is none.
-    public mutating func find(_ token: UnsafeRawBufferPointer, tenant: UnsafeRawBufferPointer, now: Double)
+    package mutating func find(_ token: UnsafeRawBufferPointer, tenant: UnsafeRawBufferPointer, now: Double)
         -> TokenGrant?
     {
         if count == 0 { return nil }
@@ -55,12 +57,12 @@ public struct TokenCache {
     }
 
     /// Stores what a verified token grants.
-    public mutating func keep(_ token: [UInt8], tenant: [UInt8], _ grant: TokenGrant) {
+    package mutating func keep(_ token: [UInt8], tenant: [UInt8], _ grant: TokenGrant) {
         let key = token.withUnsafeBytes { token in tenant.withUnsafeBytes { Self.key(token, $0) } }
         add(Entry(token: token, tenant: tenant, grant: grant), key)
     }
 
-    public mutating func clear() {
+    package mutating func clear() {
         young = Half()
         old = Half()
     }

@@ -6,7 +6,7 @@ import PikoCore
 import PikoEngine
 import Testing
 
-@testable import PikoControl
+@testable import PikoTokens
 
 /// Tokens for tests.
 enum TestToken {

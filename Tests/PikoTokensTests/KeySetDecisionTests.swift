@@ -5,6 +5,8 @@ import PikoCore
 import TestSupport
 import Testing
 
+@testable import PikoTokens
+
 struct KeySetDecisionTests {
     @Test("key set: it is read at the start and again when it is old")
     func age() {

@@ -10,18 +10,18 @@ import PikoRuntime
 
 /// An accepted token, as remembered by the connection that sent it.
 package final class CheckedToken: Sendable {
-    let field: TokenField
+    package let field: TokenField
     /// The complete value of the header field. For the cookie of a login, what `x-piko-authorization` says to other
     /// nodes.
-    let value: [UInt8]
+    package let value: [UInt8]
     /// Where it counts, if this is a login.
-    let site: Site?
+    package let site: Site?
     /// nil if this port requires no tokens; the token is then meant for another recipient.
-    let grant: TokenGrant?
+    package let grant: TokenGrant?
     /// The version of the port's tokens when this token was accepted.
-    let version: UInt64
+    package let version: UInt64
 
-    init(_ field: TokenField, _ value: [UInt8], at site: Site? = nil, grant: TokenGrant?, version: UInt64) {
+    package init(_ field: TokenField, _ value: [UInt8], at site: Site? = nil, grant: TokenGrant?, version: UInt64) {
         self.field = field
         self.value = value
         self.site = site
@@ -30,7 +30,7 @@ package final class CheckedToken: Sendable {
     }
 
     /// - Parameter scheme: how many bytes the pass has before the value.
-    func isFor(_ field: TokenField, _ value: UnsafeRawBufferPointer, behind scheme: Int = 0) -> Bool {
+    package func isFor(_ field: TokenField, _ value: UnsafeRawBufferPointer, behind scheme: Int = 0) -> Bool {
         self.field == field && self.value.count == scheme + value.count
             && self.value.withUnsafeBytes {
                 value.isEmpty || memcmp($0.baseAddress! + scheme, value.baseAddress!, value.count) == 0
@@ -39,7 +39,7 @@ package final class CheckedToken: Sendable {
 }
 
 /// A token that is not in the cache.
-struct UnverifiedToken {
+package struct UnverifiedToken {
     let field: TokenField
     let value: [UInt8]
     let token: [UInt8]
@@ -51,15 +51,15 @@ struct UnverifiedToken {
 }
 
 /// The answer to a request's token.
-enum TokenAnswer {
+package enum TokenAnswer {
     case granted(CheckedToken)
     case refused(TokenFault)
     case unverified(UnverifiedToken)
 }
 
 /// Checks a port's tokens on one loop.
-final class TokenGate {
-    typealias Verdict = Result<CheckedToken, TokenFault>
+package final class TokenGate {
+    package typealias Verdict = Result<CheckedToken, TokenFault>
 
     private struct Wait {
         let unverified: UnverifiedToken
@@ -73,7 +73,7 @@ final class TokenGate {
         weak var gate: TokenGate?
     }
 
-    let tokens: PortTokens
+    package let tokens: PortTokens
     private let mail: LoopBound<Mailbox>
     private var cache = TokenCache()
     /// Tokens that have expired, which their owners may send again and again.
@@ -83,7 +83,7 @@ final class TokenGate {
     private var lastTicket: UInt64 = 0
 
     /// Call it on the loop.
-    init(_ tokens: PortTokens, on loop: EventLoop) {
+    package init(_ tokens: PortTokens, on loop: EventLoop) {
         self.tokens = tokens
         mail = LoopBound(on: loop)
         let mailbox = Mailbox()
@@ -93,7 +93,7 @@ final class TokenGate {
 
     /// Checks whether a request's token is accepted.
     /// - Parameter known: the pass of the previous request on the same connection, which usually sends the same token.
-    func admit(_ head: RequestHead, known: CheckedToken? = nil) -> TokenAnswer {
+    package func admit(_ head: RequestHead, known: CheckedToken? = nil) -> TokenAnswer {
         do throws(TokenFault) {
             return admit(try head.presentedToken(), known: known)
         } catch {
@@ -102,7 +102,7 @@ final class TokenGate {
     }
 
     /// Checks whether a token is accepted. Parameters as above.
-    func admit(_ presented: PresentedToken, known: CheckedToken? = nil) -> TokenAnswer {
+    package func admit(_ presented: PresentedToken, known: CheckedToken? = nil) -> TokenAnswer {
         let version = tokens.version
         if version != self.version { forget(version) }
         do throws(TokenFault) {
@@ -128,7 +128,7 @@ final class TokenGate {
     }
 
     /// Verifies a token. `answer` runs once, in a later loop turn, unless `cancel` is called before.
-    func ask(_ unverified: UnverifiedToken, _ answer: @escaping (Verdict) -> Void) -> UInt64 {
+    package func ask(_ unverified: UnverifiedToken, _ answer: @escaping (Verdict) -> Void) -> UInt64 {
         lastTicket += 1
         pose(Wait(unverified: unverified, answer: answer), lastTicket)
         return lastTicket
@@ -142,13 +142,13 @@ final class TokenGate {
     }
 
     /// Verifies a token within this call, for callers that cannot wait.
-    func askNow(_ unverified: UnverifiedToken) -> Verdict {
+    package func askNow(_ unverified: UnverifiedToken) -> Verdict {
         settle(unverified, unverified.authority.askNow(unverified.token))
     }
 
     /// What the expired token of a request permitted. Call it only after the token was refused for that reason: this
     /// verifies the signature again, on the loop.
-    func formerGrant(_ head: RequestHead) -> TokenGrant? {
+    package func formerGrant(_ head: RequestHead) -> TokenGrant? {
         guard let (token, tenant) = head.sentToken else { return nil }
         if let grant = former.find(token, tenant: tenant) { return grant }
         guard let authority = try? tokens.authority(tenant: String(decoding: tenant, as: UTF8.self), token: token),
@@ -159,7 +159,7 @@ final class TokenGate {
     }
 
     /// Whose token a request has that was refused for this reason; nil if the signature is not known to be valid.
-    func owner(of head: RequestHead, refusedFor fault: TokenFault?) -> String? {
+    package func owner(of head: RequestHead, refusedFor fault: TokenFault?) -> String? {
         switch fault {
         case .expired: return formerGrant(head)?.bearer.name
         case .revoked, .removedTenant, .notPermitted:
@@ -169,7 +169,7 @@ final class TokenGate {
     }
 
     /// Cancels a verification; its `answer` does not run.
-    func cancel(_ ticket: UInt64) {
+    package func cancel(_ ticket: UInt64) {
         guard let wait = waits.removeValue(forKey: ticket), let number = wait.number else { return }
         wait.unverified.authority.withdraw(number)
     }

@@ -7,31 +7,31 @@ import PikoCore
 import Synchronization
 
 /// The people, agents and clients whose tokens and logins were valid.
-final class Visitors: Sendable {
+package final class Visitors: Sendable {
     /// Connections that have ended.
-    struct Ended: Sendable {
-        var agents = 0
-        var clients = 0
+    package struct Ended: Sendable {
+        package var agents = 0
+        package var clients = 0
     }
 
     /// What a node knows about a name. Nodes ask each other for it.
-    struct Traces: Decodable, Sendable {
+    package struct Traces: Decodable, Sendable {
         /// Whether somebody of this name was here.
-        var known = false
+        package var known = false
         /// The most similar name of somebody who was here.
-        var similar: String?
-        var agents = 0
-        var clients = 0
+        package var similar: String?
+        package var agents = 0
+        package var clients = 0
 
-        init(known: Bool = false) { self.known = known }
+        package init(known: Bool = false) { self.known = known }
 
         /// Reads what another node has answered.
-        init?(json: [UInt8]) {
+        package init?(json: [UInt8]) {
             guard let traces = try? JSONDecoder().decode(Self.self, from: Data(json)) else { return nil }
             self = traces
         }
 
-        var json: JSONValue {
+        package var json: JSONValue {
             .object([
                 ("known", .flag(known)), ("similar", similar.map { .text($0) } ?? .null),
                 ("agents", .number(UInt64(agents))), ("clients", .number(UInt64(clients))),
@@ -39,7 +39,7 @@ final class Visitors: Sendable {
         }
 
         /// Adds what another node knows; nil: it has not answered, so nobody can say that the name is unknown.
-        mutating func add(_ other: Traces?) {
+        package mutating func add(_ other: Traces?) {
             known = known || other?.known ?? true
             similar = similar ?? other?.similar
             agents += other?.agents ?? 0
@@ -64,13 +64,13 @@ final class Visitors: Sendable {
     private let state = Mutex(State())
 
     /// The target with which a node asks another one.
-    static func lookup(about name: String, _ lockOuts: [UInt64]) -> String {
+    package static func lookup(about name: String, _ lockOuts: [UInt64]) -> String {
         let orders = lockOuts.map { String($0) }.joined(separator: ",")
         return "/status/visitors?name=\(PercentEncoding.pathSegment(name))&orders=\(orders)"
     }
 
     /// Somebody has sent a valid token or login. Call it when the token is seen for the first time.
-    func note(_ bearer: TokenBearer) {
+    package func note(_ bearer: TokenBearer) {
         state.withLock { state in
             // Some clients have a new token for each connection.
             for name in [bearer.name] + [bearer.issuedID].compactMap({ $0 }) where !name.isEmpty {
@@ -84,12 +84,12 @@ final class Visitors: Sendable {
     }
 
     /// How somebody of this name spells it; nil if nobody was here.
-    func spelling(of name: String) -> String? {
+    package func spelling(of name: String) -> String? {
         state.withLock { $0.names[BearerName(name)] ?? $0.olderNames[BearerName(name)] }
     }
 
     /// A lock-out has ended a connection.
-    func noteEnd(by lockOut: UInt64, of kind: WritableKeyPath<Ended, Int>) {
+    package func noteEnd(by lockOut: UInt64, of kind: WritableKeyPath<Ended, Int>) {
         state.withLock { state in
             state.ended[lockOut, default: Ended()][keyPath: kind] += 1
             if state.ended.count > Self.mostLockOuts { state.ended[state.ended.keys.min() ?? 0] = nil }
@@ -97,7 +97,7 @@ final class Visitors: Sendable {
     }
 
     /// - Parameter lockOuts: the versions of an order's entries.
-    func traces(of name: String, _ lockOuts: [UInt64]) -> Traces {
+    package func traces(of name: String, _ lockOuts: [UInt64]) -> Traces {
         let key = BearerName(name)
         var traces = Traces(known: spelling(of: name) != nil)
         let (names, hasForgotten, ended) = state.withLock { state in

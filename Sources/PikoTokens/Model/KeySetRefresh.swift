@@ -7,8 +7,8 @@
 
 /// The state of a key set's refresh. The caller passes in every event in order, and carries out the returned directives
 /// in order.
-public struct KeySetRefresh: Sendable {
-    public enum Event: Sendable {
+struct KeySetRefresh: Sendable {
+    enum Event: Sendable {
         case started
         /// A token is waiting whose key is not in the set.
         case unknownKey
@@ -21,7 +21,7 @@ public struct KeySetRefresh: Sendable {
         case failed
     }
 
-    public enum Directive: Equatable, Sendable {
+    enum Directive: Equatable, Sendable {
         case read
         /// Send `due` after this long. Replaces any earlier `wait`.
         case wait(TimeAmount)
@@ -30,9 +30,9 @@ public struct KeySetRefresh: Sendable {
     }
 
     /// Minimum time between two reads caused by unknown keys, and the delay after a failed read.
-    public static let interval: TimeAmount = .seconds(10)
+    static let interval: TimeAmount = .seconds(10)
     /// How long a key set is used by default.
-    public static let usualAge: TimeAmount = .hours(1)
+    static let usualAge: TimeAmount = .hours(1)
     private static let leastAge: TimeAmount = .seconds(1)
 
     private let age: TimeAmount
@@ -42,9 +42,9 @@ public struct KeySetRefresh: Sendable {
     private var lastAsked: Deadline?
 
     /// - Parameter age: how long a set is used before it is read again. 0: `usualAge`.
-    public init(age: TimeAmount) { self.age = age == .zero ? Self.usualAge : max(age, Self.leastAge) }
+    init(age: TimeAmount) { self.age = age == .zero ? Self.usualAge : max(age, Self.leastAge) }
 
-    public mutating func handle(_ event: Event, now: Deadline) -> [Directive] {
+    mutating func handle(_ event: Event, now: Deadline) -> [Directive] {
         switch event {
         case .started, .due: return read()
         case .changed:

@@ -8,8 +8,8 @@ import Synchronization
 import TestSupport
 import Testing
 
-@testable import PikoControl
 @testable import PikoRuntime
+@testable import PikoTokens
 
 struct TokenGateTests {
     private static let first = "the first secret, and it is a long one"

@@ -3,13 +3,13 @@
 // Both are limited, so that nobody can use up memory and time with tokens. Cancelled requests are removed at once.
 
 /// Pending verification requests in order of arrival, each with a unique number.
-public struct VerificationQueue<Job> {
+struct VerificationQueue<Job> {
     /// The next request to verify.
-    public struct Next {
-        public let number: UInt64
-        public let job: Job
+    struct Next {
+        let number: UInt64
+        let job: Job
         /// The request has already waited for a key set. If its key is still unknown, the token is rejected.
-        public let isLast: Bool
+        let isLast: Bool
     }
 
     private let maxInLine: Int
@@ -22,17 +22,17 @@ public struct VerificationQueue<Job> {
     private var first: UInt64 = 0
     private var end: UInt64 = 0
 
-    public init(maxInLine: Int, maxWaiting: Int) {
+    init(maxInLine: Int, maxWaiting: Int) {
         self.maxInLine = maxInLine
         self.maxWaiting = maxWaiting
     }
 
-    public var hasWaiting: Bool { !waiting.isEmpty }
+    var hasWaiting: Bool { !waiting.isEmpty }
     /// Number of requests in the queue, including the one being verified.
-    public var countInLine: Int { open.count - waiting.count }
+    var countInLine: Int { open.count - waiting.count }
 
     /// Adds a request at the end of the queue. Returns nil if the queue is full.
-    public mutating func add(_ job: Job) -> UInt64? {
+    mutating func add(_ job: Job) -> UInt64? {
         guard countInLine < maxInLine else { return nil }
         defer { end += 1 }
         open[end] = job
@@ -40,7 +40,7 @@ public struct VerificationQueue<Job> {
     }
 
     /// Returns the next request, each one once. It stays open until it is closed, withdrawn or held.
-    public mutating func next() -> Next? {
+    mutating func next() -> Next? {
         while let (number, isLast) = again.popLast() {
             if let job = open[number] { return Next(number: number, job: job, isLast: isLast) }
         }
@@ -52,28 +52,28 @@ public struct VerificationQueue<Job> {
     }
 
     /// Removes a request that was verified, and returns it. Returns nil if it was withdrawn in the meantime.
-    public mutating func close(_ number: UInt64) -> Job? {
+    mutating func close(_ number: UInt64) -> Job? {
         waiting.remove(number)
         return open.removeValue(forKey: number)
     }
 
     /// Moves a request from the queue to those that wait for a key set. Returns false if there is no room, or if the
     /// request was withdrawn in the meantime.
-    public mutating func hold(_ number: UInt64) -> Bool {
+    mutating func hold(_ number: UInt64) -> Bool {
         guard waiting.count < maxWaiting, open[number] != nil else { return false }
         waiting.insert(number)
         return true
     }
 
     /// Puts a request back at the front of the queue, to be verified again.
-    public mutating func putBack(_ number: UInt64) { again.append((number, isLast: false)) }
+    mutating func putBack(_ number: UInt64) { again.append((number, isLast: false)) }
 
     /// Puts all waiting requests back into the queue, in order of arrival, to be verified for the last time.
-    public mutating func release() {
+    mutating func release() {
         again += waiting.sorted(by: >).map { ($0, isLast: true) }
         waiting = []
     }
 
     /// Removes a request whose result is no longer needed.
-    public mutating func withdraw(_ number: UInt64) { _ = close(number) }
+    mutating func withdraw(_ number: UInt64) { _ = close(number) }
 }

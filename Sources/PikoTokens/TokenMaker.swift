@@ -60,7 +60,7 @@ public enum TokenMaker {
     }
 
     /// Whether a token that is already verified was signed with a raw secret as earlier versions read it.
-    static func hasFormerKey(_ token: [UInt8], of secret: String) -> Bool {
+    package static func hasFormerKey(_ token: [UInt8], of secret: String) -> Bool {
         guard let key = SecretText.formerKey(secret), let dot = token.lastIndex(of: UInt8(ascii: ".")) else {
             return false
         }

@@ -4,7 +4,7 @@
 import Foundation
 import Testing
 
-@testable import PikoControl
+@testable import PikoTokens
 
 struct WycheproofTests {
     private struct Case {

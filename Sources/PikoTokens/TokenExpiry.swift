@@ -6,14 +6,14 @@ import PikoEngine
 import PikoRuntime
 
 /// Waits for the end of a token.
-final class TokenExpiry {
+package final class TokenExpiry {
     private let end: WallTime
     private var timer: Timer?
     private let onExpiry: () -> Void
 
     /// `onExpiry` runs once, in a later loop turn, unless this object is cancelled or released before.
     /// - Parameter end: seconds since 1970; nothing happens and nil is returned if it is infinite.
-    init?(at end: Double, on loop: EventLoop, onExpiry: @escaping () -> Void) {
+    package init?(at end: Double, on loop: EventLoop, onExpiry: @escaping () -> Void) {
         guard end.isFinite else { return nil }
         self.end = WallTime(unixSeconds: end)
         self.onExpiry = onExpiry
@@ -21,7 +21,7 @@ final class TokenExpiry {
         timer?.arm(WallTime.now.wait(until: self.end) ?? .zero)
     }
 
-    func cancel() { timer = nil }
+    package func cancel() { timer = nil }
 
     private func look() {
         if let wait = WallTime.now.wait(until: end) { timer?.arm(wait) } else { onExpiry() }

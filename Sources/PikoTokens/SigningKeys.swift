@@ -8,7 +8,7 @@ import PikoRuntime
 import Synchronization
 
 /// The secrets with which a node signs the tokens of devices.
-final class SigningKeys: Sendable {
+package final class SigningKeys: Sendable {
     /// Maximum number of fingerprints, which must fit into gossip.
     private static let maxPublished = FixedLimit.signingTenants.value
     private static let maxRenewals = 100_000
@@ -26,13 +26,13 @@ final class SigningKeys: Sendable {
     init(log: Log) { self.log = log }
 
     /// Identifies a secret. It is too short to confirm a guess of the secret.
-    static func id(of secret: String, tenant: String = "") -> String {
+    package static func id(of secret: String, tenant: String = "") -> String {
         String(TokenID.shortName(of: Array("piko key id \(tenant)".utf8), for: secret).prefix(6))
     }
 
-    var fingerprints: KeyFingerprints { published.withLock { $0.keys } }
+    package var fingerprints: KeyFingerprints { published.withLock { $0.keys } }
     /// Time since the keys have changed.
-    var age: TimeAmount { Deadline.now - published.withLock { $0.since } }
+    package var age: TimeAmount { Deadline.now - published.withLock { $0.since } }
 
     func configure(_ upstream: UpstreamConfiguration) {
         let tenants = upstream.tenants.map { (tenant: $0.id, auth: $0.auth) }.sorted { $0.tenant < $1.tenant }
@@ -50,7 +50,7 @@ final class SigningKeys: Sendable {
     }
 
     /// Whether to refuse a dial with this token now, which makes its device renew it.
-    func demandsRenewal(of tokenID: String) -> Bool {
+    package func demandsRenewal(of tokenID: String) -> Bool {
         let now = Deadline.now
         return renewals.withLock { renewals in
             if let first = renewals[tokenID], now < first + Self.interval { return now < first + Self.refusal }
@@ -63,10 +63,10 @@ final class SigningKeys: Sendable {
 
 extension AuthConfiguration {
     /// The secret that has verified the bearer's token; nil if it is none of this section's.
-    func secret(of bearer: TokenBearer) -> String? { secrets.first { SigningKeys.id(of: $0) == bearer.signer } }
+    package func secret(of bearer: TokenBearer) -> String? { secrets.first { SigningKeys.id(of: $0) == bearer.signer } }
 }
 
 extension UpstreamConfiguration {
     /// - Parameter tenant: empty for none.
-    func auth(of tenant: String) -> AuthConfiguration { tenants.first { $0.id == tenant }?.auth ?? auth }
+    package func auth(of tenant: String) -> AuthConfiguration { tenants.first { $0.id == tenant }?.auth ?? auth }
 }

@@ -8,7 +8,7 @@ import PikoEngine
 import PikoRuntime
 
 /// Reads one key set. Loop-confined.
-final class KeySetSource {
+package final class KeySetSource {
     /// Time between checks whether the file has changed.
     private static let lookInterval: TimeAmount = .seconds(1)
     private static let longest = 1 << 20
@@ -95,7 +95,7 @@ final class KeySetSource {
     }
 
     /// Returns the content of a key set file; nil if it cannot be read or is too long. Any thread; blocks.
-    static func text(of path: String) -> Data? { FileStamp.read(path, atMost: longest) }
+    package static func text(of path: String) -> Data? { FileStamp.read(path, atMost: longest) }
 
     private func didAnswer(_ answer: Result<HTTPClientResponse, HTTPClientError>) {
         exchange = nil
