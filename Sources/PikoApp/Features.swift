@@ -10,6 +10,7 @@ enum Features {
     static let server: FeatureList = [
         ACMEFeature.self,
         LoginFeature.self,
+        DevicesFeature.self,
         TenantsFeature.self,
     ]
 

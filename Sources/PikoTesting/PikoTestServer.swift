@@ -35,7 +35,7 @@ public struct PikoTestServer: Sendable {
     ///
     /// - Parameter secretKey: if set, both ports ask for a token that is signed with this key (HS256).
     public static func start(secretKey: String = "") async throws -> PikoTestServer {
-        PikoTestServer(node: try await onThread { try EmbeddedNode(key: secretKey) })
+        PikoTestServer(node: try await onThread { try EmbeddedNode(key: secretKey, features: [DevicesFeature.self]) })
     }
 
     /// Starts a server for the duration of `body`.

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Key rotation on the upstream port: which secret signs a device's next token, and when a device must renew the one
-// that it has. A new key signs only when all nodes sign with it. Any thread.
+// Identifies the secrets of the upstream port, so that nodes can compare them during a key rotation. Any thread.
 
 import PikoCore
 import PikoEngine
@@ -11,16 +10,9 @@ import Synchronization
 package final class SigningKeys: Sendable {
     /// Maximum number of fingerprints, which must fit into gossip.
     private static let maxPublished = FixedLimit.signingTenants.value
-    private static let maxRenewals = 100_000
-    /// How long all dials with an old token are refused, so that each listener returns with the new one.
-    private static let refusal: TimeAmount = .seconds(5)
-    /// Time until the next refusal. A device that cannot renew its token stays reachable meanwhile.
-    private static let interval: TimeAmount = .hours(1)
 
     private let published = Mutex(
         (keys: KeyFingerprints(signing: [], all: "", layout: ""), since: Deadline.distantPast))
-    /// When each token was refused first.
-    private let renewals = Mutex<[String: Deadline]>([:])
     private let log: Log
 
     init(log: Log) { self.log = log }
@@ -47,17 +39,6 @@ package final class SigningKeys: Sendable {
             signing: signing, all: Self.id(of: all.joined(separator: "\n")),
             layout: Self.id(of: layout.joined(separator: "\n")))
         published.withLock { $0 = (keys, $0.keys.all == keys.all ? $0.since : .now) }
-    }
-
-    /// Whether to refuse a dial with this token now, which makes its device renew it.
-    package func demandsRenewal(of tokenID: String) -> Bool {
-        let now = Deadline.now
-        return renewals.withLock { renewals in
-            if let first = renewals[tokenID], now < first + Self.interval { return now < first + Self.refusal }
-            if renewals.count >= Self.maxRenewals { renewals = [:] }
-            renewals[tokenID] = now
-            return true
-        }
     }
 }
 

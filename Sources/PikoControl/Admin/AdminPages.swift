@@ -61,7 +61,6 @@ final class AdminPages {
         order("dismissed") { [self] in $1(dismiss($0.path[1], $0)) }
         page("status/overview") { [self] in overview.respond(try ListQuery($0.query), $1) }
         order("revoked") { [self] in revoke($0.path[1], $0, $1) }
-        order("names") { [self] in swapNames($0.path[1], $0, $1) }
         order("routes") { [self] in release($0.path[1], $0, $1) }
         page("status/visitors") { [self] request, answer in orders.traces(request) { answer(.json($0.json)) } }
         page("status/agents") { [self] in agents.allTunnels($0, try ListQuery($0.query), $1) }
@@ -145,15 +144,6 @@ final class AdminPages {
             $0.add("peer", by.address)
         }
         return .json(.object([("dismissed", .flag(true))]))
-    }
-
-    private func swapNames(_ name: String, _ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) {
-        guard let by = request.by, request.method == .put else { return answer(.error(405, "method not allowed")) }
-        askGossip({ $0?.sharesTable ?? false }, { [node] isShared in
-            guard isShared else { return answer(.error(409, RevocationHandler.needsKeys)) }
-            let fault = DeviceNaming.swap(name, request.query["with"] ?? "", on: node, by: by)
-            answer(fault.map { .error(409, $0) } ?? .json(.object([("swapped", .flag(true))])))
-        })
     }
 
     private var offlineRoutes: OfflineRoutes {

@@ -302,22 +302,22 @@ final class DeviceToken: CredentialSource {
         request.fields = [("authorization", "Bearer \(token)"), ("content-length", "0")]
         var handshake = HandshakeRequest()
         (handshake.tenant, handshake.machineID) = (connect.tenantID, place)
-        request.fields += handshake.fields
+        var device = DeviceTokenFields()
         if attempts[0] != .confirm, let endpoint = refusals.endpoint {
-            request.fields.append(("x-piko-taken", endpoint))
+            device.refusedEndpoint = endpoint
             refusals.endpoint = nil
         }
         if Claims(token)?.isKey == true {
             let secret = secret
-            request.fields.append((DeviceTokens.field, secret.text))
-            request.fields.append((DeviceTokens.machineField, Machine.formerIdentity("", file: file)))
-            request.fields.append(("x-piko-unsaved", secret.isStored ? "0" : "1"))
+            (device.secret, device.isStored) = (secret.text, secret.isStored)
+            device.hardware = Machine.formerIdentity("", file: file)
         } else if token == kept, (try? keep(token)) == nil {
-            request.fields.append(("x-piko-unsaved", "1"))
+            device.isStored = false
         } else if token == kept, !hasDeviceID {
             // With an id, the folder may be in memory.
-            request.fields.append(("x-piko-unsaved", "0"))
+            device.isStored = true
         }
+        request.fields += handshake.fields + device.fields
         exchange = HTTPClient(request, on: loop) { [unowned self] in
             exchange = nil
             take($0, to: attempts[0], next: Array(attempts.dropFirst()))

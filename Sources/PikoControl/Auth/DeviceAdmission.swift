@@ -34,8 +34,8 @@ extension DeviceNaming {
             return .granted(former ?? grant)
         }
         guard claims.bearer.isDevice else { return .refused }
-        let hasPeers = !node.otherNodes.isEmpty
-        guard node.agreement.isComplete, hasPeers || !node.readiness.expectsPeers(node.configuration.cluster) else {
+        let hasPeers = node.hasPeers
+        guard node.agreement.isComplete, hasPeers || !node.expectsPeers else {
             return .undecided
         }
         guard let bearer = former.map({ present($0.bearer) }), !renewal(of: bearer, agent).isCopy else {

@@ -4,7 +4,10 @@
 import PikoCore
 
 struct DeviceGuard: TunnelGuard {
-    let node: ServerNode
+    let node: any AdmissionHost
+    private let renewals = RenewalDemands()
+
+    init(node: any AdmissionHost) { self.node = node }
 
     func admit(_ request: UpstreamPortRequest, to endpoint: String) -> TunnelAdmission {
         let (naming, agent) = (DeviceNaming(node: node, tenant: request.tenant), request.agent)
@@ -21,9 +24,9 @@ struct DeviceGuard: TunnelGuard {
         }
         naming.note(agent, at: endpoint)
         // Agents that send a place ask for a new token after a 410. Older ones renew theirs monthly.
-        guard agent.saysPlace, !request.isLane, node.demandsRenewal(of: bearer, tenant: agent.tenant) else {
-            return .accept
-        }
+        guard agent.saysPlace, !request.isLane, node.hasNewerKey(than: bearer, tenant: agent.tenant),
+            renewals.demandsRenewal(of: bearer.tokenID)
+        else { return .accept }
         return .refuse(HandshakeRefusal(410, "the token key was rotated: renew the token"))
     }
 
@@ -38,4 +41,12 @@ struct DeviceGuard: TunnelGuard {
     func current(_ bearer: TokenBearer, tenant: String) -> TokenBearer {
         DeviceNaming(node: node, tenant: tenant).present(bearer)
     }
+}
+
+extension DeviceGuard: CredentialRecords {
+    func isUnproven(_ name: String, tenant: String) -> Bool {
+        DeviceTable(node: node, tenant: tenant).unprovenPlace(of: name) != nil
+    }
+
+    func recordedNames(tenant: String) -> [String: Bool] { DeviceTable(node: node, tenant: tenant).recordedNames }
 }

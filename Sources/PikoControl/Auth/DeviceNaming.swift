@@ -22,7 +22,7 @@ struct DeviceNaming: Sendable {
         var address = ""
     }
 
-    let node: ServerNode
+    let node: any AdmissionHost
     /// Empty for none.
     var tenant = ""
 
@@ -59,10 +59,10 @@ struct DeviceNaming: Sendable {
         facts.isShared = !node.configuration.cluster.gossip.keys.isEmpty
         if let last = facts.last, let place = agent.place, last.leavesRoom(for: place, at: endpoint) { return nil }
         let asked = facts.last?.endpoint ?? endpoint
-        let here = node.agents.copy(of: agent, asked, on: node) ?? node.agents.copy(of: agent, endpoint, on: node)
+        let here = node.duplicate(of: agent, at: asked) ?? node.duplicate(of: agent, at: endpoint)
         facts.isServedHere = here != nil
         let isOwn = facts.last.map { $0.place == agent.place } ?? true
-        facts.isServedElsewhere = node.cluster.remoteListeners(asked, excluding: isOwn ? agent.visited : []) > 0
+        facts.isServedElsewhere = node.isServedElsewhere(asked, excluding: isOwn ? agent.visited : [])
         // Unless the table names another machine, a tunnel to another node may be the device's own.
         if renames, agent.saysPlace, facts.last?.place.isEmpty ?? true { facts.isServedElsewhere = false }
         guard NameClaim(of: agent.place ?? "", facts) == .taken else { return nil }
@@ -108,7 +108,7 @@ struct DeviceNaming: Sendable {
         let hosts = [peer.text, NumericAddress(other) == nil ? Self.host(other) : other].filter { !$0.isEmpty }
         // A revocation applies to all tenants, so the operator must see whose token it is.
         let detail = hosts.joined(separator: " and ") + (tenant.isEmpty ? "" : ", as tenant \(tenant)")
-        node.problems.reports.add(.duplicateDevice, name, detail, for: 600)
+        node.reports.add(.duplicateDevice, name, detail, for: 600)
     }
 
     /// Gives two devices each other's name.
@@ -142,16 +142,12 @@ extension DeviceNaming {
         let hasStorage: Bool
 
         init(_ head: RequestHead, _ agent: AgentIdentity) {
-            func text(_ name: StaticString) -> String? {
-                head.fields.value(named: name).map { String(decoding: $0, as: UTF8.self) }
-            }
+            let fields = DeviceTokenFields(head.fields)
             self.agent = agent
             token = (try? head.presentedToken()).map { Array($0.token) } ?? []
-            hasStorage = text("x-piko-unsaved") == "0"
-            secret = text("x-piko-device")
-            machine = text("x-piko-machine")
-            refused = text("x-piko-taken")
-            cannotWrite = agent.saysPlace ? text("x-piko-unsaved") == "1" : nil
+            hasStorage = fields.isStored == true
+            (secret, machine, refused) = (fields.secret, fields.hardware, fields.refusedEndpoint)
+            cannotWrite = agent.saysPlace ? fields.isStored == false : nil
         }
     }
 
@@ -170,11 +166,11 @@ extension DeviceNaming {
         var answer: DeviceTokens.Answer
         switch tokens.answer(to: request.agent.grant, secret: request.secret, machine: request.machine, host: host) {
         case .failure(let refusal):
-            if refusal.lacksID { node.problems.reports.add(.missingDeviceID, "", host, for: 600) }
+            if refusal.lacksID { node.reports.add(.missingDeviceID, "", host, for: 600) }
             return .refused(refusal)
         case .success(let first): answer = first
         }
-        guard !isLockedOut(answer.name) else { return .lockedOut }
+        guard !node.isRevoked(answer.name) else { return .lockedOut }
         var agent = request.agent
         agent.device = answer.name
         // A device that renews its token has its tunnels, unless a node has refused one.
@@ -185,7 +181,7 @@ extension DeviceNaming {
             // A node with a wrong clock discards entries of the table, so it may know an earlier machine only.
             guard node.agreement.clocksAgree else { return .refused(.init(status: 503, text: Self.undecided)) }
             answer = tokens.answer(insteadOf: answer, place: agent.place ?? TokenID.random())
-            guard !isLockedOut(answer.name) else { return .lockedOut }
+            guard !node.isRevoked(answer.name) else { return .lockedOut }
         }
         if let ownName = answer.ownName, let time = try? swap(answer.name, ownName) { answer.since = time }
         if answer.isFirst {
@@ -214,7 +210,7 @@ extension DeviceNaming {
         tokens.usesFormerKey = node.agreement.hasOlderPeer || TokenMaker.hasFormerKey(request.token, of: tokens.secret)
         tokens.lag = node.agreement.lag
         tokens.tenant = request.agent.bearer?.tenant
-        if case .stored(let epoch, _)? = tokens.tenant.map(node.tenants.standing) { tokens.epoch = epoch }
+        if case .stored(let epoch, _)? = tokens.tenant.map(node.standing) { tokens.epoch = epoch }
         return tokens
     }
 
@@ -236,8 +232,6 @@ extension DeviceNaming {
     private static func host(_ address: String) -> String {
         String(address[..<(address.lastIndex(of: ":") ?? address.endIndex)])
     }
-
-    private func isLockedOut(_ name: String) -> Bool { node.revocations.isRevoked([BearerName(name)]) }
 
     func renewal(of bearer: TokenBearer, _ agent: AgentIdentity) -> TokenRenewal {
         let (last, newest) = (table.machine(of: bearer.name), table.newest(of: bearer.name))
@@ -315,10 +309,10 @@ extension DeviceNaming {
 
 extension DeviceNaming {
     /// Gives two devices each other's name, as an operator orders. Returns why that is impossible; nil if it is done.
-    static func swap(_ one: String, _ other: String, on node: ServerNode, by: AdminOperator) -> String? {
+    static func swap(_ one: String, _ other: String, on node: any AdmissionHost, by: AdminOperator) -> String? {
         let tenants = node.configuration.upstream.tenants
         let names = TenantNames(tenants)
-        if let owner = node.tenants.owner(of: one) {
+        if let owner = node.tenant(owning: one) {
             return DeviceNaming(node: node, tenant: owner).swap(one, other, by: by)
         }
         let owners = tenants.map(\.id).filter { id in
@@ -333,7 +327,7 @@ extension DeviceNaming {
             return "expected two devices whose names begin alike"
         }
         for name in [one, other] {
-            if isLockedOut(name) { return "\(name) is locked out: let it in again first" }
+            if node.isRevoked(name) { return "\(name) is locked out: let it in again first" }
             if table.newest(of: name) == nil { return "no device of the name \(name) was here" }
         }
         // An older agent would not ask for its new name.

@@ -26,7 +26,7 @@ struct DeviceTable: Sendable {
     /// Seconds within which a device with an expired token enrols again.
     private static let timeToReturn: UInt64 = 600
 
-    let node: ServerNode
+    let node: any AdmissionHost
     /// Empty for none.
     let tenant: String
 
@@ -49,7 +49,7 @@ struct DeviceTable: Sendable {
     }
 
     private func reserve(_ kind: String, _ name: String) throws(TableFault) {
-        if node.agents.owners.areSeveral { try node.table.reserve(kind, scoped(name), for: ShareOwner(tenant: tenant)) }
+        if node.hasSeveralOwners { try node.table.reserve(kind, scoped(name), for: ShareOwner(tenant: tenant)) }
     }
 
     /// Seconds between the last change of an entry and now, in either direction: the writer's clock may be wrong.

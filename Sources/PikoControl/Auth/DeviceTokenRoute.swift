@@ -5,7 +5,7 @@ import PikoCore
 import PikoRuntime
 
 struct DeviceTokenRoute: UpstreamRoute {
-    let node: ServerNode
+    let node: any AdmissionHost
 
     var path: String { DeviceTokens.path }
 
@@ -38,6 +38,6 @@ struct DeviceTokenRoute: UpstreamRoute {
     /// Lists a device key that expires soon as a problem: new devices need it.
     private func reportExpiry(of grant: TokenGrant) {
         guard !grant.bearer.isDevice, grant.end - WallTime.now.unixSeconds < 7 * 86_400 else { return }
-        node.problems.reports.add(.deviceKeyExpires, grant.bearer.name, String(grant.end), for: 86_400)
+        node.reports.add(.deviceKeyExpires, grant.bearer.name, String(grant.end), for: 86_400)
     }
 }

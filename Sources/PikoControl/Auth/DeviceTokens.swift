@@ -9,11 +9,6 @@ import PikoTokens
 /// A device's request for a token.
 struct DeviceTokens {
     static let path = "/piko/v1/token"
-    /// The field with a text that only this device knows. Its name follows from it.
-    static let field = "x-piko-device"
-    /// The field with a text that follows from the device's hardware. Earlier versions have also sent it in the first
-    /// field if they could not write. Only devices that have a name from then keep it.
-    static let machineField = "x-piko-machine"
     static let secretLength = 32...128
     /// Seconds for which a device's token is valid.
     static let life: UInt64 = 365 * 86_400
@@ -72,8 +67,8 @@ struct DeviceTokens {
 
     /// - Parameters:
     ///   - grant: what the token permits with which the device asks.
-    ///   - secret: the value of `field`.
-    ///   - machine: the value of `machineField`.
+    ///   - secret: `DeviceTokenFields.secret`
+    ///   - machine: `DeviceTokenFields.hardware`
     ///   - host: where the device is.
     func answer(to grant: TokenGrant?, secret: String?, machine: String?, host: String) -> Result<Answer, Refusal> {
         guard let grant, !auth.secrets.isEmpty else {

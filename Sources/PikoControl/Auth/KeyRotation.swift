@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Key rotation across the cluster: when a new key signs, and which devices still need an old one. Any thread.
+// Key rotation across the cluster: whether the nodes agree, and which agents still need an old one. Any thread.
 
 import PikoCore
 import PikoTokens
@@ -11,24 +11,6 @@ extension ServerNode {
         return NodeAgreement(
             own: tokens.signing.fingerprints, age: tokens.signing.age,
             peers: peers.map { problems.facts(of: [$0.id]).first })
-    }
-
-    /// The tenant's first secret if all nodes sign with it; otherwise nil.
-    func agreedSecret(of tenant: String) -> String? {
-        let upstream = configuration.upstream
-        // Tenants of the shared table use `upstream.auth`.
-        let section = upstream.tenants.contains { $0.id == tenant } ? tenant : ""
-        return upstream.auth(of: tenant).secrets.first.flatMap {
-            agreement.allSign(with: SigningKeys.id(of: $0, tenant: section)) ? $0 : nil
-        }
-    }
-
-    /// Whether a device must exchange its token for one of the new key before it gets a tunnel.
-    func demandsRenewal(of bearer: TokenBearer, tenant: String) -> Bool {
-        guard let signer = bearer.signer, configuration.upstream.auth(of: tenant).secrets.count > 1,
-            let secret = agreedSecret(of: tenant), SigningKeys.id(of: secret) != signer
-        else { return false }
-        return tokens.signing.demandsRenewal(of: bearer.tokenID)
     }
 
     /// Whether the records of devices outlive a restart, and reach all nodes.
@@ -50,10 +32,9 @@ extension ServerNode {
             // An older node does not report the key, so it may be any of them.
             let signer = row.signedBy ?? keys[keys.count - 1]
             let isOld = signer != first && signer != AgentRow.otherSigner && agents.renewedSigner(of: row) != first
-            let devices = DeviceTable(node: self, tenant: tenant)
-            let isUnproven = devices.unprovenPlace(of: name) != nil
+            let isUnproven = hooks.credentialRecords?.isUnproven(name, tenant: tenant) ?? false
             guard isOld || isUnproven || keys.count > 1 else { return row }
-            if recorded[tenant] == nil { recorded[tenant] = devices.recordedNames }
+            if recorded[tenant] == nil { recorded[tenant] = hooks.credentialRecords?.recordedNames(tenant: tenant) }
             let isConfirmed = recorded[tenant]?[name]
             row.isRecorded = keepsRecords && isConfirmed == true
             // Its present token does not show with which credential a device without storage starts.

@@ -20,6 +20,7 @@ struct NodeHost: ServerHost {
     var isServing: Bool { node.readiness.isServing.load(ordering: .relaxed) }
     var reports: ProblemReports { node.problems.reports }
     var certificates: CertificateHost { CertificateHost(node, lock: stateLock) }
+    var admission: any AdmissionHost { NodeAdmissionHost(node: node) }
     var table: NodeTable { node.table }
     var hasReadTable: Bool { node.tenants.hasReadTable }
 

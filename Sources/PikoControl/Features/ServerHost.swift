@@ -17,6 +17,8 @@ package protocol ServerHost {
     /// False while the node starts or drains.
     var isServing: Bool { get }
 
+    var admission: any AdmissionHost { get }
+
     var table: NodeTable { get }
     /// Whether the node has the entries of its cluster, or is its first node.
     var hasReadTable: Bool { get }

@@ -66,7 +66,7 @@ extension ServerLoop {
         let bearer = tunnel.agent.bearer
         node.agents.note(
             AgentRow(tunnel, node: node.id), isDevice: bearer?.isDevice == true, isOpen: isOpen, end: tunnel.expiry)
-        if isOpen { for feature in node.tunnelGuards { feature.didOpenTunnel(of: tunnel.agent) } }
+        if isOpen { for feature in node.hooks.tunnelGuards { feature.didOpenTunnel(of: tunnel.agent) } }
         if isOpen, let tenant = bearer?.tenant { node.tenants.didConnect(tenant) }
     }
 }

@@ -87,9 +87,6 @@ final class ServerNode: Sendable {
         for kind in [Revocations.kind, Revocations.logouts] {
             self.table.watch(kind) { [loops] _ in loops.post { $0.endRefused() } }
         }
-        for kind in [DeviceTable.machines, DeviceTable.changes] {
-            self.table.watch(kind) { [loops] _ in loops.post { $0.recheckTunnels() } }
-        }
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)
         watchPassed()
         watchParts()

@@ -171,7 +171,7 @@ final class UpstreamHandshake: ConnectionHandler {
     private var authorization: AgentAuthorization {
         var principal = Principal(grant, from: client.verified)
         principal.names = grant.map { grant in
-            server.node.tunnelGuards.reduce(grant.bearer) { $1.current($0, tenant: tenant) }.names
+            server.node.hooks.tunnelGuards.reduce(grant.bearer) { $1.current($0, tenant: tenant) }.names
         }
         var authorization = AgentAuthorization(
             of: principal, tenant: tenantID, server.access.permissions, server.node.revocations,
@@ -186,7 +186,7 @@ final class UpstreamHandshake: ConnectionHandler {
         facts.isDraining = server.isDraining
         facts.conflict = { [self] in node.conflict(of: anyAgent, at: $0) }
         facts.admission = { [self] endpoint in
-            for feature in node.tunnelGuards {
+            for feature in node.hooks.tunnelGuards {
                 let admission = feature.admit(featureRequest, to: endpoint)
                 guard case .accept = admission else { return admission }
             }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// What a node notices about the names and tokens of devices. No tunnels.
+// What a node notices about the names and tokens of devices. No sockets.
 
 import PikoCore
 import PikoEngine
@@ -9,7 +9,34 @@ import Testing
 @testable import PikoRuntime
 @testable import TestSupport
 
-@Suite(.serialized) struct DeviceNamingTests {
+/// A node without peers, tunnels or tenants.
+private final class FakeHost: AdmissionHost {
+    let configuration = ServerConfiguration()
+    let table: NodeTable
+    let audit: AuditLog
+    let reports = ProblemReports()
+    let agreement = NodeAgreement(own: KeyFingerprints(signing: [], all: "", layout: ""), age: 0, peers: [])
+    let hasPeers = false
+    let expectsPeers = false
+    let hasSeveralOwners = false
+    private let capture = LoggingCapture()
+
+    var lines: [String] { capture.lines }
+
+    init() {
+        let log = Log(sink: capture.sink())
+        (table, audit) = (NodeTable(log: log), AuditLog(log))
+    }
+
+    func isRevoked(_ name: String) -> Bool { false }
+    func standing(ofTenant id: String) -> TenantStanding { .unknown }
+    func tenant(owning endpoint: String) -> String? { nil }
+    func duplicate(of agent: AgentIdentity, at endpoint: String) -> String? { nil }
+    func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool { false }
+    func recheckTunnels(whenChanged kind: String) {}
+}
+
+@Suite struct DeviceNamingTests {
     private static let one = "device-aaaaaaaaaa"
     private static let other = "device-bbbbbbbbbb"
     private static let month: UInt64 = 30 * 86_400
@@ -23,7 +50,7 @@ import Testing
         return try TokenRules(AuthConfiguration()).grant(claims, now: 0).get()
     }
 
-    private func open(_ grant: TokenGrant, at place: String, on node: ServerNode) {
+    private func open(_ grant: TokenGrant, at place: String, on node: FakeHost) {
         let head = RequestHead(limits: HeadLimits())
         #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\nx-piko-place: \(place)\r\n\r\n") { head.parse($0) } == nil)
         let agent = AgentIdentity(HandshakeRequest(head.fields), head.fields, grant, from: nil)
@@ -33,29 +60,26 @@ import Testing
 
     @Test("an old token on another machine is reported, unless its device cannot write newer ones")
     func oldTokens() throws {
-        let capture = LoggingCapture()
-        try NodeStage.run(log: Log(sink: capture.sink())) { stage in
-            for name in [Self.one, Self.other] {
-                try open(grant(name), at: "a", on: stage.node)
-                try open(grant(name, months: 2), at: "a", on: stage.node)
-            }
-            DeviceTable(node: stage.node, tenant: "").recordUse(of: try grant(Self.one, months: 2).bearer)
-            #expect(!capture.lines.contains { $0.contains("an old token") }, "its renewal has failed")
-            for name in [Self.one, Self.other] { try open(grant(name, months: 2), at: "b", on: stage.node) }
-            let lines = capture.lines.filter { $0.contains("an old token") }
-            #expect(lines.count == 1 && lines[0].contains(Self.other))
+        let node = FakeHost()
+        for name in [Self.one, Self.other] {
+            try open(grant(name), at: "a", on: node)
+            try open(grant(name, months: 2), at: "a", on: node)
         }
+        DeviceTable(node: node, tenant: "").recordUse(of: try grant(Self.one, months: 2).bearer)
+        #expect(!node.lines.contains { $0.contains("an old token") }, "its renewal has failed")
+        for name in [Self.one, Self.other] { try open(grant(name, months: 2), at: "b", on: node) }
+        let lines = node.lines.filter { $0.contains("an old token") }
+        #expect(lines.count == 1 && lines[0].contains(Self.other))
     }
 
     @Test("after a swap, the old token of a device stands for its present name")
     func swapped() throws {
-        try NodeStage.run { stage in
-            let answers = DeviceNaming(node: stage.node)
-            let old = try grant(Self.one, months: 2).bearer
-            #expect(answers.present(old).name == Self.one)
-            let time = try answers.swap(Self.one, Self.other)
-            #expect(answers.present(old).name == Self.other && answers.present(old).madeAt == time)
-            #expect(!answers.isCurrent(old, Self.one, at: nil))
-        }
+        let node = FakeHost()
+        let answers = DeviceNaming(node: node)
+        let old = try grant(Self.one, months: 2).bearer
+        #expect(answers.present(old).name == Self.one)
+        let time = try answers.swap(Self.one, Self.other)
+        #expect(answers.present(old).name == Self.other && answers.present(old).madeAt == time)
+        #expect(!answers.isCurrent(old, Self.one, at: nil))
     }
 }

@@ -43,11 +43,17 @@ enum UpstreamReply {
     case wait
 }
 
-extension ServerNode {
-    var tunnelGuards: [any TunnelGuard] { [DeviceGuard(node: self)] }
+/// Knows the credentials with which agents without persistent storage start. Any thread.
+protocol CredentialRecords: Sendable {
+    /// Whether the agent has a token of a new key that it may not have stored.
+    func isUnproven(_ name: String, tenant: String) -> Bool
+    /// The agents with a record, and whether each is known to have no storage.
+    func recordedNames(tenant: String) -> [String: Bool]
+}
 
+extension ServerNode {
     func upstreamRoute(for head: RequestHead) -> (any UpstreamRoute)? {
-        [DeviceTokenRoute(node: self)].first { head.pathAndQuery.elementsEqual($0.path.utf8) }
+        hooks.upstreamRoutes.first { head.pathAndQuery.elementsEqual($0.path.utf8) }
     }
 }
 
@@ -64,7 +70,7 @@ extension ServerLoop {
 
     private func abortRejectedTunnels() {
         tunnelRecheck = nil
-        let guards = node.tunnelGuards
+        let guards = node.hooks.tunnelGuards
         for tunnel in Array(tunnels.values) {
             if !guards.allSatisfy({ $0.keepsTunnel(of: tunnel.agent, to: tunnel.endpoint) }) { tunnel.abort() }
         }

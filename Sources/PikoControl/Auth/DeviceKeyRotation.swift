@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: MIT
+// Which secret signs a device's next token, and when a device must renew the one that it has. A new key signs only when
+// all nodes sign with it. Any thread.
+
+import PikoCore
+import PikoEngine
+import PikoRuntime
+import Synchronization
+
+extension AdmissionHost {
+    /// The tenant's first secret if all nodes sign with it; otherwise nil.
+    func agreedSecret(of tenant: String) -> String? {
+        let upstream = configuration.upstream
+        // Tenants of the shared table use `upstream.auth`.
+        let section = upstream.tenants.contains { $0.id == tenant } ? tenant : ""
+        return upstream.auth(of: tenant).secrets.first.flatMap {
+            agreement.allSign(with: SigningKeys.id(of: $0, tenant: section)) ? $0 : nil
+        }
+    }
+
+    /// Whether all nodes sign with a newer key than that of the bearer's token.
+    func hasNewerKey(than bearer: TokenBearer, tenant: String) -> Bool {
+        guard let signer = bearer.signer, configuration.upstream.auth(of: tenant).secrets.count > 1,
+            let secret = agreedSecret(of: tenant)
+        else { return false }
+        return SigningKeys.id(of: secret) != signer
+    }
+}
+
+/// Paces the refusals that make devices renew their tokens.
+final class RenewalDemands: Sendable {
+    private static let maxRenewals = 100_000
+    /// How long all dials with an old token are refused, so that each listener returns with the new one.
+    private static let refusal: TimeAmount = .seconds(5)
+    /// Time until the next refusal. A device that cannot renew its token stays reachable meanwhile.
+    private static let interval: TimeAmount = .hours(1)
+
+    /// When each token was refused first.
+    private let renewals = Mutex<[String: Deadline]>([:])
+
+    /// Whether to refuse a dial with this token now, which makes its device renew it.
+    func demandsRenewal(of tokenID: String) -> Bool {
+        let now = Deadline.now
+        return renewals.withLock { renewals in
+            if let first = renewals[tokenID], now < first + Self.interval { return now < first + Self.refusal }
+            if renewals.count >= Self.maxRenewals { renewals = [:] }
+            renewals[tokenID] = now
+            return true
+        }
+    }
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: MIT
+// The view of the node for a feature that decides about agents on the worker loops. Any thread.
+
+import PikoCore
+import PikoEngine
+import PikoRuntime
+
+package protocol AdmissionHost: Sendable {
+    var configuration: ServerConfiguration { get }
+    var table: NodeTable { get }
+    var audit: AuditLog { get }
+    var reports: ProblemReports { get }
+
+    /// Whether the nodes have the same keys and clocks.
+    var agreement: NodeAgreement { get }
+    /// Whether another node is active.
+    var hasPeers: Bool { get }
+    /// Whether the node may still find a cluster to join.
+    var expectsPeers: Bool { get }
+    /// Whether several tenants or subjects compete for the node's resources.
+    var hasSeveralOwners: Bool { get }
+
+    func isRevoked(_ name: String) -> Bool
+    func standing(ofTenant id: String) -> TenantStanding
+    /// The tenant of the shared table that owns an endpoint.
+    func tenant(owning endpoint: String) -> String?
+
+    /// The address of another machine that serves the endpoint on this node under the agent's name.
+    func duplicate(of agent: AgentIdentity, at endpoint: String) -> String?
+    /// Whether a peer has a tunnel of the endpoint.
+    func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool
+    /// Calls `TunnelGuard.keepsTunnel` for all tunnels whenever an entry of this kind changes.
+    func recheckTunnels(whenChanged kind: String)
+}
+
+struct NodeAdmissionHost: AdmissionHost {
+    /// The node's hooks keep this value.
+    unowned let node: ServerNode
+
+    var configuration: ServerConfiguration { node.configuration }
+    var table: NodeTable { node.table }
+    var audit: AuditLog { node.audit }
+    var reports: ProblemReports { node.problems.reports }
+    var agreement: NodeAgreement { node.agreement }
+    var hasPeers: Bool { !node.otherNodes.isEmpty }
+    var expectsPeers: Bool { node.readiness.expectsPeers(configuration.cluster) }
+    var hasSeveralOwners: Bool { node.agents.owners.areSeveral }
+
+    func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
+    func standing(ofTenant id: String) -> TenantStanding { node.tenants.standing(of: id) }
+    func tenant(owning endpoint: String) -> String? { node.tenants.owner(of: endpoint) }
+
+    func duplicate(of agent: AgentIdentity, at endpoint: String) -> String? {
+        node.agents.copy(of: agent, endpoint, on: node)
+    }
+
+    func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool {
+        node.cluster.remoteListeners(endpoint, excluding: nodes) > 0
+    }
+
+    func recheckTunnels(whenChanged kind: String) {
+        table.watch(kind) { [loops = node.loops] _ in loops.post { $0.recheckTunnels() } }
+    }
+}
