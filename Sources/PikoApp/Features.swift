@@ -20,7 +20,7 @@ enum Features {
     static func agent(findsServices: Bool, secrets: String?) -> [AgentFeatureFactory] {
         [
             { findsServices ? try KubernetesFeature(host: $0) : nil },
-            { try OwnDevice(host: $0) },
+            { try DeviceAgentFeature(host: $0) },
             { InspectorFeature(host: $0, secrets: secrets, findsListeners: findsServices) },
         ]
     }

@@ -47,7 +47,7 @@ public struct UpstreamTunnelSettings: Sendable {
     /// Whether nodes are asked to name the caller of each stream.
     public var wantsCallers = false
     /// Tells the machine of a device from others with a copy of its disk. Empty for other agents.
-    public var place = ""
+    public var machineID = ""
     /// Identifies this process, so that it does not compete with itself when it reconnects.
     private static let agent = String(UInt64.random(in: .min ... .max), radix: 16)
 
@@ -117,7 +117,7 @@ public struct UpstreamTunnelSettings: Sendable {
         (handshake.listener, handshake.process) = (String(listener, radix: 16), Self.agent)
         (handshake.connected, handshake.visited) = (connected, visited)
         (handshake.takesNotes, handshake.takesCertificateNotes) = (true, true)
-        if !place.isEmpty { handshake.machineID = place }
+        if !machineID.isEmpty { handshake.machineID = machineID }
         handshake.isExclusive = isExclusive
         if isSticky { handshake.stickyService = serviceID }
         if !allow.isEmpty { handshake.allow = AllowedClients.fieldValue(allow) }

@@ -406,14 +406,14 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     public func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
-        switch MoveReason(rawValue: code) {
+        switch GoAwayCode(rawValue: code) {
         case .shared?: return handler.tunnelsAreShared(self)
         case .noCertificate?: return handler.tunnels(self, lackCertificate: .refused)
         case .certificateLimit?: return handler.tunnels(self, lackCertificate: .limit)
         case .nodeLeaves?, .tooManyHere?, nil: break
         }
         guard let tunnel = tunnels.first(where: { $0.session === session }) else { return }
-        take(.toldToGo(tunnel.number, nodeLeaves: code != MoveReason.tooManyHere.rawValue))
+        take(.toldToGo(tunnel.number, nodeLeaves: code != GoAwayCode.tooManyHere.rawValue))
     }
 
     public func sessionIsServed(_ session: TunnelSession) {

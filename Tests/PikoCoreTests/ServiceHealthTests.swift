@@ -52,7 +52,7 @@ import Testing
             #expect(health.code == code && ServiceOutage(code: code) == nil)
             #expect(health.forOlderNodes.code <= 36 || health.forOlderNodes.code >= 1100)
         }
-        // Codes with another meaning (MoveReason).
+        // Codes with another meaning (GoAwayCode).
         for code: UInt32 in [0, 1, 2, 16, 17, 18, 19] { #expect(ServiceHealth(code: code) == nil) }
         #expect(ServiceHealth(status: 302, cause: nil) == .well)
         #expect(ServiceHealth(status: 502, cause: .refused) == .refuses)

@@ -190,7 +190,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         let server = ServerLink(connect, tls: owner.tls.server?.source)
         var settings = UpstreamTunnelSettings(endpointID: configuration.endpointID, server)
         settings.tenantID = connect.tenantID
-        settings.place = owner.credential?.machineID ?? ""
+        settings.machineID = owner.credential?.machineID ?? ""
         settings.tunnels = connect.tunnels
         settings.lanes = connect.lanes
         settings.listeners = connect.share ? 1 : owner.configuration.listeners.count

@@ -91,18 +91,18 @@ final class DeviceToken: CredentialSource {
     private static let firstTime = 1_735_689_600.0
     /// Seconds after which a token is renewed.
     private static let month = 30.0 * 86_400
-    /// Time between two looks whether it is time.
+    /// Time between two checks whether the token is due.
     private static let interval: TimeAmount = .hours(1)
     private static let timeout: TimeAmount = .seconds(10)
     /// The longest pause of a device without a token.
-    private static let longestPause: TimeAmount = .minutes(1)
+    private static let maxPause: TimeAmount = .minutes(1)
 
     private let configuration: AgentConfiguration
     private let tls: TLSIdentity?
     private let log: Log
     private let loop: EventLoop
     private let onIdentity: (DeviceIdentity) -> Void
-    private let place: String
+    private let machineID: String
     private var timer: Timer?
     private var exchange: HTTPClient?
     /// The content of `connect.token_file`, as last read.
@@ -142,13 +142,13 @@ final class DeviceToken: CredentialSource {
         self.log = log.named("agent")
         self.loop = loop
         self.onIdentity = onIdentity
-        place = Machine.place(of: configuration.connect.tokenFile)
+        machineID = Machine.id(of: configuration.connect.tokenFile)
     }
 
     func start() {
-        timer = Timer(on: loop) { [unowned self] in look() }
+        timer = Timer(on: loop) { [unowned self] in poll() }
         readOwnFile()
-        look()
+        poll()
     }
 
     func stop() {
@@ -157,14 +157,14 @@ final class DeviceToken: CredentialSource {
         exchange = nil
     }
 
-    private func look() {
+    private func poll() {
         readAgain()
         if refusals.isPending { doubtToken() } else if own == nil { readOwnFile() }
         guard !isOrdinary else {
             if reported.insert("replaced").inserted {
                 log.info("connect.token_file was replaced: this agent does not renew it")
             }
-            if let identity { tell(name: identity.name, token: nil) }
+            if let identity { publish(name: identity.name, token: nil) }
             timer?.arm(Self.interval)
             return
         }
@@ -205,7 +205,7 @@ final class DeviceToken: CredentialSource {
         guard exchange == nil, own != nil else { return }
         refusals.isPending = true
         if case .outdated(let endpoint) = outcome { refusals.endpoint = endpoint }
-        if loop.now < nextRequest { timer?.arm(nextRequest - loop.now) } else { look() }
+        if loop.now < nextRequest { timer?.arm(nextRequest - loop.now) } else { poll() }
     }
 
     private func doubtToken() {
@@ -301,7 +301,7 @@ final class DeviceToken: CredentialSource {
         request.longest = 64 << 10
         request.fields = [("authorization", "Bearer \(token)"), ("content-length", "0")]
         var handshake = HandshakeRequest()
-        (handshake.tenant, handshake.machineID) = (connect.tenantID, place)
+        (handshake.tenant, handshake.machineID) = (connect.tenantID, machineID)
         var device = DeviceTokenFields()
         if attempts[0] != .confirm, let endpoint = refusals.endpoint {
             device.refusedEndpoint = endpoint
@@ -356,8 +356,8 @@ final class DeviceToken: CredentialSource {
     private func take(_ new: String, _ name: String, isFirst: Bool) {
         readAgain()
         guard !isOrdinary else {
-            tell(name: identity?.name ?? name, token: nil)
-            return look()
+            publish(name: identity?.name ?? name, token: nil)
+            return poll()
         }
         pause = .seconds(1)
         reported = []
@@ -367,7 +367,7 @@ final class DeviceToken: CredentialSource {
         if isFirst, own == nil, configuration.connect.deviceID.isEmpty {
             // Another agent of this machine may have been faster.
             readOwnFile()
-            if own != nil { return look() }
+            if own != nil { return poll() }
         }
         own = new
         do throws(DurableFile.Failure) {
@@ -385,11 +385,11 @@ final class DeviceToken: CredentialSource {
 
     /// Lets the agent connect with this token.
     private func connect(with token: String) {
-        if let name = Claims(token)?.name { tell(name: name, token: token) }
+        if let name = Claims(token)?.name { publish(name: name, token: token) }
     }
 
-    private func tell(name: String, token: String?) {
-        let new = DeviceIdentity(name: name, token: token, file: file, machineID: place)
+    private func publish(name: String, token: String?) {
+        let new = DeviceIdentity(name: name, token: token, file: file, machineID: machineID)
         guard new != identity else { return }
         if let identity, identity.name != name {
             log.warn("this device has another name now") {
@@ -411,6 +411,6 @@ final class DeviceToken: CredentialSource {
         }
         if let own { connect(with: own) }
         timer?.arm(.random(in: pause / 2...pause))
-        pause = min(pause * 2, isFirst ? Self.longestPause : Self.interval)
+        pause = min(pause * 2, isFirst ? Self.maxPause : Self.interval)
     }
 }

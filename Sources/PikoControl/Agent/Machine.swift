@@ -12,7 +12,7 @@ import PikoTokens
 enum Machine {
     /// The same for all agents that use this file on this machine, until it starts again. Another one for each copy of
     /// the file: two machines never run with the same boot id, and two copies on one machine are in different folders.
-    static func place(of file: String) -> String {
+    static func id(of file: String) -> String {
         let folder = file.lastIndex(of: "/").map { $0 == file.startIndex ? "/" : String(file[..<$0]) } ?? "."
         var facts = stat()
         let isThere = stat(folder, &facts) == 0

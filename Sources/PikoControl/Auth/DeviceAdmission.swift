@@ -38,7 +38,7 @@ extension DeviceNaming {
         guard node.agreement.isComplete, hasPeers || !node.expectsPeers else {
             return .undecided
         }
-        guard let bearer = former.map({ present($0.bearer) }), !renewal(of: bearer, agent).isCopy else {
+        guard let bearer = former.map({ present($0.bearer) }), !renewal(of: bearer, agent).isDuplicate else {
             return .refused
         }
         return expects(bearer, agent, on: hasPeers) ? .refused : .undecided
@@ -47,7 +47,7 @@ extension DeviceNaming {
     /// Whether a device may exchange a token that has expired.
     private func admitsExpired(_ bearer: TokenBearer, _ agent: AgentIdentity) -> Bool {
         if table.isStillUsed(bearer) { return true }
-        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.client) }
+        if renewal(of: bearer, agent).isDuplicate { reportOldToken(of: bearer, from: agent.client) }
         return false
     }
 
@@ -69,12 +69,12 @@ extension DeviceNaming {
     /// The expired token proves the device's name, and the key with which it enrols next proves that it may connect.
     /// Returns whether all nodes are ready to give it this name.
     private func expects(_ bearer: TokenBearer, _ agent: AgentIdentity, on hasPeers: Bool) -> Bool {
-        guard let place = agent.ownPlace else { return true }
-        if let expected = table.returning(at: place) {
+        guard let machineID = agent.ownMachineID else { return true }
+        if let expected = table.returning(at: machineID) {
             // Two devices with their files in one folder take turns.
             return expected.name.name == bearer.name && (!hasPeers || expected.age >= Self.timeToExpect)
         }
-        let isWritten = (try? table.expect(NameChange(time: bearer.madeAt, name: bearer.name), at: place)) != nil
+        let isWritten = (try? table.expect(NameChange(time: bearer.madeAt, name: bearer.name), at: machineID)) != nil
         return !isWritten || !hasPeers
     }
 

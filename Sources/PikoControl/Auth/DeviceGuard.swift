@@ -15,16 +15,20 @@ struct DeviceGuard: TunnelGuard {
         guard naming.isCurrent(bearer, endpoint, at: nil) else {
             return .refuse(HandshakeRefusal(410, "this device has a new name"))
         }
-        if agent.place != nil, !request.conflicts.isTolerated, let rivals = naming.rivals(of: agent, at: endpoint) {
-            if request.conflicts.waits(rivals.agent, at: rivals.endpoint) { return .wait }
-            naming.report(rivals, agent.client)
+        if agent.machineID != nil, !request.conflicts.isTolerated,
+            let conflict = naming.conflict(of: agent, at: endpoint)
+        {
+            if request.conflicts.waits(conflict.agent, at: conflict.endpoint) { return .wait }
+            naming.report(conflict, agent.client)
             // An older agent does not ask for a name of its own. It is accepted, so that an operator can upgrade it.
-            if agent.saysPlace { return .refuse(HandshakeRefusal(410, "another machine has the name of this device")) }
+            if agent.sendsMachineID {
+                return .refuse(HandshakeRefusal(410, "another machine has the name of this device"))
+            }
             request.conflicts.isTolerated = true
         }
-        naming.note(agent, at: endpoint)
-        // Agents that send a place ask for a new token after a 410. Older ones renew theirs monthly.
-        guard agent.saysPlace, !request.isLane, node.hasNewerKey(than: bearer, tenant: agent.tenant),
+        naming.recordTunnel(of: agent, at: endpoint)
+        // Agents that send a machine ID ask for a new token after a 410. Older ones renew theirs monthly.
+        guard agent.sendsMachineID, !request.isLane, node.hasNewerKey(than: bearer, tenant: agent.tenant),
             renewals.demandsRenewal(of: bearer.tokenID)
         else { return .accept }
         return .refuse(HandshakeRefusal(410, "the token key was rotated: renew the token"))
@@ -35,7 +39,7 @@ struct DeviceGuard: TunnelGuard {
     /// A device with a new name, or whose name another machine has, learns of it when it reconnects.
     func keepsTunnel(of agent: AgentIdentity, to endpoint: String) -> Bool {
         guard let bearer = agent.bearer else { return true }
-        return DeviceNaming(node: node, tenant: agent.tenant).isCurrent(bearer, endpoint, at: agent.ownPlace)
+        return DeviceNaming(node: node, tenant: agent.tenant).isCurrent(bearer, endpoint, at: agent.ownMachineID)
     }
 
     func current(_ bearer: TokenBearer, tenant: String) -> TokenBearer {
@@ -45,7 +49,7 @@ struct DeviceGuard: TunnelGuard {
 
 extension DeviceGuard: CredentialRecords {
     func isUnproven(_ name: String, tenant: String) -> Bool {
-        DeviceTable(node: node, tenant: tenant).unprovenPlace(of: name) != nil
+        DeviceTable(node: node, tenant: tenant).unprovenMachine(of: name) != nil
     }
 
     func recordedNames(tenant: String) -> [String: Bool] { DeviceTable(node: node, tenant: tenant).recordedNames }

@@ -15,7 +15,7 @@ struct DeviceNaming: Sendable {
     private static let timeToSwitch: UInt64 = 3
 
     /// An agent that asks for a name, and the endpoint where other machines with this name can be asked.
-    struct Rivals {
+    struct Conflict {
         let agent: AgentIdentity
         let endpoint: String
         /// The address of another machine with the name; empty: unknown.
@@ -40,71 +40,74 @@ struct DeviceNaming: Sendable {
     }
 
     /// Whether a tunnel still belongs to the device that has its name.
-    func isCurrent(_ bearer: TokenBearer, _ endpoint: String, at place: String?) -> Bool {
+    func isCurrent(_ bearer: TokenBearer, _ endpoint: String, at machineID: String?) -> Bool {
         guard bearer.isDevice, let name = bearer.subject else { return true }
         guard present(bearer).name == name else { return false }
-        guard let place, let machine = table.machine(of: name), !machine.place.isEmpty else { return true }
-        return machine.place == place || machine.leavesRoom(for: place, at: endpoint)
+        guard let machineID, let machine = table.machine(of: name), !machine.machineID.isEmpty else { return true }
+        return machine.machineID == machineID || machine.leavesRoom(for: machineID, at: endpoint)
     }
 
-    /// Returns the machines that stand in the way of this one; nil if it can have the name.
+    /// Returns the conflict with another machine; nil if it can have the name.
     /// - Parameters:
     ///   - agent: its `device` is the name.
     ///   - renames: the agent gets another name if there are any.
-    func rivals(of agent: AgentIdentity, at endpoint: String, renames: Bool = false) -> Rivals? {
+    func conflict(of agent: AgentIdentity, at endpoint: String, renames: Bool = false) -> Conflict? {
         guard let name = agent.device else { return nil }
         var facts = NameClaim.Facts()
-        facts.last = agent.saysPlace ? table.machine(of: name) : nil
+        facts.last = agent.sendsMachineID ? table.machine(of: name) : nil
         facts.isNew = facts.last?.isNew(at: WallTime.now.wholeUnixSeconds, for: Self.timeToSpread) ?? false
         facts.isShared = !node.configuration.cluster.gossip.keys.isEmpty
-        if let last = facts.last, let place = agent.place, last.leavesRoom(for: place, at: endpoint) { return nil }
+        if let last = facts.last, let machineID = agent.machineID, last.leavesRoom(for: machineID, at: endpoint) {
+            return nil
+        }
         let asked = facts.last?.endpoint ?? endpoint
         let here = node.duplicate(of: agent, at: asked) ?? node.duplicate(of: agent, at: endpoint)
         facts.isServedHere = here != nil
-        let isOwn = facts.last.map { $0.place == agent.place } ?? true
+        let isOwn = facts.last.map { $0.machineID == agent.machineID } ?? true
         facts.isServedElsewhere = node.isServedElsewhere(asked, excluding: isOwn ? agent.visited : [])
         // Unless the table names another machine, a tunnel to another node may be the device's own.
-        if renames, agent.saysPlace, facts.last?.place.isEmpty ?? true { facts.isServedElsewhere = false }
-        guard NameClaim(of: agent.place ?? "", facts) == .taken else { return nil }
-        return Rivals(agent: agent, endpoint: asked, address: here ?? facts.last?.address ?? "")
+        if renames, agent.sendsMachineID, facts.last?.machineID.isEmpty ?? true { facts.isServedElsewhere = false }
+        guard NameClaim(of: agent.machineID ?? "", facts) == .taken else { return nil }
+        return Conflict(agent: agent, endpoint: asked, address: here ?? facts.last?.address ?? "")
     }
 
     /// A machine opens a tunnel under the name.
-    func note(_ agent: AgentIdentity, at endpoint: String) {
+    func recordTunnel(of agent: AgentIdentity, at endpoint: String) {
         guard let bearer = agent.bearer, let name = agent.device else { return }
-        trackStorage(of: name, at: agent.place)
-        guard let place = agent.ownPlace else {
+        trackStorage(of: name, at: agent.machineID)
+        guard let machineID = agent.ownMachineID else {
             // Addresses prove nothing behind a load balancer, so each replaced token is reported.
             var renewal = renewal(of: bearer, agent)
             renewal.isSameMachine = (table.newest(of: name)?.age ?? 0) < Self.timeToSwitch
-            if renewal.isCopy { reportOldToken(of: bearer, from: agent.client) }
+            if renewal.isDuplicate { reportOldToken(of: bearer, from: agent.client) }
             return
         }
         let last = table.machine(of: name)
-        guard last?.place != place, last?.leavesRoom(for: place, at: endpoint) != true else { return }
-        if renewal(of: bearer, agent).isCopy { reportOldToken(of: bearer, from: agent.client) }
+        guard last?.machineID != machineID, last?.leavesRoom(for: machineID, at: endpoint) != true else { return }
+        if renewal(of: bearer, agent).isDuplicate { reportOldToken(of: bearer, from: agent.client) }
         let address = agent.client.textWithPort
         table.write(
             DeviceMachine(
-                place: place, since: WallTime.now.wholeUnixSeconds, renewed: last?.renewed ?? 0, address: address,
+                machineID: machineID, since: WallTime.now.wholeUnixSeconds, renewed: last?.renewed ?? 0,
+                address: address,
                 endpoint: endpoint),
             of: name)
     }
 
     /// Two machines have the token of one device, and this one gets no tunnel.
-    func report(_ rivals: Rivals, _ peer: ClientAddress) {
-        guard let name = rivals.agent.device else { return }
-        noteTwins(name, peer, rivals.address)
+    func report(_ conflict: Conflict, _ peer: ClientAddress) {
+        guard let name = conflict.agent.device else { return }
+        reportDuplicate(name, peer, conflict.address)
         node.audit.device(name, .warn, "two machines have the token of one device") {
             $0.add("name", name)
             $0.add("peer", peer.textWithPort)
-            $0.add("other_peer", rivals.address)
-            if !rivals.agent.saysPlace { $0.add("hint", "a newer agent gets its own name") }
+            $0.add("other_peer", conflict.address)
+            if !conflict.agent.sendsMachineID { $0.add("hint", "a newer agent gets its own name") }
         }
     }
 
     /// Machines that are refused come back every few minutes.
-    private func noteTwins(_ name: String, _ peer: ClientAddress, _ other: String) {
+    private func reportDuplicate(_ name: String, _ peer: ClientAddress, _ other: String) {
         let hosts = [peer.text, NumericAddress(other) == nil ? Self.host(other) : other].filter { !$0.isEmpty }
         // A revocation applies to all tenants, so the operator must see whose token it is.
         let detail = hosts.joined(separator: " and ") + (tenant.isEmpty ? "" : ", as tenant \(tenant)")
@@ -147,7 +150,7 @@ extension DeviceNaming {
             token = (try? head.presentedToken()).map { Array($0.token) } ?? []
             hasStorage = fields.isStored == true
             (secret, machine, refused) = (fields.secret, fields.hardware, fields.refusedEndpoint)
-            cannotWrite = agent.saysPlace ? fields.isStored == false : nil
+            cannotWrite = agent.sendsMachineID ? fields.isStored == false : nil
         }
     }
 
@@ -155,12 +158,12 @@ extension DeviceNaming {
         /// Another machine has the name, and is asked whether it is still there.
         case wait
         case refused(DeviceTokens.Refusal)
-        case lockedOut
+        case revoked
         case token(name: String, String)
     }
 
     /// - Parameter awaits: asks others whether they are still there. Returns false if they are.
-    func answer(_ request: TokenRequest, awaits: (Rivals) -> Bool) -> Reply {
+    func answer(_ request: TokenRequest, awaits: (Conflict) -> Bool) -> Reply {
         let host = request.agent.address?.host ?? ""
         let tokens = tokens(for: request)
         var answer: DeviceTokens.Answer
@@ -170,18 +173,18 @@ extension DeviceNaming {
             return .refused(refusal)
         case .success(let first): answer = first
         }
-        guard !node.isRevoked(answer.name) else { return .lockedOut }
+        guard !node.isRevoked(answer.name) else { return .revoked }
         var agent = request.agent
         agent.device = answer.name
         // A device that renews its token has its tunnels, unless a node has refused one.
         let asksForName = answer.isFirst || request.refused != nil
-        let others = asksForName ? rivals(of: agent, at: request.refused ?? answer.name, renames: true) : nil
-        if let others {
-            if awaits(others) { return .wait }
+        let conflict = asksForName ? self.conflict(of: agent, at: request.refused ?? answer.name, renames: true) : nil
+        if let conflict {
+            if awaits(conflict) { return .wait }
             // A node with a wrong clock discards entries of the table, so it may know an earlier machine only.
             guard node.agreement.clocksAgree else { return .refused(.init(status: 503, text: Self.undecided)) }
-            answer = tokens.answer(insteadOf: answer, place: agent.place ?? TokenID.random())
-            guard !node.isRevoked(answer.name) else { return .lockedOut }
+            answer = tokens.answer(insteadOf: answer, machineID: agent.machineID ?? TokenID.random())
+            guard !node.isRevoked(answer.name) else { return .revoked }
         }
         if let ownName = answer.ownName, let time = try? swap(answer.name, ownName) { answer.since = time }
         if answer.isFirst {
@@ -189,9 +192,9 @@ extension DeviceNaming {
             answer.since = max(answer.since, table.newest(of: answer.name)?.madeAt ?? 0)
             recordEnrolment(answer, request)
         } else if let bearer = request.agent.bearer {
-            noteRenewal(of: present(bearer), request)
+            recordRenewal(of: present(bearer), request)
         }
-        record(answer, request, copyOf: others)
+        record(answer, request, copyOf: conflict)
         trackStorage(answer, request, secret: tokens.secret)
         return .token(name: answer.name, tokens.token(for: answer))
     }
@@ -204,7 +207,7 @@ extension DeviceNaming {
             auth: auth, now: WallTime.now.wholeUnixSeconds, changes: table.changes(of:),
             lastHost: { table.newest(of: $0).map { Self.host($0.address) } })
         tokens.recordedName = { table.record(.secret($0, pattern: $1))?.name.name }
-        tokens.returning = request.agent.ownPlace.flatMap(table.returning)?.name
+        tokens.returning = request.agent.ownMachineID.flatMap(table.returning)?.name
         tokens.admitsBare = node.configuration.upstream.allowDevicesWithoutID
         tokens.signingSecret = node.agreedSecret(of: tenant) ?? request.agent.bearer.flatMap(auth.secret(of:))
         tokens.usesFormerKey = node.agreement.hasOlderPeer || TokenMaker.hasFormerKey(request.token, of: tokens.secret)
@@ -216,7 +219,7 @@ extension DeviceNaming {
 
     private func recordEnrolment(_ answer: DeviceTokens.Answer, _ request: TokenRequest) {
         guard let name = answer.enrolledAs else {
-            if let place = request.agent.ownPlace { try? table.expect(nil, at: place) }
+            if let machineID = request.agent.ownMachineID { try? table.expect(nil, at: machineID) }
             return
         }
         guard !request.hasStorage, let secret = request.secret, let grant = request.agent.grant,
@@ -240,8 +243,8 @@ extension DeviceNaming {
         renewal.madeAt = bearer.madeAt
         renewal.newest = newest?.madeAt ?? 0
         renewal.now = WallTime.now.wholeUnixSeconds
-        if agent.saysPlace, let last, let place = agent.place, !last.place.isEmpty {
-            renewal.isSameMachine = last.isSameMachine(as: place)
+        if agent.sendsMachineID, let last, let machineID = agent.machineID, !last.machineID.isEmpty {
+            renewal.isSameMachine = last.isSameMachine(as: machineID)
         } else {
             renewal.isSameMachine = newest.map { Self.host($0.address) == host } ?? true
         }
@@ -250,7 +253,7 @@ extension DeviceNaming {
     }
 
     /// Notices a copy of a token that its device has replaced, and remembers a device that cannot write.
-    private func noteRenewal(of bearer: TokenBearer, _ request: TokenRequest) {
+    private func recordRenewal(of bearer: TokenBearer, _ request: TokenRequest) {
         var renewal = renewal(of: bearer, request.agent)
         renewal.cannotWrite = request.cannotWrite
         let last = table.machine(of: bearer.name)
@@ -259,10 +262,10 @@ extension DeviceNaming {
             let name = NameChange(time: bearer.madeAt, name: bearer.name)
             record(.subject(sent.name), as: name, isConfirmed: true, request)
         }
-        if renewal.isCopy {
+        if renewal.isDuplicate {
             reportOldToken(of: bearer, from: request.agent.client)
         } else if renewal.madeAt > last?.renewed ?? 0 {
-            var machine = last ?? DeviceMachine(place: "", address: "", endpoint: bearer.name)
+            var machine = last ?? DeviceMachine(machineID: "", address: "", endpoint: bearer.name)
             machine.renewed = renewal.madeAt
             table.write(machine, of: bearer.name)
         }
@@ -272,7 +275,7 @@ extension DeviceNaming {
         // The record of the newest token has the peer's address, which behind a load balancer says nothing.
         let machine = address.port == 0 ? table.machine(of: bearer.name)?.address : nil
         let other = machine ?? table.newest(of: bearer.name)?.address ?? ""
-        noteTwins(bearer.name, address, other)
+        reportDuplicate(bearer.name, address, other)
         node.audit.device(bearer.name, .warn, "an old token of a device is in use") {
             $0.add("name", bearer.name)
             $0.add("peer", address.textWithPort)
@@ -281,19 +284,19 @@ extension DeviceNaming {
         }
     }
 
-    private func record(_ answer: DeviceTokens.Answer, _ request: TokenRequest, copyOf others: Rivals?) {
+    private func record(_ answer: DeviceTokens.Answer, _ request: TokenRequest, copyOf conflict: Conflict?) {
         let address = request.agent.client.textWithPort
         node.audit.device(answer.name, .info, answer.isFirst ? "device enrolled" : "token renewed") {
             $0.add("name", answer.name)
             $0.add("key", answer.key)
             $0.add("peer", address)
         }
-        if let others, let former = others.agent.device {
+        if let conflict, let former = conflict.agent.device {
             node.audit.device(answer.name, .warn, "two machines were one device: the later one has a name of its own") {
                 $0.add("name", answer.name)
                 $0.add("copy_of", former)
                 $0.add("peer", address)
-                $0.add("other_peer", others.address)
+                $0.add("other_peer", conflict.address)
                 $0.add("hint", "to swap their names: \(UntrustedText.revokeCommand(former, swap: answer.name))")
             }
         }
@@ -331,15 +334,15 @@ extension DeviceNaming {
             if table.newest(of: name) == nil { return "no device of the name \(name) was here" }
         }
         // An older agent would not ask for its new name.
-        guard var first = table.machine(of: one), var second = table.machine(of: other), !first.place.isEmpty,
-            !second.place.isEmpty
+        guard var first = table.machine(of: one), var second = table.machine(of: other), !first.machineID.isEmpty,
+            !second.machineID.isEmpty
         else { return "one of both has an agent of an earlier version" }
         do throws(TableFault) {
             try swap(one, other)
         } catch {
             return "too many devices have swapped their names"
         }
-        (first.place, second.place) = (second.place, first.place)
+        (first.machineID, second.machineID) = (second.machineID, first.machineID)
         (first.address, second.address) = (second.address, first.address)
         table.write(first, of: one)
         table.write(second, of: other)

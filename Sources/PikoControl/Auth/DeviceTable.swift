@@ -17,9 +17,9 @@ struct DeviceTable: Sendable {
     private static let oldTokens = "old-tokens"
     /// Devices without persistent storage (DeviceRecord). These entries never expire.
     private static let records = "device-records"
-    /// Devices that have a token of a new secret, perhaps only in memory. The value is their place.
+    /// Devices that have a token of a new secret, perhaps only in memory. The value is their machine ID.
     private static let unproven = "device-unproven"
-    /// The name of a device whose token has expired, by its place, until it enrols again.
+    /// The name of a device whose token has expired, by its machine ID, until it enrols again.
     private static let returns = "device-returns"
     /// Seconds for which devices are remembered. One may be switched off for a year.
     private static let memory: UInt64 = 400 * 86_400
@@ -156,32 +156,32 @@ struct DeviceTable: Sendable {
     }
 
     /// Where a device got a token that it may not have stored; nil if it is not in doubt.
-    func unprovenPlace(of name: String) -> String? {
+    func unprovenMachine(of name: String) -> String? {
         node.table[Self.unproven, scoped(name)].flatMap { $0.value.isEmpty ? nil : $0.value }
     }
 
-    /// - Parameter place: nil when the device has shown that it has storage.
-    func setUnprovenPlace(_ place: String?, of name: String) {
-        guard place != unprovenPlace(of: name) else { return }
-        let end = place == nil ? WallTime.now.wholeUnixSeconds + Self.memory : .max
+    /// - Parameter machineID: nil when the device has shown that it has storage.
+    func setUnprovenMachine(_ machineID: String?, of name: String) {
+        guard machineID != unprovenMachine(of: name) else { return }
+        let end = machineID == nil ? WallTime.now.wholeUnixSeconds + Self.memory : .max
         guard (try? reserve(Self.unproven, name)) != nil else { return }
-        _ = try? node.table.write(Self.unproven, scoped(name), value: place ?? "", end: end)
+        _ = try? node.table.write(Self.unproven, scoped(name), value: machineID ?? "", end: end)
     }
 
     // MARK: Devices whose token has expired
 
-    /// The device that is about to enrol again from this place, and for how many seconds that has been known.
-    func returning(at place: String) -> (name: NameChange, age: UInt64)? {
-        guard let entry = node.table[Self.returns, scoped(place)], age(of: entry) < Self.timeToReturn else {
+    /// The device that is about to enrol again from this machine ID, and for how many seconds that has been known.
+    func returning(at machineID: String) -> (name: NameChange, age: UInt64)? {
+        guard let entry = node.table[Self.returns, scoped(machineID)], age(of: entry) < Self.timeToReturn else {
             return nil
         }
         return NameChange.read(entry.value).first.map { ($0, age(of: entry)) }
     }
 
     /// - Parameter name: nil when the device has returned.
-    func expect(_ name: NameChange?, at place: String) throws(TableFault) {
+    func expect(_ name: NameChange?, at machineID: String) throws(TableFault) {
         let end = WallTime.now.wholeUnixSeconds + Self.timeToReturn
-        try reserve(Self.returns, place)
-        try node.table.write(Self.returns, scoped(place), value: name?.text ?? "", end: end)
+        try reserve(Self.returns, machineID)
+        try node.table.write(Self.returns, scoped(machineID), value: name?.text ?? "", end: end)
     }
 }

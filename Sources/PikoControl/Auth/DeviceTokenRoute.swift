@@ -28,7 +28,7 @@ struct DeviceTokenRoute: UpstreamRoute {
         switch reply {
         case .wait: return .wait
         case .refused(let refusal): return .refuse(HandshakeRefusal(refusal.status, refusal.text))
-        case .lockedOut: return .refuse(HandshakeRefusal(.revoked))
+        case .revoked: return .refuse(HandshakeRefusal(.revoked))
         case .token(let name, let token):
             if let grant = request.agent.grant { reportExpiry(of: grant) }
             return .json(.object([("name", .text(name)), ("token", .text(token))]))

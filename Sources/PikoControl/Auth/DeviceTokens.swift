@@ -49,7 +49,7 @@ struct DeviceTokens {
     let lastHost: (String) -> String?
     /// The name that is recorded for a device's secret and a pattern.
     var recordedName: (_ secret: String, _ pattern: String) -> String? = { _, _ in nil }
-    /// The device whose token has just expired at the place of the request.
+    /// The device whose token has just expired at the machine ID of the request.
     var returning: NameChange?
     /// `upstream.allow_devices_without_id`
     var admitsBare = false
@@ -122,11 +122,11 @@ struct DeviceTokens {
     }
 
     /// The answer for a machine whose name another one has.
-    /// - Parameter place: tells the machine from others.
-    func answer(insteadOf taken: Answer, place: String) -> Answer {
+    /// - Parameter machineID: tells the machine from others.
+    func answer(insteadOf taken: Answer, machineID: String) -> Answer {
         var answer = taken
         let pattern = "\(taken.name.dropLast(TokenID.length))*"
-        answer.name = taken.ownName ?? deviceName("\(taken.name) \(place)", pattern, with: auth.secrets.last ?? "")
+        answer.name = taken.ownName ?? deviceName("\(taken.name) \(machineID)", pattern, with: auth.secrets.last ?? "")
         (answer.ownName, answer.isBare) = (nil, false)
         return answer
     }

@@ -51,7 +51,7 @@ struct NodeAdmissionHost: AdmissionHost {
     func tenant(owning endpoint: String) -> String? { node.tenants.owner(of: endpoint) }
 
     func duplicate(of agent: AgentIdentity, at endpoint: String) -> String? {
-        node.agents.copy(of: agent, endpoint, on: node)
+        node.agents.duplicate(of: agent, endpoint, on: node)
     }
 
     func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool {

@@ -33,10 +33,10 @@ struct AgentIdentity: Sendable {
     /// The same for those about certificates.
     var takesCertificateNotes = false
     /// Tells the machine of a device from others with a copy of its disk.
-    var place: String?
+    var machineID: String?
     /// Older agents do not say it, and are told apart by their processes.
-    var saysPlace = false
-    var ownPlace: String? { saysPlace ? place : nil }
+    var sendsMachineID = false
+    var ownMachineID: String? { sendsMachineID ? machineID : nil }
     /// The name of the device, by its token; nil for other agents.
     var device: String?
     /// Other nodes that this process has been connected to. What they have of the endpoint may be its own.
@@ -61,8 +61,8 @@ struct AgentIdentity: Sendable {
         isExclusive = request.isExclusive
         takesNotes = request.takesNotes
         takesCertificateNotes = request.takesCertificateNotes
-        saysPlace = request.machineID != nil
-        place = request.machineID ?? request.process
+        sendsMachineID = request.machineID != nil
+        machineID = request.machineID ?? request.process
         device = bearer?.isDevice == true ? bearer?.subject : nil
         visited = request.visited
     }

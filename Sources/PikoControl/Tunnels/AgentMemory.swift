@@ -168,16 +168,16 @@ final class AgentMemory: Sendable {
     }
 
     /// The tunnels of other machines that serve an endpoint under the name of the same device.
-    private func copies(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> [Tunnel] {
+    private func duplicates(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> [Tunnel] {
         others(than: agent, endpoint, on: node).filter {
             $0.agent.device == agent.device && $0.agent.tenant == agent.tenant
-                && ($0.agent.place == nil || $0.agent.place != agent.place)
+                && ($0.agent.machineID == nil || $0.agent.machineID != agent.machineID)
         }
     }
 
     /// The address of another machine with the name of the same device; nil: there is none.
-    func copy(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> String? {
-        copies(of: agent, endpoint, on: node).first.map { $0.agent.client.textWithPort }
+    func duplicate(of agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> String? {
+        duplicates(of: agent, endpoint, on: node).first.map { $0.agent.client.textWithPort }
     }
 
     /// Asks all nodes whether the endpoint's agents are still there, and forgets what those of this node have answered.
@@ -200,7 +200,7 @@ final class AgentMemory: Sendable {
     /// Whether all other agents of the endpoint, or all copies of a device, may be gone: none here has answered.
     func mayBeAlone(_ agent: AgentIdentity, _ endpoint: String, on node: ServerNode) -> Bool {
         let isDevice = agent.device != nil
-        let others = isDevice ? copies(of: agent, endpoint, on: node) : others(than: agent, endpoint, on: node)
+        let others = isDevice ? duplicates(of: agent, endpoint, on: node) : others(than: agent, endpoint, on: node)
         return others.allSatisfy { $0.isThere != true }
     }
 

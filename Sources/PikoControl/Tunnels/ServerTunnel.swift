@@ -171,7 +171,7 @@ final class ServerTunnel: TunnelSessionHandler {
 
     /// Tells the agent to move to another node. The agent opens its next tunnel first; this one serves until the agent
     /// reports that it has moved. Further calls do nothing, as do calls for Piko 0.9 agents.
-    func askToMove(_ reason: MoveReason) {
+    func askToMove(_ reason: GoAwayCode) {
         guard speaksGoAway, stage == .serving else { return }
         stage = .told
         wasSentAway = true
@@ -179,15 +179,15 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     /// Tells the agent that another one serves the endpoint, too.
-    func noteSharing() { session?.note(code: MoveReason.shared.rawValue) }
+    func noteSharing() { session?.note(code: GoAwayCode.shared.rawValue) }
 
     /// Tells the agent if clients cannot use HTTPS for its endpoint any more. It knows the other reasons since it
     /// connected.
     func noteCertificate(_ missing: MissingCertificate?) {
         guard agent.takesCertificateNotes else { return }
         switch missing {
-        case .refused?: session?.note(code: MoveReason.noCertificate.rawValue)
-        case .limit?: session?.note(code: MoveReason.certificateLimit.rawValue)
+        case .refused?: session?.note(code: GoAwayCode.noCertificate.rawValue)
+        case .limit?: session?.note(code: GoAwayCode.certificateLimit.rawValue)
         case .randomName?, .name?, nil: break
         }
     }

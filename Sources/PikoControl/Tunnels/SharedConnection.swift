@@ -37,7 +37,7 @@ final class SharedConnection: TunnelSessionHandler {
     }
 
     /// Tells the agent to open its next tunnels to other nodes. The open ones are told on their own.
-    func goAway() { session?.goAway(code: MoveReason.nodeLeaves.rawValue) }
+    func goAway() { session?.goAway(code: GoAwayCode.nodeLeaves.rawValue) }
 
     /// Closes the connection if it carries no tunnel. Otherwise the agent closes it after the last one.
     func end() {

@@ -7,7 +7,7 @@
 public struct DeviceMachine: Equatable, Sendable {
     /// Differs between two machines, and after a restart of the machine. Two folders of one machine have the part
     /// before the hyphen in common.
-    public var place: String
+    public var machineID: String
     /// When it got the name, in seconds since 1970.
     public var since: UInt64
     /// When the newest token was made that the device has exchanged for another one. Seconds since 1970.
@@ -16,8 +16,8 @@ public struct DeviceMachine: Equatable, Sendable {
     /// An endpoint that it serves. Its tunnels show whether the machine is still there.
     public var endpoint: String
 
-    public init(place: String, since: UInt64 = 0, renewed: UInt64 = 0, address: String, endpoint: String) {
-        self.place = place
+    public init(machineID: String, since: UInt64 = 0, renewed: UInt64 = 0, address: String, endpoint: String) {
+        self.machineID = machineID
         self.since = since
         self.renewed = renewed
         self.address = address
@@ -27,22 +27,22 @@ public struct DeviceMachine: Equatable, Sendable {
     public init?(text: String) {
         let parts = text.split(separator: " ", maxSplits: 4, omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 5, let since = UInt64(parts[1]), let renewed = UInt64(parts[2]) else { return nil }
-        self.init(place: parts[0], since: since, renewed: renewed, address: parts[3], endpoint: parts[4])
+        self.init(machineID: parts[0], since: since, renewed: renewed, address: parts[3], endpoint: parts[4])
     }
 
     /// Whether it got the name within the last seconds. A time in the future comes from a wrong clock.
     public func isNew(at now: UInt64, for seconds: UInt64) -> Bool { max(now, since) - min(now, since) < seconds }
 
-    public func isSameMachine(as place: String) -> Bool {
-        self.place.prefix { $0 != "-" } == place.prefix { $0 != "-" }
+    public func isSameMachine(as machineID: String) -> Bool {
+        self.machineID.prefix { $0 != "-" } == machineID.prefix { $0 != "-" }
     }
 
     /// Whether an agent can have the same name beside this one: two services of one machine can have copies of a token.
-    public func leavesRoom(for place: String, at endpoint: String) -> Bool {
-        self.place != place && self.endpoint != endpoint && isSameMachine(as: place)
+    public func leavesRoom(for machineID: String, at endpoint: String) -> Bool {
+        self.machineID != machineID && self.endpoint != endpoint && isSameMachine(as: machineID)
     }
 
-    public var text: String { "\(place) \(since) \(renewed) \(address) \(endpoint)" }
+    public var text: String { "\(machineID) \(since) \(renewed) \(address) \(endpoint)" }
 }
 
 /// Whether a machine can have the name of a device.
@@ -69,8 +69,8 @@ public enum NameClaim: Equatable, Sendable {
         public init() {}
     }
 
-    public init(of place: String, _ facts: Facts) {
-        if facts.last?.place == place {
+    public init(of machineID: String, _ facts: Facts) {
+        if facts.last?.machineID == machineID {
             self = .held
         } else {
             let isServed = facts.isServedHere || facts.isShared && facts.isServedElsewhere
@@ -100,11 +100,11 @@ public struct TokenRenewal: Equatable, Sendable {
     public init() {}
 
     /// Whether the token is a copy, because its device has a newer one.
-    public var isCopy: Bool { madeAt + Self.day < newest && !isSameMachine && !isStillUsed }
+    public var isDuplicate: Bool { madeAt + Self.day < newest && !isSameMachine && !isStillUsed }
 
     /// Whether the device needs this token also after its end.
     public var staysInUse: Bool {
-        guard !isCopy else { return false }
+        guard !isDuplicate else { return false }
         // An older agent does not say it. Only a device that comes back without its newer token is known not to write:
         // one that was just switched off for long can write, and its expired token must not let a copy in.
         return cannotWrite ?? (isStillUsed || madeAt < newest && madeAt + Self.twoMonths < now)

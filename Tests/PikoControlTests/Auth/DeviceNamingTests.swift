@@ -50,11 +50,11 @@ private final class FakeHost: AdmissionHost {
         return try TokenRules(AuthConfiguration()).grant(claims, now: 0).get()
     }
 
-    private func open(_ grant: TokenGrant, at place: String, on node: FakeHost) {
+    private func open(_ grant: TokenGrant, at machineID: String, on node: FakeHost) {
         let head = RequestHead(limits: HeadLimits())
-        #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\nx-piko-place: \(place)\r\n\r\n") { head.parse($0) } == nil)
+        #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\nx-piko-place: \(machineID)\r\n\r\n") { head.parse($0) } == nil)
         let agent = AgentIdentity(HandshakeRequest(head.fields), head.fields, grant, from: nil)
-        DeviceNaming(node: node).note(agent, at: grant.bearer.name)
+        DeviceNaming(node: node).recordTunnel(of: agent, at: grant.bearer.name)
         DeviceTable(node: node, tenant: "").recordToken(of: agent)
     }
 

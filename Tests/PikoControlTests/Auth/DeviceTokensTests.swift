@@ -52,13 +52,13 @@ struct DeviceTokensTests {
         let kept = try #require(answer(known, Self.secret))
         #expect(kept.name == former && kept.ownName == own.name)
         #expect(answer(known, Self.secret, host: "10.0.0.2")?.name == own.name)
-        #expect(known.answer(insteadOf: kept, place: "p").name == own.name)
+        #expect(known.answer(insteadOf: kept, machineID: "p").name == own.name)
     }
 
     @Test("a copy gets the same new name each time that it asks, and another one on another machine")
     func copies() throws {
         let own = try #require(answer(tokens(), Self.secret))
-        let names = ["p", "p", "q"].map { tokens().answer(insteadOf: own, place: $0).name }
+        let names = ["p", "p", "q"].map { tokens().answer(insteadOf: own, machineID: $0).name }
         #expect(names[0] == names[1] && Set(names + [own.name]).count == 3)
         #expect(names.allSatisfy { $0.hasPrefix("device-") && $0.count == own.name.count })
     }

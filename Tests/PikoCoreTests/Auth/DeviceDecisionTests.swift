@@ -26,12 +26,12 @@ struct DeviceDecisionTests {
 
     @Test("names: one machine has a name at a time")
     func claims() {
-        let other = DeviceMachine(place: "b", since: 5, renewed: 6, address: "10.0.0.2:1", endpoint: "device-1 ssh")
+        let other = DeviceMachine(machineID: "b", since: 5, renewed: 6, address: "10.0.0.2:1", endpoint: "device-1 ssh")
         #expect(DeviceMachine(text: other.text) == other)
         for bits in 0..<32 {
             var facts = NameClaim.Facts()
             let (isKnown, isOwn) = (bits & 1 > 0, bits & 2 > 0)
-            if isKnown { facts.last = isOwn ? DeviceMachine(place: "a", address: "", endpoint: "") : other }
+            if isKnown { facts.last = isOwn ? DeviceMachine(machineID: "a", address: "", endpoint: "") : other }
             facts.isServedHere = bits & 4 > 0
             facts.isServedElsewhere = bits & 8 > 0
             facts.isShared = bits & 16 > 0
@@ -45,7 +45,7 @@ struct DeviceDecisionTests {
 
     @Test("names: two services of one machine can have copies of a token, two machines cannot")
     func neighbours() {
-        let machine = DeviceMachine(place: "a-1", address: "", endpoint: "device-1")
+        let machine = DeviceMachine(machineID: "a-1", address: "", endpoint: "device-1")
         #expect(machine.leavesRoom(for: "a-2", at: "device-1-ssh"))
         #expect(!machine.leavesRoom(for: "a-2", at: "device-1"))
         #expect(!machine.leavesRoom(for: "b-2", at: "device-1-ssh"))
@@ -91,9 +91,10 @@ struct DeviceDecisionTests {
     @Test("renewal: an old token of another machine is a copy, and never stays in use")
     func copies() {
         let copy = renewal(0, newest: 60, at: 90, same: false, cannotWrite: true)
-        #expect(copy.isCopy && !copy.staysInUse)
-        #expect(!renewal(0, newest: 60, at: 90, same: false, cannotWrite: true, used: true).isCopy, "it has restarted")
-        #expect(!renewal(60, newest: 60, at: 90, same: false).isCopy)
-        #expect(!renewal(59, newest: 60, at: 90, same: false).isCopy, "another service of the machine was faster")
+        #expect(copy.isDuplicate && !copy.staysInUse)
+        #expect(
+            !renewal(0, newest: 60, at: 90, same: false, cannotWrite: true, used: true).isDuplicate, "it has restarted")
+        #expect(!renewal(60, newest: 60, at: 90, same: false).isDuplicate)
+        #expect(!renewal(59, newest: 60, at: 90, same: false).isDuplicate, "another service of the machine was faster")
     }
 }

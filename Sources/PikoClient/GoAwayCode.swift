@@ -3,7 +3,7 @@
 // thread. Any other code is treated like `nodeLeaves`.
 
 /// The code of a node's go away frame. yamux itself defines 0 to 2.
-public enum MoveReason: UInt32, Sendable {
+public enum GoAwayCode: UInt32, Sendable {
     /// The node is shutting down and accepts no more tunnels.
     case nodeLeaves = 0
     /// The node has more than its share of tunnels. The agent may keep the tunnel if there is no other node.

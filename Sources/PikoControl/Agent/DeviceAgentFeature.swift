@@ -7,7 +7,7 @@ import PikoEngine
 import PikoRuntime
 
 /// The device that the agent runs on, if its token says so.
-package final class OwnDevice: AgentFeature {
+package final class DeviceAgentFeature: AgentFeature {
     private let makeToken: AgentHooks.CredentialSourceFactory
 
     /// Returns nil for an agent with an ordinary token.
