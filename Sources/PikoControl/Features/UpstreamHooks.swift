@@ -11,8 +11,15 @@ struct UpstreamPortRequest {
     /// The tenant that the agent or its token names, perhaps unverified; empty for none.
     let tenant: String
     let isLane: Bool
-    /// What lasts while the request waits, or moves to another loop.
-    let conflicts: ConflictProbe
+    let conflicts: any ConflictProbing
+}
+
+/// Finds out whether a conflicting agent is alive. Its state lasts while the request waits.
+protocol ConflictProbing: AnyObject {
+    /// A feature has accepted the agent despite a conflict, and need not probe again on the tunnel's loop.
+    var isTolerated: Bool { get set }
+    /// Pings the other agents of the endpoint. Returns true if the request must wait, false if one of them is alive.
+    func waits(_ agent: AgentIdentity, at endpoint: String) -> Bool
 }
 
 /// Admits tunnels, and the lanes of channels. Any thread.
@@ -39,7 +46,7 @@ protocol UpstreamRoute: Sendable {
 enum UpstreamReply {
     case json(JSONValue)
     case refuse(HandshakeRefusal)
-    /// The request stays unread until its ConflictProbe resumes it.
+    /// The request stays unread until its ConflictProbing resumes it.
     case wait
 }
 

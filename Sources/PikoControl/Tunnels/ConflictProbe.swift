@@ -6,12 +6,11 @@ import PikoCore
 import PikoEngine
 import PikoRuntime
 
-final class ConflictProbe {
+final class ConflictProbe: ConflictProbing {
     /// Enough for gossip from another node, whose agent does not answer a ping.
     private static let timeout: TimeAmount = .seconds(6)
     private static let interval: TimeAmount = .milliseconds(100)
 
-    /// A feature has accepted the agent despite a conflict, and need not probe again.
     var isTolerated = false
     /// Decides the request again.
     var resume: (() -> Void)?
@@ -21,7 +20,6 @@ final class ConflictProbe {
 
     init(on server: ServerLoop) { self.server = server }
 
-    /// Pings the other agents of the endpoint. Returns true if the request must wait, false if one of them is alive.
     func waits(_ agent: AgentIdentity, at endpoint: String) -> Bool {
         guard resume != nil else { return false }
         let (node, loop) = (server.node, server.loop)

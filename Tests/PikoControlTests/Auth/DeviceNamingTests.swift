@@ -9,7 +9,7 @@ import Testing
 @testable import PikoRuntime
 @testable import TestSupport
 
-/// A node without peers, tunnels or tenants.
+/// A node without peers or tenants.
 private final class FakeHost: AdmissionHost {
     let configuration = ServerConfiguration()
     let table: NodeTable
@@ -19,11 +19,13 @@ private final class FakeHost: AdmissionHost {
     let hasPeers = false
     let expectsPeers = false
     let hasSeveralOwners = false
+    let otherMachine: String?
     private let capture = LoggingCapture()
 
     var lines: [String] { capture.lines }
 
-    init() {
+    init(otherMachine: String? = nil) {
+        self.otherMachine = otherMachine
         let log = Log(sink: capture.sink())
         (table, audit) = (NodeTable(log: log), AuditLog(log))
     }
@@ -31,9 +33,17 @@ private final class FakeHost: AdmissionHost {
     func isRevoked(_ name: String) -> Bool { false }
     func standing(ofTenant id: String) -> TenantStanding { .unknown }
     func tenant(owning endpoint: String) -> String? { nil }
-    func duplicate(of agent: AgentIdentity, at endpoint: String) -> String? { nil }
+    func duplicate(of agent: AgentIdentity, at endpoint: String) -> String? { otherMachine }
     func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool { false }
     func recheckTunnels(whenChanged kind: String) {}
+}
+
+private final class FakeProbe: ConflictProbing {
+    var isTolerated = false
+    /// The other agent has not answered yet.
+    var isPending = true
+
+    func waits(_ agent: AgentIdentity, at endpoint: String) -> Bool { isPending }
 }
 
 @Suite struct DeviceNamingTests {
@@ -70,6 +80,32 @@ private final class FakeHost: AdmissionHost {
         for name in [Self.one, Self.other] { try open(grant(name, months: 2), at: "b", on: node) }
         let lines = node.lines.filter { $0.contains("an old token") }
         #expect(lines.count == 1 && lines[0].contains(Self.other))
+    }
+
+    @Test("a duplicate waits for the other machine, and is then refused unless its agent cannot ask for a new name")
+    func duplicates() throws {
+        let head = RequestHead(limits: HeadLimits())
+        #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\n\r\n") { head.parse($0) } == nil)
+        for (machineID, expected) in [("b", "410"), (nil, "accept")] as [(String?, String)] {
+            let (node, probe) = (FakeHost(otherMachine: "10.0.0.1:1"), FakeProbe())
+            var handshake = HandshakeRequest()
+            (handshake.machineID, handshake.process) = (machineID, "1f")
+            let agent = AgentIdentity(handshake, head.fields, try grant(Self.one), from: nil)
+            let request = UpstreamPortRequest(head: head, agent: agent, tenant: "", isLane: false, conflicts: probe)
+            func admission() -> String {
+                switch DeviceGuard(node: node).admit(request, to: Self.one) {
+                case .accept: "accept"
+                case .refuse(let refusal): String(refusal.status)
+                case .wait: "wait"
+                }
+            }
+            #expect(admission() == "wait" && node.lines.isEmpty)
+            probe.isPending = false
+            #expect(admission() == expected)
+            #expect(node.lines.contains { $0.contains("two machines have the token of one device") })
+            probe.isPending = true
+            #expect(admission() == (machineID == nil ? "accept" : "wait"), "an accepted agent waits only once")
+        }
     }
 
     @Test("after a swap, the old token of a device stands for its present name")
