@@ -5,6 +5,7 @@
 import PikoCore
 import PikoEngine
 import PikoRuntime
+import PikoTokens
 import Synchronization
 
 extension AdmissionHost {

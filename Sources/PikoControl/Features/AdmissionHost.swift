@@ -46,7 +46,7 @@ struct NodeAdmissionHost: AdmissionHost {
     var expectsPeers: Bool { node.readiness.expectsPeers(configuration.cluster) }
     var hasSeveralOwners: Bool { node.agents.owners.areSeveral }
 
-    func isRevoked(_ name: String) -> Bool { node.revocations.isLockedOut([BearerName(name)]) }
+    func isRevoked(_ name: String) -> Bool { node.revocations.isRevoked([BearerName(name)]) }
     func standing(ofTenant id: String) -> TenantStanding { node.tenants.standing(of: id) }
     func tenant(owning endpoint: String) -> String? { node.tenants.owner(of: endpoint) }
 
