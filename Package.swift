@@ -70,6 +70,9 @@ let package = Package(
                 .embedInCode("openapi.json"),
             ]),
         .target(
+            name: "PikoDevices",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+        .target(
             name: "PikoTools",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
         .target(
@@ -81,12 +84,12 @@ let package = Package(
                     condition: .when(traits: ["ServiceLifecycle"])),
             ]
         ),
-        .target(name: "PikoTesting", dependencies: ["PikoControl", "Piko"]),
+        .target(name: "PikoTesting", dependencies: ["PikoControl", "PikoDevices", "Piko"]),
         .executableTarget(
             name: "PikoApp",
             dependencies: [
                 "PikoCore", "PikoRuntime", "PikoTokens", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants",
-                "PikoTools", "CYAML",
+                "PikoDevices", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
@@ -102,6 +105,9 @@ let package = Package(
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl", "TestSupport",
             ]),
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
+        .testTarget(
+            name: "PikoDevicesTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl", "PikoDevices", "TestSupport"]),
         .testTarget(name: "PikoEngineTests", dependencies: ["PikoCore", "PikoEngine", "TestSupport"]),
         .testTarget(
             name: "PikoLoginTests",

@@ -53,13 +53,16 @@ let package = Package(
                 .embedInCode("openapi.json"),
             ]),
         .target(
+            name: "PikoDevices",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+        .target(
             name: "PikoTools",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
         .executableTarget(
             name: "PikoApp",
             dependencies: [
                 "PikoCore", "PikoRuntime", "PikoTokens", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants",
-                "PikoTools", "CYAML",
+                "PikoDevices", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
     ],

@@ -3,6 +3,7 @@
 
 import PikoACME
 import PikoControl
+import PikoDevices
 import PikoLogin
 import PikoTenants
 

@@ -5,6 +5,7 @@
 import ArgumentParser
 import PikoControl
 import PikoCore
+import PikoDevices
 import PikoRuntime
 import PikoTokens
 

@@ -4,6 +4,7 @@
 import Dispatch
 public import Piko
 import PikoControl
+import PikoDevices
 
 /// A server on free ports of this machine, which starts in a few milliseconds.
 ///

@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoControl
 import PikoCore
+import PikoDevices
 
 struct InstalledDevice {
     /// The folder with the service's copies of files.

@@ -9,10 +9,10 @@ import PikoEngine
 import PikoRuntime
 import PikoTokens
 
-enum Machine {
+package enum Machine {
     /// The same for all agents that use this file on this machine, until it starts again. Another one for each copy of
     /// the file: two machines never run with the same boot id, and two copies on one machine are in different folders.
-    static func id(of file: String) -> String {
+    package static func id(of file: String) -> String {
         let folder = file.lastIndex(of: "/").map { $0 == file.startIndex ? "/" : String(file[..<$0]) } ?? "."
         var facts = stat()
         let isThere = stat(folder, &facts) == 0
@@ -41,19 +41,19 @@ enum Machine {
     private static let process = TokenID.random()
 
     /// The text that earlier versions made from the hardware and, if there was one, a random text.
-    static func formerIdentity(_ random: String, file: String) -> String {
+    package static func formerIdentity(_ random: String, file: String) -> String {
         let text = (hardware + [file]).joined(separator: "\n")
         return digest(text, for: "piko \(random)")
     }
 
-    static func digest(_ text: String, for purpose: String) -> String {
+    package static func digest(_ text: String, for purpose: String) -> String {
         Digest.sha256.authenticate(Array(text.utf8), secret: Array(purpose.utf8)).map {
             String(UInt16($0) | 0x100, radix: 16).dropFirst()
         }.joined()
     }
 
     /// Removes what others can know of this machine, or what a copy of it also has.
-    static func withoutFacts(_ text: String) -> String {
+    package static func withoutFacts(_ text: String) -> String {
         let files = [
             "/etc/machine-id", "/etc/hostname", "/proc/sys/kernel/random/boot_id", "/proc/sys/kernel/hostname",
         ]

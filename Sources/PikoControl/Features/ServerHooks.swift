@@ -17,9 +17,9 @@ package struct SharedHooks: Sendable {
     package var authenticator: (any Authenticator)?
     package var certificates: (any CertificateSource)?
     package var metrics: [MetricsHook] = []
-    var tunnelGuards: [any TunnelGuard] = []
-    var upstreamRoutes: [any UpstreamRoute] = []
-    var credentialRecords: (any CredentialRecords)?
+    package var tunnelGuards: [any TunnelGuard] = []
+    package var upstreamRoutes: [any UpstreamRoute] = []
+    package var credentialRecords: (any CredentialRecords)?
     /// The node has joined its cluster, or has given up and runs alone.
     package var onJoin: [@Sendable () -> Void] = []
     /// The shutdown has begun. Runs on the main thread, and may block.

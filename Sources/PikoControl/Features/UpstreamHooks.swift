@@ -5,17 +5,17 @@ import PikoCore
 import PikoEngine
 
 /// A request on the upstream port. Valid during the call, on the loop of its connection.
-struct UpstreamPortRequest {
-    let head: RequestHead
-    let agent: AgentIdentity
+package struct UpstreamPortRequest {
+    package let head: RequestHead
+    package let agent: AgentIdentity
     /// The tenant that the agent or its token names, perhaps unverified; empty for none.
-    let tenant: String
-    let isLane: Bool
-    let conflicts: any ConflictProbing
+    package let tenant: String
+    package let isLane: Bool
+    package let conflicts: any ConflictProbing
 }
 
 /// Finds out whether a conflicting agent is alive. Its state lasts while the request waits.
-protocol ConflictProbing: AnyObject {
+package protocol ConflictProbing: AnyObject {
     /// A feature has accepted the agent despite a conflict, and need not probe again on the tunnel's loop.
     var isTolerated: Bool { get set }
     /// Pings the other agents of the endpoint. Returns true if the request must wait, false if one of them is alive.
@@ -23,7 +23,7 @@ protocol ConflictProbing: AnyObject {
 }
 
 /// Admits tunnels, and the lanes of channels. Any thread.
-protocol TunnelGuard: Sendable {
+package protocol TunnelGuard: Sendable {
     /// Called after the node's own checks, and again after a wait or a move to another loop.
     func admit(_ request: UpstreamPortRequest, to endpoint: String) -> TunnelAdmission
     func didOpenTunnel(of agent: AgentIdentity)
@@ -34,7 +34,7 @@ protocol TunnelGuard: Sendable {
 }
 
 /// A path of the upstream port that opens no tunnel. The agent needs the same token as for a tunnel. Any thread.
-protocol UpstreamRoute: Sendable {
+package protocol UpstreamRoute: Sendable {
     var path: String { get }
     /// Decides about a token that the port has rejected.
     /// - Parameter expired: what the token permitted until it expired; nil if it has another fault.
@@ -43,7 +43,7 @@ protocol UpstreamRoute: Sendable {
     func respond(to request: UpstreamPortRequest) -> UpstreamReply
 }
 
-enum UpstreamReply {
+package enum UpstreamReply {
     case json(JSONValue)
     case refuse(HandshakeRefusal)
     /// The request stays unread until its ConflictProbing resumes it.
@@ -51,7 +51,7 @@ enum UpstreamReply {
 }
 
 /// Knows the credentials with which agents without persistent storage start. Any thread.
-protocol CredentialRecords: Sendable {
+package protocol CredentialRecords: Sendable {
     /// Whether the agent has a token of a new key that it may not have stored.
     func isUnproven(_ name: String, tenant: String) -> Bool
     /// The agents with a record, and whether each is known to have no storage.

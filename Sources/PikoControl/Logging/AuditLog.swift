@@ -41,7 +41,7 @@ struct Repetitions {
 }
 
 /// Writes what an operator may have to prove later.
-final class AuditLog: Sendable {
+package final class AuditLog: Sendable {
     /// Lines for refused tries in a minute.
     private static let refusals = 10
 
@@ -58,14 +58,14 @@ final class AuditLog: Sendable {
         }
     }
 
-    let log: Log
+    package let log: Log
     private let minute = Mutex(Minute())
     private let repetitions = Mutex(Repetitions())
 
     init(_ log: Log) { self.log = log.named("audit") }
 
     /// Something about a device, which it can repeat as often as it likes: written once a minute for each device.
-    func device(_ name: String, _ level: LogLevel, _ message: StaticString, _ fields: (inout LogLine) -> Void) {
+    package func device(_ name: String, _ level: LogLevel, _ message: StaticString, _ fields: (inout LogLine) -> Void) {
         let now = WallTime.now.wholeUnixSeconds / 60
         let isNew = minute.withLock { minute in
             minute.begin(now)

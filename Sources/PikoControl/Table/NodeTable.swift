@@ -117,7 +117,7 @@ package final class NodeTable: Sendable {
     }
 
     /// Throws if the entry is new, and the room that is left is for other owners.
-    func reserve(_ kind: String, _ name: String, for owner: ShareOwner) throws(TableFault) {
+    package func reserve(_ kind: String, _ name: String, for owner: ShareOwner) throws(TableFault) {
         guard let fill = state.withLock({ $0[kind, name] == nil ? $0.fill(of: kind) : nil }),
             !reserves.withLock({ $0.admits(owner, to: kind, fill: fill) })
         else { return }

@@ -7,23 +7,23 @@ import PikoEngine
 import PikoRuntime
 
 /// An agent as its request introduces it.
-struct AgentIdentity: Sendable {
+package struct AgentIdentity: Sendable {
     /// The peer of its connection, which may be a load balancer. The records of devices and the search for lost agents
     /// compare it, so it must not change with `proxy.trusted_proxies`.
-    var address: SocketAddress?
+    package var address: SocketAddress?
     /// Where the agent is: for rules, logs and status pages.
-    var client = ClientAddress.unknown
+    package var client = ClientAddress.unknown
     /// With the port, unless a load balancer is in between.
     var shownAddress: String? { client.host == nil ? nil : client.textWithPort }
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
     /// What its token or login permits; nil if the port asks for none.
-    var grant: TokenGrant?
+    package var grant: TokenGrant?
     /// Who it is, by its token or login.
-    var bearer: TokenBearer? { grant?.bearer }
+    package var bearer: TokenBearer? { grant?.bearer }
     /// Random for each process, because an agent that reconnects does not compete with itself. nil for Piko 0.9.
     var process: UInt64?
-    var tenant = ""
+    package var tenant = ""
     /// Whether its service speaks UDP. Such an agent shares no clients or ports with agents for HTTP or TCP.
     var isUDP = false
     /// The agent refuses to share its endpoint.
@@ -33,14 +33,14 @@ struct AgentIdentity: Sendable {
     /// The same for those about certificates.
     var takesCertificateNotes = false
     /// Tells the machine of a device from others with a copy of its disk.
-    var machineID: String?
+    package var machineID: String?
     /// Older agents do not say it, and are told apart by their processes.
-    var sendsMachineID = false
-    var ownMachineID: String? { sendsMachineID ? machineID : nil }
+    package var sendsMachineID = false
+    package var ownMachineID: String? { sendsMachineID ? machineID : nil }
     /// The name of the device, by its token; nil for other agents.
-    var device: String?
+    package var device: String?
     /// Other nodes that this process has been connected to. What they have of the endpoint may be its own.
-    var visited: [String] = []
+    package var visited: [String] = []
 
     init() {}
 

@@ -5,6 +5,8 @@
 // stay in use.
 // A plain value without sockets: takes events and returns directives. The caller passes the time in.
 
+import PikoCore
+
 /// The state of a key set's refresh. The caller passes in every event in order, and carries out the returned directives
 /// in order.
 struct KeySetRefresh: Sendable {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The route on which a device asks for a token of its own, or for a newer one. Any thread.
 
+import PikoControl
 import PikoCore
 import PikoRuntime
 

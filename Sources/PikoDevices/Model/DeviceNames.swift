@@ -4,19 +4,19 @@
 // shared table.
 
 /// The machine that has a device's name, as the nodes remember it.
-public struct DeviceMachine: Equatable, Sendable {
+struct DeviceMachine: Equatable, Sendable {
     /// Differs between two machines, and after a restart of the machine. Two folders of one machine have the part
     /// before the hyphen in common.
-    public var machineID: String
+    var machineID: String
     /// When it got the name, in seconds since 1970.
-    public var since: UInt64
+    var since: UInt64
     /// When the newest token was made that the device has exchanged for another one. Seconds since 1970.
-    public var renewed: UInt64
-    public var address: String
+    var renewed: UInt64
+    var address: String
     /// An endpoint that it serves. Its tunnels show whether the machine is still there.
-    public var endpoint: String
+    var endpoint: String
 
-    public init(machineID: String, since: UInt64 = 0, renewed: UInt64 = 0, address: String, endpoint: String) {
+    init(machineID: String, since: UInt64 = 0, renewed: UInt64 = 0, address: String, endpoint: String) {
         self.machineID = machineID
         self.since = since
         self.renewed = renewed
@@ -24,29 +24,29 @@ public struct DeviceMachine: Equatable, Sendable {
         self.endpoint = endpoint
     }
 
-    public init?(text: String) {
+    init?(text: String) {
         let parts = text.split(separator: " ", maxSplits: 4, omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 5, let since = UInt64(parts[1]), let renewed = UInt64(parts[2]) else { return nil }
         self.init(machineID: parts[0], since: since, renewed: renewed, address: parts[3], endpoint: parts[4])
     }
 
     /// Whether it got the name within the last seconds. A time in the future comes from a wrong clock.
-    public func isNew(at now: UInt64, for seconds: UInt64) -> Bool { max(now, since) - min(now, since) < seconds }
+    func isNew(at now: UInt64, for seconds: UInt64) -> Bool { max(now, since) - min(now, since) < seconds }
 
-    public func isSameMachine(as machineID: String) -> Bool {
+    func isSameMachine(as machineID: String) -> Bool {
         self.machineID.prefix { $0 != "-" } == machineID.prefix { $0 != "-" }
     }
 
     /// Whether an agent can have the same name beside this one: two services of one machine can have copies of a token.
-    public func leavesRoom(for machineID: String, at endpoint: String) -> Bool {
+    func leavesRoom(for machineID: String, at endpoint: String) -> Bool {
         self.machineID != machineID && self.endpoint != endpoint && isSameMachine(as: machineID)
     }
 
-    public var text: String { "\(machineID) \(since) \(renewed) \(address) \(endpoint)" }
+    var text: String { "\(machineID) \(since) \(renewed) \(address) \(endpoint)" }
 }
 
 /// Whether a machine can have the name of a device.
-public enum NameClaim: Equatable, Sendable {
+enum NameClaim: Equatable, Sendable {
     /// It has the name already.
     case held
     case free
@@ -54,22 +54,22 @@ public enum NameClaim: Equatable, Sendable {
     case taken
 
     /// What a node knows about the name.
-    public struct Facts: Sendable {
+    struct Facts: Sendable {
         /// The machine that had it last; nil: unknown.
-        public var last: DeviceMachine?
+        var last: DeviceMachine?
         /// It got the name so recently that its tunnels may be unknown here.
-        public var isNew = false
+        var isNew = false
         /// Another machine has a tunnel to this node.
-        public var isServedHere = false
+        var isServedHere = false
         /// Somebody has a tunnel to another node.
-        public var isServedElsewhere = false
+        var isServedElsewhere = false
         /// All nodes know the same machine. Otherwise whoever is elsewhere may be the device itself.
-        public var isShared = false
+        var isShared = false
 
-        public init() {}
+        init() {}
     }
 
-    public init(of machineID: String, _ facts: Facts) {
+    init(of machineID: String, _ facts: Facts) {
         if facts.last?.machineID == machineID {
             self = .held
         } else {
@@ -80,30 +80,30 @@ public enum NameClaim: Equatable, Sendable {
 }
 
 /// A device uses its token, or exchanges it for a newer one.
-public struct TokenRenewal: Equatable, Sendable {
+struct TokenRenewal: Equatable, Sendable {
     /// Seconds after which a device has a newer token if it can write.
     private static let twoMonths: UInt64 = 60 * 86_400
     /// Seconds within which all services of a machine renew their copies of one token.
     private static let day: UInt64 = 86_400
 
     /// When its token was made, and the newest one that was used under its name. Seconds since 1970.
-    public var madeAt: UInt64 = 0
-    public var newest: UInt64 = 0
-    public var now: UInt64 = 0
+    var madeAt: UInt64 = 0
+    var newest: UInt64 = 0
+    var now: UInt64 = 0
     /// The newest token was used by this machine.
-    public var isSameMachine = false
+    var isSameMachine = false
     /// Whether the device says that it has to come back with this token; nil: an older agent does not say it.
-    public var cannotWrite: Bool?
+    var cannotWrite: Bool?
     /// It has come back with this token before.
-    public var isStillUsed = false
+    var isStillUsed = false
 
-    public init() {}
+    init() {}
 
     /// Whether the token is a copy, because its device has a newer one.
-    public var isDuplicate: Bool { madeAt + Self.day < newest && !isSameMachine && !isStillUsed }
+    var isDuplicate: Bool { madeAt + Self.day < newest && !isSameMachine && !isStillUsed }
 
     /// Whether the device needs this token also after its end.
-    public var staysInUse: Bool {
+    var staysInUse: Bool {
         guard !isDuplicate else { return false }
         // An older agent does not say it. Only a device that comes back without its newer token is known not to write:
         // one that was just switched off for long can write, and its expired token must not let a copy in.
@@ -112,31 +112,31 @@ public struct TokenRenewal: Equatable, Sendable {
 }
 
 /// From this time on, the device has another name.
-public struct NameChange: Equatable, Sendable {
+struct NameChange: Equatable, Sendable {
     /// Seconds since 1970. Tokens that were made before have the old name.
-    public let time: UInt64
-    public let name: String
+    let time: UInt64
+    let name: String
 
-    public init(time: UInt64, name: String) {
+    init(time: UInt64, name: String) {
         self.time = time
         self.name = name
     }
 
     /// One change in each line.
-    public static func read(_ text: String) -> [NameChange] {
+    static func read(_ text: String) -> [NameChange] {
         text.split(separator: "\n").compactMap { line in
             let parts = line.split(separator: " ", maxSplits: 1)
             return parts.count == 2 ? UInt64(parts[0]).map { NameChange(time: $0, name: String(parts[1])) } : nil
         }
     }
 
-    public var text: String { "\(time) \(name)" }
+    var text: String { "\(time) \(name)" }
 
     /// Returns the present name of a device, and since when it has it.
     /// - Parameters:
     ///   - time: when the device had this name.
     ///   - changes: those of a name, oldest first.
-    public static func last(of name: String, at time: UInt64, _ changes: (String) -> [NameChange]) -> NameChange {
+    static func last(of name: String, at time: UInt64, _ changes: (String) -> [NameChange]) -> NameChange {
         var last = NameChange(time: time, name: name)
         while let next = changes(last.name).first(where: { $0.time > last.time }) { last = next }
         return last

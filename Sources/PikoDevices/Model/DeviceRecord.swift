@@ -2,20 +2,20 @@
 // A device that starts with the same credential each time, because it has no persistent storage. The record lets it
 // outlive the key that has signed this credential. A plain value; the nodes keep it in their shared table.
 
-public struct DeviceRecord: Equatable, Sendable {
+struct DeviceRecord: Equatable, Sendable {
     /// Enough for both images of an A/B update, and for their successors.
     private static let maxCredentials = 4
 
     /// The device's name, and when it had this name, in seconds since 1970. An operator may have swapped it since.
-    public var name: NameChange
+    var name: NameChange
     /// The device is known to have no storage. Older agents do not report that, so all of them get a record.
-    public var isConfirmed = false
+    var isConfirmed = false
     /// Digests of the tokens that it has started with, oldest first.
-    public private(set) var credentials: [String] = []
+    private(set) var credentials: [String] = []
 
-    public init(_ name: NameChange) { self.name = name }
+    init(_ name: NameChange) { self.name = name }
 
-    public init?(text: String) {
+    init?(text: String) {
         let parts = text.split(separator: " ", maxSplits: 2)
         guard parts.count == 3, let name = NameChange.read(String(parts[2])).first else { return nil }
         self.name = name
@@ -23,9 +23,9 @@ public struct DeviceRecord: Equatable, Sendable {
         credentials = parts[1].split(separator: ",").map(String.init)
     }
 
-    public var text: String { "\(isConfirmed ? 1 : 0) \(credentials.joined(separator: ",")) \(name.text)" }
+    var text: String { "\(isConfirmed ? 1 : 0) \(credentials.joined(separator: ",")) \(name.text)" }
 
-    public mutating func add(_ credential: String) {
+    mutating func add(_ credential: String) {
         guard !credentials.contains(credential) else { return }
         credentials = credentials.suffix(Self.maxCredentials - 1) + [credential]
     }

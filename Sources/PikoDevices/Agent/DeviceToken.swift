@@ -6,6 +6,7 @@
 
 import FoundationEssentials
 import PikoClient
+import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime

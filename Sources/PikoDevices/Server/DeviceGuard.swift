@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Admits the tunnels of devices: one machine for each name, with a token of the present key. Any thread.
 
+import PikoControl
 import PikoCore
 
 struct DeviceGuard: TunnelGuard {

@@ -2,6 +2,7 @@
 // Tracks whether a device has stored its token of a new secret. An older agent without storage renews in memory, and
 // needs the old secret again at its next start. A start without an enrolment proves storage. Any thread.
 
+import PikoControl
 import PikoCore
 import PikoTokens
 

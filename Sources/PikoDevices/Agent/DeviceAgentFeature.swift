@@ -2,6 +2,7 @@
 // Gives an agent on a device its name and token (DeviceToken).
 
 import PikoClient
+import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -2,6 +2,7 @@
 // Decides about a device that asks for a token with one that this node does not accept. Agents in the field enrol again
 // after a 401, which gives them a new name, so a node sends that status only if it is final. Any thread.
 
+import PikoControl
 import PikoCore
 import PikoRuntime
 import PikoTokens

@@ -5,6 +5,7 @@ import PikoCore
 import Testing
 
 @testable import PikoControl
+@testable import PikoDevices
 
 struct DeviceTokensTests {
     private static let hardware = String(repeating: "h", count: 64)

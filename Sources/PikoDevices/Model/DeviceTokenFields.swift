@@ -1,25 +1,27 @@
 // SPDX-License-Identifier: MIT
 // The header fields of a device's request for a token. The agent writes them and the node reads them. A plain value.
 
-public struct DeviceTokenFields: Equatable {
+import PikoCore
+
+struct DeviceTokenFields: Equatable {
     private static let takenField: StaticString = "x-piko-taken"
     private static let secretField: StaticString = "x-piko-device"
     private static let hardwareField: StaticString = "x-piko-machine"
     private static let unsavedField: StaticString = "x-piko-unsaved"
 
     /// An endpoint that a node has refused to the device.
-    public var refusedEndpoint: String?
+    var refusedEndpoint: String?
     /// A text that only this device knows. Its name follows from it.
-    public var secret: String?
+    var secret: String?
     /// A digest of the device's hardware. Earlier versions also sent it as the secret if they could not write. Only
     /// devices that have a name from then keep it.
-    public var hardware: String?
+    var hardware: String?
     /// Whether the device has stored its secret or its present token; nil: unknown.
-    public var isStored: Bool?
+    var isStored: Bool?
 
-    public init() {}
+    init() {}
 
-    public init(_ fields: HeadFields) {
+    init(_ fields: HeadFields) {
         func text(_ name: StaticString) -> String? {
             fields.value(named: name).map { String(decoding: $0, as: UTF8.self) }
         }
@@ -29,7 +31,7 @@ public struct DeviceTokenFields: Equatable {
         isStored = text(Self.unsavedField).flatMap { ["0": true, "1": false][$0] }
     }
 
-    public var fields: [(name: String, value: String)] {
+    var fields: [(name: String, value: String)] {
         let all = [
             (Self.takenField, refusedEndpoint), (Self.secretField, secret), (Self.hardwareField, hardware),
             (Self.unsavedField, isStored.map { $0 ? "0" : "1" }),

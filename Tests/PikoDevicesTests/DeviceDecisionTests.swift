@@ -4,6 +4,8 @@
 import PikoCore
 import Testing
 
+@testable import PikoDevices
+
 struct DeviceDecisionTests {
     @Test("device file: a device keeps its own token beside the key, whichever key is there")
     func file() {

@@ -2,6 +2,7 @@
 // Which secret signs a device's next token, and when a device must renew the one that it has. A new key signs only when
 // all nodes sign with it. Any thread.
 
+import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -6,7 +6,7 @@ import PikoCore
 
 extension DeviceFile.Given {
     /// What a file contains. One that cannot be read counts as ordinary.
-    public init(file: String) {
+    package init(file: String) {
         self = (try? TokenFile.read(file, otherwise: "")).map(DeviceToken.Claims.given) ?? .ordinary
     }
 }

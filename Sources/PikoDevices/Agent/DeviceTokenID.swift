@@ -8,7 +8,7 @@ import PikoTokens
 extension TokenID {
     /// Returns the name under which the token in a file is locked out: its id. For a device it is the device's name,
     /// because whoever has its token can have renewed it.
-    public static func of(file path: String) throws(ConfigurationError) -> String {
+    package static func of(file path: String) throws(ConfigurationError) -> String {
         do throws(DialFailure) {
             let text = try TokenFile.read(path, otherwise: "", key: "--token-file")
             guard let token = JOSEText(Array(text.utf8)) else {

@@ -3,9 +3,9 @@
 // values; the agent reads and writes the files (DeviceToken).
 
 /// The content of a device's own file.
-public struct DeviceFile: Equatable, Sendable {
+package struct DeviceFile: Equatable, Sendable {
     /// What the operator's file contains.
-    public enum Given: Sendable {
+    package enum Given: Sendable {
         /// A key with which devices get tokens of their own.
         case key
         /// The token of one device. Earlier versions have replaced the key by it.
@@ -14,7 +14,7 @@ public struct DeviceFile: Equatable, Sendable {
     }
 
     /// Which token the device uses.
-    public enum Choice: Equatable, Sendable {
+    enum Choice: Equatable, Sendable {
         case own, given
         /// It has to ask for its first one.
         case none
@@ -23,28 +23,28 @@ public struct DeviceFile: Equatable, Sendable {
     }
 
     /// With this random text the device asks for its first token, until it has one.
-    public var secret = ""
-    public var token = ""
+    var secret = ""
+    var token = ""
     /// The id of the operator's token when the device got its own.
-    public var source = ""
+    var source = ""
     /// In the copy only: a digest of the hardware on which it was written.
-    public var machine = ""
+    var machine = ""
 
     /// The device's file beside the operator's.
-    public static func path(beside file: String) -> String { "\(file).device" }
+    package static func path(beside file: String) -> String { "\(file).device" }
 
     /// A copy of it. Version 0.1.0 deletes the device's file, and an A/B update may roll back to that version.
-    public static func copyPath(beside file: String) -> String { "\(file).device-copy" }
+    static func copyPath(beside file: String) -> String { "\(file).device-copy" }
 
-    public init(secret: String) { self.secret = secret }
+    init(secret: String) { self.secret = secret }
 
-    public init(token: String, source: String) {
+    init(token: String, source: String) {
         self.token = token
         self.source = source
     }
 
     /// Lines with a token, its source and perhaps the machine, or one with a random text.
-    public init(text: String) {
+    init(text: String) {
         let lines = text.split(whereSeparator: \.isWhitespace).map(String.init)
         guard let first = lines.first else { return }
         guard first.contains(".") else {
@@ -55,12 +55,12 @@ public struct DeviceFile: Equatable, Sendable {
         machine = lines.dropFirst(2).first ?? ""
     }
 
-    public var text: String {
+    var text: String {
         token.isEmpty ? "\(secret)\n" : "\(token)\n\(source)\n" + (machine.isEmpty ? "" : "\(machine)\n")
     }
 
     /// - Parameter id: that of the given token.
-    public func choice(given: Given, id: String) -> Choice {
+    func choice(given: Given, id: String) -> Choice {
         switch given {
         case .ordinary: .ordinary
         // A new key does not make another device of it.

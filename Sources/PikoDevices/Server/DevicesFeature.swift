@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The server's side of devices: their tokens, the admission of their tunnels, and the swap of two names.
 
+import PikoControl
 import PikoCore
 import PikoRuntime
 
