@@ -27,7 +27,7 @@ private final class FakeHost: AdmissionHost {
 
     init(otherMachine: String? = nil) {
         self.otherMachine = otherMachine
-        let log = Log(sink: capture.sink())
+        let log = Log(sink: LogSink(configuration: LogConfiguration()) { [capture] in capture.write($0) })
         (table, audit) = (NodeTable(log: log), AuditLog(log))
     }
 
