@@ -97,7 +97,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     /// - Parameter known: what is known of the service so far.
     private func checkHealth(from known: ServiceHealth) {
-        health?.end()
+        health?.stop()
         health = nil
         tunnels?.health = !configuration.enabled ? .disabled : configuration.health.isEmpty ? .well : known
         guard configuration.enabled, !isLeaving, let target = configuration.healthTarget else { return }
@@ -243,7 +243,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     func drain() {
-        health?.end()
+        health?.stop()
         health = nil
         tunnels?.goAway()
         service.drain()
@@ -252,7 +252,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     func end() {
         replacement = nil
         expiry = nil
-        health?.end()
+        health?.stop()
         service.outages?.stop()
         tunnels?.stop()
         service.end()
@@ -449,7 +449,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnelsDidEnd(_ tunnels: UpstreamTunnels) {
         self.tunnels = nil
-        health?.end()
+        health?.stop()
         service.outages?.stop()
         owner.listenerDidEnd(self)
     }

@@ -53,7 +53,7 @@ final class HealthCheck {
         timer?.arm(.milliseconds(1))
     }
 
-    func end() {
+    func stop() {
         timer = nil
         cancel?()
         cancel = nil

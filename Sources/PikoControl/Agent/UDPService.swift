@@ -10,7 +10,7 @@ import PikoRuntime
 /// Serves the clients of all channels of a listener.
 final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// Time between two lookups of the service's name, which may have got other addresses.
-    private static let lookInterval: TimeAmount = .seconds(10)
+    private static let resolveInterval: TimeAmount = .seconds(10)
 
     private var configuration: ListenerConfiguration
     private let url: ConfiguredURL
@@ -30,8 +30,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// The clients that wait for the address of the service.
     private var waiting: [ObjectIdentifier: WaitingClient] = [:]
     private var resolver: Resolver?
-    private var nextLook: Timer?
-    private var look: Resolver?
+    private var resolveTimer: Timer?
+    private var resolver: Resolver?
     /// The addresses of the last lookup; nil before the first one.
     private var found: [SocketAddress]?
     private var isDraining = false
@@ -68,7 +68,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     func abortSessions() {
         resolver?.cancel()
         resolver = nil
-        stopLooking()
+        stopResolving()
         refuseWaiting()
         relays.abortAll()
         for (channel, _) in channels.values { channel.abort() }
@@ -88,10 +88,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         guard !isDraining, let channel = try? PacketChannel(on: stream, isNode: false, at: node, handler: self) else {
             return stream.abort()
         }
-        let lanes = ChannelLanes(of: channel, on: stream.loop, request: request) { [unowned self] in tellWay($0) }
+        let lanes = ChannelLanes(of: channel, on: stream.loop, request: request) { [unowned self] in logTransport($0) }
         channels[ObjectIdentifier(channel)] = (channel, lanes)
         if namesCallers { namingChannels.insert(ObjectIdentifier(channel)) }
-        if nextLook == nil { lookLater() }
+        if resolveTimer == nil { scheduleResolve() }
     }
 
     func channel(_ channel: PacketChannel, didAccept client: Connection) {
@@ -109,10 +109,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     func channelDidClose(_ channel: PacketChannel) {
         channels[ObjectIdentifier(channel)] = nil
         namingChannels.remove(ObjectIdentifier(channel))
-        if channels.isEmpty { stopLooking() }
+        if channels.isEmpty { stopResolving() }
     }
 
-    private func tellWay(_ takesDatagrams: Bool) {
+    private func logTransport(_ takesDatagrams: Bool) {
         guard self.takesDatagrams != takesDatagrams else { return }
         self.takesDatagrams = takesDatagrams
         log.write(.info, takesDatagrams ? "packets take UDP to the server" : "packets take the tunnel") {
@@ -127,19 +127,19 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     // MARK: A service that moves
 
-    private func lookLater() {
-        nextLook = Timer(on: owner.loop) { [unowned self] in
-            look = resolve { [self] in
+    private func scheduleResolve() {
+        resolveTimer = Timer(on: owner.loop) { [unowned self] in
+            resolver = resolve { [self] in
                 if case .success(let addresses) = $0 { endClients(notAt: addresses) }
-                lookLater()
+                scheduleResolve()
             }
         }
-        nextLook?.arm(Self.lookInterval)
+        resolveTimer?.arm(Self.resolveInterval)
     }
 
-    private func stopLooking() {
-        look?.cancel()
-        (look, nextLook, found) = (nil, nil, nil)
+    private func stopResolving() {
+        resolver?.cancel()
+        (resolver, resolveTimer, found) = (nil, nil, nil)
     }
 
     /// The next packet of such a client gets a socket to the new address. A name server may name only some addresses,
@@ -150,7 +150,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         let now = owner.loop.now
         for (channel, _) in channels.values {
             channel.abortClients { address, silentSince in
-                now - (silentSince ?? now) >= Self.lookInterval / 2 && !known.contains(address)
+                now - (silentSince ?? now) >= Self.resolveInterval / 2 && !known.contains(address)
             }
         }
     }

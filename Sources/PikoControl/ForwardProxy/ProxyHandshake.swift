@@ -42,10 +42,10 @@ final class ProxyHandshake: ConnectionHandler {
     func abort() {
         isRead = true
         client.abort()
-        end()
+        finish()
     }
 
-    private func end() {
+    private func finish() {
         timer = nil
         proxy.handshakeDidEnd(number)
     }
@@ -75,7 +75,7 @@ final class ProxyHandshake: ConnectionHandler {
         if !isRead { client.close() }
     }
 
-    func connectionDidClose(_ connection: Connection, error: EngineError?) { end() }
+    func connectionDidClose(_ connection: Connection, error: EngineError?) { finish() }
 
     /// Sends the last bytes.
     private func finish(_ bytes: [UInt8]) {
@@ -91,7 +91,7 @@ final class ProxyHandshake: ConnectionHandler {
         client.setKeptLimit(0)
         guard proxy.connect(client, to: route, reply: reply) else { return finish(full) }
         isRead = true
-        end()
+        finish()
     }
 
     private func accepts(_ password: [UInt8]?) -> Bool {

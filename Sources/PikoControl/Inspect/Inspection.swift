@@ -19,21 +19,21 @@ final class Inspection: StreamObserver {
     struct Origin {
         let endpoint: Int
         /// The request was sent from the inspector.
-        let isAgain: Bool
+        let isReplay: Bool
 
-        init(endpoint: Int, isAgain: Bool) {
+        init(endpoint: Int, isReplay: Bool) {
             self.endpoint = endpoint
-            self.isAgain = isAgain
+            self.isReplay = isReplay
         }
 
-        init(label: UInt32) { self.init(endpoint: Int(label >> 1), isAgain: label & 1 == 1) }
+        init(label: UInt32) { self.init(endpoint: Int(label >> 1), isReplay: label & 1 == 1) }
 
-        var label: UInt32 { UInt32(truncatingIfNeeded: endpoint) << 1 | (isAgain ? 1 : 0) }
+        var label: UInt32 { UInt32(truncatingIfNeeded: endpoint) << 1 | (isReplay ? 1 : 0) }
     }
 
     let recorder: Recorder
     /// When a page asked last.
-    private let lastLook = Atomic(Deadline.distantPast)
+    private let lastPoll = Atomic(Deadline.distantPast)
     private let all = Mutex<[Endpoint]>([])
 
     init(_ recorder: Recorder) { self.recorder = recorder }
@@ -41,7 +41,7 @@ final class Inspection: StreamObserver {
     var endpoints: [Endpoint] { all.withLock { $0 } }
 
     func tap(for listener: ListenerConfiguration) -> StreamTap {
-        StreamTap(recorder, label: Origin(endpoint: number(of: listener), isAgain: false).label)
+        StreamTap(recorder, label: Origin(endpoint: number(of: listener), isReplay: false).label)
     }
 
     /// Returns the number of an endpoint, which is new if its service is.
@@ -55,10 +55,10 @@ final class Inspection: StreamObserver {
     }
 
     /// A page asks, as each one does at least every half minute while somebody looks at it.
-    func noteLook() { lastLook.store(.now, ordering: .relaxed) }
+    func recordPoll() { lastPoll.store(.now, ordering: .relaxed) }
 
     /// Time since a page asked.
-    var unwatched: TimeAmount { Deadline.now - lastLook.load(ordering: .relaxed) }
+    var unwatched: TimeAmount { Deadline.now - lastPoll.load(ordering: .relaxed) }
 
     func setPublicURL(_ url: String, for label: UInt32) { all.withLock { $0[Origin(label: label).endpoint].url = url } }
 }

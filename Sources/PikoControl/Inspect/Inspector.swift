@@ -17,12 +17,12 @@ final class Inspector {
     private let loop: EventLoop
     private let port: HTTPServer
     private var refresh: Timer?
-    private let news: InspectorNews
+    private let feed: InspectorFeed
     /// The requests that were sent again, by those that came of it.
     private var origins: [UInt64: UInt64] = [:]
 
     /// Maximum size of a request that is sent again, in bytes: a body as long as the recorder keeps, and a head.
-    static let longestRequest = 1_200_000
+    static let maxRequestBytes = 1_200_000
 
     /// - Parameter folder: where its secrets are kept; nil: nowhere.
     init(_ inspection: Inspection, secrets folder: String?, injector: StreamInjector, loop: EventLoop) {
@@ -30,9 +30,9 @@ final class Inspector {
         self.folder = folder
         self.injector = injector
         self.loop = loop
-        news = InspectorNews(inspection, loop: loop)
+        feed = InspectorFeed(inspection, loop: loop)
         port = HTTPServer(loop: loop)
-        port.add(RoutePattern([.get, .head, .post], ["**"], maxBody: Self.longestRequest)) { [weak self] in
+        port.add(RoutePattern([.get, .head, .post], ["**"], maxBody: Self.maxRequestBytes)) { [weak self] in
             self?.respond(to: $0, $1.respond)
         }
         port.admitsBody = { [weak self] in self?.knowsSecret($0) ?? false }
@@ -56,10 +56,10 @@ final class Inspector {
         refresh = timer
     }
 
-    func end() {
+    func stop() {
         refresh = nil
         secret?.refresh()
-        news.end()
+        feed.stop()
         port.stop()
     }
 
@@ -93,24 +93,24 @@ final class Inspector {
         }
         guard request.path.first == "requests" else { return answer(.error(404, "not found")) }
         guard knowsSecret(request) else { return answer(.error(401, "expected the secret from the terminal")) }
-        inspection.noteLook()
+        inspection.recordPoll()
         let rest = request.path.dropFirst()
         switch (rest.first, request.body) {
         case (nil, nil): return list(request, answer)
-        case ("next", nil): return news.next(InspectorQuery(request.query["text"] ?? ""), answer)
+        case ("next", nil): return feed.next(InspectorQuery(request.query["text"] ?? ""), answer)
         case ("clear", _?):
             inspection.recorder.clear()
             return answer(.json(.object([])))
         default: break
         }
-        guard let id = rest.first.flatMap({ UInt64($0) }), let exchange = news.exchange(id) else {
+        guard let id = rest.first.flatMap({ UInt64($0) }), let exchange = feed.exchange(id) else {
             return answer(.error(404, "no such request"))
         }
         switch (rest.dropFirst().first, request.body) {
-        case (nil, nil): answer(.json(.object(news.details(of: exchange) + [("from", origin(of: id))])))
+        case (nil, nil): answer(.json(.object(feed.details(of: exchange) + [("from", origin(of: id))])))
         case ("request", nil): answer(body(exchange, .received, request))
         case ("response", nil): answer(body(exchange, .sent, request))
-        case ("again", let edited?): sendAgain(exchange, edited, answer)
+        case ("again", let edited?): replay(exchange, edited, answer)
         default: answer(.error(404, "not found"))
         }
     }
@@ -119,9 +119,9 @@ final class Inspector {
     private func list(_ request: HTTPRequest, _ answer: @escaping (HTTPResponse) -> Void) {
         let query = InspectorQuery(request.query["text"] ?? "")
         if let since = request.query["since"].flatMap({ UInt64($0) }), since > 0 {
-            return news.news(query, since: since, answer)
+            return feed.updates(query, since: since, answer)
         }
-        answer(news.list(query, before: request.query["before"].flatMap { UInt64($0) } ?? .max))
+        answer(feed.list(query, before: request.query["before"].flatMap { UInt64($0) } ?? .max))
     }
 
     private func origin(of id: UInt64) -> JSONValue { origins[id].map { .number($0) } ?? .null }
@@ -143,14 +143,14 @@ final class Inspector {
     // MARK: Sending again
 
     /// - Parameter edited: the request to send instead; empty: the recorded one.
-    private func sendAgain(_ exchange: RecordedExchange, _ edited: [UInt8], _ answer: @escaping (HTTPResponse) -> Void)
+    private func replay(_ exchange: RecordedExchange, _ edited: [UInt8], _ answer: @escaping (HTTPResponse) -> Void)
     {
         let sent = edited.isEmpty ? inspection.recorder.bytes(of: exchange.record.id, .received) : edited
         let request: [UInt8]
         if edited.isEmpty, let reason = exchange.refusal(exchange.body(.received, in: inspection.recorder).state) {
             return answer(.error(409, reason))
         }
-        switch RepeatedRequest.prepare(sent) {
+        switch ReplayedRequest.prepare(sent) {
         case .success(let bytes): request = bytes
         case .failure(let fault): return answer(.error(400, fault.reason))
         }
@@ -158,18 +158,18 @@ final class Inspector {
         let waiting = LoopBound<(UInt64?) -> Void>(on: loop)
         waiting.value = { [unowned self] id in
             guard let id else { return answer(.error(410, "the agent no longer serves this endpoint")) }
-            note(id, from: exchange.record.id)
+            record(id, from: exchange.record.id)
             answer(.json(.object([("id", .number(id))])))
         }
-        let label = { Inspection.Origin(endpoint: endpoint, isAgain: $0).label }
+        let label = { Inspection.Origin(endpoint: endpoint, isReplay: $0).label }
         injector.inject(into: label(false), as: label(true)) { [inspection] loop in
-            try? RepeatedRequest.send(request, on: loop) { inspection.unwatched }
+            try? ReplayedRequest.send(request, on: loop) { inspection.unwatched }
         } completion: { id in
             waiting.postOnce { $0(id) }
         }
     }
 
-    private func note(_ id: UInt64, from origin: UInt64) {
+    private func record(_ id: UInt64, from origin: UInt64) {
         if origins.count >= 1000 { origins = origins.filter { inspection.recorder.record($0.key) != nil } }
         origins[id] = origin
     }

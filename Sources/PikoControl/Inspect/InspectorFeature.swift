@@ -30,7 +30,7 @@ package final class InspectorFeature: AgentFeature {
 
     package func register(in hooks: inout AgentHooks) { hooks.streams = inspection }
 
-    package func stop() { inspector.value?.end() }
+    package func stop() { inspector.value?.stop() }
 
     /// How many ports after the usual one are tried, for several agents on one machine.
     private static let portsForAgents: UInt16 = 50

@@ -102,7 +102,7 @@ struct RecordedExchange {
             ("duration", record.ended.map { .decimal(Double($0 &- began) / 1e6) } ?? .null),
             ("size", .number(size(.sent, in: inspection.recorder))), ("client", .text(client)),
             ("endpoint", .text(inspection.endpoints[origin.endpoint].id)), ("state", .text(state)),
-            ("isAgain", .flag(origin.isAgain)), ("grpc", grpc.map { .text($0) } ?? .null),
+            ("isAgain", .flag(origin.isReplay)), ("grpc", grpc.map { .text($0) } ?? .null),
         ]
     }
 

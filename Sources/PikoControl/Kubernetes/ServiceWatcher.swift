@@ -15,16 +15,16 @@ final class ServiceWatcher: ListenerSource {
     /// Time for a whole list.
     private static let listTime: TimeAmount = .seconds(30)
     /// Time before the next request after a failure.
-    private static let pauses: (first: TimeAmount, longest: TimeAmount) = (.milliseconds(500), .seconds(10))
+    private static let backoff: (first: TimeAmount, max: TimeAmount) = (.milliseconds(500), .seconds(10))
     /// The API server accepts no objects of this size.
-    private static let longestLine = 8 << 20
+    private static let maxLineBytes = 8 << 20
 
     private let account: PodAccount
     private let tls: TLSIdentity?
     private let log: Log
     private let loop: EventLoop
     private let onChange: ([ListenerConfiguration]) -> Void
-    private let notes: ServiceNotes
+    private let events: ServiceEvents
     private var watch = ServiceWatch()
     /// The endpoints of the agent's configuration.
     private var taken: Set<String>
@@ -36,7 +36,7 @@ final class ServiceWatcher: ListenerSource {
     private var timer: Timer?
     /// The line of the answer that has not ended yet.
     private var line: [UInt8] = []
-    private var pause = pauses.first
+    private var pause = backoff.first
     /// When the last request was sent, by the loop's clock.
     private var askedAt: Deadline = .distantPast
     private var lastFailure = ""
@@ -54,7 +54,7 @@ final class ServiceWatcher: ListenerSource {
         self.log = log.named("kubernetes")
         self.loop = loop
         self.onChange = onChange
-        notes = ServiceNotes(account, tls: tls, log: self.log, on: loop)
+        events = ServiceEvents(account, tls: tls, log: self.log, on: loop)
     }
 
     /// Whether the list of Services was read.
@@ -71,13 +71,13 @@ final class ServiceWatcher: ListenerSource {
         timer = nil
         exchange?.cancel()
         exchange = nil
-        notes.end()
+        events.stop()
     }
 
     /// The agent's configuration has changed.
     func configure(besides taken: Set<String>) {
         self.taken = taken
-        if watch.isKnown { tell() }
+        if watch.isKnown { publish() }
     }
 
     private func ask() {
@@ -110,8 +110,8 @@ final class ServiceWatcher: ListenerSource {
                 return fail("expected a list of services")
             }
             watch.take(list)
-            (pause, lastFailure) = (Self.pauses.first, "")
-            tell()
+            (pause, lastFailure) = (Self.backoff.first, "")
+            publish()
             ask()
         }
     }
@@ -123,17 +123,17 @@ final class ServiceWatcher: ListenerSource {
             watch.loseTrack()
             return reply.status == 410 ? wait() : refused(reply)
         }
-        if loop.now - askedAt > Self.pauses.longest { pause = Self.pauses.first }
+        if loop.now - askedAt > Self.backoff.max { pause = Self.backoff.first }
         // Complaints are told again after a time.
-        tell()
-        if case .failure(let failure) = answer, pause > Self.pauses.first { return fail(failure.reason) }
+        publish()
+        if case .failure(let failure) = answer, pause > Self.backoff.first { return fail(failure.reason) }
         wait()
     }
 
     private func read(_ bytes: [UInt8]) {
         line += bytes
         guard bytes.contains(UInt8(ascii: "\n")) else {
-            if line.count > Self.longestLine { line = [] }
+            if line.count > Self.maxLineBytes { line = [] }
             return
         }
         var lines = line.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
@@ -149,9 +149,9 @@ final class ServiceWatcher: ListenerSource {
             }
             watch.take(change)
         }
-        tell()
+        publish()
         if watch.hasList {
-            (pause, lastFailure) = (Self.pauses.first, "")
+            (pause, lastFailure) = (Self.backoff.first, "")
         } else {
             exchange?.cancel()
             exchange = nil
@@ -180,24 +180,24 @@ final class ServiceWatcher: ListenerSource {
 
     private func wait() {
         timer?.arm(.random(in: pause / 2...pause))
-        pause = min(pause * 2, Self.pauses.longest)
+        pause = min(pause * 2, Self.backoff.max)
     }
 
     /// The server does not let the agent serve this endpoint; nil: it does now.
     func endpoint(_ endpoint: String, isRefused reason: String?) {
         guard refusals[endpoint] != reason else { return }
         refusals[endpoint] = reason
-        if watch.isKnown { tell() }
+        if watch.isKnown { publish() }
     }
 
-    private func tell() {
+    private func publish() {
         let result = watch.result(besides: taken)
         if result.listeners != listeners {
             listeners = result.listeners
             onChange(result.listeners)
         }
         refusals = refusals.filter { result.services[$0.key] != nil }
-        notes.tell(
+        events.publish(
             result.complaints
                 + refusals.sorted { $0.key < $1.key }.compactMap { endpoint, reason in
                     result.services[endpoint].map { .init(service: $0, text: "the server refuses it: \(reason)") }

@@ -201,7 +201,7 @@ final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamReceiver, 
     }
 
     func connectionDidClose(_ connection: Connection, error: EngineError?) {
-        if error == .noMemory { proxy.noteShortage() }
+        if error == .noMemory { proxy.recordShortage() }
         if connection === upstream.connection {
             upstream.connection = nil
             if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }

@@ -148,7 +148,7 @@ extension ClientConnection {
         if buffered > 0 { message.append(UnsafeRawBufferPointer(rebasing: bytes[count..<(count + buffered)])) }
         request.message.writer = message
         if isLong, !proxy.reserve(Int(request.message.bodyToCome), in: message) {
-            proxy.noteShortage()
+            proxy.recordShortage()
             return handle(.refused(.overloaded))
         }
         behindHead.unread = UnsafeRawBufferPointer(rebasing: bytes[(count + buffered)...])
@@ -443,7 +443,7 @@ extension ClientConnection {
                 logFailure(.warn, "upstream unreachable", cause.text)
                 proxy.phases.serviceDidFail(self)
             }
-            if response.status == 400 { noteBadRequest() }
+            if response.status == 400 { probeAfterBadRequest() }
             if response.status >= 400, permits() { return new.count }
             // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
             let isFutile =
@@ -471,7 +471,7 @@ extension ClientConnection {
             proxy.recycle(bytes)
             handleNoResponse(.badResponse)
         case .outOfMemory(let bytes):
-            proxy.noteShortage()
+            proxy.recordShortage()
             handle(.badResponse)
             proxy.recycle(bytes)
         }

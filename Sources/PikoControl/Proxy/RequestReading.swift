@@ -54,7 +54,7 @@ extension ClientConnection {
             defer { proxy.recycle(bytes) }
             return bytes.taken(refuse(bytes, with: .headTooLarge))
         case .outOfMemory(let bytes):
-            proxy.noteShortage()
+            proxy.recordShortage()
             // A node may send the request elsewhere.
             var response = ErrorResponse(ProxyError.overloaded.status, ProxyError.overloaded.text)
             response.isRefusal = !kind.isExternal

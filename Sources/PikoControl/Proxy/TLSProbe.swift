@@ -87,7 +87,7 @@ extension ClientConnection {
     }
 
     /// Other services answer with a 400 and say in its body that they speak TLS. Then the agent's log says it, too.
-    func noteBadRequest() {
+    func probeAfterBadRequest() {
         guard let pool = upstream.pool, pool.uses == 1, pool.mayNeedTLS else { return }
         pool.askForTLS { _ in }
     }

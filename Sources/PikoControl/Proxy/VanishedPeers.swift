@@ -24,7 +24,7 @@ extension HTTPProxy {
 
 extension ClientConnection {
     /// Time without an acknowledgement. On any working network it takes less than half a second.
-    private static let longestSilence: TimeAmount = .seconds(2)
+    private static let maxSilence: TimeAmount = .seconds(2)
 
     /// Sends the request again, on another connection, if the system behind this one has not acknowledged it for two
     /// seconds and it may be repeated. Returns whether to check again.
@@ -33,9 +33,9 @@ extension ClientConnection {
             let connection = upstream.connection
         else { return false }
         let sentAt = max(request.completedAt, Deadline(uptime: .milliseconds(request.record.openedAt / 1_000_000)))
-        if request.exchange.isUploading || proxy.loop.now < sentAt + Self.longestSilence { return true }
+        if request.exchange.isUploading || proxy.loop.now < sentAt + Self.maxSilence { return true }
         let silence = connection.unheardFor
-        guard silence >= Self.longestSilence else { return silence > .zero }
+        guard silence >= Self.maxSilence else { return silence > .zero }
         loseUpstream()
         return false
     }

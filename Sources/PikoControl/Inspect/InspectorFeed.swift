@@ -7,7 +7,7 @@ import PikoEngine
 import PikoRuntime
 
 /// Answers queries about the list.
-final class InspectorNews {
+final class InspectorFeed {
     private let inspection: Inspection
     private let loop: EventLoop
     private let heads = RecordedHeads()
@@ -33,17 +33,17 @@ final class InspectorNews {
     /// Time after which everybody gets an answer.
     private static let timeout: TimeAmount = .seconds(25)
     /// Requests in one answer, and in the news of a busy agent.
-    private static let most = 500, mostIfBusy = 100
+    private static let maxRows = 500, maxRowsIfBusy = 100
     /// Changes between two looks that make an agent busy.
     private static let busyChanges: UInt64 = 1000
 
     init(_ inspection: Inspection, loop: EventLoop) {
         self.inspection = inspection
         self.loop = loop
-        timer = Timer(on: loop) { [unowned self] in look() }
+        timer = Timer(on: loop) { [unowned self] in poll() }
     }
 
-    func end() {
+    func stop() {
         timer = nil
         waiting = []
     }
@@ -71,24 +71,24 @@ final class InspectorNews {
         if found.isEmpty, query.hasNumber {
             found = fitting(query, in: older, atMost: Self.most + 1, isExact: false)
         }
-        return answer(found.prefix(Self.most), changes: changes, first: first, hasMore: found.count > Self.most)
+        return answer(found.prefix(Self.maxRows), changes: changes, first: first, hasMore: found.count > Self.maxRows)
     }
 
     /// The fitting requests that have changed after `since`, as soon as there are some.
-    func news(_ query: InspectorQuery, since: UInt64, _ then: @escaping (HTTPResponse) -> Void) {
-        let answer = { [unowned self] in news(query, since: $0, isLate: false) }
-        if since < seen, !isBusy, let news = answer(since) { return then(news) }
-        wait(since, answer, late: { [unowned self] in news(query, since: $0, isLate: true) ?? .json(.null) }, then)
+    func updates(_ query: InspectorQuery, since: UInt64, _ then: @escaping (HTTPResponse) -> Void) {
+        let answer = { [unowned self] in updates(query, since: $0, isLate: false) }
+        if since < seen, !isBusy, let ready = answer(since) { return then(ready) }
+        wait(since, answer, late: { [unowned self] in updates(query, since: $0, isLate: true) ?? .json(.null) }, then)
     }
 
-    private func news(_ query: InspectorQuery, since: UInt64, isLate: Bool) -> HTTPResponse? {
+    private func updates(_ query: InspectorQuery, since: UInt64, isLate: Bool) -> HTTPResponse? {
         let changes = recorder.changes
-        let most = !query.isEmpty ? .max : isBusy ? Self.mostIfBusy : Self.most
-        let (records, first) = recorder.records(changedAfter: since, atMost: most)
+        let maxRows = !query.isEmpty ? .max : isBusy ? Self.maxRowsIfBusy : Self.maxRows
+        let (records, first) = recorder.records(changedAfter: since, atMost: maxRows)
         let found = fitting(query, in: records, atMost: .max, isExact: true)
         // Nothing has changed that this page shows, unless all requests were removed.
         if found.isEmpty, !records.isEmpty, !isLate { return nil }
-        return answer(found[...], changes: changes, first: first, hasMore: records.count == most)
+        return answer(found[...], changes: changes, first: first, hasMore: records.count == maxRows)
     }
 
     private func fitting(
@@ -146,7 +146,7 @@ final class InspectorNews {
         if timer?.isArmed == false { timer?.arm(Self.interval) }
     }
 
-    private func look() {
+    private func poll() {
         let changes = recorder.changes
         isBusy = changes - seen > Self.busyChanges
         seen = changes

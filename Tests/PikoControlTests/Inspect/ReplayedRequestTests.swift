@@ -11,7 +11,7 @@ import Testing
 @testable import PikoControl
 @testable import PikoRuntime
 
-@Suite struct RepeatedRequestTests {
+@Suite struct ReplayedRequestTests {
     /// The service's end of the connection. It never ends the response.
     private final class Service: ConnectionHandler {
         let mainThread: MainThread
@@ -37,7 +37,7 @@ import Testing
             let service = Service(mainThread)
             held.value = service
             var looks = 0
-            let connection = try? RepeatedRequest.send(Array("GET /events".utf8), on: loop, patience: 20) {
+            let connection = try? ReplayedRequest.send(Array("GET /events".utf8), on: loop, timeout: 20) {
                 looks += 1
                 return looks < 3 ? 10 : 20
             }

@@ -8,7 +8,7 @@ import PikoEngine
 import PikoRuntime
 
 /// Tells what is wrong with Services.
-final class ServiceNotes {
+final class ServiceEvents {
     private static let timeout: TimeAmount = .seconds(10)
     /// Time after which a complaint is told again. Kubernetes forgets Events after an hour.
     private static let interval: TimeAmount = .minutes(61)
@@ -33,13 +33,13 @@ final class ServiceNotes {
         self.loop = loop
     }
 
-    func end() {
+    func stop() {
         exchange?.cancel()
         exchange = nil
     }
 
     /// - Parameter complaints: all that there are now.
-    func tell(_ complaints: [ServiceWatch.Complaint]) {
+    func publish(_ complaints: [ServiceWatch.Complaint]) {
         let current = Set(complaints.map(\.id))
         told = told.filter { current.contains($0.key) && loop.now - $0.value < Self.interval }
         for complaint in complaints where told[complaint.id] == nil {

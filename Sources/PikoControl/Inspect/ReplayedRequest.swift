@@ -6,7 +6,7 @@ import PikoCore
 import PikoEngine
 
 /// The client of a request that is sent again.
-final class RepeatedRequest: ConnectionHandler {
+final class ReplayedRequest: ConnectionHandler {
     /// Why a request cannot be sent.
     struct Fault: Error { let reason: String }
 
@@ -23,7 +23,7 @@ final class RepeatedRequest: ConnectionHandler {
     }
 
     /// Time that a response may last after the last look at the page. A stream of events has no end of its own.
-    static let patience: TimeAmount = .minutes(10)
+    static let timeout: TimeAmount = .minutes(10)
 
     private let unwatched: () -> TimeAmount
     private var timer: Timer?
@@ -33,15 +33,15 @@ final class RepeatedRequest: ConnectionHandler {
     /// Sends the request over a new connection and returns the service's end of it. The response is only recorded.
     /// - Parameter unwatched: returns the time since somebody looked.
     static func send(
-        _ request: [UInt8], on loop: EventLoop, patience: TimeAmount = patience, unwatched: @escaping () -> TimeAmount
+        _ request: [UInt8], on loop: EventLoop, timeout: TimeAmount = timeout, unwatched: @escaping () -> TimeAmount
     ) throws(EngineError) -> Connection {
         let (near, far) = try Connection.pair(on: loop)
-        let client = RepeatedRequest(unwatched: unwatched)
+        let client = ReplayedRequest(unwatched: unwatched)
         client.timer = Timer(on: loop) { [unowned client, unowned near] in
             let time = client.unwatched()
-            if time < patience { client.timer?.arm(patience - time) } else { near.abort() }
+            if time < timeout { client.timer?.arm(timeout - time) } else { near.abort() }
         }
-        client.timer?.arm(patience)
+        client.timer?.arm(timeout)
         near.handler = client
         near.startReading()
         request.withUnsafeBytes { _ = near.write($0) }
