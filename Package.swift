@@ -45,9 +45,10 @@ let package = Package(
                 .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
             ]),
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
+        .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
             name: "PikoControl",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy"],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
                 .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
@@ -59,10 +60,14 @@ let package = Package(
             ]),
         .target(
             name: "PikoACME",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+            ]),
         .target(
             name: "PikoLogin",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+            ]),
         .target(
             name: "PikoTenants",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl"],
@@ -102,7 +107,8 @@ let package = Package(
         .testTarget(
             name: "PikoControlTests",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl", "TestSupport",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+                "TestSupport",
             ]),
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
         .testTarget(
@@ -112,8 +118,12 @@ let package = Package(
         .testTarget(
             name: "PikoLoginTests",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl", "PikoLogin", "TestSupport",
+                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl", "PikoLogin",
+                "TestSupport",
             ]),
+        .testTarget(
+            name: "PikoProxyTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoProxy", "TestSupport"]),
         .testTarget(
             name: "PikoRuntimeTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "TestSupport"]),
@@ -123,7 +133,7 @@ let package = Package(
             name: "PikoTokensTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "TestSupport"]),
         .testTarget(name: "PikoToolsTests", dependencies: ["PikoTools"]),
-        .testTarget(name: "TestSupport", dependencies: ["PikoCore"]),
+        .testTarget(name: "TestSupport", dependencies: ["PikoCore", "PikoEngine"]),
     ],
     swiftLanguageModes: [.v6],
     cLanguageStandard: .gnu11

@@ -28,9 +28,10 @@ let package = Package(
                 .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
             ]),
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
+        .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
             name: "PikoControl",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy"],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
                 .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
@@ -42,10 +43,14 @@ let package = Package(
             ]),
         .target(
             name: "PikoACME",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+            ]),
         .target(
             name: "PikoLogin",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+            ]),
         .target(
             name: "PikoTenants",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl"],

@@ -3,6 +3,7 @@
 
 import PikoControl
 import PikoCore
+import PikoProxy
 
 struct HTTP01Challenge: Policy {
     let certificates: AutomaticCertificates

@@ -6,6 +6,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 import PikoTokens
 

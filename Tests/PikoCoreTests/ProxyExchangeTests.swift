@@ -5,6 +5,7 @@
 import Testing
 
 @testable import PikoCore
+@testable import TestSupport
 
 @Suite struct ProxyExchangeTests {
     // MARK: The usual cases

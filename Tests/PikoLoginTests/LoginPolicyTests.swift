@@ -8,6 +8,7 @@ import Testing
 
 @testable import PikoControl
 @testable import PikoLogin
+@testable import PikoProxy
 @testable import PikoRuntime
 @testable import TestSupport
 

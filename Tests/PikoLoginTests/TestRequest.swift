@@ -2,6 +2,7 @@
 // A request for policies, without a connection.
 
 @testable import PikoControl
+@testable import PikoProxy
 @testable import PikoTokens
 @testable import TestSupport
 

@@ -5,6 +5,7 @@ import PikoCore
 import Testing
 
 @testable import PikoTenants
+@testable import TestSupport
 
 /// A node that records its writes, so that a test can deliver them to others.
 private struct Writer {

@@ -2,6 +2,7 @@
 // The dashboard's table of endpoints, from a snapshot of the cluster. Plain values, any thread.
 
 import PikoCore
+import PikoProxy
 
 /// The protocols and the traffic of an endpoint's tunnels on one loop. A forwarded connection counts once, at the node
 /// of its tunnel.

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// The agent's state on one worker loop.

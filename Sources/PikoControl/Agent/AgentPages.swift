@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// The pages of an agent's port: `/metrics`, `/health` and `/ready`.

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 
 /// An agent forwards the requests of its tunnels to its service.
 final class AgentPhases: RequestPhases {

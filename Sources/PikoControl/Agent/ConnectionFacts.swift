@@ -2,6 +2,7 @@
 // What the policies of a TCP or UDP listener know about a client.
 
 import PikoCore
+import PikoProxy
 import PikoTokens
 
 /// The agent knows only the endpoint, because nodes send no head for these clients.

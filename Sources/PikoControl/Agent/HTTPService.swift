@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// Serves streams as HTTP. The proxy and its pool are created with the first stream to save memory: an agent may have

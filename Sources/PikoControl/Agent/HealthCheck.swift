@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 
 /// The health check of a listener.
 final class HealthCheck {

@@ -2,6 +2,7 @@
 // Writes the requests of an HTTP listener into its audit log. Loop-confined.
 
 import PikoCore
+import PikoProxy
 import PikoRuntime
 
 struct RequestAudit {

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// Serves the clients of all channels of a listener.
@@ -31,7 +32,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private var waiting: [ObjectIdentifier: WaitingClient] = [:]
     private var resolver: Resolver?
     private var resolveTimer: Timer?
-    private var resolver: Resolver?
+    private var recheck: Resolver?
     /// The addresses of the last lookup; nil before the first one.
     private var found: [SocketAddress]?
     private var isDraining = false
@@ -129,7 +130,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     private func scheduleResolve() {
         resolveTimer = Timer(on: owner.loop) { [unowned self] in
-            resolver = resolve { [self] in
+            recheck = resolve { [self] in
                 if case .success(let addresses) = $0 { endClients(notAt: addresses) }
                 scheduleResolve()
             }
@@ -138,8 +139,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     private func stopResolving() {
-        resolver?.cancel()
-        (resolver, resolveTimer, found) = (nil, nil, nil)
+        recheck?.cancel()
+        (recheck, resolveTimer, found) = (nil, nil, nil)
     }
 
     /// The next packet of such a client gets a socket to the new address. A name server may name only some addresses,

@@ -67,9 +67,9 @@ final class InspectorFeed {
         let changes = recorder.changes
         let (all, first) = recorder.records(changedAfter: 0)
         let older = all.filter { $0.id < id }.sorted { $0.id > $1.id }
-        var found = fitting(query, in: older, atMost: Self.most + 1, isExact: true)
+        var found = fitting(query, in: older, atMost: Self.maxRows + 1, isExact: true)
         if found.isEmpty, query.hasNumber {
-            found = fitting(query, in: older, atMost: Self.most + 1, isExact: false)
+            found = fitting(query, in: older, atMost: Self.maxRows + 1, isExact: false)
         }
         return answer(found.prefix(Self.maxRows), changes: changes, first: first, hasMore: found.count > Self.maxRows)
     }

@@ -2,6 +2,7 @@
 // Adds the bytes of a server's TCP connections and UDP clients to their counters. Loop-confined.
 
 import PikoClient
+import PikoProxy
 
 /// The meter of a TCP connection, or of the UDP clients of a channel.
 final class ConnectionMeter {

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// The sessions that members have with one loop.

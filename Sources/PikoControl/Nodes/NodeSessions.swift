@@ -6,6 +6,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// The sessions to one node, used in addition to the connection pool.

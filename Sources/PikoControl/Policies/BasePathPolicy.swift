@@ -3,6 +3,7 @@
 // segments.
 
 import PikoCore
+import PikoProxy
 
 struct BasePathPolicy: Policy {
     /// For fields with an address that the service acts on.

@@ -3,6 +3,7 @@
 // one of them. Only services with TLS passthrough answer their own: the CA is redirected to their TLS.
 
 import PikoCore
+import PikoProxy
 
 package struct ChallengeGuard: Policy {
     package static let path = "/.well-known/acme-challenge/"

@@ -3,6 +3,7 @@
 // otherwise make a browser send requests here under a host name of the attacker.
 
 import PikoCore
+import PikoProxy
 
 struct DomainPolicy: Policy {
     func decide(about request: any RequestFacts) -> PolicyDecision {

@@ -2,6 +2,7 @@
 // Answers `piko forward list`: who the caller is, and which endpoints its token or login may use. EndpointList decides.
 
 import PikoCore
+import PikoProxy
 import PikoRuntime
 import PikoTokens
 

@@ -2,6 +2,7 @@
 // The bare name of `domain`, which no agent can serve: a short page. People log in there, too.
 
 import PikoCore
+import PikoProxy
 
 struct HomePolicy: Policy {
     private let domain: String

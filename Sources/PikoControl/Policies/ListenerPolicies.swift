@@ -2,6 +2,7 @@
 // `enabled` and `allow_requests`: what the owner of an agent permits, whatever the server sends.
 
 import PikoCore
+import PikoProxy
 
 struct DisabledPolicy: Policy {
     func decide(about request: any RequestFacts) -> PolicyDecision { .refuse(.disabled) }

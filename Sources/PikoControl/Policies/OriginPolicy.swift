@@ -2,6 +2,7 @@
 // `proxy.allowed_origins`: a web page of another origin must not make a browser speak to a TCP service.
 
 import PikoCore
+import PikoProxy
 
 struct OriginPolicy: Policy {
     private let allowed: [String]

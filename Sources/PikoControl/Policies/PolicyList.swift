@@ -3,6 +3,7 @@
 // settings is nil and costs nothing.
 
 import PikoCore
+import PikoProxy
 import PikoRuntime
 
 extension ServerLoop {

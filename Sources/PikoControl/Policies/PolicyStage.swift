@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 
 /// A named position in the list of policies.
 package enum PolicyStage: CaseIterable, Sendable {

@@ -3,6 +3,7 @@
 // to this server.
 
 import PikoCore
+import PikoProxy
 
 struct RedirectPolicy: Policy {
     /// The end of the host, such as ":8443". Empty for the usual port.

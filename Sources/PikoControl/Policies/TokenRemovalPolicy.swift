@@ -3,6 +3,7 @@
 // programs, which count for TCP only. Everything else in `Authorization` is for the service.
 
 import PikoCore
+import PikoProxy
 import PikoRuntime
 import PikoTokens
 

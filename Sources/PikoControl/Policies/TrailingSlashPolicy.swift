@@ -3,6 +3,7 @@
 // itself. Without the slash, a browser resolves relative links outside the route.
 
 import PikoCore
+import PikoProxy
 
 struct TrailingSlashPolicy: Policy {
     private let route: String

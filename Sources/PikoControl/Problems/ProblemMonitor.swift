@@ -5,6 +5,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 import PikoTokens
 

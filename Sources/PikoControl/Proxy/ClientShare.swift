@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 
 extension ClientConnection {
     /// A stream of an HTTP/2 connection of this loop. It does not count as a connection.

@@ -3,6 +3,7 @@
 // member sent it, and `x-piko-node` which nodes it has passed. Loop-confined.
 
 import PikoCore
+import PikoProxy
 import PikoTokens
 
 extension ClientConnection {

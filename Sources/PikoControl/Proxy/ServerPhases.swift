@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoTokens
 
 /// Serves the clients of a server.

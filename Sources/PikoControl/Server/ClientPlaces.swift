@@ -3,6 +3,7 @@
 // Any thread.
 
 import PikoCore
+import PikoProxy
 import Synchronization
 
 /// The connections of clients.

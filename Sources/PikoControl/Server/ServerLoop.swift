@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 import PikoTokens
 
@@ -267,7 +268,7 @@ final class ServerLoop: EndingLoop {
             meter?.end()
             meter?.advance(received: end.sent, sent: end.received)
             if end.error == .protocolViolation { node.refusals.brokenClients.add() }
-            if end.error == .noMemory { proxy.noteShortage() }
+            if end.error == .noMemory { proxy.recordShortage() }
             proxy.accessLog?.end(connectionTo: endpoint, by: user, from: host, isUDP: isUDP, end)
             if let relay {
                 openConnections.remove(relay)

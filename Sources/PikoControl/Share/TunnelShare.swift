@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 extension ServerNode {

@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 extension ServerPhases {

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// The public ports of a loop.

@@ -5,6 +5,7 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// The UDP clients of a tunnel. Its channel is open only while there are some, because an idle tunnel needs few pings.

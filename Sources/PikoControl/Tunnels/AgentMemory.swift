@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 import Synchronization
 
@@ -413,12 +414,6 @@ extension ListenerName {
     static func named(_ id: String?, endpoint: String) -> ListenerName? {
         guard let id, id.utf8.count <= 16 else { return nil }
         return UInt64(id, radix: 16) == nil ? nil : ListenerName(id: id, endpoint: endpoint)
-    }
-
-    /// Reads a `publicName` that a forward sends; nil if it sends none.
-    static func held(by id: String?, endpoint: String) -> ListenerName? {
-        guard let id, !id.isEmpty, id.utf8.count <= 32 else { return nil }
-        return ListenerName(id: id, endpoint: endpoint)
     }
 
     /// Names the agent in the cookies of clients that return to it.

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// What a tunnel that has negotiated lanes keeps for them.

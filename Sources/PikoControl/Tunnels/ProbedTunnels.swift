@@ -3,6 +3,7 @@
 // them can still use another tunnel, even one with a streamed body. Loop-confined.
 
 import PikoCore
+import PikoProxy
 
 /// Requests by the tunnel that they wait for.
 struct ProbedTunnels {

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 /// Opens upstreams for the proxy of one loop. Loop-confined.

@@ -5,6 +5,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 import PikoTokens
 

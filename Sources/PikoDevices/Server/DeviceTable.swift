@@ -5,6 +5,7 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 struct DeviceTable: Sendable {

@@ -5,6 +5,7 @@
 import PikoCore
 import Testing
 @testable import PikoControl
+@testable import PikoProxy
 @testable import PikoRuntime
 
 struct MetricsTests {

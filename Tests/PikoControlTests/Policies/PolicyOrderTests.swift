@@ -6,6 +6,7 @@ import PikoEngine
 import Testing
 
 @testable import PikoControl
+@testable import PikoProxy
 @testable import PikoRuntime
 @testable import PikoTokens
 

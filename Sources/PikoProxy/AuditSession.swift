@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: MIT
+// What the request path knows of the audit log of an agent. Any thread.
+
+import PikoCore
+import PikoEngine
+
+/// A request or a connection in an agent's audit log. Small, because each UDP client has one.
+package final class AuditSession: Hashable, Sendable {
+    package let header: SessionHeader
+    package let startedAt = EventLoop.nanoseconds
+
+    package init(_ header: SessionHeader) { self.header = header }
+
+    package static func == (one: AuditSession, other: AuditSession) -> Bool { one === other }
+    package func hash(into hasher: inout Hasher) { hasher.combine(ObjectIdentifier(self)) }
+}

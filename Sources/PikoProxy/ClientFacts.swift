@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: MIT
+// What the policies may know about a client's request. Valid while its head is read.
+
+import PikoCore
+import PikoEngine
+import PikoTokens
+
+extension ClientConnection: RequestFacts {
+    package var head: RequestHead { proxy.head(of: self) }
+    package var resolution: Resolution { request.resolution }
+    package var site: Site { request.site }
+    package var isTCP: Bool { request.carries != .http }
+    package var isForwarded: Bool { request.isForwarded }
+    package var lacksTLS: Bool { kind.isExternal && !isSecure && request.hasHead }
+    package var client: ClientAddress { request.client }
+
+    /// Who has sent the request, to check it again.
+    package var principal: Principal {
+        Principal(request.checked?.grant, from: request.client.verified, isConnected: true)
+    }
+
+    /// Whether the policies have let the request in, and it has not ended.
+    package var isServed: Bool {
+        let isOver = [.finishing, .over].contains(request.exchange.phase)
+        return (state == .exchange || state == .leaving) && !isOver && !request.isPreflight && !request.endpoint.isEmpty
+    }
+
+    package var findings: [PolicyFinding] {
+        get { admission.findings }
+        set { admission.findings = newValue }
+    }
+
+    package var isRepeated: Bool { !findings.isEmpty || request.attempts.moves > 0 }
+
+    package var checked: CheckedToken? {
+        get { request.checked }
+        set { request.checked = newValue }
+    }
+
+    package var user: String {
+        get { request.user }
+        set { request.user = newValue }
+    }
+
+    package var isPreflight: Bool {
+        get { request.isPreflight }
+        set { request.isPreflight = newValue }
+    }
+
+    package func excludeTCPServices(_ reason: TunnelFilter.Exclusion) { request.excludeTCPServices(reason) }
+
+    package var edits: RequestRewrite {
+        get { proxy.edits ?? RequestRewrite() }
+        set { proxy.edits = newValue }
+        // Changes them in place.
+        _modify {
+            if proxy.edits == nil { proxy.edits = RequestRewrite() }
+            yield &proxy.edits!
+        }
+    }
+}

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: MIT
+// Who is at the other end of a ClientConnection. Pure.
+
+package enum ClientKind: UInt8 {
+    /// An external client on a connection of its own.
+    case direct
+    /// One stream of an external client's HTTP/2 connection.
+    case http2Stream
+    /// Another node, which forwards requests on this connection. It counts as `direct` until it has proved that.
+    case peer
+    /// A node has opened this stream for one request: in a tunnel, or in a session between nodes. It cannot move to
+    /// another loop.
+    case nodeStream
+
+    /// The connection is a stream, which carries one request.
+    var isStream: Bool { self == .http2Stream || self == .nodeStream }
+    /// The requests come from the internet, not from a node.
+    var isExternal: Bool { self == .direct || self == .http2Stream }
+}

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: MIT
+// The requests and errors of the last hour, for the small lines of the dashboard: of the node and of each endpoint, in
+// steps of two minutes. Kept in memory. A plain value of one loop.
+
+import PikoCore
+
+/// Requests and errors in each step, oldest first.
+package struct LastHour {
+
+    package init() {}
+    /// The length of a step.
+    static let step: TimeAmount = .minutes(2)
+    static let steps = 30
+
+    private struct Step {
+        var requests: [String: UInt32] = [:]
+        var errors: [String: UInt32] = [:]
+    }
+
+    private var history: [Step] = []
+    private var last: [String: (requests: UInt64, errors: UInt64)] = [:]
+    private var next: Deadline?
+
+    /// The counters of these endpoints begin at zero again.
+    package mutating func forget(_ names: Set<String>) { last = last.filter { !names.contains($0.key) } }
+
+    /// Takes the counters of all endpoints. Adds a step if it is time.
+    package mutating func look(at counters: [String: Traffic], now: Deadline) {
+        guard let next else {
+            next = now + Self.step
+            return
+        }
+        guard now >= next else { return }
+        self.next = now + Self.step
+        var step = Step()
+        for (name, traffic) in counters {
+            let before = last[name] ?? (0, 0)
+            let requests = UInt32(clamping: traffic.requests &- before.requests)
+            let errors = UInt32(clamping: traffic.errors &- before.errors)
+            guard requests > 0 else { continue }
+            step.requests["", default: 0] &+= requests
+            step.errors["", default: 0] &+= errors
+            guard !name.isEmpty else { continue }
+            step.requests[name] = requests
+            if errors > 0 { step.errors[name] = errors }
+        }
+        last = counters.mapValues { ($0.requests, $0.errors) }
+        history = history.suffix(Self.steps - 1) + [step]
+    }
+
+    /// - Parameter endpoint: nil for all of them.
+    /// - Returns: the requests and the errors; null if there were none.
+    package func json(of endpoint: String?) -> JSONValue {
+        let name = endpoint ?? ""
+        guard history.contains(where: { $0.requests[name] != nil }) else { return .null }
+        let parts = [history.map { $0.requests[name] ?? 0 }, history.map { $0.errors[name] ?? 0 }]
+        return .list(parts.map { .list($0.map { .number(UInt64($0)) }) })
+    }
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: MIT
+// Counts the requests of a proxy that a stop waits for. Loop-confined.
+
+import PikoCore
+import PikoEngine
+
+extension HTTPProxy {
+    /// - Parameter time: that of the signal, by the loop's clock.
+    /// - Returns: the requests and connections that began by then, and the later requests that end by themselves.
+    package func work(begunBy time: Deadline) -> (earlier: Int, laterRequests: Int) {
+        var (earlier, later) = (0, 0)
+        forEachConnection { client in
+            guard client.holdsStop else { return }
+            if client.known.beganAt <= time {
+                earlier += 1
+            } else if !client.request.traits.isUpgrade, !client.upstream.isEventStream {
+                later += 1
+            }
+        }
+        return (earlier, later)
+    }
+}
+
+extension ClientConnection {
+    /// Whether the end of the process would cost the client anything that waiting can save.
+    fileprivate var holdsStop: Bool {
+        guard let downstream, !hasMoved else { return false }
+        switch state {
+        case .idle: return reader.hasBegun || downstream.queued > 0
+        // A stream ends when its peer has read everything.
+        case .over: return kind.isStream || downstream.queued > 0
+        case .asking, .leaving: return true
+        case .exchange:
+            if request.carries == .udp { return false }
+            guard isUpgraded, let tcp = request.tcp else { return true }
+            // A client of Piko 0.9 that has closed its side receives nothing more.
+            let isAbandoned = !tcp.offersHalfClose && downstream.hasEnded && upstream.connection?.queued ?? 0 == 0
+            return !request.attempts.isResumable && !isAbandoned
+        }
+    }
+}

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: MIT
+// Detects when the service of a listener stops accepting connections, and probes it until it is back. Loop-confined.
+// OutageTracker decides.
+
+import PikoCore
+import PikoEngine
+
+package final class OutageMonitor {
+    private static let probeTimeout: TimeAmount = .seconds(2)
+
+    private let service: HostPort
+    private let loop: EventLoop
+    private var tracker = OutageTracker()
+    private var timer: Timer?
+    private var probe: Dialer?
+    /// nil when the listener has ended.
+    private var report: ((ServiceOutage) -> Void)?
+    /// A disabled listener does not connect to its service.
+    package var isPaused = false {
+        didSet {
+            guard isPaused, !oldValue else { return }
+            timer = nil
+            probe?.cancel()
+            probe = nil
+            tracker = OutageTracker()
+        }
+    }
+    /// Called when the service ends a connection that it had kept alive, as it does when it stops.
+    package var onKeepAliveEnd: () -> Void = {}
+
+    package init(_ service: HostPort, on loop: EventLoop, report: @escaping (ServiceOutage) -> Void) {
+        self.service = service
+        self.loop = loop
+        self.report = report
+    }
+
+    package func didConnect() {
+        timer = nil
+        if let outage = tracker.didConnect(at: loop.now) { report?(outage) }
+    }
+
+    package func didUse() { tracker.didUse(at: loop.now) }
+
+    /// The service has closed its last idle connection: it has stopped, or it has an idle timeout.
+    func didCloseIdle() {
+        didUse()
+        onKeepAliveEnd()
+        if tracker.probeDelay(at: loop.now) == nil { schedule(OutageTracker.idleProbeDelay) }
+    }
+
+    /// Call it before the client is refused, so that the node knows of the outage by then.
+    package func didFail(_ error: EngineError, isProbe: Bool = false) {
+        // In a container network, the name or the address of a service vanishes with it.
+        let isDown = error != .timeout && [.refused, .name, .unreachable].contains(error.cause)
+        let outage = isDown ? tracker.didFail(isProbe: isProbe, at: loop.now) : nil
+        if let outage { report?(outage) }
+        if outage != nil || isProbe, let delay = tracker.probeDelay(at: loop.now) { schedule(delay) }
+    }
+
+    package func stop() {
+        report = nil
+        timer = nil
+        probe?.cancel()
+        probe = nil
+    }
+
+    private func schedule(_ delay: TimeAmount) {
+        guard report != nil, !isPaused else { return }
+        timer = Timer(on: loop) { [unowned self] in startProbe() }
+        timer?.arm(delay)
+    }
+
+    private func startProbe() {
+        timer = nil
+        guard probe == nil else { return }
+        probe = Dialer.dial(host: service.host, port: service.port, timeout: Self.probeTimeout, on: loop) { [self] in
+            probe = nil
+            switch $0 {
+            case .success(let connection):
+                connection.close()
+                didConnect()
+            case .failure(let error): didFail(error, isProbe: true)
+            }
+        }
+    }
+}

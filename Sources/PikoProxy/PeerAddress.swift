@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: MIT
+// The peer of a client's connection, and the step from there to the client's address (ClientAddress).
+
+import PikoCore
+import PikoEngine
+
+/// The address of a connection's peer, read once for all of its requests.
+package final class PeerAddress {
+    /// Without a port. Valid as long as this object.
+    package let text: UnsafeRawBufferPointer
+    let socket: SocketAddress?
+
+    init(_ address: SocketAddress?) {
+        let memory = UnsafeMutableRawBufferPointer.allocate(byteCount: 64, alignment: 1)
+        text = UnsafeRawBufferPointer(rebasing: memory[..<(address?.writeHost(into: memory) ?? 0)])
+        socket = address
+    }
+
+    deinit { text.deallocate() }
+}
+
+extension ClientConnection {
+    /// Computes the client's address for the current request.
+    /// - Parameter fields: nil if the client sends no head.
+    package func findClient(_ fields: HeadFields?) {
+        let proxies = proxy.settings.trustedProxies
+        if request.isForwarded, let fields {
+            request.client = ClientAddress(forwarded: fields, proxies)
+        } else {
+            request.client = ClientAddress(peer: fields == nil ? peerAddress : peer.socket, fields, proxies)
+        }
+    }
+
+    /// Sends the header of the PROXY protocol that a TCP service expects before the request.
+    func sendProxyHeader(_ version: ProxyProtocol, to upstream: Connection) {
+        upstream.write(version, from: request.client.end, to: downstream.localAddress)
+    }
+
+    package var sender: NumericAddress? { request.client.host }
+
+    /// The request's head as the next hop gets it; nil if it is gone.
+    var forwardedHead: RequestHead? {
+        guard let message = request.message.writer else { return nil }
+        let head = RequestHead(limits: proxy.settings.headLimits)
+        let bytes = UnsafeRawBufferPointer(rebasing: message.bytes[..<request.message.hopPart.upperBound])
+        return head.parse(bytes) == nil ? head : nil
+    }
+}
+
+extension Connection {
+    /// Writes a header of the PROXY protocol. `client` is nil if it is unknown.
+    func write(_ version: ProxyProtocol, from client: ProxyProtocol.End?, to server: SocketAddress?) {
+        version.header(from: client, to: server.map { ProxyProtocol.End($0) }).withUnsafeBytes { _ = write($0) }
+    }
+}
+
+extension TrustedProxies {
+    package func contains(_ address: SocketAddress) -> Bool { contains(NumericAddress(address)) }
+}
+
+extension ClientAddress {
+    /// - Parameter fields: those of the request; nil if the client sends no head.
+    package init(peer: SocketAddress?, _ fields: HeadFields?, _ proxies: TrustedProxies) {
+        self.init(peer: peer.map { NumericAddress($0) }, port: peer?.port ?? 0, fields, proxies)
+    }
+}
+
+extension NumericAddress {
+    package init(_ address: SocketAddress) { self.init(high: address.halves.high, low: address.halves.low) }
+}
+
+extension SocketAddress {
+    package init(_ address: NumericAddress) { self.init(high: address.high, low: address.low) }
+}
+
+extension ProxyProtocol.End {
+    package init(_ address: SocketAddress) { self.init(address: NumericAddress(address), port: address.port) }
+}

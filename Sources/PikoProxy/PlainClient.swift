@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: MIT
+// Clients that speak no HTTP: those of public ports, and TLS clients whose connections pass through to a service that
+// has the certificate. What they want is known without a head. From there on they take the way of every request
+// (RequestPath.swift). They get the bytes of the service, and no answer of this node. Loop-confined.
+
+import PikoCore
+import PikoEngine
+import PikoRuntime
+
+/// What a client wants that speaks no HTTP.
+package struct PlainArrival {
+
+    package init(site: Site, carries: ServiceProtocol = ServiceProtocol.tcp, host: String = "", refusals: Counter) {
+        (self.site, self.carries, self.host, self.refusals) = (site, carries, host, refusals)
+    }
+    var site: Site
+    /// `tls` if the connection passes through.
+    var carries = ServiceProtocol.tcp
+    /// The name that a TLS client wants.
+    var host = ""
+    /// Counts the clients that no agent has accepted.
+    let refusals: Counter
+}
+
+extension HTTPProxy {
+    /// Connects a client that speaks no HTTP with a service.
+    package func connect(_ connection: Connection, _ arrival: PlainArrival) {
+        let client = add(ClientConnection(connection, proxy: self, as: .direct))
+        connection.handler = client
+        client.begin(arrival)
+    }
+}
+
+extension ClientConnection {
+    /// Connects the client with a service. Its bytes stay unread until an agent has accepted the connection.
+    /// - Parameter bytes: what was received so far, during the call that reads it.
+    func begin(_ arrival: PlainArrival, _ bytes: UnsafeRawBufferPointer = .init(start: nil, count: 0)) {
+        request.id = RequestID.new(.random(in: 0 ... .max), .random(in: 0 ... .max))
+        request.use(Resolution(arrival.carries, at: arrival.site, mustBeDeclared: proxy.settings.tcpMustBeDeclared))
+        request.hasHead = false
+        findClient(nil)
+        request.tcp = TCPClient(self, refusals: arrival.refusals)
+        let destination = admit(to: .site, canWait: false)
+        headDidEnd()
+        request.traits.method = .get
+        request.traits.isUpgrade = true
+        _ = beginExchange(0, behind: 0)
+        beginRecord(arrival)
+        if case .nowhere(let error)? = destination { return handle(.refused(error)) }
+        behindHead.unread = bytes
+        perform(request.exchange.begin())
+        behindHead.unread = UnsafeRawBufferPointer(start: nil, count: 0)
+    }
+
+    /// Connects a TLS client whose first message is in `bytes`. Returns how many of them it has taken.
+    package func passTLS(_ arrival: PlainArrival, _ bytes: UnsafeRawBufferPointer) -> Int {
+        downstream.onHandshake = nil
+        downstream.stopReading()
+        begin(arrival, bytes)
+        return hasMoved ? bytes.count : 0
+    }
+
+    private func beginRecord(_ arrival: PlainArrival) {
+        guard startRecord(), let log = proxy.accessLog, log.isEnabled else { return }
+        var (target, host, endpoint) = (
+            ReservedPath.path(to: request.endpoint, arrival.carries), arrival.host, request.endpoint
+        )
+        target.withUTF8 { target in
+            host.withUTF8 { host in
+                endpoint.withUTF8 { endpoint in
+                    let method: StaticString = "GET"
+                    let line = AccessRequest(
+                        method: UnsafeRawBufferPointer(start: method.utf8Start, count: method.utf8CodeUnitCount),
+                        target: UnsafeRawBufferPointer(target), host: UnsafeRawBufferPointer(host),
+                        endpoint: UnsafeRawBufferPointer(endpoint), minorVersion: 1)
+                    request.record.line = begin(line, in: log) { _ in }
+                }
+            }
+        }
+    }
+
+    /// Asks another node for the service, as `piko forward` does.
+    func askNode(_ node: String, on connection: Connection) {
+        let writer = proxy.writer
+        writer.clear()
+        writer.append(
+            string: """
+                GET \(ReservedPath.path(to: request.endpoint, request.carries)) HTTP/1.1\r
+                Host: piko\r
+                Upgrade: websocket\r
+                Sec-WebSocket-Version: 13\r
+                Sec-WebSocket-Key: cGlrbyBwdWJsaWMgcG9ydA==\r
+                X-Forwarded-For: \(request.client.text)\r
+                x-piko-forward: true\r
+                x-request-id: \(request.id)\r
+
+                """)
+        var handshake = HandshakeRequest()
+        (handshake.offersHalfClose, handshake.offersDatagrams) = (true, request.carries == .udp)
+        writer.append(string: handshake.lines)
+        proxy.phases.writeFields(of: self, forNode: node, to: writer)
+        writer.append("Connection: Upgrade\r\n\r\n")
+        connection.write(writer.bytes)
+    }
+
+    /// Another node has answered.
+    func joinThroughNode() {
+        guard upstream.response.isUpgrade, let connection = upstream.connection,
+            let socket = try? connection.upgradeToWebSocket(
+                client: true, halfClose: HandshakeResponse(proxy.responseHead.fields).acceptsHalfClose)
+        else { return handle(.upstreamDeclined(.refusedByAgent)) }
+        if request.carries == .udp { downstream.expectDatagrams(at: socket.peerAddress) }
+        upstream.connection = socket
+        proxy.phases.join(self)
+    }
+
+    /// Refuses the client. Only TLS has an answer for it (RFC 8446 6.2).
+    /// - Parameter status: what an HTTP client would get.
+    func refusePlainly(_ status: UInt16) {
+        guard request.carries == .tls else { return downstream.abort() }
+        let (accessDenied, internalError): (UInt8, UInt8) = (49, 80)
+        let alert = [21, 3, 3, 0, 2, 2, status == 401 || status == 403 ? accessDenied : internalError]
+        alert.withUnsafeBytes { _ = downstream.write($0) }
+    }
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: MIT
+// Everything that belongs to one request. Declare new state of a request here and nowhere else: it is reset when the
+// request ends, and it moves with the client's connection to another loop.
+
+import PikoCore
+import PikoEngine
+import PikoTokens
+
+/// One request on its way through the proxy.
+package struct ProxyRequest: Sendable {
+    /// Decides what happens next.
+    package var exchange = HTTPExchange(RequestTraits(), body: .whole, mayKeepClient: false)
+    package var traits = RequestTraits()
+    /// The value of Origin, for error responses. Empty if there is none.
+    private(set) var origin = ""
+    /// The value of `x-request-id`, passed on or created. Empty if an old node sent none.
+    package var id = ""
+
+    // Admission
+    /// Another node forwarded the request, and has added the forwarding headers.
+    package var isForwarded = false
+    /// The token that admitted the request, or one for another node.
+    package var checked: CheckedToken?
+    /// Unknown on an agent.
+    package var client = ClientAddress.unknown
+    /// The account of the client's login, or the subject of its token; empty if unknown.
+    package var user = ""
+    /// A browser asks without a login whether a page may send a request (CORS), and `preflight` of a rule permits that.
+    var isPreflight = false
+
+    // Site
+    /// What the request is for, and who may send it. Set it with `use`.
+    package private(set) var resolution = Resolution()
+    /// nil if the client only asks, and for HTTP requests.
+    package var tcp: TCPClient?
+    /// The client itself speaks HTTP; false for those of PlainClient.swift.
+    package var hasHead = true
+    /// The counters of the endpoint on this loop, once they were needed.
+    package nonisolated(unsafe) var counters: EndpointCounters?
+    /// Only tunnels of this node may serve the request, because another node has forwarded it.
+    package var localOnly = false
+    /// The first X-Forwarded-For as sent, if the client logs in or has logged in (ClientLogin.swift).
+    var forwardedFor: [UInt8] = []
+    /// The nodes that the request has passed, as an untrusted client claims.
+    package var trail: [UInt8] = []
+    package var attempts = Attempts()
+
+    // The message
+    var message = BufferedMessage()
+    /// When the last byte arrived, by the loop's clock.
+    var completedAt: Deadline = .distantPast
+    /// How to write redirects in the client's terms; nil if nothing is rewritten.
+    var clientOrigin: ClientOrigin?
+
+    var deadlines = RequestDeadlines()
+    package var record = ExchangeRecord()
+
+    /// When the connection ends because of its token, in seconds since 1970; infinite: never.
+    var tokenEnd: Double { checked?.grant?.disconnect ?? .infinity }
+
+    package var site: Site { resolution.site }
+    /// What the client sends to the site, or asks whether it could.
+    package var carries: ServiceProtocol { resolution.speaks }
+    /// Empty on an agent.
+    package var endpoint: String { site.endpoint }
+
+    /// Resets everything but the token, the site and the origin, which the next request on the connection often
+    /// repeats.
+    mutating func reset() {
+        var next = ProxyRequest()
+        next.resolution = Resolution(unresolved: site)
+        swap(&next.counters, &counters)
+        swap(&next.checked, &checked)
+        swap(&next.origin, &origin)
+        self = next
+    }
+
+    /// Maximum bytes of an origin. No browser sends a longer one.
+    private static let longestOrigin = 512
+
+    /// Sets the traits and the origin of a head. If the origin is the same as before, this needs no allocation.
+    mutating func take(_ head: RequestHead) {
+        traits = head.traits
+        guard traits.hasOrigin, let value = head.fields.value(of: .origin), value.count <= Self.longestOrigin else {
+            origin = ""
+            return
+        }
+        if !origin.utf8.elementsEqual(value) { origin = String(decoding: value, as: UTF8.self) }
+    }
+
+    package mutating func use(_ resolution: Resolution) {
+        if resolution.site !== site { counters = nil }
+        self.resolution = resolution
+    }
+
+    mutating func excludeTCPServices(_ reason: TunnelFilter.Exclusion) { resolution.excludeTCPServices(reason) }
+}
+
+/// Where a request was tried.
+package struct Attempts: Sendable {
+    /// The tunnel that was selected on another loop. If it is gone, a new one is selected.
+    package var selected: TunnelID?
+    /// How often the connection has moved to another loop for this request.
+    var moves = 0
+    /// The tunnels and the ids of nodes that were tried.
+    package var tunnels: [TunnelID] = []
+    package var nodes: [String] = []
+    /// The agents that have answered the client before. One of them is preferred.
+    package var agents: [AgentMark] = []
+    /// An agent has refused the request, so there is no use in waiting for it.
+    package var reachedAgent = false
+    /// A TCP connection that its forward continues through another node if this one ends it.
+    var isResumable = false
+    /// An upstream has refused the request because its service restarts.
+    package var metRestart = false
+    /// nil if the request has not waited.
+    package var wait: UpstreamWait?
+    /// The request was tried over a session to another node. A retry uses a connection, which reaches all loops of a
+    /// node.
+    var usedSession = false
+
+    /// The agent or the service may be back, so every node and tunnel is worth another try.
+    /// - Parameter silent: the tunnel that still has the request.
+    mutating func endWait(keeping silent: TunnelID?) {
+        // A node that has failed would use up the attempts that the other services need.
+        if wait?.reason == .sticky { return }
+        (nodes, tunnels, moves) = ([], silent.map { [$0] } ?? [], 0)
+        if wait?.reason == .service { (reachedAgent, metRestart) = (false, false) }
+    }
+}
+
+/// A request as it is sent, for as long as it may be sent again.
+struct BufferedMessage: Sendable {
+    /// The rewritten head, followed by the buffered part of the body. nil when the request cannot be sent again. Only
+    /// one loop uses it at a time.
+    nonisolated(unsafe) var writer: HeadWriter?
+    /// The part from the Connection line to the end of the head. A node gets another version of it than a tunnel.
+    var hopPart = 0..<0
+    /// Bytes of a buffered body that have not arrived yet.
+    var bodyToCome: UInt64 = 0
+}
+
+/// The timeouts of a whole request, by the clock that all loops share.
+struct RequestDeadlines: Sendable {
+    var read = Deadline.distantFuture
+    var write = Deadline.distantFuture
+    /// When to look whether the token has expired.
+    var token = Deadline.distantFuture
+}
+
+/// A client's connection that arrives from another loop.
+package struct ClientArrival: Sendable {
+    var request: ProxyRequest
+    /// If false, the request's head is among the connection's bytes and is read again.
+    var isRead: Bool
+    var client: KnownClient
+}

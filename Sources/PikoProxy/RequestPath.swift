@@ -1,0 +1,764 @@
+// SPDX-License-Identifier: MIT
+// One request's way through the proxy, from top to bottom: find its site, ask the policies, forward, respond, record.
+// `RequestPhases` holds what servers and agents do differently, and `HTTPExchange` decides about retries and broken
+// connections. Loop-confined.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+import PikoRuntime
+import PikoTokens
+
+// MARK: 1. Site and policies
+
+extension ClientConnection {
+    /// Maximum length of a body that is buffered while it is forwarded, so that the request can be sent again.
+    static let bufferedBodyLimit: UInt64 = 64 * 1024
+    /// How long a request may outlive its token. Short ones never need to look at the clock.
+    private static let tokenGrace: TimeAmount = .seconds(1)
+    /// Bytes that rewriting usually adds to a head, at most.
+    private static let usualAddition = 1024
+
+    /// Begins the request whose head is in the first `count` bytes.
+    /// - Returns: how many bytes were consumed; 0 if the head is to be read again.
+    func begin(_ bytes: HeadReader.Bytes, count: Int) -> Int {
+        defer { proxy.endReading() }
+        if let fault = proxy.read(UnsafeRawBufferPointer(rebasing: bytes.all[..<count]), of: self) {
+            return refuse(bytes, with: fault)
+        }
+        let head = proxy.requestHead
+        var wanted = proxy.phases.destination(of: head, from: self)
+        if proxy.settings.checksForms, !checkForm(bytes, behind: count, &wanted) { return 0 }
+        if case .tunnel = wanted, bytes.copy == nil {
+            leaveProxy()
+            proxy.phases.openTunnel(on: downstream)
+            return 0
+        }
+        guard let destination = admit(to: wanted, canWait: bytes.copy == nil) else { return 0 }
+        headDidEnd()
+        request.take(head)
+        let buffered = beginExchange(count, behind: bytes.all.count - count)
+        switch destination {
+        case .site:
+            beginRecord(head)
+            forward(head, bytes.all, count, buffered)
+            return hasMoved ? bytes.all.count : count + buffered
+        case .session:
+            return openSession(head, bytes.all, count + buffered)
+        case .tunnel:
+            refuse(head, .portForClients)  // a very long head cannot be read again
+            return count + buffered
+        case .nowhere(let error):
+            refuse(head, error)
+            return count + buffered
+        }
+    }
+
+    private func refuse(_ head: RequestHead, _ error: ProxyError) {
+        beginRecord(head)
+        handle(.refused(proxy.phases.reason(error, for: head)))
+    }
+
+    /// A member opens a session. Returns how many bytes were consumed.
+    private func openSession(_ head: RequestHead, _ bytes: UnsafeRawBufferPointer, _ count: Int) -> Int {
+        switch proxy.phases.openSession(on: downstream, head) {
+        case .opened:
+            beginRecord(head)
+            leaveUpgraded()
+        case .otherLoop(let loop):
+            if moveUnread(bytes, to: loop) { return bytes.count }
+            refuse(head, .overloaded)
+        case .refused(let error): refuse(head, error)
+        }
+        return count
+    }
+
+    /// Asks the policies whether the request may go on. Returns nil if it has to wait, with its head unread.
+    func admit(to wanted: Destination, canWait: Bool) -> Destination? {
+        guard let destination = askPolicies(wanted, canWait: canWait) else { return nil }
+        return known.requests == 0 ? proxy.phases.share(self, to: destination) : destination
+    }
+
+    @inline(__always)
+    private func askPolicies(_ destination: Destination, canWait: Bool) -> Destination? {
+        if case .session = destination { return destination }
+        if proxy.edits != nil { proxy.edits = nil }
+        let decision = proxy.policies.decide(about: self, canWait: canWait)
+        switch decision {
+        case .pass: return destination
+        case .refuse(let error): return .nowhere(error)
+        case .answer:
+            admission.refusal = decision
+            return .nowhere(.refusedByPolicy)
+        case .wait(let question):
+            wait(for: question)
+            return nil
+        }
+    }
+
+    /// Starts the exchange. Returns how many bytes of the body have already arrived and will be buffered.
+    func beginExchange(_ count: Int, behind: Int) -> Int {
+        state = .exchange
+        let traits = request.traits
+        var body = RequestBody.whole
+        var buffered = 0
+        if case .length(let length) = traits.framing, length <= Self.bufferedBodyLimit {
+            buffered = min(Int(length), behind)
+            request.message.bodyToCome = length - UInt64(buffered)
+            body = request.message.bodyToCome == 0 ? .whole : .held
+        } else if traits.framing != .empty {
+            body = .streamed
+        }
+        // The peer of a stream has announced that it ends with this request, so the response need not repeat it.
+        let knowsEnd = kind.isStream && traits.version == .http11 && !traits.keepAlive
+        request.exchange = HTTPExchange(
+            traits, body: body, mayKeepClient: !proxy.isDraining && request.hasHead && !isShed,
+            clientKnowsEnd: knowsEnd)
+        request.record.requestHeadBytes = UInt64(count)
+        request.record.requestBytes = UInt64(buffered)
+        if behind == 0, body != .whole { downstream.askForMore() }
+        let now = proxy.loop.now
+        request.completedAt = now
+        let settings = proxy.settings
+        if settings.readTimeout > .zero, request.exchange.isUploading {
+            request.deadlines.read = now + settings.readTimeout
+        }
+        if settings.writeTimeout > .zero { request.deadlines.write = now + settings.writeTimeout }
+        if request.tokenEnd < .infinity { request.deadlines.token = now + Self.tokenGrace }
+        known.beganAt = now
+        if known.requests == 0, !request.isForwarded, request.carries != .udp { proxy.arrivals &+= 1 }
+        return buffered
+    }
+}
+
+// MARK: 2. Forward
+
+extension ClientConnection {
+    /// Rewrites the head and selects the first upstream. This may move the connection to another loop.
+    private func forward(_ head: RequestHead, _ bytes: UnsafeRawBufferPointer, _ count: Int, _ buffered: Int) {
+        if request.traits.logsIn || login != nil { recognizeLogin(head) }
+        let message = proxy.takeMessage()
+        let isLong = count > HTTPProxy.freeHead
+        if isLong { message.reserve(count + buffered + Int(request.message.bodyToCome) + Self.usualAddition) }
+        var rewrite = RequestRewrite()
+        if let edits = proxy.edits { rewrite = edits }
+        proxy.phases.complete(&rewrite, for: self)
+        let common = head.write(rewrite, changes(for: head), to: message)
+        request.message.hopPart = common..<message.count
+        if buffered > 0 { message.append(UnsafeRawBufferPointer(rebasing: bytes[count..<(count + buffered)])) }
+        request.message.writer = message
+        if isLong, !proxy.reserve(Int(request.message.bodyToCome), in: message) {
+            proxy.recordShortage()
+            return handle(.refused(.overloaded))
+        }
+        behindHead.unread = UnsafeRawBufferPointer(rebasing: bytes[(count + buffered)...])
+        perform(request.exchange.begin())
+        behindHead.unread = UnsafeRawBufferPointer(start: nil, count: 0)
+    }
+
+    /// What the listener's configuration changes in the head; nil: nothing.
+    private func changes(for head: RequestHead) -> HeaderChanges? {
+        guard let view = head.traits.hasAddress ? proxy.settings.addressView : proxy.settings.view else { return nil }
+        var client = ClientOrigin(head)
+        client.isToldAsSecure = proxy.serviceDemandsTLS && client.isSecure
+        let stripped = proxy.settings.strippedPath
+        client.usesPart = stripped.isEmpty || head.length(ofPathTo: stripped) > 0
+        request.clientOrigin = client
+        return view.request(from: client)
+    }
+
+    /// Passes an event to the exchange and executes the resulting directives.
+    package func handle(_ event: ExchangeEvent) {
+        guard state == .exchange else { return }
+        if case .uploadEnded(.complete) = event { request.completedAt = proxy.loop.now }
+        perform(request.exchange.handle(event))
+        if silent != nil, !request.exchange.hasSilent { dropSilent() }
+    }
+
+    func perform(_ list: Directives) {
+        for index in 0..<list.count { perform(list[index]) }
+    }
+
+    private func perform(_ directive: Directive) {
+        switch directive {
+        case .select: selectUpstream()
+        case .cancelSelection: cancelSelection()
+        case .sendRequest: sendRequest()
+        case .startUpload: startUpload()
+        case .stopUpload: stopUpload()
+        case .startClock: setClock(responseTimeout)
+        case .stopClock: setClock(.zero)
+        case .startLinger: startLinger()
+        case .watchUpload: watchUpload()
+        case .writeInterim: writeInterim()
+        case .writeResponse(let closes): writeResponse(closes: closes)
+        case .startDownload: startDownload()
+        case .stopDownload: stopDownload()
+        case .startRawCopy: startRawCopy()
+        case .releaseUpstream(let reusable): releaseUpstream(reusable: reusable)
+        case .abortUpstream: abortUpstream()
+        case .setAside: setAside()
+        case .takeBack: takeBack()
+        case .reportSilence: reportSilence()
+        case .breakOffUpstream: upstream.abort(in: proxy, afterQueue: true)
+        case .respond(let error, let closes): respond(error, closes: closes)
+        case .respondBadBody: answer(ErrorResponse(400, "malformed chunked body"), closes: true)
+        case .finish(let outcome, let fate):
+            endRecord(outcome)
+            endRequest()
+            requestDidEnd(fate)
+        }
+    }
+
+    /// 0: no limit.
+    private var responseTimeout: TimeAmount {
+        request.tcp == nil ? (isUntimed ? .zero : proxy.settings.timeout) : proxy.settings.connectTimeout
+    }
+
+    private func selectUpstream() {
+        if let upstream = takeLogin() { return adopt(upstream) }
+        // An earlier attempt must not count against the tenant's limit.
+        if request.record.tenant != nil { count(for: nil) }
+        let wanted = UpstreamRequest(
+            endpoint: request.endpoint, requestID: request.id, localOnly: request.localOnly,
+            preferredLoop: known.requests > 0 || kind.isStream || silent != nil ? proxy.index : nil,
+            isBound: kind == .nodeStream,
+            mayShare: request.exchange.isBuffered && !request.traits.isUpgrade && !request.attempts.usedSession
+                && request.attempts.agents.isEmpty,
+            filter: request.resolution.filter, attempts: request.attempts,
+            isOnlyChance: !request.exchange.isRepeatable, isBuffered: request.exchange.isBuffered,
+            tcp: request.tcp, isGRPC: request.traits.isGRPC,
+            grant: request.checked?.grant, isPreflight: request.isPreflight, handler: self)
+        request.attempts.selected = nil
+        switch proxy.provider.acquire(wanted, for: self) {
+        case .opened(let opened): adopt(opened)
+        case .pending(let pool):
+            upstream.pool = pool
+            isSelecting = true
+        case .later(let wait):
+            isSelecting = true
+            request.attempts.wait = wait
+        case .probing(let tunnel):
+            isSelecting = true
+            request.attempts.selected = tunnel
+        case .elsewhere(let tunnel): leave(for: tunnel)
+        case .none(let error): handle(.refused(error))
+        }
+    }
+
+    private func adopt(_ opened: OpenedUpstream) {
+        upstream.take(opened, isPrivate: opened.isPrivate || request.traits.logsIn)
+        request.record.node = opened.pool?.settings.node
+        if opened.isShared { request.attempts.usedSession = true }
+        if upstream.isPooled { proxy.watchReusedConnections() }
+        // What a TCP service says first is for the client.
+        if !isTCPStream { opened.connection.startReading() }
+        request.record.isMetered = opened.tunnel != nil
+        countOpen()
+        if let tenant = opened.isPrivate ? proxy.phases.tenant(of: self) : opened.tenant { count(for: tenant) }
+        request.record.agent = opened.agent
+        request.record.openedAt = EventLoop.nanoseconds
+        let isLast = opened.pool.map { !$0.isOfNode && !opened.isReused } ?? false
+        handle(.upstreamOpened(confirmed: opened.isConfirmed, isLast: isLast))
+    }
+
+    package func upstreamDidOpen(_ opened: OpenedUpstream) {
+        isSelecting = false
+        adopt(opened)
+    }
+
+    package func selectAgain() {
+        isSelecting = false
+        // After a probe, the request only continues with the tunnel that it had selected.
+        if request.attempts.selected == nil { request.attempts.endWait(keeping: silent?.leg.tunnel) }
+        selectUpstream()
+    }
+
+    package func upstreamDidFail(_ error: ProxyError) {
+        isSelecting = false
+        noteTried()
+        upstream.pool = nil
+        handle(.dialFailed(error))
+    }
+
+    private func cancelSelection() {
+        guard isSelecting else { return }
+        isSelecting = false
+        request.attempts.selected = nil
+        if upstream.pool == nil { proxy.provider.cancel(self) }
+        upstream.pool?.cancel(self)
+        upstream.pool = nil
+    }
+
+    /// An agent or a node has not passed the request on, or a node has lost its agent.
+    private func noteRefusal(_ error: ProxyError) {
+        proxy.phases.serviceDidFail(self)
+        if error == .restarting { request.attempts.metRestart = true }
+        if error.kind != .noUpstreams, error != .lost { request.attempts.reachedAgent = true }
+        noteTried()
+    }
+
+    /// Excludes the tunnel or node from further attempts for this request.
+    func noteTried() {
+        if let tunnel = upstream.tunnel, !upstream.isStale { request.attempts.tunnels.append(tunnel) }
+        upstream.tunnel = nil
+        if let node = upstream.pool?.settings.node, !upstream.isStale { request.attempts.nodes.append(node) }
+    }
+
+    private func abortUpstream() {
+        noteTried()
+        upstream.abort(in: proxy)
+    }
+
+    /// The node behind the pool is gone and will not answer. The request may still have reached it, so this is not
+    /// treated as a refusal.
+    func giveUp(on gone: ConnectionPool) {
+        if silent?.leg.pool === gone { silentIsGone() }
+        guard upstream.pool === gone, request.exchange.phase == .waiting else { return }
+        handle(.upstreamConfirmed)
+        handle(.upstreamClosed)
+    }
+
+    /// The connection was dead before the request was sent, and so are the other idle ones of its pool.
+    func loseUpstream() {
+        upstream.suspectPool(request.endpoint)
+        handle(.upstreamConfirmed)
+        handle(.upstreamClosed)
+    }
+
+    private func sendRequest() {
+        guard let connection = upstream.connection, !isTCPStream else { return }
+        if !request.hasHead, let node = upstream.pool?.settings.node { return askNode(node, on: connection) }
+        guard let message = request.message.writer else { return }
+        if let version = upstream.proxyProtocol { sendProxyHeader(version, to: connection) }
+        var head = message.bytes
+        if let node = upstream.pool?.settings.node { head = self.message(message, forNode: node) }
+        if upstream.mayRefuse, let grant = request.checked?.grant { head = self.message(message, naming: grant) }
+        if request.traits.logsIn, upstream.understandsExpectation { head = writeExpectation(of: head, to: connection) }
+        connection.write(head, more: request.exchange.isUploading)
+        if request.exchange.isUploading { clocks.uploaded = upload?.bytes ?? request.message.bodyToCome }
+    }
+
+    /// The message as it is sent to another node. The connection to the node is kept alive, except for a stream or an
+    /// upgrade.
+    private func message(_ message: HeadWriter, forNode node: String) -> UnsafeRawBufferPointer {
+        let hopPart = request.message.hopPart
+        let writer = proxy.writer
+        writer.clear()
+        writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[..<hopPart.lowerBound]))
+        proxy.phases.writeFields(of: self, forNode: node, to: writer)
+        if request.traits.isUpgrade || upstream.isShared {
+            writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[hopPart.lowerBound...]))
+            return writer.bytes
+        }
+        if request.traits.acceptsTrailers { writer.append("Connection: TE\r\n") }
+        writer.endLine()
+        writer.append(UnsafeRawBufferPointer(rebasing: message.bytes[hopPart.upperBound...]))
+        return writer.bytes
+    }
+
+    /// Reads more of a buffered body. Returns how many bytes were consumed.
+    func readBufferedBody(_ bytes: UnsafeRawBufferPointer) -> Int {
+        let count = Int(min(UInt64(bytes.count), request.message.bodyToCome))
+        let part = UnsafeRawBufferPointer(rebasing: bytes[..<count])
+        request.message.bodyToCome -= UInt64(count)
+        request.record.requestBytes += UInt64(count)
+        request.message.writer?.append(part)
+        if request.exchange.phase != .selecting { upstream.connection?.write(part) }
+        if request.message.bodyToCome == 0 { handle(.uploadEnded(.complete)) }
+        return count
+    }
+
+    private static let uploadTag = 1
+    private static let downloadTag = 2
+
+    private func startUpload() {
+        guard let connection = upstream.connection else { return }
+        // A streamed body cannot be sent again, so the message is no longer needed.
+        releaseMessage()
+        clocks.uploaded = 0
+        let framing = FlowFraming(request.traits.framing)
+        let view = framing == .chunked ? proxy.settings.view : nil
+        let changes = request.clientOrigin.flatMap { view?.request(from: $0) }
+        upload = Flow.start(
+            from: downstream, to: connection, framing: framing, editTrailer: changes?.edit(trailer:),
+            tag: Self.uploadTag, handler: self)
+        if upload == nil { handle(.uploadEnded(.sinkBroke)) }
+    }
+
+    private func stopUpload() {
+        guard let flow = upload else { return }
+        flow.stop()
+        request.record.requestBytes += flow.bytes
+        upload = nil
+        downstream.startReading()
+    }
+
+    /// Time between checks of an upload that continues after its response.
+    private static let lingerInterval: TimeAmount = .seconds(1)
+
+    /// The response is complete; only the upload may still be running.
+    private func startLinger() {
+        upstream.connection?.startReading()
+        setClock(Self.lingerInterval)
+    }
+
+    private func releaseMessage() {
+        guard let message = request.message.writer else { return }
+        request.message.writer = nil
+        proxy.recycle(message)
+    }
+}
+
+// MARK: 3. Respond
+
+extension ClientConnection {
+    /// Maximum bytes of a response body that is written together with its head.
+    private static let inlineLimit: UInt64 = 16 * 1024
+
+    /// Reads bytes of the upstream that no flow consumes. Returns how many were consumed.
+    func readResponse(_ new: UnsafeRawBufferPointer) -> Int {
+        guard request.exchange.phase == .waiting else {
+            upstream.noteExcess()
+            return new.count
+        }
+        switch upstream.read(new, for: request.traits, request.endpoint, in: proxy) {
+        case .incomplete(let taken):
+            upstream.connection?.askForMore()
+            return taken
+        case .head(let bytes, let count):
+            defer { proxy.recycle(bytes) }
+            if upstream.missedRequest, request.exchange.isRepeatable {
+                loseUpstream()
+                return new.count
+            }
+            if !request.hasHead {
+                joinThroughNode()
+                return bytes.taken(count)
+            }
+            behindHead.body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
+            behindHead.taken = count
+            let response = upstream.response
+            if response.status >= 500, let cause = upstream.cause(in: proxy.responseHead) {
+                logFailure(.warn, "upstream unreachable", cause.text)
+                proxy.phases.serviceDidFail(self)
+            }
+            if response.status == 400 { probeAfterBadRequest() }
+            if response.status >= 400, permits() { return new.count }
+            // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
+            let isFutile =
+                response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
+            handle(isFutile ? .upstreamDeclined(.http1Required) : .responseHead(response))
+            behindHead.body = UnsafeRawBufferPointer(start: nil, count: 0)
+            return bytes.taken(behindHead.taken)
+        case .refused(let bytes, let count, let error):
+            noteRefusal(error)
+            // A refusal that has arrived completely leaves the connection usable.
+            if !request.exchange.isUploading, upstream.response.framing == .length(UInt64(bytes.all.count - count)) {
+                upstream.release(reusable: upstream.response.keepAlive)
+            }
+            handle(.upstreamDeclined(error))
+            proxy.recycle(bytes)
+        case .silent(let bytes, let count):
+            handle(.upstreamSilent)
+            proxy.recycle(bytes)
+            return bytes.taken(count)
+        case .malformed(let bytes, let reason):
+            proxy.log.peer(.warn, "malformed response") {
+                if !request.endpoint.isEmpty { $0.add("endpoint_id", request.endpoint) }
+                $0.add("error", reason)
+            }
+            proxy.recycle(bytes)
+            handleNoResponse(.badResponse)
+        case .outOfMemory(let bytes):
+            proxy.recordShortage()
+            handle(.badResponse)
+            proxy.recycle(bytes)
+        }
+        return new.count
+    }
+
+    /// Answers a browser that asks whether a page of another origin may send a request, if the service has refused the
+    /// question, but the listener's headers permit it.
+    private func permits() -> Bool {
+        guard let answer = permission else { return false }
+        admission.refusal = .answer(answer)
+        handle(.upstreamDeclined(.refusedByPolicy))
+        return true
+    }
+
+    private var permission: ErrorResponse? {
+        let lines = proxy.settings.permissions
+        guard !lines.isEmpty, request.traits.method == .options, let head = forwardedHead, head.asksForPermission else {
+            return nil
+        }
+        var answer = ErrorResponse(200, "")
+        answer.lines = lines
+        answer.isPrivate = true  // the lines name the origin
+        let known = lines.lowercased()
+        let asked: [(StaticString, String)] = [
+            ("access-control-request-method", "access-control-allow-methods"),
+            ("access-control-request-headers", "access-control-allow-headers"),
+        ]
+        for (question, name) in asked where !known.contains("\(name):") {
+            guard let value = head.fields.value(named: question) else { continue }
+            answer.lines += "\(name): \(String(decoding: value, as: UTF8.self))\r\n"
+        }
+        return answer
+    }
+
+    /// What changes in the response for the client. A service that knows the client's host may still add the port or
+    /// the scheme of its own connection to an address.
+    private func viewForClient(of response: ResponseTraits) -> ServiceView? {
+        if let view = proxy.settings.view { return view }
+        guard response.status / 100 == 3 || response.status == 201 || response.status == 401,
+            let view = proxy.settings.addressView
+        else { return nil }
+        if request.clientOrigin == nil { request.clientOrigin = forwardedHead.map { ClientOrigin($0) } }
+        return view
+    }
+
+    /// What a listener changes in a response, in its interim heads and in its trailers.
+    private func responseChanges(_ view: ServiceView?) -> HeaderChanges? {
+        guard let view, let client = request.clientOrigin else { return nil }
+        return view.response(to: client) { [proxy] in proxy.serviceDemandsTLS = true }
+    }
+
+    private func writeInterim() {
+        let writer = proxy.writer
+        writer.clear()
+        proxy.responseHead.write(ResponseRewrite(), responseChanges(proxy.settings.view), to: writer)
+        downstream.write(writer.bytes)
+    }
+
+    private func writeResponse(closes: Bool) {
+        let response = upstream.response
+        let view = viewForClient(of: response)
+        releaseMessage()
+        if request.record.line != nil { request.record.answeredAt = EventLoop.nanoseconds }
+        let writer = proxy.writer
+        writer.clear()
+        var rewrite = ResponseRewrite()
+        if refusesHTTP2WebSocket { rewrite.status = ProxyError.badResponse.status }
+        request.record.status = rewrite.status ?? response.status
+        rewrite.connection = response.isUpgrade ? .implied : connectionOption(closes: closes)
+        rewrite.removesChunks = removesChunks
+        rewrite.keepsNoLength = kind != .direct
+        if let home = upstream.home { rewrite.lines = home.cookieLines(after: request.attempts.agents) }
+        if !response.hasDate, response.status >= 200 {
+            let date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
+            rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"
+        }
+        if tellsLoops { rewrite.loops = proxy.phases.loops(of: request.endpoint) }
+        // The client's node has it in its log and in the list of what is wrong.
+        if request.isForwarded, let cause = upstream.cause(in: proxy.responseHead) {
+            rewrite.lines += "x-piko-cause: \(cause.text)\r\n"
+        }
+        proxy.responseHead.write(rewrite, responseChanges(view), to: writer)
+        if response.isUpgrade, request.tcp != nil {
+            request.attempts.isResumable = HandshakeResponse(proxy.responseHead.fields).listener != nil
+        }
+        recordResponse(response)
+        let length = inlineLength
+        behindHead.isInline = length != nil
+        if length == nil, downstream.isRecorded, proxy.responseHead.startsEvents { downstream.recordMessages() }
+        if let length { writer.append(UnsafeRawBufferPointer(rebasing: behindHead.body[..<length])) }
+        downstream.write(writer.bytes, more: length == nil && !response.isUpgrade)
+    }
+
+    /// The service has not switched protocols. Over HTTP/2, any 2xx would tell the client that its WebSocket is open
+    /// (RFC 8441 5).
+    private var refusesHTTP2WebSocket: Bool {
+        kind == .http2Stream && request.traits.isUpgrade && upstream.response.status / 100 == 2
+    }
+
+    /// Whether to tell the client which loops have the endpoint's tunnels: it is a node that forwarded this request
+    /// over a connection of its own, not over a session.
+    private var tellsLoops: Bool {
+        request.isForwarded && request.traits.hasTrail && kind == .peer && upstream.tunnel != nil
+            && !upstream.response.isUpgrade
+    }
+
+    private var removesChunks: Bool { request.traits.version == .http10 && upstream.response.framing == .chunked }
+
+    private func connectionOption(closes: Bool) -> ConnectionOption {
+        closes ? .close : (request.traits.version == .http10 ? .keepAlive : .implied)
+    }
+
+    /// The length of a small body that has arrived completely and is written with the head; nil if the body needs a
+    /// flow.
+    private var inlineLength: Int? {
+        switch upstream.response.framing {
+        case .empty: return upstream.response.isUpgrade ? nil : 0
+        case .length(let length):
+            return length <= Self.inlineLimit && length <= UInt64(behindHead.body.count) ? Int(length) : nil
+        case .chunked, .untilClose: return nil
+        }
+    }
+
+    private func startDownload() {
+        if behindHead.isInline, let length = inlineLength {
+            behindHead.taken += length
+            request.record.responseBytes += UInt64(length)
+            if behindHead.body.count > length { upstream.noteExcess() }
+            return handle(.downloadEnded(.complete))
+        }
+        let framing = removesChunks ? FlowFraming.dechunked : FlowFraming(upstream.response.framing)
+        if !request.exchange.showsBreak { downstream.resetIfKilled() }
+        let changes = framing == .chunked ? responseChanges(proxy.settings.view) : nil
+        guard let connection = upstream.connection,
+            let flow = Flow.start(
+                from: connection, to: downstream, framing: framing, isLenient: true, keepOpen: true,
+                editTrailer: changes?.edit(trailer:), tag: Self.downloadTag, handler: self)
+        else { return handle(.downloadEnded(.sourceBroke)) }
+        download = flow
+        if behindHead.body.isEmpty { connection.askForMore() }
+    }
+
+    private func stopDownload() {
+        guard let flow = download else { return }
+        flow.stop()
+        request.record.responseBytes += flow.bytes
+        download = nil
+    }
+
+    /// The protocol was upgraded: copies raw bytes in both directions.
+    private func startRawCopy() {
+        stopDeadlines()
+        downstream.recordMessages()
+        downstream.resetIfKilled()
+        upstream.connection?.resetIfKilled()
+        guard let connection = upstream.connection,
+            let up = Flow.start(
+                from: downstream, to: connection, framing: .untilEnd, tag: Self.uploadTag, handler: self)
+        else { return handle(.uploadEnded(.sinkBroke)) }
+        upload = up
+        download = Flow.start(
+            from: connection, to: downstream, framing: .untilEnd, tag: Self.downloadTag, handler: self)
+        if download == nil { handle(.downloadEnded(.sourceBroke)) }
+    }
+
+    package func flowDidEnd(tag: Int, end: FlowEnd, bytes: UInt64) {
+        if tag == Self.uploadTag {
+            upload = nil
+            request.record.requestBytes += bytes
+            // Keep reading, to notice when the client disconnects, and so that it never waits for a broken upstream.
+            if request.exchange.phase != .upgraded || end != .complete { downstream.startReading() }
+            handle(.uploadEnded(BodyEnd(end)))
+        } else {
+            if download?.wasRepaired == true { upstream.isDirty = true }
+            download = nil
+            request.record.responseBytes += bytes
+            handle(.downloadEnded(BodyEnd(end)))
+        }
+    }
+
+    /// Answers with an error of the proxy.
+    private func respond(_ error: ProxyError, closes: Bool) {
+        // The endpoint has an agent, so that this is no mistake of the client.
+        if error.cause == .noNode { countOpen() }
+        var response = ErrorResponse(error.status, proxy.phases.text(of: error))
+        response.cause = error.cause?.text
+        if case .answer(let own) = admission.refusal {
+            if error == .refusedByPolicy { response = own }
+            admission.refusal = .pass
+        }
+        if !request.attempts.tunnels.isEmpty { request.tcp?.refusals.add(String(response.status)) }
+        if response.status >= 400 {
+            logFailure(error.source == .client || error == .restarting ? .debug : .warn, response.text, response.cause)
+        }
+        if response.status == 401 || response.status == 403 { proxy.phases.refused(self, response.text) }
+        // A node can send a refused request elsewhere.
+        response.tellsCause = request.isForwarded || kind == .nodeStream
+        response.isRefusal = response.tellsCause && error.reachedNoService
+        if request.isForwarded, error == .lost { response.lines += "x-piko-lost: 1\r\n" }
+        // The engine turns this response into HTTP_1_1_REQUIRED.
+        if error == .http1Required { response.upgrade = "HTTP/1.1" }
+        // Other nodes pass such an error on as it is, and make pages for all others themselves.
+        let isPassedOn = error == .refusedByPolicy
+        if request.traits.prefersHTML, kind.isExternal || isPassedOn, response.status >= 400 {
+            response.page = proxy.settings.errorPage
+            response.isPrivate = response.isPrivate || isPassedOn
+            // A page that asks for this one must not learn who the person is.
+            let user = request.traits.hasOrigin ? "" : request.user
+            response.notice = response.notice ?? error.notice(of: request.endpoint, to: user)
+        }
+        answer(response, closes: closes)
+    }
+
+    private func logFailure(_ level: LogLevel, _ error: StaticString, _ cause: StaticString?) {
+        request.record.cause = cause
+        let lacksHTTP2 = request.traits.isGRPC && proxy.settings.speaksOnlyHTTP1
+        // People get one line for a request, which names the cause.
+        if proxy.log.isForPeople, request.record.line != nil, !lacksHTTP2 { return }
+        proxy.log.peer(level, "request failed") {
+            if !request.endpoint.isEmpty { $0.add("endpoint_id", request.endpoint) }
+            if !request.id.isEmpty { $0.add("request_id", request.id) }
+            if let agent = request.record.agent { $0.add("agent", agent) }
+            $0.add("error", String(describing: error))
+            if let cause { $0.add("cause", String(describing: cause)) }
+            if lacksHTTP2 { $0.add("hint", "gRPC servers need HTTP/2: set upstream_protocol to h2c") }
+        }
+    }
+
+    /// Writes a response that the proxy generated.
+    func answer(_ response: ErrorResponse, closes: Bool) {
+        var response = response
+        response.requestID = request.id
+        response.date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
+        response.connection = connectionOption(closes: closes)
+        response.omitsBody = request.traits.method == .head
+        if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
+        if response.isRefusal, kind == .nodeStream {
+            // The session may have sent the request to the wrong loop.
+            response.loops = proxy.phases.loops(of: request.endpoint).filter { $0 != proxy.index }
+        }
+        request.record.isRefusal = response.isRefusal
+        request.record.status = response.status
+        request.record.failure = response.status >= 400 ? response.text : nil
+        if !request.hasHead { return refusePlainly(response.status) }
+        let writer = proxy.writer
+        writer.clear()
+        request.record.responseBytes = UInt64(response.append(to: writer))
+        downstream.write(writer.bytes)
+    }
+
+    /// Releases everything that belongs to the request.
+    func endRequest() {
+        upload?.stop()
+        upload = nil
+        download?.stop()
+        download = nil
+        releaseMessage()
+        if upstream.connection != nil { upstream.abort(in: proxy) }
+        upstream = UpstreamLeg()
+        if silent != nil { dropSilent() }
+        stopWatching()
+        request.deadlines.token = .distantFuture
+        // A stream carries no other request.
+        if !kind.isStream { request.reset() }
+        state = .idle
+    }
+}
+
+extension FlowFraming {
+    fileprivate init(_ framing: BodyFraming) {
+        switch framing {
+        case .empty: self = .none
+        case .length(let length): self = .length(length)
+        case .chunked: self = .chunked
+        case .untilClose: self = .untilEnd
+        }
+    }
+}
+
+extension BodyEnd {
+    fileprivate init(_ end: FlowEnd) {
+        switch end {
+        case .complete: self = .complete
+        case .sourceBroke, .stalled: self = .sourceBroke
+        case .sinkBroke: self = .sinkBroke
+        case .badBody: self = .malformed
+        }
+    }
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: MIT
+// What a server and an agent do differently with a request. RequestPath.swift calls it and shows the whole way of a
+// request.
+
+import PikoCore
+import PikoEngine
+
+/// Where a request wants to go. The policies are asked before it gets there.
+package enum Destination {
+    /// To an upstream of its site.
+    case site
+    /// A member opens a session. Each request in it is asked about, so the session itself is not.
+    case session
+    /// An agent opens a tunnel. It has tokens of its own.
+    case tunnel
+    case nowhere(ProxyError)
+}
+
+/// What became of a member's request for a session.
+package enum SessionOpening {
+    case opened
+    /// The session belongs to another loop.
+    case otherLoop(Int)
+    case refused(ProxyError)
+}
+
+/// The rules of one end of the tunnel. One object per proxy; loop-confined.
+package protocol RequestPhases: AnyObject {
+    /// A new connection begins like TLS, or TLS has to start on it. Returns how many of its first bytes were consumed,
+    /// or nil if they are to be read as HTTP.
+    func greet(_ client: ClientConnection, _ bytes: UnsafeRawBufferPointer) -> Int?
+
+    /// Settles what a request is for. Called inside didRead, before the body is read, and again if the head is read
+    /// again.
+    func destination(of head: RequestHead, from client: ClientConnection) -> Destination
+
+    /// The first request of a connection has passed the policies, or not. Refuses it if the connection came beyond the
+    /// limit and cannot stay.
+    func share(_ client: ClientConnection, to destination: Destination) -> Destination
+
+    /// Takes over the connection of a member that opens a session.
+    func openSession(on connection: Connection, _ head: RequestHead) -> SessionOpening
+
+    /// Takes over the connection of an agent, with its head unread.
+    func openTunnel(on connection: Connection)
+
+    /// An agent has accepted the stream of a TCP client: answers the client and joins both.
+    func join(_ client: ClientConnection)
+
+    /// The error to show if a request is refused.
+    func reason(_ error: ProxyError, for head: RequestHead) -> ProxyError
+
+    /// An agent could not reach its service for the client, or the service has broken off.
+    func serviceDidFail(_ client: ClientConnection)
+
+    /// A client may not do what it wanted.
+    func refused(_ client: ClientConnection, _ error: StaticString)
+
+    /// Completes the changes to the head before it is forwarded.
+    func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection)
+
+    /// Writes the part of the head that only another node gets: `x-piko-...` fields.
+    func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter)
+
+    /// Returns the loops of this process that have tunnels of the endpoint, for a node that asks.
+    func loops(of endpoint: String) -> [Int]
+
+    /// Returns the loop that should serve an HTTP/2 connection, of which these are the first bytes. nil if any can.
+    func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int?
+
+    /// Returns the text of an error response.
+    func text(of error: ProxyError) -> StaticString
+
+    /// Whether an endpoint without an agent had one lately.
+    func wasServed(_ endpoint: String) -> Bool
+
+    /// On a server: the agent behind the client's upstream has reported that it is disabled.
+    func isAgentDisabled(for client: ClientConnection) -> Bool
+
+    /// On a server: that agent wants the name of the caller.
+    func wantsCaller(of client: ClientConnection) -> Bool
+
+    /// On a server: the counters of that agent's tenant.
+    func tenant(of client: ClientConnection) -> TenantCounters?
+
+    /// On a server: what marks a connection that came beyond the limit. The proxy only retains it.
+    func overdraft(of connection: Connection) -> AnyObject?
+
+    /// On an agent: a request that has a line in the audit log has ended.
+    func endSession(of client: ClientConnection, error: StaticString?)
+}

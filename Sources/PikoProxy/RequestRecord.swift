@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: MIT
+// What the access log and the metrics learn of a request: the last phase of RequestPath.swift. Loop-confined.
+
+import PikoCore
+import PikoEngine
+import PikoRuntime
+
+/// What the access log and metrics record about a request.
+package struct ExchangeRecord: Sendable {
+    /// Only one loop uses it at a time.
+    nonisolated(unsafe) var line: AccessLogEntry?
+    /// EventLoop.nanoseconds; 0 if nothing is recorded.
+    var started: UInt64 = 0
+    /// Counted as open in the endpoint's counters.
+    var isOpen = false
+    /// The upstream is a tunnel of this node, so this node counts the bytes.
+    var isMetered = false
+    /// The proxy has told the node before it to try elsewhere.
+    var isRefusal = false
+    var meter = UsageMeter()
+    /// The tenant of that tunnel, for which the request counts as open. Only one loop uses it at a time.
+    nonisolated(unsafe) var tenant: TenantCounters?
+    package var requestBytes: UInt64 = 0
+    var requestHeadBytes: UInt64 = 0
+    package var responseBytes: UInt64 = 0
+    package var status: UInt16 = 0
+    /// The node that answered or was tried last; nil for a tunnel of this node or a service.
+    var node: String?
+    /// The address of the agent that answered or was tried last, if it has a tunnel to this node.
+    var agent: String?
+    /// When the last upstream was connected, and when its response head arrived, like `started`; 0: never.
+    var openedAt: UInt64 = 0
+    var answeredAt: UInt64 = 0
+    /// Whether the response has said how long it is.
+    var hasLength = false
+    /// The error that the proxy sent instead of a response; nil if it sent none.
+    package var failure: StaticString?
+    /// What exactly went wrong on the way to the service; nil if nothing did, or if it is unknown.
+    var cause: StaticString?
+    /// On an agent: the request's session in the audit log.
+    package var session: AuditSession?
+}
+
+extension ClientConnection {
+    func beginRecord(_ head: RequestHead) {
+        guard startRecord(), let log = proxy.accessLog, log.isEnabled else { return }
+        var endpoint = request.endpoint
+        request.record.line = endpoint.withUTF8 { endpoint in
+            let line = AccessRequest(
+                method: head.method, target: head.targetAsSent, host: head.host ?? Self.nothing,
+                endpoint: endpoint.isEmpty ? head.endpoint ?? Self.nothing : UnsafeRawBufferPointer(endpoint),
+                minorVersion: head.traits.version == .http11 ? 1 : 0)
+            return begin(line, in: log) { visit(head.fields, $0) }
+        }
+    }
+
+    /// Begins a line of the access log.
+    func begin(_ line: AccessRequest, in log: AccessLog, visitFields: (AccessLog.Visit) -> Void) -> AccessLogEntry? {
+        var line = line
+        line.id = request.id
+        line.user = request.user
+        guard kind.isExternal, let host = request.client.host else { return log.begin(line, visitFields: visitFields) }
+        if request.hasHead, host == peer.socket.map({ NumericAddress($0) }) {
+            line.client = peer.text  // printed once for the connection
+            return log.begin(line, visitFields: visitFields)
+        }
+        let client = SocketAddress(host)
+        return withUnsafeTemporaryAllocation(byteCount: 64, alignment: 1) { text in
+            line.client = UnsafeRawBufferPointer(rebasing: text[..<client.writeHost(into: text)])
+            return log.begin(line, visitFields: visitFields)
+        }
+    }
+
+    /// Starts the record of a refused head. Only a well-formed request line is logged.
+    func beginRecord(refused bytes: UnsafeRawBufferPointer) {
+        let line = RequestLine(bytes)
+        request.traits = RequestTraits()
+        request.traits.method = line?.known ?? .other
+        request.record = ExchangeRecord()
+        request.record.requestHeadBytes = UInt64(bytes.count)
+        guard startRecord(), let log = proxy.accessLog else { return }
+        let refused = AccessRequest(
+            method: line?.method ?? Self.nothing, target: line?.target ?? Self.nothing, host: Self.nothing,
+            endpoint: Self.nothing, minorVersion: line?.version == .http10 ? 0 : 1)
+        request.record.line = log.begin(refused) { _ in }
+    }
+
+    private static var nothing: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: nil, count: 0) }
+
+    /// Returns false if neither metrics nor the access log are enabled.
+    func startRecord() -> Bool {
+        guard proxy.metrics != nil || proxy.accessLog != nil else { return false }
+        request.record.started = EventLoop.nanoseconds
+        proxy.metrics?.began()
+        return true
+    }
+
+    /// Counts the request as one of its endpoint, which has an agent. It is open at the node with the tunnel.
+    func countOpen() {
+        guard !request.record.isOpen, let endpoints = proxy.metrics?.endpoints else { return }
+        let counters = request.counters ?? endpoints.counters(of: request.endpoint, exists: true)
+        request.counters = counters
+        guard request.record.isMetered else { return }
+        request.record.isOpen = true
+        counters.open += 1
+    }
+
+    package func countClosed() {
+        if request.record.tenant != nil { count(for: nil) }
+        guard request.record.isOpen else { return }
+        request.record.isOpen = false
+        request.counters?.open -= 1
+    }
+
+    func recordResponse(_ response: ResponseTraits) {
+        request.counters?.answered(status: response.status)
+        request.record.tenant?.requests &+= 1
+        if case .length = response.framing { request.record.hasLength = true }
+        if let entry = request.record.line { proxy.accessLog?.respond(entry) { visit(proxy.responseHead.fields, $0) } }
+    }
+
+    private func visit(_ fields: HeadFields, _ visitor: AccessLog.Visit) {
+        for index in 0..<fields.count {
+            let field = fields[index]
+            visitor(field.name, field.value)
+        }
+    }
+
+    func endRecord(_ outcome: ExchangeOutcome) {
+        if request.record.session != nil { proxy.phases.endSession(of: self, error: outcome.text) }
+        let started = request.record.started
+        guard started > 0 else { return }
+        request.record.started = 0
+        let nanoseconds = EventLoop.nanoseconds &- started
+        proxy.metrics?.ended(
+            status: Int(request.record.status), method: request.traits.method, nanoseconds: nanoseconds,
+            requestBytes: request.record.requestHeadBytes + request.record.requestBytes,
+            responseBytes: request.record.responseBytes)
+        if let fault = outcome.fault { proxy.metrics?.count(fault) }
+        // Strangers ask for names that nobody has ever served.
+        if let counters = request.counters
+            ?? proxy.metrics?.endpoints?.counters(
+                of: request.endpoint, exists: proxy.phases.wasServed(request.endpoint))
+        {
+            let isCountedByPeer =
+                request.record.isRefusal || request.record.node != nil && request.record.failure == nil
+            // A stream of events has no length, and ends with its service.
+            let isBroken = outcome == .badResponseBody || outcome == .truncated && request.record.hasLength
+            meterBytes(into: counters)
+            counters.ended(
+                status: request.record.status, nanoseconds: nanoseconds, isPassedOn: request.isForwarded,
+                isCountedByPeer: isCountedByPeer,
+                isBroken: isBroken, cause: request.record.cause ?? request.record.failure ?? outcome.text)
+            if outcome == .clientGone, request.record.status == 0, request.record.openedAt > 0, !request.isForwarded {
+                counters.abandoned(after: nanoseconds)
+            }
+        }
+        countClosed()
+        guard let entry = request.record.line else { return }
+        request.record.line = nil
+        let record = request.record
+        proxy.accessLog?.end(
+            entry,
+            AccessOutcome(
+                status: Int(record.status), nanoseconds: nanoseconds,
+                connecting: record.openedAt > 0 ? record.openedAt &- started : nil,
+                firstByte: record.answeredAt > 0 ? record.answeredAt &- started : nil,
+                requestBytes: record.requestBytes, responseBytes: record.responseBytes, node: record.node,
+                agent: record.agent, error: record.failure ?? outcome.text, cause: record.cause))
+    }
+}
+
+extension ClientConnection {
+    /// Counts the request as an open one of this tenant, instead of the one before.
+    func count(for tenant: TenantCounters?) {
+        request.record.tenant?.end()
+        request.record.tenant = tenant
+        tenant?.begin()
+    }
+
+    @inline(__always)
+    package func meterBytes(into counters: EndpointCounters?) {
+        guard request.record.isMetered, !request.record.isRefusal else { return }
+        let received = request.record.requestBytes &+ (upload?.bytes ?? 0)
+        let sent = request.record.responseBytes &+ (download?.bytes ?? 0)
+        let tenant = request.record.tenant
+        request.record.meter.advance(received: received, sent: sent, endpoint: counters, tenant: tenant)
+    }
+}
+
+extension ExchangeOutcome {
+    /// The error text for the access log; nil if the exchange ended normally.
+    fileprivate var text: StaticString? {
+        switch self {
+        case .complete, .failed: nil
+        case .clientGone, .cutShort: "client closed"
+        case .badBody: "malformed request body"
+        case .upstreamGone, .truncated: "upstream closed early"
+        case .badResponseBody: "malformed response body"
+        case .overdue: "time limit passed"
+        case .expired: "token expired"
+        case .shed: "too many connections"
+        }
+    }
+
+    /// The fault to count; nil if there is none, or if the response status already shows it.
+    fileprivate var fault: ProxyFault? {
+        switch self {
+        case .complete, .failed, .clientGone, .upstreamGone, .expired, .shed: nil
+        case .cutShort: .requestTruncated
+        case .badBody: .requestMalformed
+        case .truncated: .responseTruncated
+        case .badResponseBody: .responseMalformed
+        case .overdue: .overdue
+        }
+    }
+}

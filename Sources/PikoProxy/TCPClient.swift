@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: MIT
+// What a TCP connection needs on the request path that other requests do not: what the client has asked for, and the
+// answer to it. RequestPath.swift shows everything else.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+import PikoRuntime
+
+/// A client that wants to connect to a TCP endpoint. `piko forward` opens a WebSocket for each connection.
+package final class TCPClient: Sendable {
+    private let key: String
+    package let offersHalfClose: Bool
+    /// The client's address, and the one that it has connected to, for services that want the PROXY protocol.
+    package let address: ProxyProtocol.End?
+    package let localAddress: SocketAddress?
+    /// Names the connection if the forward can resume it.
+    package let ticket: ResumptionTicket?
+    /// The public name of the agent's listener that holds the connection to resume; nil for a new connection.
+    package let holder: ListenerName?
+    /// Whether a forward, or the node of a UDP client, can use datagrams.
+    package let takesDatagrams: Bool
+    /// What a network listener is to connect to; nil for other endpoints.
+    package let target: NetworkTarget?
+    /// Counts the clients that no agent has accepted.
+    let refusals: Counter
+
+    /// - Parameter head: a valid WebSocket upgrade.
+    package init(_ head: RequestHead, from client: ClientConnection, refusals: Counter) {
+        let request = client.request
+        self.refusals = refusals
+        key = WebSocketUpgrade.key(of: head)
+        target = ReservedPath.network(head.pathAndQuery)?.target
+        let handshake = HandshakeRequest(head.fields)
+        offersHalfClose = handshake.offersHalfClose
+        address = request.client.end
+        localAddress = client.downstream.localAddress
+        ticket = ResumptionTicket(head.fields.value(named: ResumptionTicket.field))
+        holder = ListenerName.held(by: handshake.listener, endpoint: request.endpoint)
+        takesDatagrams = handshake.offersDatagrams
+    }
+
+    /// A client that speaks no HTTP. It gets no answer, and cannot resume its connection.
+    init(_ client: ClientConnection, refusals: Counter) {
+        self.refusals = refusals
+        takesDatagrams = false
+        target = nil
+        (key, offersHalfClose, ticket, holder) = ("", true, nil, nil)
+        address = client.request.client.end
+        localAddress = client.downstream.localAddress
+    }
+
+    /// Whether it continues a connection that is open at the agent.
+    package var isResuming: Bool { holder != nil && ticket != nil }
+
+    package func answer(of node: String, resumes listener: ListenerName?, mark: AgentMark?) -> String {
+        var response = HandshakeResponse(nodeID: node)
+        (response.acceptsHalfClose, response.listener, response.mark) = (offersHalfClose, listener?.id, mark)
+        return WebSocketUpgrade.answer(to: key, response)
+    }
+
+    package func upgrade(_ connection: Connection) throws(EngineError) -> Connection {
+        try connection.upgradeToWebSocket(client: false, halfClose: offersHalfClose)
+    }
+}
+
+extension ClientConnection {
+    /// Whether the upstream is the stream of an agent that carries the bytes of a TCP client, not its request.
+    var isTCPStream: Bool { request.tcp != nil && upstream.tunnel != nil }
+}
+
+extension ListenerName {
+    /// Reads a `publicName` that a forward sends; nil if it sends none.
+    package static func held(by id: String?, endpoint: String) -> ListenerName? {
+        guard let id, !id.isEmpty, id.utf8.count <= 32 else { return nil }
+        return ListenerName(id: id, endpoint: endpoint)
+    }
+}

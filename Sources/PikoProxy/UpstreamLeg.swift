@@ -1,0 +1,243 @@
+// SPDX-License-Identifier: MIT
+// The upstream side of one request: the connection to a tunnel, another node or a service, and the head of its
+// response. A plain value that knows nothing about the client.
+
+import PikoCore
+import PikoEngine
+
+/// The upstream of a request. Reset by assignment.
+package struct UpstreamLeg {
+    package var connection: Connection?
+    /// nil for a node or a service.
+    package var tunnel: TunnelID?
+    /// The pool that the connection comes from, or that is dialling it; nil for a tunnel.
+    package var pool: ConnectionPool?
+    /// The other end is a node of the cluster.
+    private var isNode = false
+    /// The connection has carried requests before, so it may already be closed.
+    private var isReused = false
+    /// A refusal of this upstream means that no service has received the request.
+    private(set) var mayRefuse = false
+    package private(set) var isRaw = false
+    /// A stream of a session to another node. It carries one request.
+    package private(set) var isShared = false
+    /// A client may have logged in on the connection, so no other client may use it.
+    private var isPrivate = false
+    /// Names the agent if the client is to return to it.
+    private(set) var home: AgentMark?
+    /// The service expects this header before the request.
+    private(set) var proxyProtocol: ProxyProtocol?
+    /// The connection was probably dead before it was selected, so the node behind it may be fine.
+    private(set) var isStale = false
+    /// The upstream has sent bytes that belong to no response, or a response whose end is uncertain.
+    var isDirty = false
+
+    private var reader = HeadReader()
+    private(set) var response = ResponseTraits()
+    /// The response is an event stream. Only known while the proxy drains.
+    private(set) var isEventStream = false
+    /// Total length of the interim heads.
+    private var interimBytes = 0
+
+    /// Begins with a new upstream.
+    mutating func take(_ opened: OpenedUpstream, isPrivate: Bool) {
+        self = UpstreamLeg()
+        self.isPrivate = isPrivate
+        connection = opened.connection
+        tunnel = opened.tunnel
+        if let pool = opened.pool {
+            self.pool = pool
+            isNode = pool.isOfNode
+        }
+        isReused = opened.isReused
+        mayRefuse = opened.mayRefuse
+        isRaw = opened.isRaw
+        isShared = opened.isShared
+        proxyProtocol = opened.proxyProtocol
+        home = opened.home
+    }
+
+    /// A connection of a pool that was idle before this request.
+    var isPooled: Bool { isReused && pool != nil && !isShared }
+
+    /// The service was closing the idle connection when the request arrived: this is its goodbye, not a response (RFC
+    /// 9110 15.5.9).
+    var missedRequest: Bool { isPooled && !isNode && response.status == 408 }
+
+    /// The request goes to another node or agent, which reads `ConnectionLogin.expectation`.
+    var understandsExpectation: Bool { isNode || (tunnel != nil && !isRaw) }
+
+    // MARK: The response head
+
+    enum Reading {
+        /// The head is incomplete. This many bytes were consumed.
+        case incomplete(taken: Int)
+        /// `proxy.responseHead` has parsed a head of `count` bytes.
+        case head(HeadReader.Bytes, count: Int)
+        /// The upstream did not forward the request to any service, or it is a node that has lost its agent.
+        case refused(HeadReader.Bytes, count: Int, ProxyError)
+        /// A node reports that its own upstream is silent, in an interim head of `count` bytes.
+        case silent(HeadReader.Bytes, count: Int)
+        case malformed(HeadReader.Bytes, reason: String)
+        case outOfMemory(HeadReader.Bytes)
+    }
+
+    /// Reads bytes of the response until its final head is complete.
+    mutating func read(
+        _ new: UnsafeRawBufferPointer, for request: RequestTraits, _ endpoint: String, in proxy: HTTPProxy
+    ) -> Reading {
+        switch reader.read(new, in: proxy) {
+        case .incomplete(let taken):
+            // SSH and databases greet, and then wait for their client.
+            if taken == 0, ResponseRepair.isOtherProtocol(new) {
+                return .malformed(HeadReader.Bytes(all: new), reason: "the first line is no status line")
+            }
+            return .incomplete(taken: taken)
+        case .complete(let bytes, let count):
+            let head = UnsafeRawBufferPointer(rebasing: bytes.all[..<count])
+            guard let fault = proxy.responseHead.parse(head, answering: request) else {
+                return parsed(bytes, count, for: request, endpoint, in: proxy)
+            }
+            return repair(bytes, String(describing: fault.text), for: request, endpoint, in: proxy)
+        case .malformed(let bytes, let error):
+            return repair(bytes, error.description, for: request, endpoint, in: proxy)
+        case .tooLarge(let bytes): return .malformed(bytes, reason: "head too large")
+        case .outOfMemory(let bytes): return .outOfMemory(bytes)
+        }
+    }
+
+    /// Handles a malformed head, which browsers may be able to read. `reason`: what is wrong with it.
+    private mutating func repair(
+        _ bytes: HeadReader.Bytes, _ reason: String, for request: RequestTraits, _ endpoint: String, in proxy: HTTPProxy
+    ) -> Reading {
+        switch ResponseRepair.repair(bytes.all, answering: request) {
+        case .refused: return .malformed(bytes, reason: reason)
+        case .incomplete:
+            switch reader.wait(for: bytes, in: proxy) {
+            case .incomplete(let taken): return .incomplete(taken: taken)
+            case .outOfMemory(let bytes): return .outOfMemory(bytes)
+            default: return .malformed(bytes, reason: "head too large")
+            }
+        case .repaired(let head, let count):
+            isDirty = true
+            var bytes = bytes
+            let copy = proxy.takeMessage()
+            head.withUnsafeBytes { copy.append($0) }
+            bytes.repaired = copy
+            if let fault = proxy.responseHead.parse(copy.bytes, answering: request) {
+                return .malformed(bytes, reason: String(describing: fault.text))
+            }
+            return parsed(bytes, count, for: request, endpoint, in: proxy)
+        }
+    }
+
+    private mutating func parsed(
+        _ bytes: HeadReader.Bytes, _ count: Int, for request: RequestTraits, _ endpoint: String, in proxy: HTTPProxy
+    ) -> Reading {
+        reader.reset()
+        response = proxy.responseHead.traits
+        isEventStream = proxy.isDraining && proxy.responseHead.startsEvents
+        if response.asksForLogin { isPrivate = true }
+        // Programs that would share the connection refuse the login.
+        if response.status == 417, request.logsIn, !request.expectsContinue, understandsExpectation {
+            return .refused(bytes, count: count, .loginUnsupported)
+        }
+        if isNode { learnLoops(of: endpoint, proxy.responseHead) }
+        if response.isRefused, let error = refusal(cause(in: proxy.responseHead)) {
+            return .refused(bytes, count: count, error)
+        }
+        if response.status == 502, isNode, cause(in: proxy.responseHead) == .closed,
+            proxy.responseHead.fields.value(named: "x-piko-lost") != nil
+        {
+            return .refused(bytes, count: count, .lost)
+        }
+        if response.isInterim, isNode, proxy.responseHead.fields.value(of: .xPikoSilence) != nil {
+            return .silent(bytes, count: count)
+        }
+        // Interim heads are queued if the client does not read, so together they are limited like one head.
+        if response.isInterim { interimBytes += count }
+        if interimBytes > proxy.settings.headLimits.bytes {
+            return .malformed(bytes, reason: "interim heads too large")
+        }
+        return .head(bytes, count: count)
+    }
+
+    /// Why an agent or a node could not serve the request; nil if they do not say so. Services cannot say it.
+    func cause(in head: ResponseHead) -> ProxyError.Cause? {
+        guard head.traits.status >= 500, mayRefuse || isNode else { return nil }
+        return head.fields.value(of: .xPikoCause).flatMap { ProxyError.Cause(text: $0) }
+    }
+
+    /// The error to report when the upstream refuses a request; nil for a service, whose refusals are ordinary
+    /// responses.
+    private func refusal(_ cause: ProxyError.Cause?) -> ProxyError? {
+        guard isNode || (tunnel != nil && mayRefuse) else { return nil }
+        if cause == .fairShare { return .fairShare }
+        if cause == .tenantLimit { return .tenantLimit }
+        // A node names a cause if it has an agent, but the agent or its service could not be reached.
+        var error = isNode && (cause == nil || cause == .noAgent) ? ProxyError.declined : .unreachable
+        error.cause = cause
+        return error
+    }
+
+    /// Remembers which loops of the node have the endpoint's tunnels. If a session's refusal names other loops, only
+    /// this loop of the node was wrong, not the node itself.
+    private mutating func learnLoops(of endpoint: String, _ head: ResponseHead) {
+        guard let routes = pool?.routes else { return }
+        let loops = head.fields.value(of: .xPikoLoops).flatMap(LoopList.read)
+        if let loops { routes.learn(endpoint, loops: loops) }
+        guard isShared, response.isRefused else { return }
+        if loops == nil { routes.forget(endpoint) } else { isStale = true }
+    }
+
+    // MARK: The end
+
+    /// If a reused connection or a session ends before it answers, it was probably dead already, and so are the other
+    /// idle ones of its pool.
+    mutating func suspectPool(_ endpoint: String) {
+        guard isReused else { return }
+        isStale = true
+        guard let pool else { return }
+        pool.closeIdle()
+        if isShared { pool.routes?.forget(endpoint) }
+    }
+
+    /// Gives up the connection, which the client keeps for its next request. nil if it belongs to no client.
+    mutating func keep() -> OpenedUpstream? {
+        guard isPrivate, !isDirty, let connection else { return nil }
+        self.connection = nil
+        return OpenedUpstream(connection, keptFrom: self)
+    }
+
+    /// The upstream has sent more than its response.
+    mutating func noteExcess() {
+        isDirty = true
+        // Many services send a body where none is allowed, and their connections are not reused anyway.
+        if !response.omitsBody { pool?.serviceSentMore() }
+    }
+
+    /// Returns the connection to its pool, or closes it.
+    /// - Parameter reusable: the response and the request have ended completely.
+    mutating func release(reusable: Bool) {
+        guard let connection else { return }
+        let pool = pool
+        self.connection = nil
+        self.pool = nil
+        connection.handler = nil
+        guard let pool, !isShared else { return connection.close() }
+        if isReused, !response.keepAlive { pool.outages?.onKeepAliveEnd() }
+        let endIsCertain = pool.isOfNode || !response.omitsBody
+        pool.release(
+            connection, reusable: reusable && endIsCertain && !isDirty && !isPrivate, idleTimeout: response.idleTimeout)
+    }
+
+    /// Resets the connection immediately, or as soon as everything that was written has arrived.
+    mutating func abort(in proxy: HTTPProxy, afterQueue: Bool = false) {
+        reader.end(in: proxy)
+        pool = nil
+        guard let connection else { return }
+        self.connection = nil
+        connection.handler = nil
+        if afterQueue { connection.breakOff() } else { connection.abort() }
+    }
+}
