@@ -47,8 +47,13 @@ let package = Package(
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
+            name: "PikoAgent",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy"]),
+        .target(
             name: "PikoControl",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy"],
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoAgent",
+            ],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
                 .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
@@ -76,7 +81,10 @@ let package = Package(
             ]),
         .target(
             name: "PikoDevices",
-            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoControl"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoAgent",
+                "PikoControl",
+            ]),
         .target(
             name: "PikoTools",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoControl"]),
@@ -93,8 +101,8 @@ let package = Package(
         .executableTarget(
             name: "PikoApp",
             dependencies: [
-                "PikoCore", "PikoRuntime", "PikoTokens", "PikoControl", "PikoACME", "PikoLogin", "PikoTenants",
-                "PikoDevices", "PikoTools", "CYAML",
+                "PikoCore", "PikoRuntime", "PikoTokens", "PikoAgent", "PikoControl", "PikoACME", "PikoLogin",
+                "PikoTenants", "PikoDevices", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
@@ -103,6 +111,7 @@ let package = Package(
         .testTarget(
             name: "PikoACMETests",
             dependencies: ["PikoCore", "PikoEngine", "PikoTokens", "PikoControl", "PikoACME"]),
+        .testTarget(name: "PikoAgentTests", dependencies: ["PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
             name: "PikoControlTests",

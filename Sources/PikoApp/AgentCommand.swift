@@ -3,6 +3,7 @@
 // services are in AgentServices.swift. Main thread.
 
 import ArgumentParser
+import PikoAgent
 import PikoControl
 import PikoCore
 import PikoLogin

@@ -2,6 +2,7 @@
 // The one list of the optional features.
 
 import PikoACME
+import PikoAgent
 import PikoControl
 import PikoDevices
 import PikoLogin

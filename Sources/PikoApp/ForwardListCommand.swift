@@ -3,6 +3,7 @@
 
 import ArgumentParser
 import FoundationEssentials
+import PikoAgent
 import PikoControl
 import PikoCore
 import PikoRuntime

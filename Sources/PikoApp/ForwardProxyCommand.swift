@@ -2,6 +2,7 @@
 // The command `piko forward proxy`. Main thread.
 
 import ArgumentParser
+import PikoAgent
 import PikoControl
 import PikoCore
 import PikoRuntime

@@ -5,6 +5,7 @@
 import ArgumentParser
 import FoundationEssentials
 import Glibc
+import PikoAgent
 import PikoControl
 import PikoCore
 

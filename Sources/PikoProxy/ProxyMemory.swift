@@ -45,7 +45,7 @@ extension HTTPProxy {
     }
 
     /// Counts a request or connection that ended because memory is used up, and logs it at most once per second.
-    func recordShortage() {
+    package func recordShortage() {
         metrics?.count(.memory)
         memory.heads.shortages.add(1, ordering: .relaxed)
         guard loop.now - memory.lastShortage >= .seconds(1) else { return }

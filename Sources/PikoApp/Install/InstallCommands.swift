@@ -3,6 +3,7 @@
 // flags of the commands that the services run. Main thread.
 
 import ArgumentParser
+import PikoAgent
 import PikoControl
 import PikoCore
 import PikoDevices

@@ -2,6 +2,7 @@
 // A route of the admin port: its requests, its permission, and the node that answers. Pure.
 
 import PikoCore
+import PikoProxy
 import PikoRuntime
 
 package struct FeatureRoute {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What the loops of an agent share with its inspector: the recorder, and the endpoints that it records. Any thread.
 
+import PikoAgent
 import PikoCore
 import PikoEngine
 import Synchronization

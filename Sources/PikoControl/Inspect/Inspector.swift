@@ -3,6 +3,7 @@
 // the control loop. Data is given only to those who know the secret from the terminal, and only under the names of
 // this machine, so that no other web page can read it.
 
+import PikoAgent
 import PikoCore
 import PikoEngine
 import PikoRuntime

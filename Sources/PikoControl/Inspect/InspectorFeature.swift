@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Records the requests of an agent's HTTP listeners, and serves them on a port of its own.
 
+import PikoAgent
 import PikoCore
 import PikoEngine
 import PikoRuntime

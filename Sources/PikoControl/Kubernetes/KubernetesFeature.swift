@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Serves the Services of the pod's namespace that ask for an endpoint.
 
+import PikoAgent
 import PikoCore
 import PikoEngine
 

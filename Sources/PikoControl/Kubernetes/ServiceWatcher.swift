@@ -3,6 +3,7 @@
 // control loop. ServiceWatch says what to ask; while nobody answers, the last list stays in use.
 
 import FoundationEssentials
+import PikoAgent
 import PikoClient
 import PikoCore
 import PikoEngine

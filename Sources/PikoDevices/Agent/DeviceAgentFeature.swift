@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Gives an agent on a device its name and token (DeviceToken).
 
+import PikoAgent
 import PikoClient
-import PikoControl
 import PikoCore
 import PikoEngine
 import PikoRuntime

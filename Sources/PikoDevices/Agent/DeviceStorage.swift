@@ -3,7 +3,7 @@
 // that replaces it if it is lost. Any thread; every call can block.
 
 import Glibc
-import PikoControl
+import PikoAgent
 import PikoCore
 import PikoEngine
 import PikoRuntime

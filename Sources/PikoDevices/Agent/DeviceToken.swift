@@ -5,6 +5,7 @@
 // Confined to the control loop.
 
 import FoundationEssentials
+import PikoAgent
 import PikoClient
 import PikoControl
 import PikoCore

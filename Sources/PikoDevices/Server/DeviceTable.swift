@@ -2,6 +2,7 @@
 // What the nodes remember about the devices of one tenant, in their shared table. Each tenant signs its own tokens and
 // can put any name into them, so no tenant reads what another has written. Any thread.
 
+import PikoAgent
 import PikoControl
 import PikoCore
 import PikoEngine

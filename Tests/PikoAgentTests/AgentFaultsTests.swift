@@ -5,7 +5,7 @@ import PikoClient
 import PikoEngine
 import Testing
 
-@testable import PikoControl
+@testable import PikoAgent
 @testable import PikoRuntime
 
 struct AgentFaultsTests {
