@@ -45,6 +45,7 @@ let package = Package(
                 .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
             ]),
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
+        .target(name: "PikoCluster", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
             name: "PikoAgent",
@@ -52,7 +53,8 @@ let package = Package(
         .target(
             name: "PikoControl",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoAgent",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoAgent",
             ],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
@@ -66,24 +68,26 @@ let package = Package(
         .target(
             name: "PikoACME",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoControl",
             ]),
         .target(
             name: "PikoLogin",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoControl",
             ]),
         .target(
             name: "PikoTenants",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoControl"],
             resources: [
                 .embedInCode("openapi.json"),
             ]),
         .target(
             name: "PikoDevices",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoAgent",
-                "PikoControl",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoAgent", "PikoControl",
             ]),
         .target(
             name: "PikoTools",
@@ -110,25 +114,30 @@ let package = Package(
         .testTarget(name: "CWireTests", dependencies: ["CWire"]),
         .testTarget(
             name: "PikoACMETests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoTokens", "PikoControl", "PikoACME"]),
+            dependencies: ["PikoCore", "PikoEngine", "PikoTokens", "PikoCluster", "PikoControl", "PikoACME"]),
         .testTarget(name: "PikoAgentTests", dependencies: ["PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
+            name: "PikoClusterTests",
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoCluster", "TestSupport"]),
+        .testTarget(
             name: "PikoControlTests",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
-                "TestSupport",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoControl", "TestSupport",
             ]),
         .testTarget(name: "PikoCoreTests", dependencies: ["PikoCore", "TestSupport"]),
         .testTarget(
             name: "PikoDevicesTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoControl", "PikoDevices", "TestSupport"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoRuntime", "PikoCluster", "PikoControl", "PikoDevices", "TestSupport",
+            ]),
         .testTarget(name: "PikoEngineTests", dependencies: ["PikoCore", "PikoEngine", "TestSupport"]),
         .testTarget(
             name: "PikoLoginTests",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl", "PikoLogin",
-                "TestSupport",
+                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy", "PikoControl",
+                "PikoLogin", "TestSupport",
             ]),
         .testTarget(
             name: "PikoProxyTests",

@@ -28,6 +28,7 @@ let package = Package(
                 .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
             ]),
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
+        .target(name: "PikoCluster", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
             name: "PikoAgent",
@@ -35,7 +36,8 @@ let package = Package(
         .target(
             name: "PikoControl",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoAgent",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoAgent",
             ],
             resources: [
                 .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
@@ -49,24 +51,26 @@ let package = Package(
         .target(
             name: "PikoACME",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoControl",
             ]),
         .target(
             name: "PikoLogin",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoControl",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoControl",
             ]),
         .target(
             name: "PikoTenants",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoControl"],
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoControl"],
             resources: [
                 .embedInCode("openapi.json"),
             ]),
         .target(
             name: "PikoDevices",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy", "PikoAgent",
-                "PikoControl",
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
+                "PikoAgent", "PikoControl",
             ]),
         .target(
             name: "PikoTools",

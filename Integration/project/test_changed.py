@@ -16,7 +16,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
         ("Sources/PikoCore/Sites/SiteTable.swift", "SiteTableTests", "HTTPDateTests"),
         ("Sources/PikoControl/Web/dashboard.js", "Integration/operations/test_pages.py", "Integration/tcp/test_tcp.py"),
         ("Tests/PikoCoreTests/HTTP/HTTPDateTests.swift", "HTTPDateTests", "SiteTableTests"),
-        ("Tests/PikoCoreTests/Gossip/SimulatedCluster.swift", "GossipClusterTests", "HTTPDateTests"),
+        ("Tests/PikoClusterTests/Model/SimulatedCluster.swift", "GossipClusterTests", "HTTPDateTests"),
         ("Tests/EngineC/test_timer.c", "timer", "tls"),
         ("Tests/EngineC/tunnel_support.c", "tls", "HTTPDateTests"),
         ("Tests/vectors/tunnel.json", "tunnel_vectors", "timer"),

@@ -3,6 +3,7 @@
 // Any thread; the work is done on a loop of its own (CertificateIssuer).
 
 import PikoClient
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine

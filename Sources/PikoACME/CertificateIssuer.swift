@@ -2,6 +2,7 @@
 // Keeps this node's certificates up to date: puts those of the shared table in the cache, and carries out what
 // RenewalPlanner decides. Loop-confined.
 
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine

@@ -2,6 +2,7 @@
 // What all loops of a node share about logins: the keys, the provider, and which codes were used. The logins themselves
 // are in the cookies of the browsers, and the shared table says who has logged out. Any thread.
 
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Adds, changes and removes tenants as the admin port is asked to. Control loop only.
 
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine

@@ -2,6 +2,7 @@
 // Keeps a ledger of the tenants in step with the shared table, and answers the server's questions about them. Any
 // thread; a lock is held for one lookup or change.
 
+import PikoCluster
 import PikoControl
 import PikoCore
 import Synchronization

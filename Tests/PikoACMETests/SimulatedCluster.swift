@@ -5,6 +5,7 @@
 import Foundation
 
 @testable import PikoACME
+@testable import PikoCluster
 @testable import PikoCore
 
 struct SimulatedCluster {

@@ -6,6 +6,7 @@ import PikoCore
 import PikoEngine
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 @testable import PikoRuntime
 @testable import PikoTokens

@@ -4,6 +4,7 @@
 import PikoCore
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 
 struct OpenPortsTests {

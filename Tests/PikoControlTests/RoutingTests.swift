@@ -7,6 +7,7 @@ import PikoCore
 import PikoEngine
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 @testable import TestSupport
 

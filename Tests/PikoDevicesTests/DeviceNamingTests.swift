@@ -5,6 +5,7 @@ import PikoCore
 import PikoEngine
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 @testable import PikoDevices
 @testable import PikoRuntime

@@ -5,6 +5,7 @@ import FoundationEssentials
 import PikoEngine
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 @testable import PikoCore
 @testable import PikoLogin

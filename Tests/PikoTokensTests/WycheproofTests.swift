@@ -18,7 +18,7 @@ struct WycheproofTests {
     /// Reads a file of cases. A group has a key or a key set, with a public half if there is one.
     private static func cases(_ file: String) throws -> [Case] {
         let path = URL(filePath: #filePath).deletingLastPathComponent().appending(
-            path: "../../vectors/jose/\(file)")
+            path: "../vectors/jose/\(file)")
         let root = try JSONSerialization.jsonObject(with: Data(contentsOf: path)) as! [String: Any]
         var cases: [Case] = []
         for group in root["testGroups"] as! [[String: Any]] {

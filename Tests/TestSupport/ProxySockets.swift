@@ -155,3 +155,14 @@ final class TestSocket {
         }
     }
 }
+
+/// Checks the condition repeatedly, for at most a minute.
+func comesTrue(_ condition: () throws -> Bool) rethrows -> Bool {
+    let end = DispatchTime.now() + 60
+    let pause = DispatchSemaphore(value: 0)
+    while try !condition() {
+        if DispatchTime.now() > end { return false }
+        _ = pause.wait(timeout: .now() + .milliseconds(5))
+    }
+    return true
+}

@@ -2,6 +2,7 @@
 // Forwards requests to other nodes' admin ports (`?forward=`). Control loop only. If a node does not answer in time,
 // the client receives a 502. Forwarded requests are marked, so that they are never forwarded again.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

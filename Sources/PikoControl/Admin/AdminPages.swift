@@ -2,6 +2,7 @@
 // Answers the requests to the admin port. Control loop only. It gets numbers from the worker loops and from gossip by
 // messages, and pages of other nodes from their admin ports. It changes no state.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

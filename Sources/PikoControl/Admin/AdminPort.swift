@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The server's admin port: an HTTPServer whose routes check the operator's token first. Control loop only.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -2,6 +2,7 @@
 // The lists of agents: one row for each tunnel, or one for each agent (the fleet), of this node or of the cluster.
 // Control loop only. The rows come from the worker loops and from peers, and the page builder puts them together.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The dashboard's table of endpoints, from a snapshot of the cluster. Plain values, any thread.
 
+import PikoCluster
 import PikoCore
 import PikoProxy
 

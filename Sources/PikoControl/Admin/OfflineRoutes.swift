@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The path routes that have lost their agent and still hold their paths, and their release by an operator. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoRuntime
 

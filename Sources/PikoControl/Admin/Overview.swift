@@ -2,6 +2,7 @@
 // What the dashboard shows: the endpoints of the cluster, and of this node the traffic of the last minute, the
 // certificates and the newest warnings. The page asks every node and adds the traffic up. Lives on the control loop.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

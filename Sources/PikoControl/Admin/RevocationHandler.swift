@@ -2,6 +2,7 @@
 // Locks bearers of tokens out and lets them in again, as operators order on the admin port. Control loop only. The
 // order is an entry of the shared table; the answer says which members know it and what else the operator should do.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -3,6 +3,7 @@
 // original. Pure.
 
 import FoundationEssentials
+import PikoCluster
 import PikoCore
 import PikoRuntime
 

@@ -2,6 +2,7 @@
 // The hook for single sign-on: it turns a cookie or a login into an identity. Without one, no request has an identity,
 // so a rule that needs a login admits nobody. Any thread.
 
+import PikoCluster
 import PikoCore
 
 package protocol Authenticator: AnyObject, Sendable {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Key rotation across the cluster: whether the nodes agree, and which agents still need an old one. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoTokens
 

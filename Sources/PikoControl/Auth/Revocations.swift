@@ -2,6 +2,7 @@
 // Who is out: the entries "revoked" of the shared table name those who are locked out, and the entries "logout" say
 // when people have logged out. Permissions decides with it. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoRuntime
 import Synchronization

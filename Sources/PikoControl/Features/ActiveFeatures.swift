@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The life cycle of a node's features. Control loop only.
 
+import PikoCluster
 import PikoCore
 
 final class ActiveFeatures {

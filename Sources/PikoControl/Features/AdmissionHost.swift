@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The view of the node for a feature that decides about agents on the worker loops. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

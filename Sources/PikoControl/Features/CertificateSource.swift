@@ -2,6 +2,7 @@
 // The seam for automatic certificates: what the server asks their source, and what it offers. Any thread.
 
 import PikoClient
+import PikoCluster
 import PikoCore
 import PikoRuntime
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The server's side of the seam for features. Control loop only.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

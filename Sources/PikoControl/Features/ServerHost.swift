@@ -2,6 +2,7 @@
 // The narrow view of the server that a feature gets. Control loop only; the Sendable values that it returns can be used
 // on any thread.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

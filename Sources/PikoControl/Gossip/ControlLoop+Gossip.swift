@@ -2,6 +2,7 @@
 // Connects gossip to a server node: binds the gossip port, provides the node's addresses and tunnel counts, and reports
 // when the node has joined. Started by the main thread; everything else runs on the loop of gossip.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

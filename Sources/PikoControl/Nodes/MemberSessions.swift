@@ -3,6 +3,7 @@
 // tunnel of this loop. Loop-confined. Membership is checked again for each stream, as it is for each request on an
 // ordinary connection.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -2,6 +2,7 @@
 // Recognizes cluster members, which may forward requests for clients. Members send a proof (MemberProofs); nodes of
 // Piko 0.9 are recognized by their address. One per loop; loop-confined. Updated only when the cluster changes.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

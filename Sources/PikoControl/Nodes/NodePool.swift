@@ -2,6 +2,7 @@
 // The connections of one loop to the proxy ports of other nodes: one connection pool per node, with sessions beside it.
 // Loop-confined. Follows status changes of the nodes; makes no decisions about requests.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -3,6 +3,7 @@
 // answer 502 for the endpoints of the others. Control loop only. PartitionState decides.
 
 import PikoClient
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -2,6 +2,7 @@
 // Opens connections to the ports of other nodes from time to time, so that a closed port or a certificate that is not
 // trusted is known before a client needs this way. Control loop only.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -2,6 +2,7 @@
 // Sends problems to `notify.url`. One node does it, and all nodes remember in the shared table what was sent. Control
 // loop only. NotificationPlan decides what is due, Webhook writes the messages.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -2,6 +2,7 @@
 // Facts of this node for the list of what is wrong: certificates that end, limits that refuse somebody, and tokens that
 // end. Control loop only.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

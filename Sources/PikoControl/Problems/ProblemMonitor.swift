@@ -3,6 +3,7 @@
 // only. PikoCore/Problems decides what belongs into the list.
 
 import FoundationEssentials
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

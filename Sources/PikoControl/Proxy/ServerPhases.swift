@@ -3,6 +3,7 @@
 // are reserved for the node itself, and adds what the next hop has to know. One object per loop; loop-confined, called
 // inside the connection's didRead.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

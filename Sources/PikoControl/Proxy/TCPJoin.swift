@@ -3,6 +3,7 @@
 // both. Loop-confined.
 
 import PikoClient
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -2,6 +2,7 @@
 // The server's control loop: signals, the admin port and rebalancing. Loop-confined. It queries the worker loops and
 // gossip but never accesses their state directly.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -2,6 +2,7 @@
 // A server node inside a test program: both ports on the loopback interface, no cluster, no admin port, no signal
 // handlers and no log. Its methods block until the loop has done the work, so call them on a thread that may wait.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

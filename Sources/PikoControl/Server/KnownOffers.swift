@@ -2,6 +2,7 @@
 // The TCP and UDP endpoints of the cluster, for `piko forward list`. Gossip has those that are online. The shared table
 // keeps the last offers of each, so that it is listed as offline for a week. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoRuntime
 

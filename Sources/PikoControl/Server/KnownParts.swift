@@ -2,6 +2,7 @@
 // The parts of endpoints that have agents of their own, such as shop/api. All nodes remember them, also over a restart:
 // while the agent of a part is away, its requests must not go to the rest of the endpoint.
 
+import PikoCluster
 import PikoCore
 import PikoRuntime
 

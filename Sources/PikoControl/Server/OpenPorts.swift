@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Warns if a port of the server is reachable on a public address and requires neither a token nor a key.
 
+import PikoCluster
 import PikoCore
 import PikoRuntime
 

@@ -2,6 +2,7 @@
 // Moves tunnels to other nodes if this node has more than its share. Counts tunnels once a second, and Rebalance
 // decides how many to move. Runs on the control loop; the worker loops choose the tunnels.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

@@ -3,6 +3,7 @@
 // node's loop group.
 
 import PikoClient
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

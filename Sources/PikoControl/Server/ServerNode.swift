@@ -2,6 +2,7 @@
 // The state that all loops of a server node share: its id, the current configuration, the tunnel registry and counters.
 // Any thread; holds no sockets.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // `piko server`: starts the loops and their listeners, waits for a signal, drains and exits. Runs on the main thread.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoRuntime

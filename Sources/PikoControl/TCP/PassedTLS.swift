@@ -2,6 +2,7 @@
 // Clients whose TLS connections pass through the server to a service that has the certificate. Only the server name in
 // their first message is read (PlainClient.swift has the rest), and the nodes remember which services those are.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -3,6 +3,7 @@
 // Loop-confined.
 
 import PikoClient
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

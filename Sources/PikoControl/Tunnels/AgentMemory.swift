@@ -3,6 +3,7 @@
 // theirs. The shared table keeps when each agent was here last, so that operators see the ones that are missing. Any
 // thread; a lock is held for one lookup. Stores ids, never sessions.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What the answer to a dial tells an agent: where clients reach its endpoint, and who else serves it. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 

@@ -2,6 +2,7 @@
 // `--exclusive` also covers the routes of an endpoint, on all nodes: an agent of shop/login would get every request for
 // this path. Agents with the same token or login may serve them. Any thread.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 

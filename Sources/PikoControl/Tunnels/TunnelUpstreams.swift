@@ -3,6 +3,7 @@
 // other tunnels. Uses the node's registry and its view of the cluster. If the selected tunnel lives on another loop,
 // reports that loop instead. One per loop.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

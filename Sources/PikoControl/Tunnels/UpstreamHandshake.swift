@@ -3,6 +3,7 @@
 // it and carries out the HandshakeDecision. Starts on the loop that accepted the connection. If the tunnel belongs to
 // another loop, the connection moves there and the head is read again.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
 import PikoProxy

@@ -3,7 +3,7 @@
 
 /// A token bucket: lets `most` through at once, and then one after each `interval`. It is stored as the time at which
 /// it is full again, so a full bucket carries no information.
-struct TokenBucket: Sendable {
+package struct TokenBucket: Sendable {
     private let interval: UInt64
     private let most: UInt64
     private(set) var fullAt: UInt64
@@ -16,9 +16,9 @@ struct TokenBucket: Sendable {
 
     /// A bucket for the loop's clock.
     /// - Parameter perSecond: at most 1,000.
-    init(perSecond: UInt64, most: UInt64) { self.init(interval: 1000 / perSecond, most: most) }
+    package init(perSecond: UInt64, most: UInt64) { self.init(interval: 1000 / perSecond, most: most) }
 
-    mutating func take(_ now: Deadline) -> Bool { take(now.uptime.milliseconds) }
+    package mutating func take(_ now: Deadline) -> Bool { take(now.uptime.milliseconds) }
 
     mutating func take(_ now: UInt64) -> Bool {
         let full = max(fullAt, now)

@@ -23,7 +23,7 @@ public enum EndpointMark: Hashable, Sendable {
     case owner(ShareOwner)
 
     /// - Parameter text: as in gossip.
-    init?(text: some StringProtocol) {
+    public init?(text: some StringProtocol) {
         if text == "ill" {
             self = .ill
         } else if text == "stopping" {
@@ -47,7 +47,7 @@ public enum EndpointMark: Hashable, Sendable {
         }
     }
 
-    var text: String {
+    public var text: String {
         switch self {
         case .speaks(let service): service.rawValue
         case .ill: "ill"

@@ -22,7 +22,7 @@ public struct UpstreamRank: Comparable, Sendable {
     /// - Parameters:
     ///   - agent: the upstream's mark; nil if it is not sticky.
     ///   - preferred: the agents that the client remembers, the newest choice last.
-    init(_ fitness: Fitness, agent: AgentMark? = nil, preferred: [AgentMark] = []) {
+    public init(_ fitness: Fitness, agent: AgentMark? = nil, preferred: [AgentMark] = []) {
         let index = agent.flatMap { preferred.lastIndex(where: $0.hasService) }
         self.fitness = fitness
         isSticky = index != nil && fitness != .unhealthy

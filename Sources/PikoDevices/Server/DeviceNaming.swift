@@ -2,6 +2,7 @@
 // Who has the name of a device: lets one machine have it, gives a copy of its disk a name of its own, and swaps the
 // names of two devices. NameClaim decides; the nodes share what it needs in their table. Any thread.
 
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine

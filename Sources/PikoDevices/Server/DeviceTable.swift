@@ -3,6 +3,7 @@
 // can put any name into them, so no tenant reads what another has written. Any thread.
 
 import PikoAgent
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine

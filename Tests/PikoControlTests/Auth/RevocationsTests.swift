@@ -4,6 +4,7 @@
 import PikoCore
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 @testable import PikoRuntime
 @testable import PikoTokens

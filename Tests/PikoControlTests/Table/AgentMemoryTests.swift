@@ -5,6 +5,7 @@ import PikoCore
 import TestSupport
 import Testing
 
+@testable import PikoCluster
 @testable import PikoControl
 @testable import PikoRuntime
 @testable import TestSupport

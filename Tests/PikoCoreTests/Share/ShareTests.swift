@@ -60,16 +60,6 @@ import Testing
         #expect(plan([(0, false)], excess: 5).victims.count == 1 && plan([(0, false)], excess: 0).victims.isEmpty)
     }
 
-    @Test func theOwnerThatFillsTheTableLeavesItsReserveToOthers() {
-        var (reserve, count) = (TableReserve(), 0)
-        let added = (0..<3).map { owner in
-            let before = count
-            while reserve.admits(Self.owners[owner], to: "agents", fill: Double(count) / 100_000) { count += 1 }
-            return (count - before + 50) / 100 * 100
-        }
-        #expect(added == [90_000, 5_000, 2_500])
-    }
-
     @Test func oneOwnerCannotCrowdAnotherOutOfTheProblems() {
         var facts = NodeFacts(id: "node", version: "1", time: 100_000)
         var owners = ["quiet": Self.owners[1]]

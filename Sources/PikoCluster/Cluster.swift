@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: MIT
+// A node's view of the cluster, shared by all its loops: the nodes and their endpoints. Protected by a lock that is
+// held for one lookup or change, never during I/O, callbacks or logging. Only gossip changes the view.
+
+import PikoCore
+import PikoEngine
+import Synchronization
+
+/// How nodes prove to each other that they are members of the cluster. A node sends the receiver's own proof, so a
+/// proof that leaks opens one node only.
+package struct MemberProofs: Sendable {
+    /// This node's random proof, which it announces by gossip to nodes without gossip keys.
+    var announced = ""
+    /// The gossip keys. Nodes that share one derive each other's proofs from it.
+    package var secrets: [GossipSecret] = []
+    /// Whether nodes without gossip keys are members. Those of Piko 0.9 announce no proof and are known by their
+    /// address.
+    package var acceptsUnsealed = true
+
+    /// The proofs that the node `id`, which holds these values, accepts.
+    package func accepted(by id: String) -> [[UInt8]] {
+        let derived = secrets.map { Self.derive($0, for: id) }
+        return acceptsUnsealed && !announced.isEmpty ? derived + [Array(announced.utf8)] : derived
+    }
+
+    /// The value of `x-piko-member` for requests to another node; empty if there is no proof for it.
+    package func value(for node: ClusterNode) -> [UInt8] {
+        let derived = secrets.first.map { [Self.derive($0, for: node.id)] } ?? []
+        let announced = node.memberProof.isEmpty ? [] : [Array(node.memberProof.utf8)]
+        return Array((derived + announced).joined(separator: [UInt8(ascii: ",")]))
+    }
+
+    private static func derive(_ secret: GossipSecret, for id: String) -> [UInt8] {
+        let bytes = SealingKey.derive(secret.bytes, Array(id.utf8), "piko member", count: 16)
+        return bytes.flatMap { String(UInt16($0) | 0x100, radix: 16).utf8.dropFirst() }
+    }
+}
+
+/// A node's view of its cluster. Any thread.
+package final class Cluster: Sendable {
+    private let secrets = Mutex(MemberProofs())
+
+    private let view: Mutex<ClusterView>
+    private let changes = Atomic<UInt64>(0)
+    private let onEndpoints: @Sendable (ClusterView, [String]) -> Void
+    private let isSticky = Atomic(false)
+    private let departed = Mutex(DepartedAgents())
+    private let guarded = Mutex<(features: [String], isReserved: @Sendable (String) -> Bool)?>(nil)
+    private let hasUnfitPeers = Atomic(false)
+    package let localID: String
+    package let lookups = PeerLookups()
+
+    /// - Parameter onEndpoints: gets the endpoints that a change concerns, under the view's lock.
+    package init(localID: String, onEndpoints: @escaping @Sendable (ClusterView, [String]) -> Void = { _, _ in }) {
+        self.localID = localID
+        self.onEndpoints = onEndpoints
+        view = Mutex(ClusterView(localID: localID))
+    }
+
+    /// Applies a change. Called by the gossip shell only.
+    package func apply(_ change: ClusterChange) {
+        if case .mark(_, let endpoint, .agent(let agent), let isSet) = change {
+            isSticky.store(true, ordering: .relaxed)
+            if !isSet { departed.withLock { $0.record(agent, of: endpoint, now: Deadline.now) } }
+        }
+        view.withLock { view in
+            let endpoints = view.endpoints(in: change)
+            view.apply(change)
+            if !endpoints.isEmpty { onEndpoints(view, endpoints) }
+        }
+        switch change {
+        case .endpoint, .mark, .note, .table, .facts: return
+        default: break
+        }
+        hasUnfitPeers.store(!unfitPeers.isEmpty, ordering: .sequentiallyConsistent)
+        changes.add(1, ordering: .sequentiallyConsistent)
+    }
+
+    /// Keeps the requests for some endpoints away from peers that lack a feature of this node: such a peer would
+    /// let any agent serve them. Call it before gossip starts.
+    package func require(_ features: [String], for isReserved: @escaping @Sendable (_ endpoint: String) -> Bool) {
+        guarded.withLock { $0 = (features, isReserved) }
+    }
+
+    private var unfitPeers: [String] {
+        let features = guarded.withLock { $0?.features } ?? []
+        return nodes.filter { $0.id != localID && !features.allSatisfy($0.features.contains) }.map(\.id)
+    }
+
+    /// The nodes that must not get a request for the endpoint.
+    private func excluded(_ tried: [String], for endpoint: String) -> [String] {
+        guard hasUnfitPeers.load(ordering: .relaxed), guarded.withLock({ $0?.isReserved })?(endpoint) == true else {
+            return tried
+        }
+        return tried + unfitPeers
+    }
+
+    package var proofs: MemberProofs { secrets.withLock { $0 } }
+
+    func use(_ proofs: MemberProofs) {
+        secrets.withLock { $0 = proofs }
+        changes.add(1, ordering: .sequentiallyConsistent)
+    }
+
+    /// Changes whenever nodes, their addresses or the proofs change, but not when endpoints do.
+    package var generation: UInt64 { changes.load(ordering: .sequentiallyConsistent) }
+
+    /// Selects another node that has the endpoint, at random and weighted by its number of listeners; nil if there is
+    /// none. Parameters as in ClusterView.
+    package func select(
+        endpoint: String, preferring agents: [AgentMark] = [], excluding tried: [String],
+        using random: inout some RandomNumberGenerator
+    ) -> NodeChoice? {
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.select(endpoint: endpoint, preferring: agents, excluding: tried, using: &random) }
+    }
+
+    /// Whether an active node, perhaps this one, has the endpoint.
+    package func isServed(_ endpoint: String) -> Bool { view.withLock { $0.isServed(endpoint) } }
+
+    /// Whether there have been agents to which clients return.
+    package var hasStickyAgents: Bool { isSticky.load(ordering: .relaxed) }
+
+    /// Whether a node says this about the endpoint.
+    package func has(_ endpoint: String, _ mark: EndpointMark) -> Bool { view.withLock { $0.has(endpoint, mark) } }
+
+    package func remoteMarks(of endpoint: String) -> [EndpointMark] { view.withLock { $0.remoteMarks(of: endpoint) } }
+
+    /// When the service of one of these agents was last announced; nil if that is long ago.
+    package func lastSeen(_ agents: [AgentMark], at endpoint: String, now: Deadline) -> Deadline? {
+        if view.withLock({ $0.hasService(of: agents, at: endpoint) }) { return now }
+        return departed.withLock { $0.time(of: agents, at: endpoint) }
+    }
+
+    /// Whether another node has an agent of the endpoint that does not wait to stop.
+    package func hasStaying(_ endpoint: String, excluding tried: [String]) -> Bool {
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.hasStaying(endpoint, excluding: tried) }
+    }
+
+    /// The rank of the nodes that `select` chooses from; nil if there is none.
+    package func rank(of endpoint: String, preferring agents: [AgentMark], excluding tried: [String]) -> UpstreamRank? {
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.rank(of: endpoint, preferring: agents, excluding: tried) }
+    }
+
+    /// Number of listeners that an endpoint has on other nodes that requests can be forwarded to.
+    package func remoteListeners(_ endpoint: String, excluding tried: [String] = []) -> Int {
+        let tried = excluded(tried, for: endpoint)
+        return view.withLock { $0.remoteListeners(endpoint, excluding: tried) }
+    }
+
+    /// The nodes whose addresses are known, including this one, by id.
+    package var nodes: [ClusterNode] { view.withLock { $0.nodes } }
+
+    /// The node with this id, if its addresses are known.
+    package func node(_ id: String) -> ClusterNode? { view.withLock { $0.node(id) } }
+}

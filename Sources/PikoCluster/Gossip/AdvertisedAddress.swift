@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: MIT
+// Determines the address at which other nodes reach one of this node's ports (configuration.md): the configured one, or
+// else the address the port is bound to. "All interfaces" is replaced by the machine's private IP address. Any thread;
+// it queries the interfaces once, at startup.
+
+import FoundationEssentials
+import Glibc
+import PikoCore
+import PikoEngine
+
+/// The addresses that a node advertises to other nodes.
+package enum AdvertisedAddress {
+    /// - Parameters:
+    ///   - configured: an empty host or port 0 is derived from `bound`.
+    ///   - bound: the address of the socket, with the actual port.
+    package static func of(
+        _ configured: HostPort?, bound: SocketAddress, machine: () -> String = { MachineAddress.current }
+    )
+        -> String
+    {
+        let port = configured.flatMap { $0.port == 0 ? nil : $0.port } ?? bound.port
+        if let configured, !configured.host.isEmpty { return HostPort(host: configured.host, port: port).description }
+        let isAny = HostKind.isWildcard(bound.host)
+        return HostPort(host: isAny ? machine() : bound.host, port: port).description
+    }
+}
+
+/// Chooses the address of this machine that other nodes can use.
+package enum MachineAddress {
+    struct Candidate {
+        let interface: String
+        /// The numeric address.
+        let host: String
+
+        var address: NumericAddress? { NumericAddress(ignoringZone: host) }
+    }
+
+    /// Prefers a private IPv4 address, if possible that of the default route's interface. Returns 127.0.0.1 if the
+    /// machine only has loopback addresses.
+    static func choose(_ candidates: [Candidate], defaultInterface: String?) -> String {
+        let usable = candidates.filter { $0.address.map { !$0.isLoopback && !$0.isLinkLocal } ?? false }
+        return usable.min { rank($0, defaultInterface) < rank($1, defaultInterface) }?.host ?? "127.0.0.1"
+    }
+
+    private static func rank(_ candidate: Candidate, _ defaultInterface: String?) -> Int {
+        let kind = candidate.address.map { !$0.isIPv4 ? 4 : $0.isPrivate ? 0 : 2 } ?? 4
+        return kind + (candidate.interface == defaultInterface ? 0 : 1)
+    }
+
+    /// Whether a host is reachable from the internet. Names are not resolved; one with four labels counts as public.
+    package static func isPublic(_ host: String) -> Bool {
+        NumericAddress(ignoringZone: host)?.isPublic ?? (host.split(separator: ".").count == 4)
+    }
+
+    /// The current public addresses of this machine.
+    package static var publicHosts: [String] { interfaces().map(\.host).filter(isPublic) }
+
+    /// The current address of this machine that other nodes can use.
+    static var current: String { choose(interfaces(), defaultInterface: defaultInterface()) }
+
+    private static func interfaces() -> [Candidate] {
+        var list: UnsafeMutablePointer<ifaddrs>?
+        guard getifaddrs(&list) == 0 else { return [] }
+        defer { freeifaddrs(list) }
+        var found: [Candidate] = []
+        var next = list
+        while let entry = next?.pointee {
+            next = entry.ifa_next
+            if entry.ifa_flags & UInt32(IFF_UP) != 0, let candidate = candidate(entry) { found.append(candidate) }
+        }
+        return found
+    }
+
+    private static func candidate(_ entry: ifaddrs) -> Candidate? {
+        guard let address = entry.ifa_addr else { return nil }
+        let family = Int32(address.pointee.sa_family)
+        guard family == AF_INET || family == AF_INET6 else { return nil }
+        let size = family == AF_INET ? MemoryLayout<sockaddr_in>.size : MemoryLayout<sockaddr_in6>.size
+        var text = [CChar](repeating: 0, count: Int(NI_MAXHOST))
+        guard getnameinfo(address, socklen_t(size), &text, socklen_t(text.count), nil, 0, NI_NUMERICHOST) == 0 else {
+            return nil
+        }
+        let host = String(decoding: text.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
+        return Candidate(interface: String(cString: entry.ifa_name), host: host)
+    }
+
+    /// The interface of the IPv4 default route, from the kernel's routing table.
+    private static func defaultInterface() -> String? {
+        guard let table = try? String(contentsOfFile: "/proc/net/route", encoding: .utf8) else { return nil }
+        for line in table.split(separator: "\n").dropFirst() {
+            let fields = line.split(whereSeparator: \.isWhitespace)
+            if fields.count > 1, fields[1] == "00000000" { return String(fields[0]) }
+        }
+        return nil
+    }
+}

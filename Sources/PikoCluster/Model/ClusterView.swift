@@ -1,0 +1,245 @@
+// SPDX-License-Identifier: MIT
+// The cluster as the router and the admin API see it: the nodes, the endpoints that each one serves, and the selection
+// of the node that a request is forwarded to. A plain value without clock or sockets, updated with the changes that
+// Gossip reports. PikoControl guards it with a lock that is held for one lookup or one change at a time.
+
+import PikoCore
+
+/// A change in the cluster.
+package enum ClusterChange: Equatable, Sendable {
+    /// A new node was found. Its addresses are not known yet.
+    case added(id: String)
+    case removed(id: String)
+    case status(id: String, NodeStatus)
+    case proxyAddress(id: String, String)
+    case adminAddress(id: String, String)
+    /// The secret with which the node proves that it is a member of the cluster.
+    case memberProof(id: String, String)
+    /// Whether the node checks each client with its rules.
+    case access(id: String, isChecked: Bool)
+    /// The features whose entries of the shared table the node enforces.
+    case features(id: String, [String])
+    /// The number of listeners that a node has for an endpoint; 0 if it no longer has any.
+    case endpoint(id: String, endpoint: String, listeners: Int)
+    /// What else a node says about an endpoint.
+    case mark(id: String, endpoint: String, EndpointMark, isSet: Bool)
+    /// A node says something about a missing agent, or takes it back.
+    case note(id: String, AgentNote, isSet: Bool)
+    /// How far a node's copy of the shared table is; nil: it has none any more.
+    case table(id: String, TableMark?)
+    /// A part of what a node knows that could be wrong; nil: it has no such part any more.
+    case facts(id: String, part: Int, String?)
+}
+
+/// One node of the cluster.
+package struct ClusterNode: Equatable, Sendable {
+    package let id: String
+    package internal(set) var status = NodeStatus.active
+    package internal(set) var proxyAddress = ""
+    package internal(set) var adminAddress = ""
+    /// Empty for nodes of Piko 0.9, and for all nodes if gossip has keys.
+    package internal(set) var memberProof = ""
+    /// Whether the node checks each client with its rules. Not known of this node itself.
+    package internal(set) var checksAccess = false
+    /// As in ClusterChange. Empty for older versions, and not known of this node itself.
+    package internal(set) var features: [String] = []
+    /// The number of listeners of each endpoint, never 0.
+    package internal(set) var endpoints: [String: Int] = [:]
+    var marks: [String: Set<EndpointMark>] = [:]
+
+    /// The number of listeners of all endpoints together.
+    package internal(set) var upstreamCount = 0
+    /// Whether both addresses are known. Nodes are not shown before that.
+    var isComplete: Bool { !proxyAddress.isEmpty && !adminAddress.isEmpty }
+}
+
+/// Where a request is forwarded to.
+package struct NodeChoice: Equatable, Sendable {
+    package let id: String
+    package let proxyAddress: String
+}
+
+/// The nodes of the cluster and the endpoints that they serve.
+package struct ClusterView: Sendable {
+    let localID: String
+    private var known: [String: ClusterNode] = [:]
+    /// The IDs of the nodes that have each endpoint, whatever their status.
+    private var holders: [String: [String]] = [:]
+    /// How many nodes have only ill services of an endpoint.
+    private var illCount = 0
+
+    init(localID: String) { self.localID = localID }
+
+    /// All nodes whose addresses are known, including this one, sorted by ID.
+    var nodes: [ClusterNode] { known.values.filter(\.isComplete).sorted { $0.id < $1.id } }
+
+    /// Returns a node, or nil if it is unknown or its addresses are not known yet.
+    func node(_ id: String) -> ClusterNode? { known[id].flatMap { $0.isComplete ? $0 : nil } }
+
+    /// Applies a change. Changes to unknown nodes are ignored.
+    mutating func apply(_ change: ClusterChange) {
+        switch change {
+        case .added(let id): if known[id] == nil { known[id] = ClusterNode(id: id) }
+        case .removed(let id): remove(id)
+        case .status(let id, let status): known[id]?.status = status
+        case .proxyAddress(let id, let address): known[id]?.proxyAddress = address
+        case .adminAddress(let id, let address): known[id]?.adminAddress = address
+        case .memberProof(let id, let proof): known[id]?.memberProof = proof
+        case .access(let id, let isChecked): known[id]?.checksAccess = isChecked
+        case .features(let id, let names): known[id]?.features = names
+        case .endpoint(let id, let endpoint, let listeners): set(id, endpoint, listeners)
+        case .mark(let id, let endpoint, let mark, let isSet): set(id, endpoint, mark, isSet)
+        case .note, .table, .facts: break  // for AgentSearch, TableReading and FactsText
+        }
+    }
+
+    private mutating func remove(_ id: String) {
+        guard let node = known.removeValue(forKey: id) else { return }
+        for endpoint in node.endpoints.keys { release(endpoint, id) }
+        for mark in node.marks.values.joined() { count(mark, -1) }
+    }
+
+    private mutating func count(_ mark: EndpointMark, _ change: Int) {
+        if mark == .ill { illCount += change }
+    }
+
+    private mutating func set(_ id: String, _ endpoint: String, _ mark: EndpointMark, _ isSet: Bool) {
+        guard var marks = known[id].map({ $0.marks[endpoint] ?? [] }), marks.contains(mark) != isSet else { return }
+        if isSet { marks.insert(mark) } else { marks.remove(mark) }
+        known[id]?.marks[endpoint] = marks.isEmpty ? nil : marks
+        count(mark, isSet ? 1 : -1)
+    }
+
+    private mutating func set(_ id: String, _ endpoint: String, _ listeners: Int) {
+        guard let before = known[id].map({ $0.endpoints[endpoint] ?? 0 }) else { return }
+        let had = before > 0
+        known[id]?.upstreamCount &+= max(listeners, 0) - before
+        known[id]?.endpoints[endpoint] = listeners > 0 ? listeners : nil
+        if listeners > 0, !had { hold(endpoint, id) }
+        if listeners <= 0, had { release(endpoint, id) }
+    }
+
+    private mutating func hold(_ endpoint: String, _ id: String) {
+        holders[endpoint, default: []].append(id)
+    }
+
+    private mutating func release(_ endpoint: String, _ id: String) {
+        holders[endpoint]?.removeAll { $0 == id }
+        if holders[endpoint]?.isEmpty == true { holders[endpoint] = nil }
+    }
+
+    /// Whether a node has the endpoint, whatever the node's status.
+    package func has(_ endpoint: String) -> Bool { holders[endpoint] != nil }
+
+    /// Whether an active node, perhaps this one, has the endpoint.
+    func isServed(_ endpoint: String) -> Bool {
+        holders[endpoint]?.contains { known[$0]?.status == .active } ?? false
+    }
+
+    /// Whether a node says this about the endpoint.
+    package func has(_ endpoint: String, _ mark: EndpointMark) -> Bool {
+        holders[endpoint]?.contains { has($0, endpoint, mark) } ?? false
+    }
+
+    /// What the other active nodes say about the endpoint.
+    func remoteMarks(of endpoint: String) -> [EndpointMark] {
+        (holders[endpoint] ?? []).filter { weight($0, endpoint) > 0 }.flatMap { known[$0]?.marks[endpoint] ?? [] }
+    }
+
+    private func has(_ id: String, _ endpoint: String, _ mark: EndpointMark) -> Bool {
+        known[id]?.marks[endpoint]?.contains(mark) ?? false
+    }
+
+    /// The endpoints whose services can change with a change.
+    func endpoints(in change: ClusterChange) -> [String] {
+        switch change {
+        case .endpoint(_, let endpoint, _), .mark(_, let endpoint, _, _): [endpoint]
+        case .removed(let id): known[id].map { Array($0.endpoints.keys) } ?? []
+        default: []
+        }
+    }
+
+    /// Returns the number of listeners that an endpoint has on other nodes that requests can be forwarded to.
+    /// - Parameter tried: the IDs of nodes that already failed to handle this request.
+    func remoteListeners(_ endpoint: String, excluding tried: [String] = []) -> Int {
+        holders[endpoint]?.reduce(0) { tried.contains($1) ? $0 : $0 &+ weight($1, endpoint) } ?? 0
+    }
+
+    /// Whether an active node, perhaps this one, announces the service of one of these agents.
+    func hasService(of agents: [AgentMark], at endpoint: String) -> Bool {
+        holders[endpoint]?.contains { known[$0]?.status == .active && rank($0, endpoint, agents).isSticky } ?? false
+    }
+
+    /// Whether another node has an agent of the endpoint that does not wait to stop.
+    func hasStaying(_ endpoint: String, excluding tried: [String]) -> Bool {
+        holders[endpoint]?.contains {
+            !tried.contains($0) && !has($0, endpoint, .stopping) && weight($0, endpoint) > 0
+        } ?? false
+    }
+
+    /// The rank of the nodes that `select` chooses from; nil if there is none.
+    func rank(of endpoint: String, preferring agents: [AgentMark], excluding tried: [String]) -> UpstreamRank? {
+        holders[endpoint]?.lazy.filter { !tried.contains($0) && weight($0, endpoint) > 0 }
+            .map { rank($0, endpoint, agents) }.min()
+    }
+
+    /// The rank of a node's best tunnel.
+    private func rank(_ id: String, _ endpoint: String, _ agents: [AgentMark]) -> UpstreamRank {
+        guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(.healthy) }
+        let fitness: Fitness = !marks.contains(.ill) ? .healthy : marks.contains(.draining) ? .stopping : .unhealthy
+        var best = UpstreamRank(fitness)
+        for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
+        return best
+    }
+
+    /// Selects another node that has the endpoint, at random among those with the best rank, weighted by its number of
+    /// listeners. Returns nil if there is none. The other parameters are those of `remoteListeners`.
+    /// - Parameter agents: those that the client remembers.
+    func select(
+        endpoint: String, preferring agents: [AgentMark] = [], excluding tried: [String] = [],
+        using random: inout some RandomNumberGenerator
+    ) -> NodeChoice? {
+        guard var ids = holders[endpoint] else { return nil }
+        if illCount > 0 || !agents.isEmpty {
+            let best = rank(of: endpoint, preferring: agents, excluding: tried)
+            ids.removeAll { rank($0, endpoint, agents) != best }
+        }
+        var choice: NodeChoice?
+        var total = 0
+        for id in ids where !tried.contains(id) {
+            guard let node = known[id] else { continue }
+            let weight = weight(node, endpoint)
+            total &+= weight
+            // Weighted reservoir sampling: each node replaces the choice with a probability equal to its share so far.
+            guard weight > 0, weight == total || Int.random(in: 0..<total, using: &random) < weight else { continue }
+            choice = NodeChoice(id: id, proxyAddress: node.proxyAddress)
+        }
+        return choice
+    }
+
+    /// The number of listeners, limited so that sums cannot overflow, because it comes from another node.
+    private func weight(_ id: String, _ endpoint: String) -> Int { known[id].map { weight($0, endpoint) } ?? 0 }
+
+    private func weight(_ node: ClusterNode, _ endpoint: String) -> Int {
+        guard node.id != localID, node.status == .active, node.isComplete else { return 0 }
+        return min(node.endpoints[endpoint] ?? 0, 1 << 24)
+    }
+}
+
+extension ClusterNode {
+    /// The offers of the agents at this node, by endpoint.
+    package var offers: [String: [ServiceOffer]] {
+        marks.mapValues { $0.compactMap(\.offer) }.filter { !$0.value.isEmpty }
+    }
+
+    package func offers(of endpoint: String) -> [ServiceOffer] { marks[endpoint]?.compactMap(\.offer) ?? [] }
+}
+
+extension ClusterNode {
+    /// Whether only the node's own machine can reach its admin port, although others reach its port for clients.
+    package var hidesAdminPort: Bool { Self.isLocal(adminAddress) && !Self.isLocal(proxyAddress) }
+
+    private static func isLocal(_ address: String) -> Bool {
+        HostPort(address).flatMap { NumericAddress($0.host) }?.isLoopback ?? false
+    }
+}

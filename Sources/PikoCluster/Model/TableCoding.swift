@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: MIT
+// How entries of the shared table are written: in the messages between members, and in files. Both contain the same
+// MessagePack values behind a format version. Pure, usable on any thread. Decoding is safe for arbitrary bytes.
+
+/// Why a file of the table cannot be read.
+enum TableFileFault: Error, Equatable, Sendable {
+    /// The file is incomplete or was changed.
+    case damaged
+    /// A newer version of Piko wrote it.
+    case newer
+}
+
+extension TableEntry {
+    /// The first bytes of each file, which end with the version of its format.
+    private static let mark = Array("piko table ".utf8)
+    private static let format = UInt8(ascii: "1")
+
+    /// The content of the entry's file.
+    var file: [UInt8] {
+        var writer = MessagePackWriter()
+        writer.append(self)
+        return Self.mark + [Self.format, UInt8(ascii: "\n")] + writer.bytes
+    }
+
+    init(file: [UInt8]) throws(TableFileFault) {
+        let head = Self.mark.count + 2
+        guard file.count > head, file.starts(with: Self.mark) else { throw .damaged }
+        guard file[head - 2] == Self.format, file[head - 1] == UInt8(ascii: "\n") else { throw .newer }
+        var reader = MessagePackReader(file[head...])
+        guard let entry = try? reader.tableEntry(), reader.isAtEnd else { throw .damaged }
+        self = entry
+    }
+}
+
+/// A member reads the table of another one, and may tell it entries that cannot wait. Only sent over encrypted
+/// connections.
+struct TableQuery: Equatable, Sendable {
+    /// The run that the sender has read, and the last change; 0 for none.
+    var run: UInt64
+    var after: UInt64
+    var entries: [TableEntry]
+
+    /// The first byte, which no message of gossip has, and the version of the format.
+    private static let head: [UInt8] = [5, 0]
+
+    init(run: UInt64 = 0, after: UInt64 = 0, entries: [TableEntry] = []) {
+        self.run = run
+        self.after = after
+        self.entries = entries
+    }
+
+    static func isOne(_ message: ArraySlice<UInt8>) -> Bool { message.starts(with: head) }
+
+    var bytes: [UInt8] {
+        var writer = MessagePackWriter()
+        for byte in Self.head { writer.append(byte: byte) }
+        writer.append(run)
+        writer.append(after)
+        writer.append(entries)
+        return writer.bytes
+    }
+
+    /// Returns nil for anything else.
+    init?(_ message: ArraySlice<UInt8>) {
+        guard Self.isOne(message) else { return nil }
+        var reader = MessagePackReader(message.dropFirst(Self.head.count))
+        guard let run = try? reader.unsigned(), let after = try? reader.unsigned(),
+            let entries = try? reader.tableEntries()
+        else { return nil }
+        self.init(run: run, after: after, entries: entries)
+    }
+}
+
+extension TablePart {
+    /// The answer to a `TableQuery`.
+    var bytes: [UInt8] {
+        var writer = MessagePackWriter()
+        writer.append(run)
+        writer.append(upTo)
+        writer.append(isLast)
+        writer.append(entries)
+        return writer.bytes
+    }
+
+    /// Returns nil for anything else.
+    init?(_ message: ArraySlice<UInt8>) {
+        var reader = MessagePackReader(message)
+        guard let run = try? reader.unsigned(), let upTo = try? reader.unsigned(), let isLast = try? reader.bool(),
+            let entries = try? reader.tableEntries()
+        else { return nil }
+        self.init(run: run, upTo: upTo, isLast: isLast, entries: entries)
+    }
+}
+
+extension MessagePackWriter {
+    fileprivate mutating func append(_ entry: TableEntry) {
+        // Older versions skip what they do not know.
+        beginMap(entry.orders == nil ? 5 : 8)
+        for (name, text) in [("kind", entry.kind), ("name", entry.name), ("value", entry.value)] {
+            append(name)
+            append(text)
+        }
+        for (name, number) in [("version", entry.version), ("end", entry.end)] {
+            append(name)
+            append(number)
+        }
+        guard let orders = entry.orders else { return }
+        for (name, numbers) in [("open", orders.open), ("ended", orders.ended), ("ended_up_to", [orders.endedUpTo])] {
+            append(name)
+            beginList(numbers.count)
+            for number in numbers { append(number) }
+        }
+    }
+
+    fileprivate mutating func append(_ entries: [TableEntry]) {
+        beginList(entries.count)
+        for entry in entries { append(entry) }
+    }
+}
+
+extension MessagePackReader {
+    /// Skips unknown fields, which newer members may add.
+    fileprivate mutating func tableEntry() throws(MessagePackError) -> TableEntry {
+        var texts = ["kind": "", "name": "", "value": ""]
+        var numbers: [String: UInt64] = ["version": 0, "end": 0]
+        var orders: [String: [UInt64]] = ["open": [], "ended": [], "ended_up_to": []]
+        for _ in 0..<(try map()) {
+            let name = try string()
+            if texts[name] != nil {
+                texts[name] = try string()
+            } else if numbers[name] != nil {
+                numbers[name] = try unsigned()
+            } else if orders[name] != nil {
+                let count = try list()
+                guard count <= OrderHistory.limit else { throw .truncated }
+                for _ in 0..<count { orders[name]?.append(try unsigned()) }
+            } else {
+                try skip()
+            }
+        }
+        let history = orders["ended_up_to"]?.first.map {
+            OrderHistory(open: orders["open"] ?? [], ended: orders["ended"] ?? [], endedUpTo: $0)
+        }
+        let entry = TableEntry(
+            kind: texts["kind"] ?? "", name: texts["name"] ?? "", value: texts["value"] ?? "",
+            version: numbers["version"] ?? 0, end: numbers["end"] ?? 0, orders: history)
+        guard entry.isValid else { throw .empty }
+        return entry
+    }
+
+    fileprivate mutating func tableEntries() throws(MessagePackError) -> [TableEntry] {
+        var entries: [TableEntry] = []
+        for _ in 0..<(try list()) { entries.append(try tableEntry()) }
+        return entries
+    }
+}

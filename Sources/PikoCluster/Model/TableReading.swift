@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: MIT
+// Decides when a member reads the tables of the others. Each member says by gossip how far its table is (TableMark).
+// One that says something new, and whose table is not equal anyway, is asked for what came since the last time. A plain
+// value: no sockets and no clock.
+
+import PikoCore
+
+/// What this node has read from the tables of other members.
+struct TableReading: Sendable {
+    /// The next query to a member.
+    struct Query: Equatable, Sendable {
+        let member: String
+        let run: UInt64
+        let after: UInt64
+    }
+
+    private struct Member {
+        var mark: TableMark
+        /// The last change that was read, and its run.
+        var run: UInt64 = 0
+        var after: UInt64 = 0
+        var isAsked = false
+        /// Whether the member can be reached.
+        var isThere = true
+        /// After a failure, the member is not asked before this time.
+        var pause = Deadline.distantPast
+        var failures: UInt64 = 0
+
+        var hasNews: Bool { isThere && mark.changes > (run == mark.run ? after : 0) }
+    }
+
+    /// The maximum number of queries at the same time.
+    private static let maxQueries = 3
+    /// The pause after a failure grows by this time.
+    private static let pause: TimeAmount = .seconds(1)
+    private static let longestPause: TimeAmount = .seconds(15)
+
+    private var members: [String: Member] = [:]
+
+    init() {}
+
+    /// What a member has said last; nil if it has no table.
+    func mark(of id: String) -> TableMark? { members[id]?.mark }
+
+    /// A member says how far its table is; nil: it is gone.
+    mutating func hear(_ id: String, _ mark: TableMark?) {
+        guard let mark else {
+            members[id] = nil
+            return
+        }
+        members[id, default: Member(mark: mark)].mark = mark
+    }
+
+    /// A member became unreachable, or can be reached again.
+    mutating func hear(_ id: String, isThere: Bool) {
+        members[id]?.isThere = isThere
+        members[id]?.pause = .distantPast
+        members[id]?.failures = 0
+    }
+
+    /// Whether nobody who can be reached has anything new.
+    /// - Parameter own: the state of this node's table.
+    func isComplete(own: TableMark) -> Bool {
+        members.values.allSatisfy { !$0.hasNews || $0.mark.digest == own.digest }
+    }
+
+    /// Returns the queries that are due.
+    /// - Parameter own: the state of this node's table.
+    mutating func due(own: TableMark, now: Deadline, using random: inout some RandomNumberGenerator) -> [Query] {
+        let news = members.filter { $0.value.hasNews }
+        if news.isEmpty { return [] }
+        var queries: [Query] = []
+        var room = Self.maxQueries - members.values.count { $0.isAsked }
+        for (id, member) in news.sorted(by: { $0.key < $1.key }).shuffled(using: &random) {
+            if member.mark.digest == own.digest {
+                members[id]?.run = member.mark.run
+                members[id]?.after = member.mark.changes
+            } else if room > 0, !member.isAsked, member.pause <= now {
+                room -= 1
+                members[id]?.isAsked = true
+                let after = member.run == member.mark.run ? member.after : 0
+                queries.append(Query(member: id, run: member.mark.run, after: after))
+            }
+        }
+        return queries
+    }
+
+    /// A member has answered; nil: it has not.
+    mutating func answered(_ id: String, _ part: TablePart?, now: Deadline) {
+        guard let member = members[id] else { return }
+        members[id]?.isAsked = false
+        if let part {
+            members[id]?.run = part.run
+            members[id]?.after = part.upTo
+            members[id]?.failures = 0
+        } else {
+            members[id]?.failures = member.failures + 1
+            members[id]?.pause = now + min(Self.pause * (member.failures + 1), Self.longestPause)
+        }
+    }
+}

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: MIT
+// Keeps the last tenth of each kind in the shared table for owners that have added few entries. Entries are records
+// that must not be lost, so none is displaced. A plain value.
+
+import PikoCore
+
+struct TableReserve: Sendable {
+    /// How many entries each owner has added on this node, by kind.
+    private var added: [String: [ShareOwner: Int]] = [:]
+
+    init() {}
+
+    /// Whether the owner may add an entry. In the reserve, it must have added fewer than there is room for.
+    /// - Parameter fill: how full the kind is, from 0 to 1.
+    mutating func admits(_ owner: ShareOwner, to kind: String, fill: Double) -> Bool {
+        let room = Int((1 - fill) * Double(SharedTable.maxEntries))
+        guard room > FixedLimit.tableReserve.value || added[kind]?[owner] ?? 0 < room else { return false }
+        if added[kind]?.count ?? 0 >= SharedTable.maxEntries { added[kind] = nil }
+        added[kind, default: [:]][owner, default: 0] += 1
+        return true
+    }
+}

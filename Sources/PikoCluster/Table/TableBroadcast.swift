@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: MIT
+// Writes entries of the shared table that cannot wait for gossip, and waits for the disk and the other members. Lives
+// on gossip's loop, and keeps itself alive.
+
+import PikoCore
+import PikoEngine
+
+package final class TableBroadcast {
+    package struct Outcome: Sendable {
+        package var reach = TableReach()
+        /// Why the disk does not have the entries.
+        package var failure: String?
+        /// The versions of the entries.
+        package var versions: [UInt64] = []
+    }
+
+    package enum End: Sendable {
+        case written(Outcome)
+        case failed(TableFault)
+        /// Nothing was written, because the other members would not get it.
+        case notShared
+    }
+
+    private let completion: (End) -> Void
+    private var outcome = Outcome()
+    private var missing = 0
+    /// Keeps this object alive until it is done.
+    private var mail: LoopBound<TableBroadcast>?
+
+    private init(completion: @escaping (End) -> Void) { self.completion = completion }
+
+    /// Call it on `loop`. `completion` runs there once, in a later turn.
+    package static func write(
+        _ kind: String, _ names: [String], value: String, to table: NodeTable, gossip: LoopBound<GossipShell>,
+        from loop: EventLoop, _ completion: @escaping (End) -> Void
+    ) {
+        let waiting = LoopBound<(End) -> Void>(on: loop)
+        waiting.value = completion
+        // Once: it holds the client's connection, which must not end on gossip's loop.
+        let finish: @Sendable (End) -> Void = { end in waiting.postOnce { $0(end) } }
+        gossip.loop.post {
+            guard let shell = gossip.value, shell.sharesTable else { return finish(.notShared) }
+            TableBroadcast(completion: finish).start(kind, names, value: value, table, shell)
+        }
+    }
+
+    private func start(_ kind: String, _ names: [String], value: String, _ table: NodeTable, _ shell: GossipShell) {
+        let mail = LoopBound<TableBroadcast>(on: shell.loop)
+        mail.value = self
+        self.mail = mail
+        missing = 2 * names.count
+        do throws(TableFault) {
+            for name in names {
+                let entry = try table.write(kind, name, value: value) { failure in
+                    mail.post {
+                        $0.outcome.failure = $0.outcome.failure ?? failure
+                        $0.step()
+                    }
+                }
+                outcome.versions.append(entry.version)
+                shell.tell(entry) { [self] in
+                    outcome.reach = $0
+                    step()
+                }
+            }
+        } catch {
+            finish(.failed(error))
+        }
+    }
+
+    private func step() {
+        missing -= 1
+        if missing == 0 { finish(.written(outcome)) }
+    }
+
+    private func finish(_ end: End) {
+        guard mail != nil else { return }
+        mail?.value = nil
+        mail = nil
+        completion(end)
+    }
+}

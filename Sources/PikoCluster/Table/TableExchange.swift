@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: MIT
+// Exchanges the shared table with the other members, over encrypted connections of gossip only. TableReading decides
+// when to ask whom. Gossip's loop only. A node without gossip keys has no exchange.
+
+import PikoCore
+import PikoEngine
+
+/// Which members know an entry that could not wait.
+package struct TableReach: Sendable {
+    /// Ids of members that have the entry.
+    package var told: [String] = []
+    /// Those that did not answer. They read the entry when they are back.
+    package var silent: [String] = []
+    /// Those without a table: Piko 0.9, older versions, or nodes without gossip keys.
+    package var old: [String] = []
+}
+
+/// This node's side of the exchange. Loop-confined.
+final class TableExchange {
+    /// Sends a message to a member and gets its answer; nil if there was none.
+    typealias Call = (_ message: [UInt8], _ member: String, _ completion: @escaping ([UInt8]?) -> Void) -> Void
+
+    /// Time to wait for members that must know something now.
+    private static let timeout: TimeAmount = .seconds(3)
+
+    private let table: NodeTable
+    private let loop: EventLoop
+    private let call: Call
+    private var reading = TableReading()
+    private var random: GossipRandom
+    private var tellings: [UInt64: Telling] = [:]
+    private var lastTelling: UInt64 = 0
+
+    /// News on their way to all members.
+    private struct Telling {
+        var reach: TableReach
+        var waiting: Set<String>
+        let timer: Timer
+        let completion: (TableReach) -> Void
+    }
+
+    init(_ table: NodeTable, on loop: EventLoop, call: @escaping Call) {
+        self.table = table
+        self.loop = loop
+        self.call = call
+        var system = SystemRandomNumberGenerator()
+        random = GossipRandom(seed: system.next())
+    }
+
+    func hear(_ change: ClusterChange) {
+        switch change {
+        case .table(let id, let mark): reading.hear(id, mark)
+        case .removed(let id): reading.hear(id, nil)
+        case .status(let id, let status): reading.hear(id, isThere: status != .unreachable)
+        default: break
+        }
+    }
+
+    /// Asks the members that have news. Called several times a second.
+    /// - Returns: what the others are told about this node's table.
+    func tick() -> TableMark {
+        let mark = table.mark
+        for query in reading.due(own: mark, now: loop.now, using: &random) {
+            call(TableQuery(run: query.run, after: query.after).bytes, query.member) { [unowned self] in
+                take($0, from: query.member)
+            }
+        }
+        return mark
+    }
+
+    /// Whether this node knows what the others know.
+    var isComplete: Bool { reading.isComplete(own: table.mark) }
+
+    private func take(_ answer: [UInt8]?, from member: String) {
+        let part = answer.flatMap { TablePart($0[...]) }
+        if let part { table.merge(part.entries) }
+        reading.answered(member, part, now: loop.now)
+    }
+
+    /// Returns the answer to another member's query; nil if the message is not a query.
+    func answer(_ message: [UInt8]) -> [UInt8]? { TableQuery(message[...]).map { table.answer($0).bytes } }
+
+    /// Tells all members about an entry now. `completion` runs once, in a later loop turn, after at most 3 s.
+    /// - Parameter members: the ids of the other nodes.
+    func tell(_ entry: TableEntry, to members: [String], completion: @escaping (TableReach) -> Void) {
+        lastTelling += 1
+        let number = lastTelling
+        let reached = members.filter { reading.mark(of: $0) != nil }
+        let reach = TableReach(old: members.filter { reading.mark(of: $0) == nil })
+        let timer = Timer(on: loop) { [unowned self] in end(number) }
+        tellings[number] = Telling(reach: reach, waiting: Set(reached), timer: timer, completion: completion)
+        timer.arm(reached.isEmpty ? .zero : Self.timeout)
+        for member in reached {
+            // This query needs no entries in return.
+            let query = TableQuery(run: reading.mark(of: member)?.run ?? 0, after: .max, entries: [entry])
+            call(query.bytes, member) { [unowned self] answer in
+                guard answer != nil, tellings[number]?.waiting.remove(member) != nil else { return }
+                tellings[number]?.reach.told.append(member)
+                if tellings[number]?.waiting.isEmpty == true { end(number) }
+            }
+        }
+    }
+
+    private func end(_ number: UInt64) {
+        guard var telling = tellings.removeValue(forKey: number) else { return }
+        telling.reach.silent = telling.waiting.sorted()
+        telling.reach.told.sort()
+        telling.completion(telling.reach)
+    }
+}

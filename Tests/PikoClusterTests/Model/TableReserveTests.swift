@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: MIT
+// The reserve of each kind in the shared table.
+
+import PikoCore
+import Testing
+
+@testable import PikoCluster
+
+@Suite struct TableReserveTests {
+    @Test func theOwnerThatFillsTheTableLeavesItsReserveToOthers() {
+        var (reserve, count) = (TableReserve(), 0)
+        let added = (0..<3).map { owner in
+            let before = count
+            while reserve.admits(ShareOwner(tenant: "\(owner)"), to: "agents", fill: Double(count) / 100_000) { count += 1 }
+            return (count - before + 50) / 100 * 100
+        }
+        #expect(added == [90_000, 5_000, 2_500])
+    }
+}
