@@ -114,7 +114,9 @@ let package = Package(
         .testTarget(name: "CWireTests", dependencies: ["CWire"]),
         .testTarget(
             name: "PikoACMETests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoTokens", "PikoCluster", "PikoControl", "PikoACME"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoTokens", "PikoCluster", "PikoControl", "PikoACME", "TestSupport",
+            ]),
         .testTarget(name: "PikoAgentTests", dependencies: ["PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(

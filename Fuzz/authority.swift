@@ -7,8 +7,8 @@
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzz(_ data: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     let text = String(decoding: UnsafeBufferPointer(start: data, count: size), as: UTF8.self)
-    _ = TimestampParser.seconds(text)
-    _ = TimestampParser.wait(text, now: 1_800_000_000)
+    _ = TimestampParser.time(text)
+    _ = TimestampParser.wait(text, now: WallTime(unixSeconds: 1_800_000_000))
     let notes = OrderState(text)
     if OrderState(notes.text) != notes { fatalError("notes") }
     let names = CertificateNames(domains: ["a.b"], hasWildcards: false)

@@ -64,14 +64,14 @@ private func checkCodec(_ bytes: ArraySlice<UInt8>) {
 private struct Listener {
     private var node: Gossip
     private var view = ClusterView(localID: "node-a")
-    private var now: UInt64 = 1
+    private var now = Deadline(uptime: .milliseconds(1))
 
     init() {
         let settings = GossipSettings(
             peer: GossipPeer(id: "node-a", address: "127.0.0.1:28003"), proxyAddress: "127.0.0.1:28000",
             adminAddress: "127.0.0.1:28002",
             maxPacketSize: 1400, versionBase: 1000)
-        node = Gossip(settings, random: GossipRandom(seed: 1), now: 0)
+        node = Gossip(settings, random: GossipRandom(seed: 1), now: .distantPast)
         tell(.tick)
         tell(.listeners(endpoint: "web", 2))
         tell(.seeds(["127.0.0.1:28103"]))
@@ -83,15 +83,15 @@ private struct Listener {
         tell(.request(bytes))
         tell(.tick)
         tell(.joinReply(bytes, from: "127.0.0.1:28103"))
-        now += 3_000
+        now += .seconds(3)
         tell(.packet(bytes, from: "127.0.0.1:28103"))
         tell(.tick)
-        now += 61_000
+        now += .seconds(61)
         tell(.tick)
     }
 
     private mutating func tell(_ event: GossipEvent) {
-        now += 1
+        now += .milliseconds(1)
         for directive in node.handle(event, now: now) {
             switch directive {
             case .send(let message, _): precondition(message.bytes.count <= 1400, "a packet exceeds its maximum size")

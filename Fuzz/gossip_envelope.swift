@@ -39,15 +39,15 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
 
 /// The input is packets of a length each, one byte that says so in front.
 private func checkPackets(_ bytes: [UInt8]) {
-    var node = SealedPackets(keys, life: random, epoch: 0, now: 1_000)
-    var now: UInt64 = 1_000
+    var now = Deadline(uptime: .seconds(1))
+    var node = SealedPackets(keys, life: random, epoch: 0, now: now)
     _ = node.seal([1, 0, 0x80], to: "127.0.0.1:1", now: now)
     var taken: Set<[UInt8]> = []
     var rest = bytes[...]
     while let length = rest.popFirst() {
         let packet = rest.prefix(Int(length))
         rest = rest.dropFirst(Int(length))
-        now += UInt64(length & 3) * 4_000
+        now += .seconds(UInt64(length & 3) * 4)
         for _ in 0..<2 {
             guard case .message = node.open(packet, now: now) else { continue }
             precondition(

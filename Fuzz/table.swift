@@ -28,12 +28,12 @@ private func compare(_ entries: [TableEntry]) {
     guard Set(entries.map(\.kind)).count <= SharedTable.maxKinds else { return }
     var one = SharedTable(run: 1)
     var other = SharedTable(run: 2)
-    for entry in entries { _ = one.merge(entry, now: 10) }
-    for entry in entries.reversed() { _ = other.merge(entry, now: 10) }
+    for entry in entries { _ = one.merge(entry, now: WallTime(unixSeconds: 10)) }
+    for entry in entries.reversed() { _ = other.merge(entry, now: WallTime(unixSeconds: 10)) }
     precondition(one.mark.digest == other.mark.digest && one.count == other.count, "the order matters")
     for entry in other.part(after: 0).entries {
-        precondition(!one.merge(entry, now: 10), "an equal table has news")
+        precondition(!one.merge(entry, now: WallTime(unixSeconds: 10)), "an equal table has news")
     }
-    _ = one.removeEnded(now: .max)
+    _ = one.removeEnded(now: .distantFuture)
     precondition(one.count == 0 && one.mark.digest == 0, "entries without an end remain")
 }

@@ -46,27 +46,28 @@ private func checkText(_ token: [UInt8]) {
     guard let claims = text.claims else { return }
     checkClaims(claims)
     var cache = TokenCache(entries: 2, bytes: 1 << 16)
-    guard let grant = try? TokenRules().grant(TokenClaims(), now: 0).get() else {
+    guard let grant = try? TokenRules().grant(TokenClaims(), now: .epoch).get() else {
         fatalError("nothing claimed, nothing granted")
     }
     let none = UnsafeRawBufferPointer(start: nil, count: 0)
     cache.keep(token, tenant: [], grant)
-    precondition(token.withUnsafeBytes { cache.find($0, tenant: none, now: 0) } === grant, "forgotten")
-    precondition(token.dropLast().withUnsafeBytes { cache.find($0, tenant: none, now: 0) } == nil, "taken for another")
-    precondition(token.withUnsafeBytes { cache.find($0, tenant: $0, now: 0) } == nil, "taken for a tenant's")
+    precondition(token.withUnsafeBytes { cache.find($0, tenant: none, now: .epoch) } === grant, "forgotten")
+    precondition(
+        token.dropLast().withUnsafeBytes { cache.find($0, tenant: none, now: .epoch) } == nil, "taken for another")
+    precondition(token.withUnsafeBytes { cache.find($0, tenant: $0, now: .epoch) } == nil, "taken for a tenant's")
 }
 
 private func checkClaims(_ text: JOSEText.Claims) {
     var claims = TokenClaims()
-    claims.expiry = text.exp
-    claims.notBefore = text.nbf
+    claims.expiry = text.exp.map { WallTime(unixSeconds: $0) }
+    claims.notBefore = text.nbf.map { WallTime(unixSeconds: $0) }
     claims.audience = text.aud?.values ?? []
     claims.issuer = text.iss
     claims.endpoints = text.piko?.endpoints
-    for now in [0, 1_000_000, 2_000_000_000] {
-        guard case .success(let grant) = TokenRules().grant(claims, now: Double(now)) else { continue }
+    for now in [0, 1_000_000, 2_000_000_000].map({ WallTime(unixSeconds: $0 as Int) }) {
+        guard case .success(let grant) = TokenRules().grant(claims, now: now) else { continue }
         precondition(
-            Double(now) < claims.expiry ?? .infinity && Double(now) >= claims.notBefore ?? -.infinity,
+            now < claims.expiry ?? .distantFuture && now >= claims.notBefore ?? .distantPast,
             "granted out of its time")
         precondition((claims.endpoints ?? []).allSatisfy { grant.permits($0) }, "not what was claimed")
         // A pattern also permits names that were not claimed.

@@ -25,8 +25,8 @@ final class AcmeClient {
     private var exchange: HTTPClient?
     private var timer: Timer?
     private var record: DNSHook.Record?
-    /// Gets the CA's time with each answer, in seconds since 1970.
-    var onTime: (UInt64) -> Void = { _ in }
+    /// Gets the CA's time with each answer.
+    var onTime: (WallTime) -> Void = { _ in }
 
     /// - Parameters:
     ///   - registration: for a new account.
@@ -65,7 +65,7 @@ final class AcmeClient {
     private func perform(_ step: AcmeStep) {
         switch step {
         case .send(let request): send(request)
-        case .wait(let seconds): timer?.arm(.seconds(seconds))
+        case .wait(let time): timer?.arm(time)
         case .publish(let name, let token): publish(account.record(for: name, token: token))
         case .done(let certificate): end(.success(certificate))
         case .failed(let failure): end(.failure(failure))
@@ -83,7 +83,7 @@ final class AcmeClient {
             guard let self else { return }
             exchange = nil
             if let time = answer.time { onTime(time) }
-            perform(order.answered(answer, now: WallTime.now.wholeUnixSeconds))
+            perform(order.answered(answer, now: WallTime.now.rounded(.down)))
         }
         if exchange == nil { end(.failure(AcmeFailure("the CA returned an invalid URL: \(request.url)"))) }
     }
@@ -136,8 +136,8 @@ final class AcmeClient {
 /// Asks the CA when to renew a certificate (RFC 9773 4). Loop-confined.
 final class RenewalQuery {
     private var exchange: HTTPClient?
-    /// Gets the CA's time, in seconds since 1970.
-    var onTime: (UInt64) -> Void = { _ in }
+    /// Gets the CA's time.
+    var onTime: (WallTime) -> Void = { _ in }
 
     /// - Parameters:
     ///   - id: of the certificate; empty: only the time is wanted.

@@ -15,8 +15,8 @@ final class AutomaticCertificates: CertificateSource {
     private struct Status: Equatable {
         /// Of the names that this node serves, by the name of the certificate.
         var states: [String: CertificateState] = [:]
-        /// When the next name may get its first certificate; 0: now.
-        var hasRoomAt: UInt64 = 0
+        /// When the next name may get its first certificate; `.epoch`: now.
+        var hasRoomAt: WallTime = .epoch
 
         /// The names that clients cannot use.
         var lacking: Set<String> { Set(states.values.lazy.filter { $0.end == nil }.map(\.name)) }
@@ -84,14 +84,16 @@ final class AutomaticCertificates: CertificateSource {
         }
     }
 
-    private func update(_ states: [CertificateState], hasRoomAt: UInt64) {
+    private func update(_ states: [CertificateState], hasRoomAt: WallTime) {
         let new = Status(
             states: Dictionary(states.map { ($0.name, $0) }) { first, _ in first }, hasRoomAt: hasRoomAt)
         let old = status.withLock { status in
             defer { status = new }
             return status
         }
-        if !new.lacking.isSubset(of: old.lacking) || old.hasRoomAt == 0 && hasRoomAt > 0 { host.notifyAgents() }
+        if !new.lacking.isSubset(of: old.lacking) || old.hasRoomAt == .epoch && hasRoomAt > .epoch {
+            host.notifyAgents()
+        }
     }
 
     /// Begins to order certificates: the node has joined its cluster.
@@ -138,8 +140,8 @@ final class AutomaticCertificates: CertificateSource {
         let (isFull, lacks, hasEnded) = status.withLock { status in
             let states = certificates.compactMap { status.states[$0] }
             return (
-                status.hasRoomAt > 0, states.contains { !$0.reason.isEmpty },
-                states.contains { $0.end.map { $0 < WallTime.now.wholeUnixSeconds } ?? false }
+                status.hasRoomAt > .epoch, states.contains { !$0.reason.isEmpty },
+                states.contains { $0.end.map { $0 < WallTime.now.rounded(.down) } ?? false }
             )
         }
         guard hasEnded || !hosts.contains(where: { cache.context(for: $0) != nil }) else { return nil }

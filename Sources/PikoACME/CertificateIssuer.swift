@@ -52,12 +52,12 @@ final class CertificateIssuer {
     /// New certificates that are not on the disk yet. They are not used before.
     private var unsaved: Set<String> = []
     /// Gets the state of all names that this node serves, and when the next name may get its first certificate.
-    private let onChange: (_ states: [CertificateState], _ hasRoomAt: UInt64) -> Void
+    private let onChange: (_ states: [CertificateState], _ hasRoomAt: WallTime) -> Void
 
     init(
         _ settings: CertificateSettings, _ planner: RenewalPlanner.Settings, _ table: NodeTable,
         _ cache: CertificateCache, log: Log, counter: Counter, on loop: EventLoop,
-        onChange: @escaping (_ states: [CertificateState], _ hasRoomAt: UInt64) -> Void
+        onChange: @escaping (_ states: [CertificateState], _ hasRoomAt: WallTime) -> Void
     ) {
         self.onChange = onChange
         self.settings = settings
@@ -68,13 +68,13 @@ final class CertificateIssuer {
         self.loop = loop
         self.planner = RenewalPlanner(
             planner, member: settings.member, formerMember: settings.formerMember,
-            jitter: UInt64.random(in: 0...10),
-            at: Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now.uptime.milliseconds))
+            jitter: .seconds(.random(in: 0...10)),
+            at: Moment(date: WallTime.now.rounded(.down), clock: loop.now))
         timer = Timer(on: loop) { [unowned self] in poll() }
         updateCache()
     }
 
-    private var moment: Moment { Moment(date: WallTime.now.wholeUnixSeconds, clock: loop.now.uptime.milliseconds) }
+    private var moment: Moment { Moment(date: WallTime.now.rounded(.down), clock: loop.now) }
 
     private var environment: RenewalPlanner.Environment {
         .init(isAlone: settings.isAlone(), isServed: settings.isServed)
@@ -107,7 +107,7 @@ final class CertificateIssuer {
 
     /// A client wants a host for which there is no valid certificate. `answer` runs once, on any thread.
     func want(_ host: String, _ answer: @escaping Answer) {
-        if let context = cache.context(for: host), !context.hasExpired { return answer(context) }
+        if let context = cache.context(for: host), !context.hasExpired(at: .now) { return answer(context) }
         let names = planner.settings.names
         guard timer != nil, let name = names.certificate(for: host),
             names.standing.contains(name) || !hasJoined || settings.isServed(host)
@@ -165,7 +165,7 @@ final class CertificateIssuer {
                 let context = try TLSContext.server(certificatePEM: new.pem, keyPEM: new.pem)
                 cache.set(context, ordered: entry.name)
                 cached[entry.name] = (entry.version, new)
-                guard !context.hasExpired else { continue }
+                guard !context.hasExpired(at: .now) else { continue }
                 planner.served(entry.name)
                 for answer in waiting.removeValue(forKey: entry.name) ?? [] { answer(context) }
             } catch {
@@ -207,12 +207,12 @@ final class CertificateIssuer {
         }
     }
 
-    private func report(_ name: String, _ reason: String, _ nextTry: UInt64) {
+    private func report(_ name: String, _ reason: String, _ nextTry: WallTime) {
         let now = planner.now(at: moment)
         log.error("no certificate from the authority") {
             $0.add("name", name)
             $0.add("error", reason)
-            $0.add("retry_in", Duration.seconds(nextTry > now ? nextTry - now : 0).configured)
+            $0.add("retry_in", (nextTry - now).duration.configured)
         }
     }
 
@@ -225,7 +225,7 @@ final class CertificateIssuer {
         return new
     }
 
-    private func order(_ name: String, due: UInt64) {
+    private func order(_ name: String, due: WallTime) {
         let key = CertificateKey.random()
         let names = CertificateNames.names(in: name)
         guard let account, let request = key.request(for: names) else {
@@ -239,7 +239,7 @@ final class CertificateIssuer {
             request: Base64URL.encode(request),
             replaced: record.certificate.flatMap { $0.value.id.isEmpty ? nil : $0.value.id }, account: account.url,
             // Providers need different times. After a failure there is more.
-            propagationDelay: program == nil ? 0 : 15 << (2 * min(record.notes.failures, 2)), due: due)
+            propagationDelay: program == nil ? .zero : .seconds(15 << (2 * min(record.notes.failures, 2))), due: due)
         let dialogue = AcmeClient(order, account, settings.registration, program, on: loop) {
             [unowned self] result in
             keep(orders[name]?.accountURL ?? "", of: account)
@@ -269,7 +269,7 @@ final class CertificateIssuer {
             let now = planner.now(at: moment)
             log.info("certificate issued") {
                 $0.add("name", name)
-                $0.add("days", (max(new.span.end, now) - now) / 86_400)
+                $0.add("days", (new.span.end - now).wholeSeconds / 86_400)
             }
         }
         counter.add((try? result.get()) == nil ? "failed" : "issued")
@@ -306,13 +306,14 @@ final class CertificateIssuer {
 
     /// Notes stay a week longer than the certificate, because names are counted by the week.
     private func write(_ notes: OrderState, _ name: String, then: ((_ failure: String?) -> Void)? = nil) {
-        let end = max(planner.now(at: moment), cached[name]?.value.forgotten ?? 0) + 7 * 86_400
+        let end = max(planner.now(at: moment), cached[name]?.value.forgotten ?? .epoch) + .days(7)
         write(Self.kind, name, notes.text, end: end, then: then)
     }
 
     /// - Parameter then: runs in a later loop turn, when the entry is on the disk or could not be written.
     private func write(
-        _ kind: String, _ name: String, _ value: String, end: UInt64 = .max, then: ((_ failure: String?) -> Void)? = nil
+        _ kind: String, _ name: String, _ value: String, end: WallTime = .distantFuture,
+        then: ((_ failure: String?) -> Void)? = nil
     ) {
         let reply = then.map { then in
             let reply = LoopBound<(String?) -> Void>(on: loop)
@@ -335,7 +336,8 @@ extension StoredCertificate {
             throw AcmeFailure("the CA sent no valid certificate")
         }
         self.init(
-            span: ValidityPeriod(start: UInt64(facts.start), end: UInt64(facts.end)), directory: directory,
+            span: ValidityPeriod(start: WallTime(unixSeconds: facts.start), end: WallTime(unixSeconds: facts.end)),
+            directory: directory,
             id: facts.authority.isEmpty
                 ? "" : "\(Base64URL.encode(facts.authority)).\(Base64URL.encode(facts.serial))",
             pem: certificates + (certificates.hasSuffix("\n") ? "" : "\n") + key.pem)

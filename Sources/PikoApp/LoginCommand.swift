@@ -52,7 +52,7 @@ struct Login: KeyedCommand {
                 try ProgramLogin.keep(try InputFile.read(givenCA), in: copy)
             }
             try ProgramLogin.keep(result.kept.added(to: KeptLogin.all), in: path)
-            let hours = (Double(result.end) - WallTime.now.unixSeconds) / 3600
+            let hours = (result.end.unixSeconds - WallTime.now.unixSeconds) / 3600
             throw CommandExit.text("Logged in as \(result.account) for the next \(Int(hours.rounded())) hours.")
         } catch let error as HTTPClientError {
             let kept = configuration.connect.tls.rootCAs

@@ -42,14 +42,14 @@ struct AgentEnable: KeyedCommand {
         guard flags.window > .zero else { return try SwitchChange(endpoint, flags, .enabled).run() }
         let now = MachineTime.now
         if now.bootID.isEmpty { throw CommandExit.failure("--for: cannot read /proc/sys/kernel/random/boot_id") }
-        try SwitchChange(endpoint, flags, .until(now.adding(flags.window.wholeMilliseconds))).run()
+        try SwitchChange(endpoint, flags, .until(now.adding(TimeAmount(flags.window)))).run()
     }
 }
 
 private struct SwitchChange {
     private static let installed = "/etc/piko"
-    /// Milliseconds for which running agents are awaited.
-    private static let timeout: UInt64 = 10_000
+    /// How long running agents are awaited.
+    private static let timeout: TimeAmount = .seconds(10)
 
     private let endpoint: String
     private let given: SwitchFile?

@@ -43,7 +43,7 @@ struct TenantCommand: ParsableCommand {
             if let connections = flags.connections { limits.append(("connections", .number(UInt64(connections)))) }
             var fields = [("limits", JSONValue.object(limits))]
             if let expiry = flags.expiry {
-                fields.append(("expiry", .text("\(max(expiry.wholeMilliseconds / 1_000, 1))s")))
+                fields.append(("expiry", .text("\(max(TimeAmount(expiry).wholeSeconds, 1))s")))
             }
             return .object(fields)
         }

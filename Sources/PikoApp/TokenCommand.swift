@@ -35,19 +35,19 @@ struct Token: KeyedCommand {
         let auth = try configuration.auth(environment: secret)
         try loaded.endIfMistaken()
         try loaded.endIfOnlyChecked()
-        let expiry = WallTime.now.unixSeconds + Double(configuration.expiry.wholeMilliseconds) / 1000
+        let expiry = WallTime.now + TimeAmount(configuration.expiry)
         var content = TokenContent(
-            endpoints: configuration.endpoints.isEmpty ? nil : configuration.endpoints, expiry: UInt64(expiry))
+            endpoints: configuration.endpoints.isEmpty ? nil : configuration.endpoints, expiry: expiry)
         if !configuration.name.isEmpty { content.subject = configuration.name }
         content.scope = configuration.scope
         if !configuration.tenant.isEmpty {
             content.tenant = configuration.tenant
             // Shows that the token is not from before a removal of the tenant.
-            content.issuedAt = WallTime.now.wholeUnixSeconds
+            content.issuedAt = .now
         }
         if !configuration.device.isEmpty {
             content.device = configuration.device
-            content.issuedAt = WallTime.now.wholeUnixSeconds
+            content.issuedAt = .now
             // Alone it opens nothing. An empty list would permit all endpoints on servers of Piko 0.9.
             content.endpoints = [""]
         }

@@ -5,6 +5,7 @@
 
 internal import CUV
 internal import Glibc
+import PikoCore
 
 /// Why a context could not be created.
 public struct TLSFault: Error, Equatable, Sendable, CustomStringConvertible {
@@ -114,20 +115,20 @@ public final class TLSContext: @unchecked Sendable {
         precondition(cuv_tls_context_share_tickets(raw, secrets.flatMap(\.self), secrets.count) == 0, "no memory")
     }
 
-    /// It is at least this time, in seconds since 1970. Clients then refuse certificates that ended before, also if the
+    /// It is at least this time. Clients then refuse certificates that ended before, also if the
     /// clock of this machine is late.
-    public static func know(time seconds: Int64) { cuv_tls_know_time(seconds) }
+    public static func know(time: WallTime) { cuv_tls_know_time(Int64(clamping: time.wholeUnixSeconds)) }
 
     /// Whether the certificate is for this host.
     public func covers(_ host: String) -> Bool { cuv_tls_context_covers(raw, host) }
 
     /// Whether there is a certificate that has expired, by the clock of this machine.
-    public var hasExpired: Bool { expiry.map { $0 <= Int64(time(nil)) } ?? false }
+    public func hasExpired(at now: WallTime) -> Bool { expiry.map { $0 <= now } ?? false }
 
-    /// When the certificate expires, in seconds since 1970; nil if there is no certificate.
-    public var expiry: Int64? {
+    /// When the certificate expires; nil if there is no certificate.
+    public var expiry: WallTime? {
         let seconds = cuv_tls_context_expiry(raw)
-        return seconds == 0 ? nil : seconds
+        return seconds == 0 ? nil : WallTime(unixSeconds: seconds)
     }
 }
 

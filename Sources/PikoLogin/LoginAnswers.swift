@@ -8,8 +8,8 @@ import PikoEngine
 import PikoTokens
 
 struct LoginAnswers {
-    /// Milliseconds for which a code is valid.
-    private static let codeLifetime: UInt64 = 60_000
+    /// How long a code is valid.
+    private static let codeLifetime: TimeAmount = .minutes(1)
 
     let logins: Logins
     let names: LoginNames
@@ -50,8 +50,8 @@ struct LoginAnswers {
         let path = String(decoding: head.pathAndQuery, as: UTF8.self)
         let (mark, line) = recognize(head)
         var query = LoginGoal(endpoint: place, path: path, browser: mark, isInTab: head.opensTab).query
-        let start = cookie.map { logins.start(of: $0, at: place) } ?? 0
-        if start > 0 { query.append("after", String(start)) }
+        let start = cookie.map { logins.start(of: $0, at: place) } ?? .epoch
+        if start > .epoch { query.append("after", String(start.unixMilliseconds)) }
         let url = query.added(to: names.url(of: .begin))
         guard head.opensTab else { return Self.redirect(to: url, line) }
         // A URL has no room for a long address, and no server sees what follows its "#".

@@ -162,7 +162,7 @@ final class LoginPolicy: Policy {
             return ErrorResponse(.loggedOut(login: query.added(to: answers.names.url(of: .begin))))
         }
         // The logout may come from a node whose clock is ahead.
-        let now = max(Logins.now, logins.lastLogout(of: claims.subject) &+ 1)
+        let now = max(Logins.now, logins.lastLogout(of: claims.subject) + .milliseconds(1))
         var hint: String?
         let identity = claims.identity(
             logins.provider.configuration, rules, from: now, to: now + LoginToken.lifetime, hint: &hint)
@@ -199,12 +199,12 @@ final class LoginPolicy: Policy {
         }
         var response = ErrorResponse(LoginPage.loggedOut(login: answers.names.url(of: .begin)))
         response.lines += Self.expire(OwnCookies.login)
-        response.lines += Logins.line(OwnCookies.logout, "1", seconds: 365 * 86_400)
+        response.lines += Logins.line(OwnCookies.logout, "1", maxAge: .days(365))
         return response
     }
 
     /// The line that removes a cookie.
-    private static func expire(_ cookie: StaticString) -> String { Logins.line(cookie, "", seconds: 0) }
+    private static func expire(_ cookie: StaticString) -> String { Logins.line(cookie, "", maxAge: .zero) }
 
     // MARK: Failures
 

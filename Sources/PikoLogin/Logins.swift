@@ -10,13 +10,13 @@ import PikoRuntime
 import Synchronization
 
 final class Logins: Sendable {
-    /// Names with the time until which they are kept, in milliseconds since 1970.
+    /// Names with the time until which they are kept.
     private struct ExpiringSet {
-        private var all: [String: UInt64] = [:]
+        private var all: [String: WallTime] = [:]
         private var limit = 1024
 
         /// Returns false if the name is there already.
-        mutating func add(_ name: String, until end: UInt64, now: UInt64) -> Bool {
+        mutating func add(_ name: String, until end: WallTime, now: WallTime) -> Bool {
             if all.count >= limit {
                 all = all.filter { $0.value > now }
                 limit = max(1024, 2 * all.count)
@@ -38,8 +38,8 @@ final class Logins: Sendable {
         self.logouts = logouts
     }
 
-    /// Milliseconds since 1970.
-    static var now: UInt64 { WallTime.now.unixMilliseconds }
+    /// Rounded down to the time that cookies hold.
+    static var now: WallTime { WallTime(unixMilliseconds: WallTime.now.unixMilliseconds) }
 
     /// Returns who has logged in, given the value of the cookie. nil if the login is not valid, or not at this place.
     func identity(_ cookie: some Collection<UInt8>, at place: String) -> Identity? {
@@ -51,8 +51,8 @@ final class Logins: Sendable {
         return logouts.hasLoggedOut(identity) ? nil : identity
     }
 
-    /// When a person has logged out last, in milliseconds since 1970; 0: never.
-    func lastLogout(of subject: String) -> UInt64 { logouts.lastLogout(of: subject) }
+    /// When a person has logged out last; `.epoch`: never.
+    func lastLogout(of subject: String) -> WallTime { logouts.lastLogout(of: subject) }
 
     /// Whether the login of a cookie has ended early: the person has logged out, perhaps with another browser.
     func hasEnded(_ cookie: some Collection<UInt8>, at place: String) -> Bool {
@@ -76,8 +76,8 @@ final class Logins: Sendable {
     // MARK: Ends
 
     /// When the login of a cookie began, also if it has ended. 0 if it is no login at this place.
-    func start(of cookie: some Collection<UInt8>, at place: String) -> UInt64 {
-        seal.open(cookie, for: .login, at: place).flatMap { Identity(text: $0) }?.start ?? 0
+    func start(of cookie: some Collection<UInt8>, at place: String) -> WallTime {
+        seal.open(cookie, for: .login, at: place).flatMap { Identity(text: $0) }?.start ?? .epoch
     }
 
     /// Ends all logins of a person that have begun until now, on all nodes.
@@ -85,7 +85,7 @@ final class Logins: Sendable {
         // The login may come from a node whose clock is ahead.
         let now = max(Self.now, identity.start)
         do throws(TableFault) {
-            try logouts.logOut(identity.subject, at: now, until: (now + LoginToken.lifetime) / 1000 + 1)
+            try logouts.logOut(identity.subject, at: now, until: now + (LoginToken.lifetime + .seconds(1)))
         } catch {
             provider.log.error("a logout has ended the login of one browser only") {
                 $0.add("user", identity.account)
@@ -101,15 +101,15 @@ final class Logins: Sendable {
     }
 
     /// The line that sets a cookie for one host name.
-    /// - Parameter seconds: how long the browser keeps it; nil: until it is closed.
-    static func line(_ name: StaticString, _ value: String, seconds: UInt64? = nil) -> String {
-        let age = seconds.map { "; Max-Age=\($0)" } ?? ""
+    /// - Parameter maxAge: how long the browser keeps it; nil: until it is closed.
+    static func line(_ name: StaticString, _ value: String, maxAge: TimeAmount? = nil) -> String {
+        let age = maxAge.map { "; Max-Age=\($0.wholeSeconds)" } ?? ""
         return "set-cookie: \(name)=\(value); Path=/; Secure; HttpOnly; SameSite=Lax\(age)\r\n"
     }
 
     /// The line that sets the cookie of a login.
     func line(for identity: Identity, at place: String) -> String {
-        let seconds = (max(identity.end, Self.now) - Self.now) / 1000
-        return Self.line(OwnCookies.login, seal.close(identity.text, for: .login, at: place), seconds: seconds)
+        let maxAge = identity.end - Self.now
+        return Self.line(OwnCookies.login, seal.close(identity.text, for: .login, at: place), maxAge: maxAge)
     }
 }

@@ -136,7 +136,7 @@ final class OIDCClient {
     ) {
         let token = Array(tokens.identity.utf8)
         let client = provider.configuration.clientID
-        switch TokenVerifier(rules: provider.rules, keys: provider.keys).judge(token, now: WallTime.now.unixSeconds) {
+        switch TokenVerifier(rules: provider.rules, keys: provider.keys).judge(token, now: WallTime.now) {
         case .granted:
             guard var claims = JOSEText(token)?.claims(as: PersonClaims.self), claims.expires,
                 claims.nonce == proof.nonce, claims.party ?? client == client

@@ -52,13 +52,12 @@ struct ProviderMetadata: Decodable, Sendable {
 final class OIDCProvider: Sendable {
     private struct Known {
         var metadata: ProviderMetadata?
-        /// In milliseconds since 1970.
-        var readAt: UInt64 = 0
+        var readAt: WallTime = .epoch
         var keys: SignatureKeys?
     }
 
-    /// Milliseconds for which metadata is used.
-    private static let usualAge: UInt64 = 3_600_000
+    /// How long metadata is used.
+    private static let usualAge: TimeAmount = .hours(1)
 
     let configuration: LoginConfiguration
     let log: Log
@@ -120,7 +119,7 @@ final class OIDCProvider: Sendable {
         var rules = TokenRules()
         rules.issuer = configuration.issuer
         rules.audience = configuration.clientID
-        rules.leeway = 60
+        rules.leeway = .minutes(1)
         return rules
     }
 

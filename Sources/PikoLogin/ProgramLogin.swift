@@ -16,8 +16,7 @@ public struct ProgramLogin: Sendable {
     public struct Result: Sendable {
         public let kept: KeptLogin
         public let account: String
-        /// Seconds since 1970.
-        public let end: UInt64
+        public let end: WallTime
     }
 
     private struct Facts: Decodable {
@@ -69,7 +68,7 @@ public struct ProgramLogin: Sendable {
             throw Self.failure(reply)
         }
         let kept = KeptLogin(url: connect.url, agents: agents, login: answer.login)
-        return Result(kept: kept, account: answer.user, end: answer.end)
+        return Result(kept: kept, account: answer.user, end: WallTime(unixSeconds: answer.end))
     }
 
     /// The endpoints that the person may serve, such as "dev-*". Empty if the server does not say.

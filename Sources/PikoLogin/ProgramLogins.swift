@@ -10,8 +10,8 @@ import PikoRuntime
 import PikoTokens
 
 extension LoginPolicy {
-    /// Milliseconds for which a code is valid: a person may have to copy it.
-    private static let codeLifetime: UInt64 = 300_000
+    /// How long a code is valid: a person may have to copy it.
+    private static let codeLifetime: TimeAmount = .minutes(5)
     /// Gives the browser the code for a program.
     /// - Parameter url: where the program waits for it; nil: the page shows it.
     func give(_ program: LoginPage.Program, _ identity: Identity, challenge: String, to url: String?) -> ErrorResponse {
@@ -77,7 +77,7 @@ extension Logins {
     /// What a program gets for its code.
     func fields(forProgram identity: Identity) -> [(String, JSONValue)] {
         [
-            ("user", .text(identity.account)), ("end", .number(identity.end / 1000)),
+            ("user", .text(identity.account)), ("end", .number(identity.end.wholeUnixSeconds)),
             ("login", .text(login(forProgram: identity))),
         ]
     }

@@ -40,9 +40,7 @@ extension ClientConnection {
         case .exchange: break
         }
         if request.deadlines.token <= now {
-            guard let wait = WallTime.now.wait(until: WallTime(unixSeconds: request.tokenEnd)) else {
-                return handle(.tokenExpired)
-            }
+            guard let wait = WallTime.now.wait(until: request.tokenEnd) else { return handle(.tokenExpired) }
             request.deadlines.token = now + wait
         }
         if (request.deadlines.read <= now && request.exchange.isUploading) || request.deadlines.write <= now {

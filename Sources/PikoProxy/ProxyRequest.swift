@@ -55,8 +55,8 @@ package struct ProxyRequest: Sendable {
     var deadlines = RequestDeadlines()
     package var record = ExchangeRecord()
 
-    /// When the connection ends because of its token, in seconds since 1970; infinite: never.
-    var tokenEnd: Double { checked?.grant?.disconnect ?? .infinity }
+    /// When the connection ends because of its token; `.distantFuture`: never.
+    var tokenEnd: WallTime { checked?.grant?.disconnect ?? .distantFuture }
 
     package var site: Site { resolution.site }
     /// What the client sends to the site, or asks whether it could.

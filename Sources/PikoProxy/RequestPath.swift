@@ -124,7 +124,7 @@ extension ClientConnection {
             request.deadlines.read = now + settings.readTimeout
         }
         if settings.writeTimeout > .zero { request.deadlines.write = now + settings.writeTimeout }
-        if request.tokenEnd < .infinity { request.deadlines.token = now + Self.tokenGrace }
+        if request.tokenEnd < .distantFuture { request.deadlines.token = now + Self.tokenGrace }
         known.beganAt = now
         if known.requests == 0, !request.isForwarded, request.carries != .udp { proxy.arrivals &+= 1 }
         return buffered

@@ -12,8 +12,8 @@ final class TenantRoutes {
     typealias Answer = (HTTPResponse) -> Void
 
     static var unread: HTTPResponse { .error(503, "this node has not read the shared table yet") }
-    /// Seconds for which gossip may still list the endpoints of a removed tenant.
-    private static let timeToSpread: UInt64 = 10
+    /// How long gossip may still list the endpoints of a removed tenant.
+    private static let timeToSpread: TimeAmount = .seconds(10)
 
     private let host: any ServerHost
     private let store: TenantStore
@@ -40,7 +40,7 @@ final class TenantRoutes {
     // MARK: Adding
 
     func put(_ request: AdminRequest, _ answer: @escaping Answer) {
-        let (id, now) = (request.path[1], WallTime.now.wholeUnixSeconds)
+        let (id, now) = (request.path[1], WallTime.now.rounded(.down))
         if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         let change: TenantChange
         do throws(InvalidParameter) {
@@ -83,7 +83,7 @@ final class TenantRoutes {
     }
 
     /// Why a new tenant would not have its names for itself.
-    private func conflict(of id: String, now: UInt64) -> String? {
+    private func conflict(of id: String, now: WallTime) -> String? {
         let older = host.peers(without: .tenants)
         guard older.isEmpty else {
             return "\(older.joined(separator: ", ")) would not enforce tenants: too old, or without cluster.gossip.keys"
@@ -100,7 +100,7 @@ final class TenantRoutes {
     }
 
     /// nil if `upstream.auth` has no HMAC key.
-    private func token(of tenant: Tenant, issuedAt: UInt64, expiry: UInt64?) -> String? {
+    private func token(of tenant: Tenant, issuedAt: WallTime, expiry: TimeAmount?) -> String? {
         let auth = host.configuration.upstream.auth
         guard !auth.secrets.isEmpty else { return nil }
         var content = TokenContent(endpoints: nil, expiry: expiry.map { issuedAt + $0 })
@@ -111,17 +111,18 @@ final class TenantRoutes {
 
     /// Tokens are dated in whole seconds. One that the caller makes after the response must not count as one from
     /// before a removal in the same second. Waits for a second at most.
-    private func after(_ time: UInt64, _ body: @escaping () -> Void) {
-        let now = WallTime.now.unixMicroseconds
-        guard now / 1_000_000 < time else { return body() }
+    private func after(_ time: WallTime, _ body: @escaping () -> Void) {
+        let now = WallTime.now
+        guard now < time else { return body() }
+        let nextSecond = now.rounded(.down) + .seconds(1)
         lastDelayed += 1
         let timer = Timer(on: host.loop) { [unowned self, number = lastDelayed] in
             // A timer counts from the start of the loop's iteration, so it can fire early.
-            after(now / 1_000_000 + 1, body)
+            after(nextSecond, body)
             delayed[number] = nil
         }
         delayed[lastDelayed] = timer
-        timer.arm(.milliseconds(1_020 - now % 1_000_000 / 1_000))
+        timer.arm((nextSecond - now) + .milliseconds(20))
     }
 
     // MARK: Removing
@@ -131,8 +132,8 @@ final class TenantRoutes {
         if let refusal = Self.refusal(of: id, on: host) { return answer(refusal) }
         guard let tenant = store.withLedger({ $0[id] }) else { return answer(.error(404, "no tenant \(id)")) }
         let name = "\(id) \(String(UInt64.random(in: 0...UInt64.max), radix: 16))"
-        let now = WallTime.now.wholeUnixSeconds
-        publish(.removal, name, value: String(now), otherwise: answer) { [self] outcome in
+        let now = WallTime.now.rounded(.down)
+        publish(.removal, name, value: String(now.wholeUnixSeconds), otherwise: answer) { [self] outcome in
             record("tenant removed", id, request)
             let (table, suspension) = (host.table, TokenBearer.name(ofTenant: id))
             _ = try? table.write(

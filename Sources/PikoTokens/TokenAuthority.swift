@@ -128,7 +128,7 @@ final class TokenAuthority: Sendable {
     /// Returns the verdict and the number of the key set that it is based on.
     private func verdict(on token: [UInt8]) -> (TokenVerifier.Verdict, keySet: Int) {
         let (verifier, keySet) = state.withLock { ($0.verifier, $0.taken) }
-        return (verifier.judge(token, now: WallTime.now.unixSeconds), keySet)
+        return (verifier.judge(token, now: WallTime.now), keySet)
     }
 
     private func judgeSoon() {

@@ -12,13 +12,13 @@ package final class TokenExpiry {
     private let onExpiry: () -> Void
 
     /// `onExpiry` runs once, in a later loop turn, unless this object is cancelled or released before.
-    /// - Parameter end: seconds since 1970; nothing happens and nil is returned if it is infinite.
-    package init?(at end: Double, on loop: EventLoop, onExpiry: @escaping () -> Void) {
-        guard end.isFinite else { return nil }
-        self.end = WallTime(unixSeconds: end)
+    /// - Parameter end: nothing happens and nil is returned for `.distantFuture`.
+    package init?(at end: WallTime, on loop: EventLoop, onExpiry: @escaping () -> Void) {
+        guard end < .distantFuture else { return nil }
+        self.end = end
         self.onExpiry = onExpiry
         timer = Timer(on: loop) { [unowned self] in look() }
-        timer?.arm(WallTime.now.wait(until: self.end) ?? .zero)
+        timer?.arm(WallTime.now.wait(until: end) ?? .zero)
     }
 
     package func cancel() { timer = nil }

@@ -106,7 +106,7 @@ package final class TokenGate {
         let version = tokens.version
         if version != self.version { forget(version) }
         do throws(TokenFault) {
-            let now = WallTime.now.unixSeconds
+            let now = WallTime.now
             // A pass does not record the tenant, so it is only valid for requests without one.
             if presented.tenant.isEmpty, let known, known.version == version,
                 known.isFor(presented.field, presented.value),
@@ -228,6 +228,6 @@ extension RequestHead {
 extension TokenCache {
     /// Finds a token also if it has expired.
     fileprivate mutating func find(_ token: [UInt8], tenant: [UInt8]) -> TokenGrant? {
-        token.withUnsafeBytes { token in tenant.withUnsafeBytes { find(token, tenant: $0, now: -.infinity) } }
+        token.withUnsafeBytes { token in tenant.withUnsafeBytes { find(token, tenant: $0, now: .distantPast) } }
     }
 }

@@ -8,26 +8,26 @@ import PikoEngine
 public struct TokenContent: Sendable {
     /// The endpoints that the token permits. nil: all.
     public var endpoints: [String]?
-    /// Seconds since 1970. nil: the token is valid until it is revoked.
-    public var expiry: UInt64?
+    /// nil: the token is valid until it is revoked.
+    public var expiry: WallTime?
     /// As in TokenBearer and TokenClaims.
     public var subject: String?
     public var key: String?
     public var device: String?
-    public var issuedAt: UInt64?
+    public var issuedAt: WallTime?
     public var tenant: String?
     public var generation: Int?
     public var scope: AdminScope?
 
-    public init(endpoints: [String]?, expiry: UInt64?) {
+    public init(endpoints: [String]?, expiry: WallTime?) {
         self.endpoints = endpoints
         self.expiry = expiry
     }
 
     fileprivate func claims(for auth: AuthConfiguration) -> JSONValue {
         var claims: [(String, JSONValue)] = []
-        if let expiry { claims.append(("exp", .number(expiry))) }
-        if let issuedAt { claims.append(("iat", .number(issuedAt))) }
+        if let expiry { claims.append(("exp", .number(expiry.wholeUnixSeconds))) }
+        if let issuedAt { claims.append(("iat", .number(issuedAt.wholeUnixSeconds))) }
         // Two tokens are never the same, so that each can be revoked alone.
         claims.append(("jti", .text(TokenID.random())))
         if let subject { claims.append(("sub", .text(subject))) }

@@ -22,8 +22,8 @@ package struct TokenVerifier: Sendable {
     /// nil if no key set has been read yet.
     var keys: SignatureKeys?
 
-    /// - Parameter now: seconds since 1970; nil: when the token was valid.
-    package func judge(_ token: [UInt8], now: Double?) -> Verdict {
+    /// - Parameter now: nil for the time when the token was valid.
+    package func judge(_ token: [UInt8], now: WallTime?) -> Verdict {
         guard let text = JOSEText(token) else { return .refused(.invalid) }
         let finding = keys?.check(text) ?? .unknownKey
         guard finding != .bad, var claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }
@@ -41,15 +41,15 @@ package struct TokenVerifier: Sendable {
 extension TokenClaims {
     package init(_ claims: JOSEText.Claims) {
         self.init()
-        expiry = claims.exp
-        notBefore = claims.nbf
+        expiry = claims.exp.map { WallTime(unixSeconds: $0) }
+        notBefore = claims.nbf.map { WallTime(unixSeconds: $0) }
         audience = claims.aud?.values ?? []
         issuer = claims.iss
         endpoints = claims.piko?.endpoints
         bearer.subject = claims.sub.flatMap { $0.isEmpty ? nil : $0 }
         bearer.issuedID = claims.jti.flatMap { $0.isEmpty ? nil : $0 }
         bearer.key = claims.piko?.key
-        bearer.issuedAt = claims.iat.flatMap { $0.isFinite ? $0 : nil }
+        bearer.issuedAt = claims.iat.flatMap { $0.isFinite ? WallTime(unixSeconds: $0) : nil }
         device = claims.piko?.device
         bearer.tenant = claims.piko?.tenant
         bearer.generation = claims.piko?.generation

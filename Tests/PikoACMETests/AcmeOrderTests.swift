@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What an order asks the CA, answer by answer. Values only; a real CA is in Integration/tls/test_acme.py.
 
+import TestSupport
 import Testing
 
 @testable import PikoACME
@@ -18,7 +19,7 @@ struct AcmeOrderTests {
         init(_ proof: AcmeOrder.ChallengeType = .http, account: String = "", replaced: String? = nil) {
             var order = AcmeOrder(
                 directory: "https://ca/dir", names: ["a.example.com"], proof: proof, request: "CSR", replaced: replaced,
-                account: account, propagationDelay: 15)
+                account: account, propagationDelay: .seconds(15))
             step = order.proceed()
             self.order = order
         }
@@ -120,7 +121,7 @@ struct AcmeOrderTests {
         talk.authorize("pending")
         #expect(talk.step == .publish(name: "a.example.com", token: "token"))
         talk.step = talk.order.proceed()
-        #expect(talk.step == .wait(seconds: 15))
+        #expect(talk.step == .wait(.seconds(15)))
         talk.answer("proof/dns-01")
         talk.authorize("valid")
         talk.finish()
@@ -135,7 +136,7 @@ struct AcmeOrderTests {
         for seconds: UInt64 in [15, 75] {
             talk.authorize("pending")
             talk.step = talk.order.proceed()
-            #expect(talk.step == .wait(seconds: seconds))
+            #expect(talk.step == .wait(.seconds(seconds)))
             talk.answer("proof/dns-01")
             talk.authorize("valid")
         }
@@ -151,7 +152,7 @@ struct AcmeOrderTests {
         talk.problem("order", 400, "accountDoesNotExist")
         talk.answer("account", status: 200, location: "https://ca/account/new")
         talk.answer("order", status: 503, retryAfter: "7")
-        #expect(talk.step == .wait(seconds: 7))
+        #expect(talk.step == .wait(.seconds(7)))
         talk.answer("order", status: 0, text: "ca: timed out")
         talk.problem("order", 409, "alreadyReplaced")
         guard case .send(let last) = talk.step else {
@@ -170,7 +171,7 @@ struct AcmeOrderTests {
         talk.readDirectory()
         talk.answer("nonce", status: 204)
         talk.problem("order", 429, "rateLimited", retryAfter: "86400")
-        #expect(talk.step == .failed(AcmeFailure("because", wait: 86_400)))
+        #expect(talk.step == .failed(AcmeFailure("because", wait: .days(1))))
     }
 
     @Test("a name that cannot be proven ends the order with the authority's reason")

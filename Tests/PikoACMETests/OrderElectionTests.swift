@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: MIT
 // Who orders a certificate, how often and when. Values only: the cluster is simulated (SimulatedCluster).
 
+import TestSupport
 import Testing
 
 @testable import PikoACME
 @testable import PikoCore
 
 struct OrderElectionTests {
-    private static let day: UInt64 = 86_400
-    private static let start: UInt64 = 1_800_000_000
+    private static let start = WallTime(unixSeconds: 1_800_000_000)
 
     @Test("ten members that start at once order one certificate")
     func together() {
@@ -62,17 +62,17 @@ struct OrderElectionTests {
     @Test("certificates for 6, 45, 64 and 90 days are renewed after two thirds, or when the authority says")
     func renewal() {
         for days: UInt64 in [6, 45, 64, 90] {
-            let span = ValidityPeriod(start: Self.start, end: Self.start + days * Self.day)
-            func step(_ day: UInt64, _ notes: OrderState) -> OrderElection.Step {
+            let span = ValidityPeriod(start: Self.start, end: Self.start + .days(days))
+            func step(_ hour: UInt64, _ notes: OrderState) -> OrderElection.Step {
                 var plan = OrderElection(member: "a", jitter: 0)
                 let known = OrderElection.Known(span: span, notes: notes, version: 1, isWanted: true)
-                return plan.step(for: "x", known, now: Self.start + day * Self.day / 24, clock: 0)
+                return plan.step(for: "x", known, now: Self.start + .hours(hour), clock: 0)
             }
             var notes = OrderState()
             #expect(step(0, notes) == .ask)
-            notes.nextQuery = .max / 2
+            notes.nextQuery = .distantFuture
             #expect(step(days * 16 - 1, notes) == .nothing && step(days * 16, notes) == .claim, "\(days) days")
-            notes.renewal = Self.start + Self.day
+            notes.renewal = Self.start + .days(1)
             #expect(step(23, notes) == .nothing && step(24, notes) == .claim)
             notes.renewal = span.end
             #expect(step(days * 20, notes) == .claim, "advice that leaves no time for failures does not count")
@@ -84,17 +84,17 @@ struct OrderElectionTests {
     )
     func failures() {
         var known = OrderElection.Known(span: nil, notes: OrderState(), version: 1, isWanted: true)
-        func pause() -> UInt64 { known.nextTry(now: Self.start) - Self.start }
+        func pause() -> UInt64 { (known.nextTry(now: Self.start) - Self.start).wholeSeconds }
         known.notes.failed = Self.start
         let pauses = (1...5).map { (failures: UInt64) in
             known.notes.failures = failures
             return pause()
         }
         #expect(pauses == [60, 600, 6000, 43_200, 43_200])
-        known.span = ValidityPeriod(start: Self.start, end: Self.start + 6 * Self.day)
+        known.span = ValidityPeriod(start: Self.start, end: Self.start + .days(6))
         #expect(pause() == 21_600, "a certificate for six days cannot wait for a day")
-        known.notes.pausedUntil = Self.start + 30 * Self.day
-        #expect(pause() == 30 * Self.day)
+        known.notes.pausedUntil = Self.start + .days(30)
+        #expect(pause() == 30 * 86_400)
     }
 
     @Test("notes keep their values as text, and unknown fields of newer versions are skipped")
@@ -133,21 +133,21 @@ struct OrderElectionTests {
 
     @Test("an authority's times and its advice when to renew are understood")
     func advice() {
-        #expect(TimestampParser.seconds("2000-02-29T12:00:00Z") == 951_825_600)
+        #expect(TimestampParser.time("2000-02-29T12:00:00Z") == 951_825_600)
         #expect(
-            TimestampParser.seconds("2026-12-21T11:00:00.123+01:00") == TimestampParser.seconds("2026-12-21T10:00:00Z"))
-        #expect(TimestampParser.wait("Sun, 06 Nov 1994 08:49:37 GMT", now: 784_111_770) == 7)
-        #expect(TimestampParser.wait("21600", now: 0) == 21_600)
+            TimestampParser.time("2026-12-21T11:00:00.123+01:00") == TimestampParser.time("2026-12-21T10:00:00Z"))
+        #expect(TimestampParser.wait("Sun, 06 Nov 1994 08:49:37 GMT", now: 784_111_770) == .seconds(7))
+        #expect(TimestampParser.wait("21600", now: 0) == .hours(6))
         for text in ["", "2026-12-21", "2026-13-21T11:00:00Z", "2026-12-21T25:00:00Z", "2026-12-21T11:00:00"] {
-            #expect(TimestampParser.seconds(text) == nil && TimestampParser.wait(text, now: 0) == nil, "\(text)")
+            #expect(TimestampParser.time(text) == nil && TimestampParser.wait(text, now: 0) == nil, "\(text)")
         }
         var answer = AcmeResponse(status: 200)
         answer.object.suggestedWindow = AcmeObject.Window(start: "2026-12-21T11:00:00Z", end: "2026-12-21T13:00:00Z")
         answer.retryAfter = "1"
-        let noon = TimestampParser.seconds("2026-12-21T12:00:00Z") ?? 0
+        let noon = TimestampParser.time("2026-12-21T12:00:00Z") ?? 0
         let advice = RenewalAdvice(answer, old: 0, share: 0.5, now: noon)
-        #expect(advice?.renewal == noon && advice?.next == noon + 60)
-        #expect(RenewalAdvice(answer, old: noon + 5, share: 0.5, now: noon)?.renewal == noon + 5)
+        #expect(advice?.renewal == noon && advice?.next == noon + .minutes(1))
+        #expect(RenewalAdvice(answer, old: noon + .seconds(5), share: 0.5, now: noon)?.renewal == noon + .seconds(5))
         answer.object.suggestedWindow?.end = "2026-12-21T11:00:00Z"
         #expect(RenewalAdvice(answer, old: 0, share: 0.5, now: noon) == nil)
     }

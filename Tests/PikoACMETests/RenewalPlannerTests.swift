@@ -3,6 +3,7 @@
 // cluster and the time are simulated (SimulatedCluster).
 
 import Foundation
+import TestSupport
 import Testing
 
 @testable import PikoACME
@@ -71,7 +72,8 @@ struct RenewalPlannerTests {
         for _ in 0..<14 {
             world.run(seconds: Self.day / 2)
             // Somebody deletes the certificate.
-            _ = try? world.members[0].table.write(StoredCertificate.kind, Self.name, value: "", now: 1)
+            _ = try? world.members[0].table.write(
+                StoredCertificate.kind, Self.name, value: "", now: WallTime(unixMicroseconds: 1))
             (world.members[0].cache, world.members[0].notes, world.members[0].entries) = ([:], [:], [:])
         }
         #expect((3...5).contains(world.issued.count), "\(world.issued.count)")
@@ -137,7 +139,7 @@ struct RenewalPlannerTests {
     func diskless() {
         let names = CertificateNames(domains: [Self.name], hasWildcards: false)
         let settings = RenewalPlanner.Settings(directory: "", names: names, namesPerWeek: 40, mayOrder: false)
-        let moment = Moment(date: SimulatedCluster.start, clock: 0)
+        let moment = Moment(date: WallTime(unixSeconds: SimulatedCluster.start), clock: 0)
         var record = RenewalPlanner.Record()
         func steps() -> [RenewalPlanner.Step] {
             var planner = RenewalPlanner(settings, member: "a", jitter: 0, at: moment)
@@ -155,10 +157,12 @@ struct RenewalPlannerTests {
     @Test("certificates that end are named once a day, and again when they have ended")
     func warnings() {
         var warnings = ExpiryWarnings()
-        let long = CertificateState(name: "a", ValidityPeriod(start: 0, end: 90 * Self.day))
-        let short = CertificateState(name: "b", ValidityPeriod(start: 80 * Self.day, end: 86 * Self.day))
+        let long = CertificateState(name: "a", ValidityPeriod(start: 0, end: WallTime(unixSeconds: 90 * Self.day)))
+        let short = CertificateState(
+            name: "b",
+            ValidityPeriod(start: WallTime(unixSeconds: 80 * Self.day), end: WallTime(unixSeconds: 86 * Self.day)))
         let said = (0..<(92 * 24)).flatMap { hour in
-            warnings.news(of: [long, short], now: UInt64(hour) * 3600).map { "\($0.name)\(hour / 24)" }
+            warnings.news(of: [long, short], now: WallTime(unixSeconds: hour * 3600)).map { "\($0.name)\(hour / 24)" }
         }
         #expect(said.filter { $0.hasPrefix("a") } == (83...91).map { "a\($0)" })
         #expect(said.first { $0.hasPrefix("b") } == "b85")

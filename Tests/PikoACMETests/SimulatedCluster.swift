@@ -3,6 +3,7 @@
 // CA that can be away, full or strict. Does what CertificateIssuer does, with a simulated time.
 
 import Foundation
+import TestSupport
 
 @testable import PikoACME
 @testable import PikoCluster
@@ -21,7 +22,7 @@ struct SimulatedCluster {
         var planner: RenewalPlanner
         var table = SharedTable(run: 1)
         var disk: [String: TableEntry] = [:]
-        var orders: [String: (end: UInt64, due: UInt64)] = [:]
+        var orders: [String: (end: UInt64, due: WallTime)] = [:]
         var cache: [String: (version: UInt64, value: StoredCertificate)] = [:]
         /// The table's last change when its certificates and its notes were read.
         var shelfMark: UInt64 = .max
@@ -71,9 +72,10 @@ struct SimulatedCluster {
     }
 
     var now: UInt64 { Self.start + clock / 1000 }
+    private var date: WallTime { WallTime(unixSeconds: now) }
 
     private func moment(_ id: Int) -> Moment {
-        Moment(date: UInt64(Int64(now) + members[id].clockError), clock: clock)
+        Moment(date: WallTime(unixSeconds: Int64(now) + members[id].clockError), clock: .at(clock))
     }
 
     private mutating func member(
@@ -81,11 +83,11 @@ struct SimulatedCluster {
     ) -> Member {
         let settings = RenewalPlanner.Settings(
             directory: Self.directory, names: names, namesPerWeek: namesPerWeek, mayOrder: true)
-        let moment = Moment(date: UInt64(Int64(now) + clockError), clock: clock)
+        let moment = Moment(date: WallTime(unixSeconds: Int64(now) + clockError), clock: .at(clock))
         starts += 1
         let name = "m\(id)-\(starts)"
         let planner = RenewalPlanner(
-            settings, member: name, formerMember: former, jitter: UInt64(id), at: moment)
+            settings, member: name, formerMember: former, jitter: .seconds(UInt64(id)), at: moment)
         var member = Member(id: id, name: name, planner: planner)
         member.clockError = clockError
         member.disk = disk
@@ -150,7 +152,7 @@ struct SimulatedCluster {
     var hasFailures: Bool { members.contains { $0.notes.values.contains { $0.notes.failures > 0 } } }
 
     /// Whether a member has a valid certificate.
-    func isValid(_ name: String, at id: Int) -> Bool { (members[id].cache[name]?.value.span.end ?? 0) > now }
+    func isValid(_ name: String, at id: Int) -> Bool { (members[id].cache[name]?.value.span.end ?? .epoch) > date }
 
     private mutating func exchange() {
         for from in members.indices where members[from].isAlive {
@@ -201,7 +203,7 @@ struct SimulatedCluster {
     }
 
     private mutating func write(_ kind: String, _ name: String, _ value: String, _ id: Int) {
-        let time = moment(id).date * 1_000_000 + clock % 1000 * 1000
+        let time = moment(id).date + TimeAmount.milliseconds(clock % 1000)
         if let entry = try? members[id].table.write(kind, name, value: value, now: time) { keep(entry, id) }
     }
 
@@ -218,17 +220,17 @@ struct SimulatedCluster {
             case .order(let name, let due):
                 begun.append(id)
                 members[id].orders[name] = (clock + speed * 1000, due)
-                if authority != .away { perform(members[id].planner.receive(now, at: moment), id) }
+                if authority != .away { perform(members[id].planner.receive(date, at: moment), id) }
             case .cancel(let name): members[id].orders[name] = nil
             case .ask(let name, _):
-                if authority != .away { perform(members[id].planner.receive(now, at: moment), id) }
+                if authority != .away { perform(members[id].planner.receive(date, at: moment), id) }
                 guard !name.isEmpty else { break }
                 updateCache(id)
                 let record = records(id)[name] ?? .init()
                 let answer = record.certificate.flatMap { advise($0.value.span) }
                 perform(members[id].planner.advised(name, record, answer, share: 0.5, at: moment), id)
             case .refuse: break
-            case .report(_, let reason, let nextTry): reports.append((reason, nextTry))
+            case .report(_, let reason, let nextTry): reports.append((reason, nextTry.wholeUnixSeconds))
             case .warnOfClock: clockWarnings += 1
             }
         }
@@ -238,14 +240,14 @@ struct SimulatedCluster {
     private func advise(_ span: ValidityPeriod) -> AcmeResponse? {
         guard authority != .away else { return nil }
         var answer = AcmeResponse(status: 200)
-        let (start, end) = (span.renewal, span.renewal + 3600)
+        let (start, end) = (span.renewal, span.renewal + .hours(1))
         answer.object.suggestedWindow = AcmeObject.Window(start: Self.text(start), end: Self.text(end))
         answer.retryAfter = "86400"
         return answer
     }
 
-    private static func text(_ date: UInt64) -> String {
-        Date(timeIntervalSince1970: TimeInterval(date)).formatted(.iso8601)
+    private static func text(_ date: WallTime) -> String {
+        Date(timeIntervalSince1970: date.unixSeconds).formatted(.iso8601)
     }
 
     private mutating func finishOrders(_ id: Int) {
@@ -259,12 +261,12 @@ struct SimulatedCluster {
         }
     }
 
-    private mutating func answer(_ name: String, due: UInt64) -> Result<StoredCertificate, AcmeFailure> {
+    private mutating func answer(_ name: String, due: WallTime) -> Result<StoredCertificate, AcmeFailure> {
         switch authority {
-        case .works where due > now + 600: return .failure(AcmeFailure("the clock of this machine is ahead"))
+        case .works where due > date + .minutes(10): return .failure(AcmeFailure("the clock of this machine is ahead"))
         case .works:
             issued.append((name, now))
-            let span = ValidityPeriod(start: now - 3600, end: now + life)
+            let span = ValidityPeriod(start: date - TimeAmount.hours(1), end: date + .seconds(life))
             return .success(StoredCertificate(span: span, directory: Self.directory, id: "id", pem: "pem"))
         case .away:
             var failure = AcmeFailure("connection refused")
@@ -274,7 +276,7 @@ struct SimulatedCluster {
             var failure = AcmeFailure("no valid A records found")
             failure.lacksRecord = true
             return .failure(failure)
-        case .full: return .failure(AcmeFailure("too many certificates", wait: 3600))
+        case .full: return .failure(AcmeFailure("too many certificates", wait: .hours(1)))
         case .strict: return .failure(AcmeFailure("port 80 is closed"))
         }
     }

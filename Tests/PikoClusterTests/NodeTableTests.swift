@@ -6,6 +6,7 @@ import FoundationEssentials
 import PikoCore
 import PikoEngine
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import PikoCluster
@@ -20,7 +21,7 @@ import Testing
         deinit { try? FileManager.default.removeItem(atPath: path) }
 
         func open() throws -> NodeTable {
-            let revoked = FailClosedKind(name: "revoked", message: "unreadable") { _ in ("substitute", .max) }
+            let revoked = FailClosedKind(name: "revoked", message: "unreadable") { _ in ("substitute", .distantFuture) }
             return try NodeTable(in: TableFolder(path: path), failClosed: [revoked], log: Self.log)
         }
         static var log: Log { Log(sink: LogSink(configuration: LogConfiguration()) { _ in true }) }

@@ -2,6 +2,7 @@
 // Devices: which token counts, who has a name, and which secrets are random enough. No files, no clock.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoDevices
@@ -60,7 +61,7 @@ struct DeviceDecisionTests {
             "b": [NameChange(time: 10, name: "a"), NameChange(time: 20, name: "a"), NameChange(time: 30, name: "c")],
             "c": [NameChange(time: 30, name: "b")],
         ]
-        func last(_ name: String, _ time: UInt64) -> String {
+        func last(_ name: String, _ time: WallTime) -> String {
             NameChange.last(of: name, at: time) { changes[$0] ?? [] }.name
         }
         #expect(last("a", 5) == "a", "swapped twice")
@@ -77,7 +78,9 @@ struct DeviceDecisionTests {
         used: Bool = false
     ) -> TokenRenewal {
         var renewal = TokenRenewal()
-        (renewal.madeAt, renewal.newest, renewal.now) = (madeAt * 86_400, newest * 86_400, now * 86_400)
+        (renewal.madeAt, renewal.newest, renewal.now) = (
+            WallTime.epoch + .days(madeAt), WallTime.epoch + .days(newest), WallTime.epoch + .days(now)
+        )
         (renewal.isSameMachine, renewal.cannotWrite, renewal.isStillUsed) = (same, cannotWrite, used)
         return renewal
     }

@@ -51,13 +51,13 @@ private final class FakeProbe: ConflictProbing {
 @Suite struct DeviceNamingTests {
     private static let one = "device-aaaaaaaaaa"
     private static let other = "device-bbbbbbbbbb"
-    private static let month: UInt64 = 30 * 86_400
+    private static let month = TimeAmount.days(30)
 
     /// The token of a device that is as many months old as named.
     private func grant(_ name: String, months: UInt64 = 0) throws -> TokenGrant {
         var claims = TokenClaims()
         (claims.bearer.subject, claims.bearer.key) = (name, "token-1")
-        claims.bearer.issuedAt = Double(UInt64(WallTime.now.wholeUnixSeconds) - months * Self.month)
+        claims.bearer.issuedAt = WallTime.now.rounded(.down) - Self.month * months
         claims.bearer.tokenID = "token-\(name)-\(months)"
         return try TokenRules(AuthConfiguration()).grant(claims, now: 0).get()
     }

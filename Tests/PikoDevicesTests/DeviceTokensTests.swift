@@ -2,6 +2,7 @@
 // Which name a device gets when it asks for a token. No server, no clock.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoControl

@@ -228,7 +228,7 @@ struct TestCertificates {
             try TLSContext.server(certificate: files.server, key: files.directory + "/root.key")
         }
         #expect(mismatch?.part == .key && mismatch?.description == "does not belong to the certificate")
-        #expect(try server().expiry! > Int64(Date().timeIntervalSince1970))
+        #expect(try server().expiry!.unixSeconds > Date().timeIntervalSince1970)
         #expect(try client().expiry == nil)
     }
 }

@@ -3,6 +3,7 @@
 
 import FoundationEssentials
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoCluster
@@ -25,7 +26,7 @@ struct LoginSealTests {
         try #require(Logins(configuration(), revocations ?? Revocations(NodeTable(log: log)), log: log))
     }
 
-    private func identity(_ subject: String = "1", from start: UInt64) throws -> Identity {
+    private func identity(_ subject: String = "1", from start: WallTime) throws -> Identity {
         try #require(
             Identity(
                 subject: subject, account: "ann@example.com", hasAddress: true,
@@ -68,8 +69,8 @@ struct LoginSealTests {
         func isIn(_ identity: Identity) -> Bool {
             logins.identity(logins.seal.close(identity.text, for: .login, at: "").utf8, at: "") != nil
         }
-        let ann = try identity(from: now - 1000)
-        let ben = try identity("2", from: now - 1000)
+        let ann = try identity(from: now - TimeAmount.seconds(1))
+        let ben = try identity("2", from: now - TimeAmount.seconds(1))
         let version = revocations.version
         #expect(isIn(ann) && isIn(ben))
         let other = NodeTable(log: log)
@@ -77,18 +78,22 @@ struct LoginSealTests {
         #expect(isIn(ann))
         table.merge(other.entries(of: "logout"))
         #expect(!isIn(ann) && isIn(ben) && revocations.version != version)
-        #expect(isIn(try identity(from: now + 60_000)))
+        #expect(isIn(try identity(from: now + TimeAmount.minutes(1))))
     }
 
     @Test("a code counts once, and not after its end")
     func code() throws {
         let logins = try logins()
         let ann = try identity(from: Logins.now)
-        func code(_ id: String, _ end: UInt64) -> LoginCode {
+        func code(_ id: String, _ end: WallTime) -> LoginCode {
             LoginCode(id: id, end: end, goal: LoginGoal(), identity: ann)
         }
-        #expect(logins.use(code("a", Logins.now + 60_000)) && !logins.use(code("a", Logins.now + 60_000)))
-        #expect(logins.use(code("b", Logins.now + 60_000)) && !logins.use(code("c", Logins.now - 1)))
+        #expect(
+            logins.use(code("a", Logins.now + TimeAmount.minutes(1)))
+                && !logins.use(code("a", Logins.now + TimeAmount.minutes(1))))
+        #expect(
+            logins.use(code("b", Logins.now + TimeAmount.minutes(1)))
+                && !logins.use(code("c", Logins.now - TimeAmount.milliseconds(1))))
     }
 
     @Test("some providers refuse a state of more than 1000 characters")
@@ -98,7 +103,8 @@ struct LoginSealTests {
             let goal = LoginGoal(endpoint: label, path: path, browser: mark, retries: 3, isInTab: true)
             #expect(goal.path == path)
             let attempt = LoginAttempt(
-                id: RandomText.make(), browser: mark, start: .max, goal: goal, forcesPrompt: true)
+                id: RandomText.make(), browser: mark, start: WallTime(unixMilliseconds: .max), goal: goal,
+                forcesPrompt: true)
             let state = LoginSeal(configuration()).close(attempt.text, for: .attempt, at: "")
             #expect(state.utf8.count < 1000)
         }

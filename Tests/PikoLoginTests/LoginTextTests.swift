@@ -9,7 +9,9 @@ import Testing
 
 struct LoginTextTests {
     private func identity(_ account: String = "ann@example.com", groups: [String] = []) -> Identity? {
-        Identity(subject: "s-1", account: account, hasAddress: true, groups: groups, mark: 7, start: 1, end: 2)
+        Identity(
+            subject: "s-1", account: account, hasAddress: true, groups: groups, mark: 7,
+            start: WallTime(unixMilliseconds: 1), end: WallTime(unixMilliseconds: 2))
     }
 
     @Test("identity: its text has all values; control characters are refused, and it always fits in a cookie")
@@ -17,13 +19,17 @@ struct LoginTextTests {
         let ann = try #require(identity(groups: ["dba", "a, b"]))
         #expect(Identity(text: ann.text) == ann)
         #expect(identity("ann\nbob") == nil && identity(groups: ["a\nb"]) == nil)
-        #expect(Identity(subject: "", account: "a", hasAddress: true, groups: [], mark: 0, start: 0, end: 0) == nil)
+        #expect(
+            Identity(
+                subject: "", account: "a", hasAddress: true, groups: [], mark: 0, start: WallTime(unixMilliseconds: 0),
+                end: WallTime(unixMilliseconds: 0)) == nil)
         let most = String(repeating: "m", count: 255)
         let many = (0..<200).map { "group-\($0)" }
         let large = try #require(
             Identity(
-                subject: most, account: most, hasAddress: true, groups: many, mark: .max, start: 1_800_000_000_000,
-                end: 1_800_000_000_000))
+                subject: most, account: most, hasAddress: true, groups: many, mark: .max,
+                start: WallTime(unixMilliseconds: 1_800_000_000_000),
+                end: WallTime(unixMilliseconds: 1_800_000_000_000)))
         #expect(large.text.utf8.count <= 660 && large.groups.first == "group-0")
         let tooLong = try #require(identity(most + "m@example.com"))
         #expect(tooLong.account == "s-1" && !tooLong.hasAddress)
@@ -34,7 +40,9 @@ struct LoginTextTests {
         let lines = try #require(identity(groups: ["a, b", "Köln", "100%"])).headerLines
         let groups = "X-Piko-Groups: a%2C b, K%C3%B6ln, 100%25\r\n"
         #expect(lines == "X-Piko-User: s-1\r\nX-Piko-Email: ann@example.com\r\n\(groups)")
-        let nameless = Identity(subject: "s", account: "ann", hasAddress: false, groups: [], mark: 0, start: 0, end: 1)
+        let nameless = Identity(
+            subject: "s", account: "ann", hasAddress: false, groups: [], mark: 0, start: WallTime(unixMilliseconds: 0),
+            end: WallTime(unixMilliseconds: 1))
         #expect(nameless?.headerLines == "X-Piko-User: s\r\n")
     }
 
@@ -91,9 +99,11 @@ struct LoginTextTests {
         while let again = next?.again(browser: "n") { (next, count) = (again, count + 1) }
         #expect(count == 3 && next?.path == goal.path && next?.browser == "n")
         #expect(LoginGoal(endpoint: "web", retries: -1).again() == nil)
-        let attempt = LoginAttempt(id: "i", browser: "b", start: 5, goal: goal)
+        let attempt = LoginAttempt(id: "i", browser: "b", start: WallTime(unixMilliseconds: 5), goal: goal)
         #expect(LoginAttempt(text: attempt.text) == attempt && LoginAttempt(text: "i\nb\n5") == nil)
-        let code = LoginCode(id: "i", end: 6, goal: goal, identity: try #require(identity(groups: ["a", "b"])))
+        let code = LoginCode(
+            id: "i", end: WallTime(unixMilliseconds: 6), goal: goal,
+            identity: try #require(identity(groups: ["a", "b"])))
         #expect(LoginCode(text: code.text) == code && LoginCode(text: attempt.text) == nil)
     }
 

@@ -9,7 +9,7 @@ import Testing
 
 struct LoginVisitTests {
     private static let home = "https://piko.example.com"
-    private static let now: UInt64 = 1_800_000_000_000
+    private static let now = WallTime(unixSeconds: 1_800_000_000)
 
     private let names: LoginNames
     private let sites: SiteTable
@@ -24,7 +24,7 @@ struct LoginVisitTests {
         ann = try #require(
             Identity(
                 subject: "1", account: "ann@example.com", hasAddress: true, groups: [], mark: AccessRules([]).mark,
-                start: Self.now - 1000, end: Self.now + 1000))
+                start: Self.now - TimeAmount.seconds(1), end: Self.now + TimeAmount.seconds(1)))
     }
 
     /// A request at a host below example.com.
@@ -61,7 +61,9 @@ struct LoginVisitTests {
         #expect(try answer(visit(target)) == .ask(goal, forcesPrompt: false))
         #expect(try answer(visit(target)) { $0.login = ann } == .enter(goal, ann))
         // A node does not accept this login.
-        #expect(try answer(visit("\(target)&after=\(ann.start)")) { $0.login = ann } == .ask(goal, forcesPrompt: false))
+        #expect(
+            try answer(visit("\(target)&after=\(ann.start.unixMilliseconds)")) { $0.login = ann }
+                == .ask(goal, forcesPrompt: false))
     }
 
     @Test("after a logout, the provider asks who it is, unless the person has pressed our button")
@@ -79,7 +81,7 @@ struct LoginVisitTests {
     @Test("the way back: only the browser that has begun, within an hour")
     func callback() throws {
         let goal = LoginGoal(endpoint: "web", path: "/a", browser: "x")
-        func attempt(_ browser: String = "browser", _ start: UInt64 = Self.now) -> LoginAttempt {
+        func attempt(_ browser: String = "browser", _ start: WallTime = Self.now) -> LoginAttempt {
             LoginAttempt(id: "i", browser: browser, start: start, goal: goal)
         }
         let back = visit("/_piko/login/callback?code=c&state=s")
@@ -87,7 +89,7 @@ struct LoginVisitTests {
         #expect(try answer(back) == .failed("This login was not started here.", LoginGoal()))
         let again = LoginAnswer.redirect(try #require(goal.again()).query.added(to: "\(Self.home)/_piko/login"))
         #expect(try answer(back) { $0.attempt = attempt("another") } == again)
-        #expect(try answer(back) { $0.attempt = attempt("browser", Self.now - 3_600_000) } == again)
+        #expect(try answer(back) { $0.attempt = attempt("browser", Self.now - TimeAmount.hours(1)) } == again)
         let refused = visit("/_piko/login/callback?state=s&error=invalid_scope&error_description=groups")
         let error = LoginAnswer.refused(goal, error: "invalid_scope", reason: "groups")
         #expect(try answer(refused) { $0.attempt = attempt() } == error)

@@ -2,6 +2,7 @@
 // Whose address rules may believe: what the provider says about it, and what Microsoft Entra says about guests.
 
 import FoundationEssentials
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -67,7 +68,8 @@ struct PersonClaimsTests {
 
     @Test("a provider that had to ask who it is says when it did, or nothing")
     func loginTime() throws {
-        let attempt = LoginAttempt(id: "i", browser: "b", start: 1_000_000, goal: LoginGoal(), forcesPrompt: true)
+        let attempt = LoginAttempt(
+            id: "i", browser: "b", start: WallTime(unixMilliseconds: 1_000_000), goal: LoginGoal(), forcesPrompt: true)
         let cases: [(String, Bool?)] = [
             ("\"auth_time\": 950", true), ("\"auth_time\": 900", false), ("\"exp\": 1", nil),
         ]

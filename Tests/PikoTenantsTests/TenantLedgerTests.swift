@@ -2,6 +2,7 @@
 // Which tenants exist after the entries of several nodes have been merged, and what a PUT accepts.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoTenants
@@ -20,7 +21,7 @@ private struct Writer {
     }
 
     @discardableResult
-    mutating func put(at now: UInt64, _ change: TenantChange = TenantChange()) -> Tenant {
+    mutating func put(at now: WallTime, _ change: TenantChange = TenantChange()) -> Tenant {
         let tenant = ledger.putting("acme", change, now: now)
         receive((.tenant, tenant.entryName, tenant.entryValue))
         return tenant

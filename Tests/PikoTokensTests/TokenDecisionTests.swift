@@ -78,7 +78,8 @@ struct TokenDecisionTests {
         return rules
     }
 
-    private func fault(_ rules: TokenRules, now: Double = 1000, _ change: (inout TokenClaims) -> Void) -> TokenFault? {
+    private func fault(_ rules: TokenRules, now: WallTime = 1000, _ change: (inout TokenClaims) -> Void) -> TokenFault?
+    {
         var claims = TokenClaims()
         change(&claims)
         if case .failure(let fault) = rules.grant(claims, now: now) { return fault }
@@ -91,10 +92,10 @@ struct TokenDecisionTests {
         #expect(fault(rules()) { $0.expiry = 1000.5 } == nil)
         #expect(fault(rules()) { $0.notBefore = 1000 } == nil)
         #expect(fault(rules()) { $0.notBefore = 1001 } == .invalid)
-        #expect(fault(rules { $0.leeway = 5 }) { $0.expiry = 996 } == nil)
-        #expect(fault(rules { $0.leeway = 5 }) { $0.expiry = 995 } == .expired)
-        #expect(fault(rules { $0.leeway = 5 }) { $0.notBefore = 1005 } == nil)
-        #expect(fault(rules { $0.leeway = 5 }) { $0.notBefore = 1006 } == .invalid)
+        #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.expiry = 996 } == nil)
+        #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.expiry = 995 } == .expired)
+        #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.notBefore = 1005 } == nil)
+        #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.notBefore = 1006 } == .invalid)
         #expect(fault(rules()) { _ in } == nil)
     }
 
@@ -109,7 +110,7 @@ struct TokenDecisionTests {
         #expect(fault(rules()) { ($0.audience, $0.issuer) = (["x"], "y") } == nil)
     }
 
-    private func grant(_ rules: TokenRules, _ endpoints: [String]?, expiry: Double? = nil) throws -> TokenGrant {
+    private func grant(_ rules: TokenRules, _ endpoints: [String]?, expiry: WallTime? = nil) throws -> TokenGrant {
         var claims = TokenClaims()
         claims.endpoints = endpoints
         claims.expiry = expiry
@@ -138,14 +139,15 @@ struct TokenDecisionTests {
 
     @Test("claims: an agent is disconnected at exp plus leeway, unless that is disabled")
     func disconnect() throws {
-        #expect(try grant(rules { $0.leeway = 2 }, [], expiry: 10).disconnect == 12)
-        #expect(try grant(rules { $0.disconnectsAtExpiry = false }, [], expiry: 10).disconnect == .infinity)
-        #expect(try grant(rules(), []).disconnect == .infinity)
+        #expect(try grant(rules { $0.leeway = .seconds(2) }, [], expiry: 10).disconnect == 12)
+        #expect(try grant(rules { $0.disconnectsAtExpiry = false }, [], expiry: 10).disconnect == .distantFuture)
+        #expect(try grant(rules(), []).disconnect == .distantFuture)
     }
 
     // MARK: The cache
 
-    private func find(_ cache: inout TokenCache, _ token: String, tenant: String = "", now: Double = 0) -> TokenGrant? {
+    private func find(_ cache: inout TokenCache, _ token: String, tenant: String = "", now: WallTime = 0) -> TokenGrant?
+    {
         Array(token.utf8).withUnsafeBytes { token in
             Array(tenant.utf8).withUnsafeBytes { cache.find(token, tenant: $0, now: now) }
         }

@@ -4,6 +4,7 @@
 import FoundationEssentials
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoTokens

@@ -66,8 +66,8 @@ struct AcmeResponse: Equatable, Sendable {
     var retryAfter = ""
     var date = ""
 
-    /// The CA's time in seconds since 1970.
-    var time: UInt64? { TimestampParser.date(date) }
+    /// The CA's time.
+    var time: WallTime? { TimestampParser.date(date) }
 
     init(status: UInt16) { self.status = status }
 }
@@ -91,14 +91,14 @@ struct AcmeRequest: Equatable, Sendable {
 /// Why an order has failed.
 struct AcmeFailure: Error, Equatable, Sendable {
     var reason: String
-    /// Seconds before which the CA wants no further order; 0: it has not said.
-    var wait: UInt64 = 0
+    /// Time before which the CA wants no further order; 0: it has not said.
+    var wait: TimeAmount = .zero
     /// Whether the CA could not be reached, or has a problem of its own.
     var isOutage = false
     /// Whether the name has no DNS record, which often comes a little later than the server.
     var lacksRecord = false
 
-    init(_ reason: String, wait: UInt64 = 0) {
+    init(_ reason: String, wait: TimeAmount = .zero) {
         self.reason = reason
         self.wait = wait
     }
@@ -109,7 +109,7 @@ enum AcmeStep: Equatable, Sendable {
     case send(AcmeRequest)
     /// Make a DNS record that proves this name. `token` is the CA's part of the value.
     case publish(name: String, token: String)
-    case wait(seconds: UInt64)
+    case wait(TimeAmount)
     /// The certificate and those of its authorities in PEM form.
     case done(String)
     case failed(AcmeFailure)

@@ -18,14 +18,14 @@ struct AcmeOrder: Sendable {
     /// How far the proof of one name is.
     private enum Stage { case begun, published, visible, checked }
 
-    /// Seconds that an order may wait in total.
-    private static let timeout: UInt64 = 900
+    /// Time that an order may wait in total.
+    private static let timeout: TimeAmount = .minutes(15)
     /// A longer wait ends the order.
-    private static let maxWait: UInt64 = 60
+    private static let maxWait: TimeAmount = .minutes(1)
     private static let maxRepeats = 10
-    /// Seconds for which DNS servers may remember a record. Those for a domain and for its wildcard have the same name,
+    /// How long DNS servers may remember a record. Those for a domain and for its wildcard have the same name,
     /// so the second one waits this long.
-    private static let forgetting: UInt64 = 75
+    private static let forgetting: TimeAmount = .seconds(75)
 
     private let directoryURL: String
     private let names: [String]
@@ -34,10 +34,10 @@ struct AcmeOrder: Sendable {
     private let request: String
     /// The certificate that the new one replaces (RFC 9773 5).
     private var replaced: String?
-    /// Seconds until other DNS servers know a new record.
-    private let propagationDelay: UInt64
+    /// Time until other DNS servers know a new record.
+    private let propagationDelay: TimeAmount
     /// When the certificate should be renewed.
-    private let due: UInt64
+    private let due: WallTime
     /// The URL of the account; empty: not known.
     private(set) var account: String
 
@@ -53,20 +53,20 @@ struct AcmeOrder: Sendable {
 
     private var lastRequest = Request.directory
     private var repeats = 0
-    private var waited: UInt64 = 0
+    private var waited: TimeAmount = .zero
     private var isRested = false
     /// The wait that the last answer asked for.
-    private var wish: UInt64?
+    private var wish: TimeAmount?
 
     /// - Parameters:
     ///   - replaced: the id of the certificate that this one replaces; nil: it replaces none.
-    ///   - spreading: seconds that a new DNS record needs until the CA can see it.
-    ///   - due: when the certificate should be renewed, in seconds since 1970; 0: there is none. By the CA's
+    ///   - propagationDelay: the time that a new DNS record needs until the CA can see it.
+    ///   - due: when the certificate should be renewed; `.epoch`: there is none. By the CA's
     ///     clock it must be so late: otherwise a machine with a wrong clock would order one after the other.
     init(
         directory: String, names: [String], proof: ChallengeType, request: String, replaced: String? = nil,
         account: String,
-        propagationDelay: UInt64 = 0, due: UInt64 = 0
+        propagationDelay: TimeAmount = .zero, due: WallTime = .epoch
     ) {
         directoryURL = directory
         self.names = names
@@ -85,8 +85,7 @@ struct AcmeOrder: Sendable {
     }
 
     /// Returns the next step after an answer.
-    /// - Parameter now: seconds since 1970.
-    mutating func answered(_ answer: AcmeResponse, now: UInt64) -> AcmeStep {
+    mutating func answered(_ answer: AcmeResponse, now: WallTime) -> AcmeStep {
         if let nonce = answer.nonce { self.nonce = nonce }
         wish = TimestampParser.wait(answer.retryAfter, now: now)
         guard (200..<300).contains(answer.status) else { return refused(answer) }
@@ -96,8 +95,8 @@ struct AcmeOrder: Sendable {
             guard answer.object.newNonce != nil, answer.object.newAccount != nil, answer.object.newOrder != nil else {
                 return .failed(AcmeFailure("acme.directory: expected the directory of an ACME server"))
             }
-            if let time = answer.time, time + 600 < due {
-                let days = (max(now, time) - time) / 86_400
+            if let time = answer.time, time + .minutes(10) < due {
+                let days = (now - time).wholeSeconds / 86_400
                 return .failed(AcmeFailure("the clock of this machine is \(days) days ahead: nothing is due yet"))
             }
             directory = answer.object
@@ -151,10 +150,10 @@ struct AcmeOrder: Sendable {
         case .begun where proof == .dns:
             stage = .published
             return .publish(name: name, token: token)
-        case .published where propagationDelay > 0:
+        case .published where propagationDelay > .zero:
             stage = .visible
             let isFirst = open.count == order?.authorizations?.count
-            return .wait(seconds: isFirst ? propagationDelay : max(propagationDelay, Self.forgetting))
+            return .wait(isFirst ? propagationDelay : max(propagationDelay, Self.forgetting))
         case .checked: return restThen(.authorization, url)
         default: return ask(.challenge, challenge.url, "{}")
         }
@@ -188,13 +187,14 @@ struct AcmeOrder: Sendable {
 
     /// Asks how it is going, after a pause.
     private mutating func restThen(_ kind: Request, _ url: String) -> AcmeStep {
-        isRested ? ask(kind, url, "") : rest(min(max(wish ?? min(1 + waited / 10, 10), 1), Self.maxWait))
+        let usual = TimeAmount.seconds(min(1 + waited.wholeSeconds / 10, 10))
+        return isRested ? ask(kind, url, "") : rest(min(max(wish ?? usual, .seconds(1)), Self.maxWait))
     }
 
-    private mutating func rest(_ seconds: UInt64) -> AcmeStep {
-        waited += seconds
+    private mutating func rest(_ time: TimeAmount) -> AcmeStep {
+        waited += time
         guard waited <= Self.timeout else { return .failed(AcmeFailure("the CA did not finish the order")) }
-        return .wait(seconds: seconds)
+        return .wait(time)
     }
 
     // MARK: Problems
@@ -210,13 +210,13 @@ struct AcmeOrder: Sendable {
             return next()
         case "orderNotReady" where mayRepeat:
             order?.status = nil
-            return rest(1)
+            return rest(.seconds(1))
         default: break
         }
         // The CA is busy, or the network is.
         let isBusy = answer.status == 0 || answer.status == 429 || answer.status >= 500
-        let seconds = wish ?? (answer.status == 429 ? .max : UInt64(repeats))
-        if isBusy, mayRepeat, repeats <= 3, seconds <= Self.maxWait { return rest(max(seconds, 1)) }
+        let wait = wish ?? (answer.status == 429 ? .max : .seconds(UInt64(repeats)))
+        if isBusy, mayRepeat, repeats <= 3, wait <= Self.maxWait { return rest(max(wait, .seconds(1))) }
         if lastRequest == .order, replaced != nil, !isBusy {
             replaced = nil  // perhaps somebody has replaced the certificate already
             return next()
@@ -226,7 +226,7 @@ struct AcmeOrder: Sendable {
             failure.reason = answer.status == 0 ? answer.text : "the CA responded with status \(answer.status)"
         }
         if problem == "invalidContact" { failure.reason += "; check acme.email" }
-        failure.wait = wish ?? 0
+        failure.wait = wish ?? .zero
         failure.isOutage = answer.status == 0 || answer.status >= 500
         return .failed(failure)
     }

@@ -2,14 +2,16 @@
 // The time by the CA's clock. Each of its answers says it. If this machine's clock is wrong, certificates would
 // otherwise be ordered too often, or too late. A plain value.
 
+import PikoCore
+
 /// When something happens, by two clocks of this machine.
 struct Moment: Equatable, Sendable {
-    /// Seconds since 1970. People and time servers can change this clock at any moment.
-    var date: UInt64
-    /// Milliseconds of a clock that only goes forward.
-    var clock: UInt64
+    /// In whole seconds. People and time servers can change this clock at any moment.
+    var date: WallTime
+    /// A clock that only goes forward.
+    var clock: Deadline
 
-    init(date: UInt64, clock: UInt64) {
+    init(date: WallTime, clock: Deadline) {
         self.date = date
         self.clock = clock
     }
@@ -19,33 +21,36 @@ struct CAClock: Sendable {
     /// A smaller difference in seconds does no harm.
     private static let tolerance: Int64 = 600
 
-    private var received: (date: UInt64, at: Moment)?
+    private var received: (date: WallTime, at: Moment)?
 
     init() {}
 
     /// - Parameter date: the time that the CA has named.
-    mutating func receive(_ date: UInt64, at moment: Moment) { received = (date, moment) }
+    mutating func receive(_ date: WallTime, at moment: Moment) { received = (date, moment) }
 
-    private func expected(_ start: UInt64, _ since: Moment, at moment: Moment) -> UInt64 {
-        start + (moment.clock - min(since.clock, moment.clock)) / 1000
+    private func expected(_ start: WallTime, _ since: Moment, at moment: Moment) -> WallTime {
+        start + .seconds((moment.clock - since.clock).wholeSeconds)
+    }
+
+    private static func seconds(_ time: WallTime, aheadOf other: WallTime) -> Int64 {
+        Int64(clamping: time.wholeUnixSeconds) - Int64(clamping: other.wholeUnixSeconds)
     }
 
     /// Whether the CA has not been asked, or the clock of this machine was changed since then.
     func isDoubtful(at moment: Moment) -> Bool {
         guard let received else { return true }
-        let error = Int64(clamping: moment.date) - Int64(clamping: expected(received.at.date, received.at, at: moment))
+        let error = Self.seconds(moment.date, aheadOf: expected(received.at.date, received.at, at: moment))
         return abs(error) > Self.tolerance
     }
 
     /// Seconds by which the clock of this machine is ahead; 0: it is right.
     func error(at moment: Moment) -> Int64 {
         guard let received else { return 0 }
-        let error = Int64(clamping: moment.date) - Int64(clamping: expected(received.date, received.at, at: moment))
+        let error = Self.seconds(moment.date, aheadOf: expected(received.date, received.at, at: moment))
         return abs(error) > Self.tolerance ? error : 0
     }
 
-    /// Seconds since 1970.
-    func now(at moment: Moment) -> UInt64 {
-        error(at: moment) == 0 ? moment.date : expected(received?.date ?? 0, received?.at ?? moment, at: moment)
+    func now(at moment: Moment) -> WallTime {
+        error(at: moment) == 0 ? moment.date : expected(received?.date ?? .epoch, received?.at ?? moment, at: moment)
     }
 }

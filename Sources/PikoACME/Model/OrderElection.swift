@@ -6,6 +6,8 @@
 //
 // A plain value: the caller passes the table's entries and the time in. No clocks of two machines are compared.
 
+import PikoCore
+
 struct OrderElection: Sendable {
     /// What there is to do about a certificate.
     enum Step: Equatable, Sendable {
@@ -36,19 +38,19 @@ struct OrderElection: Sendable {
         /// after a repair.
         var isRepaired = false
 
-        /// When to renew the certificate; 0: there is none.
-        var renewal: UInt64 {
-            span.map { notes.renewal == 0 ? $0.renewal : min(notes.renewal, $0.latestRenewal) } ?? 0
+        /// When to renew the certificate; `.epoch`: there is none.
+        var renewal: WallTime {
+            span.map { notes.renewal == .epoch ? $0.renewal : min(notes.renewal, $0.latestRenewal) } ?? .epoch
         }
 
         /// When the certificate may be ordered after failures, and after others of its kind.
-        func nextTry(now: UInt64) -> UInt64 {
+        func nextTry(now: WallTime) -> WallTime {
             let next = max(
                 notes.pausedUntil, IssuanceLimit.next(after: notes.issued, life: span?.length, now: now),
                 RetryBackoff.afterRefusals(notes.refused))
             guard notes.failures > 0, !isRepaired else { return next }
             let limit = span?.maxPause ?? RetryBackoff.maximum
-            return max(next, notes.failed + RetryBackoff.seconds(after: notes.failures, atMost: limit))
+            return max(next, notes.failed + RetryBackoff.delay(after: notes.failures, atMost: limit))
         }
 
         init(span: ValidityPeriod?, notes: OrderState, version: UInt64, isWanted: Bool) {
@@ -59,32 +61,29 @@ struct OrderElection: Sendable {
         }
     }
 
-    /// Milliseconds in which an entry reaches all members.
-    static let settling: UInt64 = 1_000
-    /// Milliseconds after which a member without a sign of life has died. It gives one every `heartbeat`.
-    static let silence: UInt64 = 20_000
-    static let heartbeat: UInt64 = 5_000
+    /// Time in which an entry reaches all members.
+    static let settling: TimeAmount = .seconds(1)
+    /// Time after which a member without a sign of life has died. It gives one every `heartbeat`.
+    static let silence: TimeAmount = .seconds(20)
+    static let heartbeat: TimeAmount = .seconds(5)
 
     private let member: String
-    /// Seconds that this member leaves to the others, so that not all begin at once.
-    private let jitter: UInt64
+    /// Time that this member leaves to the others, so that not all begin at once.
+    private let jitter: TimeAmount
     /// When the notes of other members have changed last, by this member's clock.
-    private var received: [String: (version: UInt64, at: UInt64)] = [:]
+    private var received: [String: (version: UInt64, at: Deadline)] = [:]
     /// When this member has said that it orders, and whether that is on its disk.
-    private var claims: [String: (at: UInt64, isKept: Bool)] = [:]
+    private var claims: [String: (at: Deadline, isKept: Bool)] = [:]
     /// Since when this member could order.
-    private var due: [String: UInt64] = [:]
+    private var due: [String: Deadline] = [:]
 
     /// - Parameter member: the name of this member, without spaces.
-    init(member: String, jitter: UInt64) {
+    init(member: String, jitter: TimeAmount) {
         self.member = member
         self.jitter = jitter
     }
 
-    /// - Parameters:
-    ///   - now: seconds since 1970.
-    ///   - clock: milliseconds of any clock that only this member has.
-    mutating func step(for name: String, _ known: Known, now: UInt64, clock: UInt64) -> Step {
+    mutating func step(for name: String, _ known: Known, now: WallTime, clock: Deadline) -> Step {
         if known.notes.member == member, let claim = claims[name] {
             return claim.isKept && clock >= claim.at + Self.settling ? .order : .wait
         }
@@ -107,7 +106,7 @@ struct OrderElection: Sendable {
         }
         let since = due[name] ?? clock
         due[name] = since
-        let pause = jitter * (known.notes.cut == 0 ? 1000 : 100)
+        let pause = known.notes.cut == 0 ? jitter : jitter / 10
         guard known.isUrgent || known.isAlone || clock >= since + pause else { return .wait }
         due[name] = nil
         claims[name] = (clock, false)
@@ -117,7 +116,7 @@ struct OrderElection: Sendable {
     /// The claim is on the disk. Before that, nothing is ordered: what follows could not be kept either.
     mutating func kept(_ name: String) { claims[name]?.isKept = true }
 
-    private func need(_ known: Known, now: UInt64) -> Step {
+    private func need(_ known: Known, now: WallTime) -> Step {
         if let span = known.span, span.end > now, now < known.renewal {
             return now >= known.notes.nextQuery + jitter ? .ask : .nothing
         }

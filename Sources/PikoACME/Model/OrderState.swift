@@ -11,32 +11,34 @@ struct OrderState: Equatable, Sendable {
     var heartbeat: UInt64 = 0
     /// 1: a member has stopped in the middle of its order, so the next one goes on at once.
     var cut: UInt64 = 0
-    /// When a member that cannot order has wanted the certificate, in seconds since 1970 like all times here.
-    var wanted: UInt64 = 0
-    /// When the name asked for its first certificate; 0: it does not count.
-    var begun: UInt64 = 0
+    /// When a member that cannot order has wanted the certificate.
+    var wanted: WallTime = .epoch
+    /// When the name asked for its first certificate; `.epoch`: it does not count.
+    var begun: WallTime = .epoch
     /// Failures in a row, and the time and reason of the last one.
     var failures: UInt64 = 0
-    var failed: UInt64 = 0
+    var failed: WallTime = .epoch
     var reason = ""
     /// The last times when the CA has refused the name.
-    var refused: [UInt64] = []
+    var refused: [WallTime] = []
     /// The last times when the certificate was issued.
-    var issued: [UInt64] = []
+    var issued: [WallTime] = []
     /// The CA wants no order before this time.
-    var pausedUntil: UInt64 = 0
-    /// When the CA advises to renew the certificate, and when to ask it again; 0: not known.
-    var renewal: UInt64 = 0
-    var nextQuery: UInt64 = 0
+    var pausedUntil: WallTime = .epoch
+    /// When the CA advises to renew the certificate, and when to ask it again; `.epoch`: not known.
+    var renewal: WallTime = .epoch
+    var nextQuery: WallTime = .epoch
 
     private static var numbers: [(name: String, path: WritableKeyPath<OrderState, UInt64>)] {
         [
-            ("beat", \.heartbeat), ("cut", \.cut), ("wanted", \.wanted), ("begun", \.begun), ("failures", \.failures),
-            ("failed", \.failed), ("paused_until", \.pausedUntil), ("renewal", \.renewal), ("question", \.nextQuery),
+            ("beat", \.heartbeat), ("cut", \.cut), ("wanted", \.wanted.stored), ("begun", \.begun.stored),
+            ("failures", \.failures),
+            ("failed", \.failed.stored), ("paused_until", \.pausedUntil.stored), ("renewal", \.renewal.stored),
+            ("question", \.nextQuery.stored),
         ]
     }
 
-    private static var times: [(name: String, path: WritableKeyPath<OrderState, [UInt64]>)] {
+    private static var times: [(name: String, path: WritableKeyPath<OrderState, [WallTime]>)] {
         [("refused", \.refused), ("issued", \.issued)]
     }
 
@@ -46,7 +48,7 @@ struct OrderState: Equatable, Sendable {
     var text: String {
         let numbers = Self.numbers.filter { self[keyPath: $0.path] > 0 }.map { "\($0.name)=\(self[keyPath: $0.path])" }
         let times = Self.times.filter { !self[keyPath: $0.path].isEmpty }.map { field in
-            "\(field.name)=\(self[keyPath: field.path].map(String.init).joined(separator: ","))"
+            "\(field.name)=\(self[keyPath: field.path].map { String($0.stored) }.joined(separator: ","))"
         }
         let reason = reason.isEmpty ? [] : ["reason=\(PercentEncoding.pathSegment(reason))"]
         return (["member=\(member)"] + numbers + times + reason).joined(separator: " ")
@@ -62,7 +64,8 @@ struct OrderState: Equatable, Sendable {
                 reason = String(decoding: text, as: UTF8.self)
             }
             if let times = Self.times.first(where: { $0.name == parts[0] }) {
-                self[keyPath: times.path] = parts[1].split(separator: ",").compactMap { UInt64($0) }.suffix(5)
+                let numbers = parts[1].split(separator: ",").compactMap { UInt64($0) }.suffix(5)
+                self[keyPath: times.path] = numbers.map { WallTime(unixSeconds: $0) }
             }
             if let number = Self.numbers.first(where: { $0.name == parts[0] }), let value = UInt64(parts[1]) {
                 self[keyPath: number.path] = min(value, 1 << 62)
@@ -79,19 +82,27 @@ struct OrderState: Equatable, Sendable {
 
     /// The same without times in the future. A member whose clock was wrong has written them, and they would count for
     /// as long as it was ahead.
-    func corrected(now: UInt64) -> OrderState {
-        let latest = now + 600
+    func corrected(now: WallTime) -> OrderState {
+        let latest = now + .minutes(10)
         guard
-            failed > latest || wanted > latest || begun > latest || refused.last ?? 0 > latest
-                || issued.last ?? 0 > latest || nextQuery > now + 2 * 86_400
+            failed > latest || wanted > latest || begun > latest || refused.last ?? .epoch > latest
+                || issued.last ?? .epoch > latest || nextQuery > now + .days(2)
         else { return self }
         var notes = self
-        if failed > latest { notes.pausedUntil -= min(notes.pausedUntil, failed - now) }
+        if failed > latest { notes.pausedUntil = max(notes.pausedUntil - (failed - now), .epoch) }
         for path in [\OrderState.failed, \.wanted, \.begun] where notes[keyPath: path] > latest {
             notes[keyPath: path] = now
         }
         for (_, path) in Self.times { notes[keyPath: path] = notes[keyPath: path].map { $0 > latest ? now : $0 } }
-        if nextQuery > now + 2 * 86_400 { notes.nextQuery = now }
+        if nextQuery > now + .days(2) { notes.nextQuery = now }
         return notes
+    }
+}
+
+extension WallTime {
+    /// Seconds since 1970, as in the text.
+    fileprivate var stored: UInt64 {
+        get { wholeUnixSeconds }
+        set { self = WallTime(unixSeconds: newValue) }
     }
 }

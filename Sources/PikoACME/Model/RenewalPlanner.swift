@@ -56,51 +56,51 @@ struct RenewalPlanner: Sendable {
         /// The same, and report with `kept` whether they are on the disk.
         case claim(String, OrderState)
         /// Begin an order, and report its end.
-        case order(String, due: UInt64)
+        case order(String, due: WallTime)
         case cancel(String)
         /// Ask the CA when to renew the certificate with this id. Without an id, only its time is wanted.
         case ask(String, id: String)
         /// Clients that wait for the certificate get none now.
         case refuse(String)
         /// Log why there is no new certificate.
-        case report(String, reason: String, nextTry: UInt64)
-        /// Log by how many seconds the clock of this machine is ahead.
+        case report(String, reason: String, nextTry: WallTime)
+        /// Log by how long the clock of this machine is ahead.
         case warnOfClock(Int64)
     }
 
     private static let maxOrders = 5
-    /// Milliseconds for which a client is remembered.
-    private static let timeout: UInt64 = 60_000
-    /// Milliseconds between two queries for the CA's time.
-    private static let pause: UInt64 = 60_000
-    /// Milliseconds until this member tries again to write to its disk. Others can order meanwhile.
-    private static let diskPause: UInt64 = 600_000
+    /// How long a client is remembered.
+    private static let timeout: TimeAmount = .minutes(1)
+    /// Time between two queries for the CA's time.
+    private static let pause: TimeAmount = .minutes(1)
+    /// Time until this member tries again to write to its disk. Others can order meanwhile.
+    private static let diskPause: TimeAmount = .minutes(10)
 
     var settings: Settings
     private let member: String
     /// The name that this member had before it started again.
     private let formerMember: String
-    private let startedAt: UInt64
+    private let startedAt: WallTime
     private var plan: OrderElection
     private var clock = CAClock()
-    private var askedForTime: UInt64?
+    private var askedForTime: Deadline?
     private var clockError: Int64 = 0
     /// What this member orders: the certificate that is to be replaced, and the last sign of life.
-    private var orders: [String: (old: UInt64?, heartbeatAt: UInt64)] = [:]
+    private var orders: [String: (old: UInt64?, heartbeatAt: Deadline)] = [:]
     /// Names for which the CA is asked when to renew, and who had begun an order then, and died.
     private var queries: [String: String] = [:]
     /// The last failure before somebody has started or repaired this member, by name; nil: not read yet.
-    private var forgiven: [String: UInt64]?
+    private var forgiven: [String: WallTime]?
     /// Names for which clients wait, and since when.
-    private var waiting: [String: UInt64] = [:]
+    private var waiting: [String: Deadline] = [:]
     /// Names that the limit of a week has stopped.
     private var limited: Set<String> = []
     /// Why this member cannot keep a certificate, and until when it orders none.
-    private var diskFailure: (reason: String, until: UInt64)?
+    private var diskFailure: (reason: String, until: Deadline)?
     /// How many orders this member may still begin.
     private var freeOrders = maxOrders
-    /// When the next name may get its first certificate; 0: now.
-    private(set) var hasRoomAt: UInt64 = 0
+    /// When the next name may get its first certificate; `.epoch`: now.
+    private(set) var hasRoomAt: WallTime = .epoch
     /// How many more names may get their first certificate this week; nil: not counted yet.
     private var room: Int?
     private var steps: [Step] = []
@@ -108,9 +108,9 @@ struct RenewalPlanner: Sendable {
     /// - Parameters:
     ///   - member: a random name.
     ///   - formerMember: the one that this member had before it started again; empty: not known.
-    ///   - politeness: seconds that this member leaves to the others.
+    ///   - jitter: the time that this member leaves to the others.
     init(
-        _ settings: Settings, member: String, formerMember: String = "", jitter: UInt64, at moment: Moment
+        _ settings: Settings, member: String, formerMember: String = "", jitter: TimeAmount, at moment: Moment
     ) {
         self.settings = settings
         self.member = member
@@ -119,8 +119,8 @@ struct RenewalPlanner: Sendable {
         plan = OrderElection(member: member, jitter: jitter)
     }
 
-    /// Seconds since 1970, by the CA's clock.
-    func now(at moment: Moment) -> UInt64 { clock.now(at: moment) }
+    /// By the CA's clock.
+    func now(at moment: Moment) -> WallTime { clock.now(at: moment) }
 
     /// The certificate of a name that this member serves, if there is one or if there should be.
     func state(
@@ -140,7 +140,7 @@ struct RenewalPlanner: Sendable {
             (state.reason, state.nextTry) = (limitReason, hasRoomAt)
             return state
         }
-        state.nextTry = record.notes.failures == 0 ? 0 : known(name, record, now, environment).nextTry(now: now)
+        state.nextTry = record.notes.failures == 0 ? .epoch : known(name, record, now, environment).nextTry(now: now)
         return state
     }
 
@@ -191,7 +191,7 @@ struct RenewalPlanner: Sendable {
     mutating func repaired() { (forgiven, limited, diskFailure) = (nil, [], nil) }
 
     /// The CA has said which time it is. Returns a warning if that is news.
-    mutating func receive(_ date: UInt64, at moment: Moment) -> [Step] {
+    mutating func receive(_ date: WallTime, at moment: Moment) -> [Step] {
         clock.receive(date, at: moment)
         let error = clock.error(at: moment)
         defer { clockError = error }
@@ -207,7 +207,7 @@ struct RenewalPlanner: Sendable {
         }
         let reason = "state_dir cannot be written, and a certificate must outlive a restart: \(failure)"
         if diskFailure.map({ moment.clock >= $0.until }) ?? true {
-            steps.append(.report(name, reason: reason, nextTry: now(at: moment) + Self.diskPause / 1000))
+            steps.append(.report(name, reason: reason, nextTry: now(at: moment) + Self.diskPause))
         }
         diskFailure = (reason, moment.clock + Self.diskPause)
         if record.notes.member == member { steps.append(release(name, record.notes)) }
@@ -229,8 +229,8 @@ struct RenewalPlanner: Sendable {
         notes.member = ""
         switch result {
         case .success:
-            (notes.failures, notes.failed, notes.reason, notes.refused) = (0, 0, "", [])
-            (notes.pausedUntil, notes.renewal, notes.nextQuery) = (0, 0, now)
+            (notes.failures, notes.failed, notes.reason, notes.refused) = (0, .epoch, "", [])
+            (notes.pausedUntil, notes.renewal, notes.nextQuery) = (.epoch, .epoch, now)
         case .failure(let failure):
             // The CA does not count what never reached it, so the next try need not wait for a day.
             let endsSoon = failure.isOutage || failure.lacksRecord
@@ -238,7 +238,7 @@ struct RenewalPlanner: Sendable {
             if !failure.isOutage { notes.refused = (notes.refused + [now]).suffix(5) }
             notes.failed = now
             notes.reason = failure.reason
-            notes.pausedUntil = failure.wait == 0 ? 0 : now + min(failure.wait, IssuanceLimit.week)
+            notes.pausedUntil = failure.wait == .zero ? .epoch : now + min(failure.wait, IssuanceLimit.week)
             let known = OrderElection.Known(
                 span: record.certificate?.value.span, notes: notes, version: 0, isWanted: true)
             steps.append(.report(name, reason: failure.reason, nextTry: known.nextTry(now: now)))
@@ -304,13 +304,13 @@ struct RenewalPlanner: Sendable {
     }
 
     private func known(
-        _ name: String, _ record: Record, _ now: UInt64, _ environment: Environment
+        _ name: String, _ record: Record, _ now: WallTime, _ environment: Environment
     ) -> OrderElection.Known {
         // A new CA replaces the certificates of the old one. Only those from before the start count: members
         // with different settings would otherwise replace each other's.
         let isForeign =
             record.certificate.map {
-                $0.value.directory != settings.directory && $0.version / 1_000_000 < startedAt
+                $0.value.directory != settings.directory && WallTime(unixMicroseconds: $0.version) < startedAt
             } ?? false
         var known = OrderElection.Known(
             span: isForeign ? nil : record.certificate?.value.span, notes: record.notes, version: record.version,
@@ -323,35 +323,35 @@ struct RenewalPlanner: Sendable {
         return known
     }
 
-    private func isWanted(_ name: String, _ record: Record, _ now: UInt64, _ environment: Environment) -> Bool {
+    private func isWanted(_ name: String, _ record: Record, _ now: WallTime, _ environment: Environment) -> Bool {
         if settings.names.standing.contains(name) { return true }
         let notes = record.notes
         let hasReason =
             record.certificate != nil || waiting[name] != nil || !notes.member.isEmpty || notes.cut > 0
-            || notes.failures > 0 || notes.wanted + 60 > now
+            || notes.failures > 0 || notes.wanted + .seconds(60) > now
         return hasReason && settings.names.certificate(for: name) == name && environment.isServed(name)
     }
 
     /// Asks the members that may order for a certificate.
-    private mutating func askOthers(for name: String, _ record: Record, _ now: UInt64) -> Bool {
+    private mutating func askOthers(for name: String, _ record: Record, _ now: WallTime) -> Bool {
         let notes = record.notes
         let known = OrderElection.Known(
             span: record.certificate?.value.span, notes: notes, version: record.version, isWanted: true)
         // After a failure, the others wait, too.
         guard waiting[name] != nil, known.nextTry(now: now) <= now else { return false }
-        if notes.member.isEmpty, notes.wanted + 30 <= now {
+        if notes.member.isEmpty, notes.wanted + .seconds(30) <= now {
             var notes = notes
             notes.wanted = now
             steps.append(.write(name, notes))
             return true
         }
         // Members that can order begin within this time.
-        return !notes.member.isEmpty || notes.wanted + 15 > now
+        return !notes.member.isEmpty || notes.wanted + .seconds(15) > now
     }
 
     private var limitReason: String { "\(settings.namesPerWeek) names have had their first certificate this week" }
 
-    private mutating func claim(_ name: String, _ record: Record, _ now: UInt64) -> Bool {
+    private mutating func claim(_ name: String, _ record: Record, _ now: WallTime) -> Bool {
         guard freeOrders > 0 else { return true }
         var notes = record.notes
         if settings.names.isLimited(name), record.certificate?.value.directory != settings.directory,
@@ -422,17 +422,17 @@ struct RenewalPlanner: Sendable {
 
     private mutating func countNames(_ records: [String: Record], at moment: Moment) {
         guard settings.namesPerWeek > 0 else {
-            (room, hasRoomAt) = (.max, 0)
+            (room, hasRoomAt) = (.max, .epoch)
             return
         }
         var now = now(at: moment)
         // If this machine's clock is ahead, it would forget names of this week.
-        if clock.isDoubtful(at: moment) { now = min(now, records.values.lazy.map(\.notes.begun).max() ?? 0) }
+        if clock.isDoubtful(at: moment) { now = min(now, records.values.lazy.map(\.notes.begun).max() ?? .epoch) }
         let begun = records.lazy.filter { [names = settings.names] in
             let begun = $0.value.notes.begun
-            return begun > 0 && begun + IssuanceLimit.week > now && names.isLimited($0.key)
+            return begun > .epoch && begun + IssuanceLimit.week > now && names.isLimited($0.key)
         }.map(\.value.notes.begun).sorted()
         let surplus = begun.count - settings.namesPerWeek
-        (room, hasRoomAt) = (-surplus, surplus < 0 ? 0 : begun[surplus] + IssuanceLimit.week)
+        (room, hasRoomAt) = (-surplus, surplus < 0 ? .epoch : begun[surplus] + IssuanceLimit.week)
     }
 }

@@ -2,6 +2,8 @@
 // A certificate from an CA, as the shared table has it: one line that says what it is, then the certificate,
 // those of its authorities, and its key. A plain value.
 
+import PikoCore
+
 struct StoredCertificate: Equatable, Sendable {
     /// The entries of the table, by the name of the certificate: a host name or "*.example.com".
     static let kind = "certificate"
@@ -22,15 +24,15 @@ struct StoredCertificate: Equatable, Sendable {
     }
 
     /// When the table forgets it. Clients learn more from an expired certificate than from none.
-    var forgotten: UInt64 { span.end + 90 * 86_400 }
+    var forgotten: WallTime { span.end + .days(90) }
 
-    var text: String { "\(span.start) \(span.end) \(directory) \(id)\n\(pem)" }
+    var text: String { "\(span.start.wholeUnixSeconds) \(span.end.wholeUnixSeconds) \(directory) \(id)\n\(pem)" }
 
     init?(_ text: String) {
         guard let end = text.utf8.firstIndex(of: UInt8(ascii: "\n")) else { return nil }
         let words = text[..<end].split(separator: " ")
         guard words.count >= 3, let start = UInt64(words[0]), let until = UInt64(words[1]) else { return nil }
-        span = ValidityPeriod(start: start, end: until)
+        span = ValidityPeriod(start: WallTime(unixSeconds: start), end: WallTime(unixSeconds: until))
         directory = String(words[2])
         id = words.count > 3 ? String(words[3]) : ""
         pem = String(text[end...].dropFirst())

@@ -15,8 +15,8 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// As configured, with `*` for the name of a device.
     private(set) var pattern: ListenerConfiguration
     let sessions: ListenerSessions
-    /// The end of the open support window, in milliseconds since 1970.
-    private(set) var windowEnd: UInt64?
+    /// The end of the open support window.
+    private(set) var windowEnd: WallTime?
     /// Runs from the moment at which the listener is removed or replaced, until its sessions are aborted.
     private var expiry: (timer: Timer, at: Deadline)?
     private let log: Log
@@ -162,7 +162,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         // The nodes get this report before the resets, so their clients get the reason.
         if old != configuration { checkHealth(from: old.enabled ? tunnels?.health ?? .unchecked : .unchecked) }
         guard old.enabled != configuration.enabled || oldEnd != windowEnd else { return }
-        let until = windowEnd.map { ISO8601.text(Double($0 / 1000)) }
+        let until = windowEnd.map { ISO8601.text($0.rounded(.down)) }
         sessions.didSwitch(isEnabled: configuration.enabled, until: until)
         if !configuration.enabled { abortSessions(ProxyError.disabled.text) }
     }

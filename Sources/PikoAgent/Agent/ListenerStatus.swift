@@ -13,7 +13,7 @@ extension AgentListener {
     /// Follows the state of the tunnels.
     var switchState: String {
         if !configuration.enabled { return ", disabled" }
-        return windowEnd.map { ", enabled until \(ISO8601.text(Double($0 / 1000)))" } ?? ""
+        return windowEnd.map { ", enabled until \(ISO8601.text($0.rounded(.down)))" } ?? ""
     }
 
     /// One line for each caller and target. A caller's name is text from the server.

@@ -82,9 +82,10 @@ extension MachineTime {
         var time = timespec()
         clock_gettime(CLOCK_BOOTTIME, &time)
         let uptime = UInt64(clamping: time.tv_sec) * 1000 + UInt64(clamping: time.tv_nsec / 1_000_000)
-        return MachineTime(wall: WallTime.now.unixMilliseconds, bootID: currentBootID, uptime: uptime)
+        let wall = WallTime(unixMilliseconds: WallTime.now.unixMilliseconds)  // as the file holds it
+        return MachineTime(wall: wall, bootID: currentBootID, uptime: .milliseconds(uptime))
     }
 
     /// The wall clock's time, such as 2026-01-31T12:00:00Z.
-    public var text: String { ISO8601.text(Double(wall / 1000)) }
+    public var text: String { ISO8601.text(wall.rounded(.down)) }
 }

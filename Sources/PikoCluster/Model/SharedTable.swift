@@ -20,6 +20,10 @@ package struct TableEntry: Equatable, Sendable {
     /// For lock-outs: which of them count. nil for other kinds, and for entries of older versions of piko.
     let orders: OrderHistory?
 
+    package var expiry: WallTime { end == .max ? .distantFuture : WallTime(unixSeconds: end) }
+    /// By the clock of the member that wrote it.
+    package var writtenAt: WallTime { WallTime(unixMicroseconds: version) }
+
     init(
         kind: String, name: String, value: String, version: UInt64, end: UInt64, orders: OrderHistory? = nil
     ) {
@@ -201,12 +205,13 @@ struct SharedTable: Sendable {
     /// - Parameters:
     ///   - value: empty to take the entry back.
     ///   - end: the entry does not end before the one that it replaces.
-    ///   - now: microseconds since 1970. The new version is higher than the old one even if the clock is wrong.
+    ///   - now: the new version, in microseconds. It is higher than the old one even if the clock is wrong.
     mutating func write(
-        _ kind: String, _ name: String, value: String, end: UInt64 = .max, now: UInt64
+        _ kind: String, _ name: String, value: String, end: WallTime = .distantFuture, now: WallTime
     ) throws(TableFault) -> TableEntry {
         let old = stored[Key(kind: kind, name: name)]?.entry
-        var version = max(now, (old?.version ?? 0) + 1)
+        let end = end.wholeUnixSeconds
+        var version = max(now.unixMicroseconds, (old?.version ?? 0) + 1)
         var orders: OrderHistory?
         if kind == TableEntry.lockouts {
             // Nodes that are apart must not give two lock-outs the same version.
@@ -226,9 +231,8 @@ struct SharedTable: Sendable {
     }
 
     /// Takes over an entry of another member or of an earlier run. Returns whether the table has changed.
-    /// - Parameter now: seconds since 1970.
-    mutating func merge(_ entry: TableEntry, now: UInt64) -> Bool {
-        guard entry.isValid, entry.end > now else { return false }
+    mutating func merge(_ entry: TableEntry, now: WallTime) -> Bool {
+        guard entry.isValid, entry.expiry > now else { return false }
         let old = stored[Key(kind: entry.kind, name: entry.name)]?.entry
         let merged = old.map(entry.merged(with:)) ?? entry
         if let old, merged.isSame(as: old) { return false }
@@ -241,9 +245,8 @@ struct SharedTable: Sendable {
     }
 
     /// Removes the entries that have ended, and returns them.
-    /// - Parameter now: seconds since 1970.
-    mutating func removeEnded(now: UInt64) -> [TableEntry] {
-        let ended = stored.values.filter { $0.entry.end <= now }.map(\.entry)
+    mutating func removeEnded(now: WallTime) -> [TableEntry] {
+        let ended = stored.values.filter { $0.entry.expiry <= now }.map(\.entry)
         for entry in ended {
             stored[Key(kind: entry.kind, name: entry.name)] = nil
             count(entry, -1)

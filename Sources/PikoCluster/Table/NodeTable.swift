@@ -27,7 +27,7 @@ package final class NodeTable: Sendable {
         wasRestored = !entries.isEmpty
         var system = SystemRandomNumberGenerator()
         var table = SharedTable(run: system.next())
-        let now = WallTime.now.wholeUnixSeconds
+        let now = WallTime.now
         for entry in entries { _ = table.merge(entry, now: now) }
         state = Mutex(table)
     }
@@ -43,8 +43,8 @@ package final class NodeTable: Sendable {
             }
             self.init(entries, unread: unread, disk: TableDisk(folder, log: log), log: log)
             // The files of those that ended while the node was away are removed.
-            let now = WallTime.now.wholeUnixSeconds
-            didChange(entries.filter { $0.end <= now })
+            let now = WallTime.now
+            didChange(entries.filter { $0.expiry <= now })
             do throws(DurableFile.Failure) {
                 try folder.test()
             } catch {
@@ -101,11 +101,12 @@ package final class NodeTable: Sendable {
     /// - Parameter onSaved: runs once on any thread when the entry is on the disk, or could not be written.
     @discardableResult
     package func write(
-        _ kind: String, _ name: String, value: String, end: UInt64 = .max, onSaved: (@Sendable (String?) -> Void)? = nil
+        _ kind: String, _ name: String, value: String, end: WallTime = .distantFuture,
+        onSaved: (@Sendable (String?) -> Void)? = nil
     ) throws(TableFault) -> TableEntry {
         let result = state.withLock { table -> Result<TableEntry, TableFault> in
             do throws(TableFault) {
-                return .success(try table.write(kind, name, value: value, end: end, now: WallTime.now.unixMicroseconds))
+                return .success(try table.write(kind, name, value: value, end: end, now: WallTime.now))
             } catch {
                 return .failure(error)
             }
@@ -128,7 +129,7 @@ package final class NodeTable: Sendable {
 
     /// Takes over entries of another member.
     func merge(_ entries: [TableEntry]) {
-        let now = WallTime.now.wholeUnixSeconds
+        let now = WallTime.now
         let (changed, surplus) = state.withLock { table in
             let before = table.surplus
             return (entries.filter { table.merge($0, now: now) }, table.surplus - before)
@@ -140,7 +141,7 @@ package final class NodeTable: Sendable {
     }
 
     /// Removes what has ended. Called from time to time.
-    func removeEnded() { didChange(state.withLock { $0.removeEnded(now: WallTime.now.wholeUnixSeconds) }) }
+    func removeEnded() { didChange(state.withLock { $0.removeEnded(now: WallTime.now) }) }
 
     private func didChange(_ entries: [TableEntry], onSaved: TableDisk.Completion? = nil) {
         guard !entries.isEmpty else { return }

@@ -18,7 +18,7 @@ package struct FailClosedKind: Sendable {
     /// The log message for each file that cannot be read.
     let message: StaticString
     /// The value and the expiry of the entry that counts instead, given when the node started.
-    let substitute: @Sendable (_ start: WallTime) -> (value: String, end: UInt64)
+    let substitute: @Sendable (_ start: WallTime) -> (value: String, end: WallTime)
 }
 
 package struct UnreadEntries: Sendable {
@@ -46,6 +46,6 @@ package struct UnreadEntries: Sendable {
         guard !files.isEmpty, files.contains(TableFolder.file(of: kind, name)),
             let (value, end) = kinds.first(where: { $0.name == kind })?.substitute(start)
         else { return nil }
-        return TableEntry(kind: kind, name: name, value: value, version: 1, end: end)
+        return TableEntry(kind: kind, name: name, value: value, version: 1, end: end.wholeUnixSeconds)
     }
 }

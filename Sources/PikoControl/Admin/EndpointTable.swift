@@ -21,14 +21,16 @@ struct EndpointTable: Sendable {
     /// The active nodes.
     let nodes: [ClusterNode]
     /// Since when endpoints have no agent.
-    let offline: [String: Double]
+    let offline: [String: WallTime]
     let failing: Set<String>
     let traffic: [String: Traffic]
     let hour: LastHour
 
     private func tunnels(of name: String) -> Int { nodes.reduce(0) { $0 + ($1.endpoints[name] ?? 0) } }
 
-    private func offlineSince(_ name: String) -> Double? { offline[name].flatMap { tunnels(of: name) == 0 ? $0 : nil } }
+    private func offlineSince(_ name: String) -> WallTime? {
+        offline[name].flatMap { tunnels(of: name) == 0 ? $0 : nil }
+    }
 
     /// Offline and failing endpoints come first. All nodes agree on them, because they know the same facts. `after` is
     /// the name of an endpoint.
@@ -53,7 +55,7 @@ struct EndpointTable: Sendable {
             ("endpoint_id", .text(name)), ("tunnels", .number(UInt64(tunnels(of: name)))),
         ]
         fields += (traffic[name] ?? Traffic()).fields
-        fields.append(("gone_since", offlineSince(name).map { .number(UInt64($0)) } ?? .null))
+        fields.append(("gone_since", offlineSince(name).map { .number($0.wholeUnixSeconds) } ?? .null))
         fields.append(("hour", hour.json(of: name)))
         fields.append(("protocols", .list(Set(parts.flatMap(\.protocols)).sorted().map { .text($0) })))
         return .object(fields + parts.reduce(into: TunnelLoad()) { $0.add($1.load) }.fields)

@@ -10,8 +10,8 @@ struct OfflineRoutes {
     let cluster: Cluster
     let audit: Log
 
-    /// Seconds for which a release outlives the entry of a node that has missed it.
-    private static let releaseMemory: UInt64 = 7 * 86_400
+    /// How long a release outlives the entry of a node that has missed it.
+    private static let releaseMemory: TimeAmount = .days(7)
 
     var entries: [TableEntry] { table.entries(of: TableEntry.parts).filter { !cluster.isServed($0.name) } }
 
@@ -20,7 +20,7 @@ struct OfflineRoutes {
         if cluster.isServed(route) { return .error(409, "an agent serves \(route): stop it first") }
         guard table[TableEntry.parts, route] != nil else { return .error(404, "no route \(route)") }
         do throws(TableFault) {
-            try table.write(TableEntry.parts, route, value: "", end: WallTime.now.wholeUnixSeconds + Self.releaseMemory)
+            try table.write(TableEntry.parts, route, value: "", end: WallTime.now + Self.releaseMemory)
         } catch {
             return .error(503, "the shared table is full")
         }

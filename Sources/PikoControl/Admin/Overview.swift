@@ -45,8 +45,8 @@ final class Overview {
 
     /// Forgets what has been offline for long. Returns the endpoints that lose their counters.
     private static func expire(on node: ServerNode) -> Set<String> {
-        node.agents.expireLost(now: WallTime.now.unixSeconds)
-        node.agents.offline.expire(now: WallTime.now.wholeUnixSeconds)
+        node.agents.expireLost(now: WallTime.now)
+        node.agents.offline.expire(now: WallTime.now)
         return node.endpointNames.makeRoom(keeping: node.cluster.isServed)
     }
 
@@ -141,7 +141,7 @@ final class Overview {
         fields.append(("late_errors", .number(traffic[""]?.errors ?? 0)))
         let certificates = node.certificateStates.filter { $0.end != nil }
         let ports = certificates.filter(\.isOfPort).map { port in
-            JSONValue.object([("port", .text(port.name)), ("ends", .number(port.end ?? 0))])
+            JSONValue.object([("port", .text(port.name)), ("ends", .number(port.end?.wholeUnixSeconds ?? 0))])
         }
         let hosts = certificates.filter { !$0.isOfPort }
         fields.append(("certificates", .list(ports)))
@@ -156,7 +156,8 @@ final class Overview {
 
     private static func row(_ host: CertificateState) -> JSONValue {
         .object([
-            ("host", .text(host.name)), ("ends", .number(host.end ?? 0)), ("automatic", .flag(host.key.isEmpty)),
+            ("host", .text(host.name)), ("ends", .number(host.end?.wholeUnixSeconds ?? 0)),
+            ("automatic", .flag(host.key.isEmpty)),
         ])
     }
 }

@@ -118,7 +118,7 @@ final class RevocationHandler {
     /// The entry's value.
     private func text(of order: Order) -> String {
         JSONValue.object([
-            ("since", .text(ISO8601.text(WallTime.now.unixSeconds))), ("by", .text(order.by.bearer.name)),
+            ("since", .text(ISO8601.text(WallTime.now))), ("by", .text(order.by.bearer.name)),
             ("from", .text(order.by.address)),
         ]).text
     }

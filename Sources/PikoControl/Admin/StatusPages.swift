@@ -50,7 +50,7 @@ struct StatusList: Sendable {
     /// The path routes without an agent.
     func routes(_ entries: [TableEntry]) -> HTTPResponse {
         func row(_ route: TableEntry) -> JSONValue {
-            .object([("route", .text(route.name)), ("reserved_until", .text(ISO8601.text(Double(route.end))))])
+            .object([("route", .text(route.name)), ("reserved_until", .text(ISO8601.text(route.expiry)))])
         }
         return page(entries, by: \.name) { .list($0.map(row)) }
     }

@@ -15,11 +15,11 @@ struct AccessCheck: Sendable {
 
     /// Returns why the principal may not do it; nil: it may.
     func denial(for principal: Principal, _ action: Action) -> DenialReason? {
-        permissions.denial(for: principal, action, revocations, now: WallTime.now.unixSeconds)
+        permissions.denial(for: principal, action, revocations, now: WallTime.now)
     }
 
     /// The same for an endpoint whose rule the caller knows already.
     func denial(for principal: Principal, using endpoint: String, by rule: AccessRules.Rule?) -> DenialReason? {
-        Permissions.denial(for: principal, using: endpoint, by: rule, revocations, now: WallTime.now.unixSeconds)
+        Permissions.denial(for: principal, using: endpoint, by: rule, revocations, now: WallTime.now)
     }
 }

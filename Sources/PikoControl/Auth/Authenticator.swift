@@ -26,8 +26,8 @@ package protocol Authenticator: AnyObject, Sendable {
 /// The logouts of the cluster. The server keeps them, because it checks open connections against them.
 package protocol Logouts: Sendable {
     func hasLoggedOut(_ identity: Identity) -> Bool
-    /// In milliseconds since 1970; 0: never.
-    func lastLogout(of subject: String) -> UInt64
-    /// Ends the logins that began until `time` (milliseconds). The entry expires at `end` (seconds).
-    func logOut(_ subject: String, at time: UInt64, until end: UInt64) throws(TableFault)
+    /// `.epoch`: never.
+    func lastLogout(of subject: String) -> WallTime
+    /// Ends the logins that began until `time`. The entry expires at `end`.
+    func logOut(_ subject: String, at time: WallTime, until end: WallTime) throws(TableFault)
 }

@@ -16,14 +16,13 @@ final class Revocations: Exclusions, Logouts {
     static let failClosed = [
         FailClosedKind(name: kind, message: "a lock-out cannot be read: whoever it names stays locked out") { start in
             let order: JSONValue = .object([
-                ("since", .text(ISO8601.text(start.unixSeconds))), ("by", .text("a file that cannot be read")),
+                ("since", .text(ISO8601.text(start))), ("by", .text("a file that cannot be read")),
                 ("from", .text("")),
             ])
-            return (order.text, .max)
+            return (order.text, .distantFuture)
         },
         FailClosedKind(name: logouts, message: "a logout cannot be read: this person has to log in again") { start in
-            let time = start.unixMicroseconds / 1000
-            return (String(time), (time + LoginToken.lifetime) / 1000)
+            (String(start.unixMilliseconds), start + LoginToken.lifetime)
         },
     ]
 
@@ -91,14 +90,14 @@ final class Revocations: Exclusions, Logouts {
 
     func hasLoggedOut(_ identity: Identity) -> Bool { identity.start <= lastLogout(of: identity.subject) }
 
-    /// When a person has logged out last, in milliseconds since 1970; 0: never.
-    func lastLogout(of subject: String) -> UInt64 { table[Self.logouts, subject].flatMap { UInt64($0.value) } ?? 0 }
+    /// When a person has logged out last; `.epoch`: never.
+    func lastLogout(of subject: String) -> WallTime {
+        WallTime(unixMilliseconds: table[Self.logouts, subject].flatMap { UInt64($0.value) } ?? 0)
+    }
 
     /// Ends all logins of a person that have begun until a time.
-    /// - Parameters:
-    ///   - time: milliseconds since 1970.
-    ///   - end: when the last of these logins has ended by itself, in seconds since 1970.
-    func logOut(_ subject: String, at time: UInt64, until end: UInt64) throws(TableFault) {
-        try table.write(Self.logouts, subject, value: String(time), end: end)
+    /// - Parameter end: when the last of these logins has ended by itself.
+    func logOut(_ subject: String, at time: WallTime, until end: WallTime) throws(TableFault) {
+        try table.write(Self.logouts, subject, value: String(time.unixMilliseconds), end: end)
     }
 }

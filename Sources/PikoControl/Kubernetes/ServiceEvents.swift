@@ -80,7 +80,7 @@ extension ServiceWatch.Complaint {
 
     fileprivate var event: JSONValue {
         let metadata = service.metadata
-        let now = ISO8601.text(WallTime.now.unixSeconds)
+        let now = ISO8601.text(WallTime.now)
         return .object([
             ("apiVersion", .text("v1")), ("kind", .text("Event")),
             ("metadata", .object([("name", .text(id)), ("namespace", .text(metadata.namespace))])),

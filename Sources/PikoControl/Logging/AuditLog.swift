@@ -7,24 +7,24 @@ import PikoCore
 import PikoRuntime
 import Synchronization
 
-/// Counts what is repeated. A plain value; times are in seconds.
+/// Counts what is repeated. A plain value.
 struct Repetitions {
-    /// Seconds between two lines about the same.
-    static let pause: UInt64 = 3_600
+    /// Time between two lines about the same.
+    static let pause: TimeAmount = .hours(1)
     /// Maximum number of things that are remembered.
     private static let most = FixedLimit.auditSubjects.value
 
-    private var last: [String: (time: UInt64, count: Int)] = [:]
-    private var nextSweep: UInt64 = 0
+    private var last: [String: (time: WallTime, count: Int)] = [:]
+    private var nextSweep: WallTime = .epoch
 
     /// Whether it got no line because too many others are remembered.
     func isDropped(_ what: String) -> Bool { last[what] == nil }
 
     /// Returns how often it has happened since the last line about it, with this time; nil: it gets no line now.
-    mutating func count(_ what: String, now: UInt64) -> Int? {
+    mutating func count(_ what: String, now: WallTime) -> Int? {
         guard let before = last[what] else {
             if last.count >= Self.most, now >= nextSweep {
-                nextSweep = now + 60
+                nextSweep = now + .minutes(1)
                 last = last.filter { now < $0.value.time + Self.pause }
             }
             guard last.count < Self.most else { return nil }
@@ -88,7 +88,7 @@ package final class AuditLog: Sendable {
 
     private func repetitions(_ what: String) -> Int? {
         let (count, isDropped) = repetitions.withLock {
-            ($0.count(what, now: WallTime.now.wholeUnixSeconds), $0.isDropped(what))
+            ($0.count(what, now: WallTime.now.rounded(.down)), $0.isDropped(what))
         }
         if isDropped { log.reached(.auditSubjects) }
         return count

@@ -52,7 +52,7 @@ final class AccessPolicy: Policy {
         if hasRules, request.endpoint.isEmpty { return .pass }
         let resolution = request.resolution
         let visit = Visit(request.head, resolution, from: request.client.verified)
-        let decision = AccessDecision(visit, by: resolution.rule, check.revocations, now: WallTime.now.unixSeconds)
+        let decision = AccessDecision(visit, by: resolution.rule, check.revocations, now: WallTime.now)
         let (answer, person) = answerWithoutToken(decision, request)
         if resolution.isOpenPath {
             if case .pass(nil)? = answer { return decideAtOpenPath(visit, request) }
@@ -93,7 +93,7 @@ final class AccessPolicy: Policy {
             return follow(.pass(nil), visit, request)
         }
         let rule = request.resolution.ruleForAnyService
-        let decision = AccessDecision(visit, by: rule, check.revocations, now: WallTime.now.unixSeconds)
+        let decision = AccessDecision(visit, by: rule, check.revocations, now: WallTime.now)
         if let answer = answerWithoutToken(decision, request).answer {
             if case .refuse = answer { return passToHTTPServices() }
             return follow(answer, visit, request)
@@ -147,14 +147,14 @@ final class AccessPolicy: Policy {
         guard checked.version == version, checked.site === request.site, let grant = checked.grant, !request.isTCP,
             let cookie = loginCookie(of: request), checked.isFor(.cookie, cookie, behind: Self.scheme.count)
         else { return false }
-        return WallTime.now.unixSeconds < grant.end
+        return WallTime.now < grant.end
     }
 
     /// The login that a request has, if it counts for the endpoint.
     private func login(of request: any RequestFacts, _ authenticator: any Authenticator, isUsual: Bool)
         -> CheckedToken?
     {
-        let now = WallTime.now.unixSeconds
+        let now = WallTime.now
         if let presented = loginOfProgram(in: request) { return checked(for: presented, authenticator, now) }
         let isSettled = passedOnLogin(request) != nil
         guard !request.isTCP, var place = request.site.labelForLogins(isSettled: isSettled),
@@ -179,7 +179,7 @@ final class AccessPolicy: Policy {
         return presented
     }
 
-    private func checked(for presented: PresentedToken, _ authenticator: any Authenticator, _ now: Double)
+    private func checked(for presented: PresentedToken, _ authenticator: any Authenticator, _ now: WallTime)
         -> CheckedToken?
     {
         let nowhere = UnsafeRawBufferPointer(start: nil, count: 0)

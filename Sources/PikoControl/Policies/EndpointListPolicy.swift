@@ -66,12 +66,13 @@ struct EndpointListPolicy: Policy {
         }
         let list = EndpointList(
             for: grant, from: request.client.verified, online: offers.online, offline: offers.offline,
-            rules: check.permissions.access, check.revocations, now: WallTime.now.unixSeconds)
+            rules: check.permissions.access, check.revocations, now: WallTime.now)
         var response = ErrorResponse(200, "endpoints")
         response.json =
             JSONValue.object([
                 ("user", .text(grant.bearer.name)), ("credential", .text(grant.identity == nil ? "token" : "login")),
-                ("expires", grant.end.isFinite ? .text(ISO8601.text(grant.end)) : .null), ("endpoints", list.json),
+                ("expires", grant.end < .distantFuture ? .text(ISO8601.text(grant.end)) : .null),
+                ("endpoints", list.json),
             ]).text
         response.lines = "cache-control: no-store\r\n"
         response.isPrivate = true

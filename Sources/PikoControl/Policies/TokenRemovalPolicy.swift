@@ -83,18 +83,16 @@ final class TokenRemovalPolicy: Policy {
 /// Remembers for a minute which fields are for services, because clients repeat them with each request.
 struct FieldsForServices {
     private static let maxCount = 4096
-    /// In seconds.
-    private static let lifetime = 60.0
+    private static let lifetime = TimeAmount.seconds(60)
 
     /// Different for each process, so nobody can find a field with the hash of another one.
     private var hashes: Set<Int> = []
-    /// In seconds since 1970.
-    private var end = 0.0
+    private var end = WallTime.epoch
     private var version: UInt64 = 0
 
     /// - Parameter version: that of the port's tokens, whose keys and rules decide.
     mutating func contains(_ value: UnsafeRawBufferPointer, version: UInt64) -> Bool {
-        let now = WallTime.now.unixSeconds
+        let now = WallTime.now
         if version != self.version || now >= end || now < end - Self.lifetime {
             hashes = []
             end = now + Self.lifetime

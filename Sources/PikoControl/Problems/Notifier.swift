@@ -115,7 +115,8 @@ final class Notifier {
     private func store(_ records: some Sequence<(key: String, value: String)>) {
         let end = WallTime.now.wholeUnixSeconds + Self.memory
         // If the table is full, the problem stays among the waiting ones, and is not sent again.
-        for (name, text) in records where (try? node.table.write(Self.kind, name, value: text, end: end)) != nil {
+        for (name, text) in records
+        where (try? node.table.write(Self.kind, name, value: text, end: WallTime(unixSeconds: end))) != nil {
             unconfirmed[name] = nil
             plan.finish(name)
         }

@@ -17,10 +17,10 @@ extension ServerNode {
 
     /// The certificates that end soon, and those that piko could not order.
     func endingCertificates(_ now: Double) -> [NodeFacts.Certificate] {
-        certificateStates.filter { $0.needsAttention(now: UInt64(now)) }.map { state in
+        certificateStates.filter { $0.needsAttention(now: WallTime(unixSeconds: now)) }.map { state in
             var certificate = NodeFacts.Certificate(
                 port: state.isOfPort ? state.name : nil, host: state.isOfPort ? nil : state.name,
-                ends: state.end.map { Double($0) }, isAutomatic: state.key.isEmpty)
+                ends: state.end?.unixSeconds, isAutomatic: state.key.isEmpty)
             certificate.failure = state.reason.isEmpty ? nil : state.reason
             return certificate
         }
@@ -124,10 +124,10 @@ final class EndingTokens {
         let now = WallTime.now.unixSeconds
         LoopQuery.start(from: node.loops, to: loop) { loop in
             loop.tunnels.values.compactMap { tunnel -> NodeFacts.Token? in
-                guard tunnel.expiry - now < Self.notice, let bearer = tunnel.agent.bearer,
-                    tunnel.expiry - (bearer.issuedAt ?? 0) > Self.shortest
+                guard tunnel.expiry.unixSeconds - now < Self.notice, let bearer = tunnel.agent.bearer,
+                    tunnel.expiry.unixSeconds - (bearer.issuedAt?.unixSeconds ?? 0) > Self.shortest
                 else { return nil }
-                return NodeFacts.Token(name: bearer.name, ends: tunnel.expiry)
+                return NodeFacts.Token(name: bearer.name, ends: tunnel.expiry.unixSeconds)
             }
         } completion: { [weak self] parts in
             let all = Dictionary(parts.flatMap { $0 }.map { ($0.name, $0) }) { $0.ends < $1.ends ? $0 : $1 }

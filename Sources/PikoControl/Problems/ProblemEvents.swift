@@ -26,7 +26,9 @@ extension KnownProblems {
     func recordLoss(of tunnel: ServerTunnel, isClosed: Bool) {
         guard !tunnel.wasSentAway else { return }
         let isBreak = isClosed && tunnel.isSettled && !tunnel.isEndAnnounced
-        record(isBreak ? .broke(opened: tunnel.connectedAt) : .disconnected, of: tunnel.agent, at: tunnel.endpoint)
+        record(
+            isBreak ? .broke(opened: tunnel.connectedAt.unixSeconds) : .disconnected, of: tunnel.agent,
+            at: tunnel.endpoint)
     }
 
     /// Other refusals are part of the protocol, or have an entry of their own. A revocation is intended.

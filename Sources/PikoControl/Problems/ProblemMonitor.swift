@@ -199,7 +199,9 @@ final class ProblemMonitor {
         for peer in peers { agents.adopt(from: peer, owners: owners, isServed: isServed) }
         agents.publish(to: &own, owners: owners, isServed: isServed) { [node] in node.revocations.isOffboarded($0) }
         own.tokens = tokens.ending
-        own.lost = node.agents.lost.smallest(Self.maxFacts.elements) { ($1.value, $0.key) < ($0.value, $1.key) }
+        own.lost = node.agents.lost.mapValues(\.unixSeconds).smallest(Self.maxFacts.elements) {
+            ($1.value, $0.key) < ($0.value, $1.key)
+        }
             .filter { !isServed($0.key) }.map { .init($0.key, since: $0.value.rounded()) }
         own.tunnels = UInt64(node.registry.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })
     }

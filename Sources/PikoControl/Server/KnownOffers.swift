@@ -8,9 +8,9 @@ import PikoRuntime
 
 struct KnownOffers: Sendable {
     private static let kind = "offers"
-    /// Seconds for which an entry lasts, and after which an unchanged one is written again.
-    private static let lifetime: UInt64 = 7 * 86_400
-    private static let renewal: UInt64 = 86_400
+    /// How long an entry lasts, and after which an unchanged one is written again.
+    private static let lifetime: TimeAmount = .days(7)
+    private static let renewal: TimeAmount = .days(1)
 
     let cluster: Cluster
     let table: NodeTable
@@ -32,10 +32,10 @@ struct KnownOffers: Sendable {
             id == cluster.localID || cluster.proofs.secrets.isEmpty
         else { return }
         let current = cluster.nodes.filter { $0.status == .active }.flatMap { $0.offers(of: endpoint) }
-        let (entry, now) = (table[Self.kind, endpoint], WallTime.now.wholeUnixSeconds)
+        let (entry, now) = (table[Self.kind, endpoint], WallTime.now)
         let value =
             current.isEmpty ? entry?.value ?? changed.text : Set(current.map(\.text)).sorted().joined(separator: " ")
-        if let entry, entry.value == value, entry.end > now + Self.lifetime - Self.renewal { return }
+        if let entry, entry.value == value, entry.expiry > now + (Self.lifetime - Self.renewal) { return }
         // If the table is full, the endpoint is listed while it is online.
         guard hasRoom(Self.kind, endpoint) else { return }
         _ = try? table.write(Self.kind, endpoint, value: value, end: now + Self.lifetime)

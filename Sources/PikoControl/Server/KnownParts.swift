@@ -7,11 +7,11 @@ import PikoCore
 import PikoRuntime
 
 extension ServerNode {
-    /// Seconds for which a part without an agent is remembered: as long as it had one, within these limits. So a trial
+    /// How long a part without an agent is remembered: as long as it had one, within these limits. So a trial
     /// is soon forgotten, and a service that has run for weeks is not.
-    private static let partMemory: ClosedRange<UInt64> = 60...7 * 86_400
-    /// Seconds before its end when the entry of a part that has an agent is written again.
-    private static let renewal: UInt64 = 86_400
+    private static let partMemory: ClosedRange<TimeAmount> = .minutes(1) ... .days(7)
+    /// Time before its end when the entry of a part that has an agent is written again.
+    private static let renewal: TimeAmount = .days(1)
 
     func watchParts() {
         let read = { @Sendable [weak table, sites] (names: [String]) in
@@ -33,17 +33,20 @@ extension ServerNode {
     /// - Parameter isNews: otherwise its entry has ended, which only matters while there is an agent.
     func notePart(_ endpoint: String, isNews: Bool = true) {
         guard !EndpointName.part(endpoint).isEmpty else { return }
-        let (now, isServed) = (WallTime.now.wholeUnixSeconds, cluster.isServed(endpoint))
+        let (now, isServed) = (WallTime.now.rounded(.down), cluster.isServed(endpoint))
         let entry = table[TableEntry.parts, endpoint]
         guard isServed || isNews && entry != nil else { return }
-        // The value is when its first agent came, in seconds since 1970.
-        let first = entry.flatMap { UInt64($0.value) } ?? (isNews ? now : now - Self.partMemory.upperBound)
-        let lived = now > first ? now - first : 0
-        let memory = isServed ? Self.partMemory.upperBound : min(max(lived, 60), Self.partMemory.upperBound)
-        if isServed, let entry, entry.end > now + memory - Self.renewal { return }
+        // The value is when its first agent came, as a Unix time.
+        let stored = entry.flatMap { UInt64($0.value) }.map { WallTime(unixSeconds: $0) }
+        let first = stored ?? (isNews ? now : now - Self.partMemory.upperBound)
+        let lived = now - first
+        let memory =
+            isServed
+            ? Self.partMemory.upperBound : min(max(lived, Self.partMemory.lowerBound), Self.partMemory.upperBound)
+        if isServed, let entry, entry.expiry > now + (memory - Self.renewal) { return }
         guard agents.hasRoom(TableEntry.parts, endpoint, for: endpoint) else { return }
         do throws(TableFault) {
-            try table.write(TableEntry.parts, endpoint, value: String(first), end: now + memory)
+            try table.write(TableEntry.parts, endpoint, value: String(first.wholeUnixSeconds), end: now + memory)
         } catch {
             log.error("the shared table has no room for an endpoint") { $0.add("endpoint_id", endpoint) }
         }

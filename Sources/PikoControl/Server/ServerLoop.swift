@@ -285,7 +285,7 @@ final class ServerLoop: EndingLoop {
             relay: relay, client: client, endpoint: endpoint, isForwarded: isForwarded, isUDP: isUDP, peer: peer,
             isResumable: resumables != nil, halfCloses: halfCloses, beganAt: beganAt, tunnel: tunnel?.id,
             meter: meter)
-        let end = client.grant?.disconnect ?? .infinity
+        let end = client.grant?.disconnect ?? .distantFuture
         expiryWatch = TokenExpiry(at: end, on: loop) { [weak relay, log = proxy.log] in
             log.peer(.info, "client token expired") { $0.add("endpoint_id", endpoint) }
             relay?.abort()

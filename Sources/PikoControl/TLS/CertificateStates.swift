@@ -12,7 +12,7 @@ extension ServerNode {
         let ports = [tls.proxy, tls.upstream, tls.admin].compactMap { $0?.state }
         let hosts = tls.certificates.own.map { CertificateState($0.value, of: $0.key, key: "hosts") }
         return (ports + hosts + (hooks.certificates?.states ?? [])).sorted {
-            ($0.end ?? 0, $0.name) < ($1.end ?? 0, $1.name)
+            ($0.end ?? .epoch, $0.name) < ($1.end ?? .epoch, $1.name)
         }
     }
 }

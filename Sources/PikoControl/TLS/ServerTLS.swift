@@ -146,7 +146,7 @@ extension PrometheusText {
         for port in tls.ports {
             // Those of host names are on the port for clients.
             let ends = certificates.filter { $0.port == port.name }.compactMap(\.end)
-            if let first = ends.min() { sample([("port", port.name)], first) }
+            if let first = ends.min() { sample([("port", port.name)], first.wholeUnixSeconds) }
         }
     }
 }

@@ -38,15 +38,15 @@ final class AgentMemory: Sendable {
         /// The tunnels of each endpoint, and the shared connections by their own names.
         var tunnels: [ListenerName: [Tunnel]] = [:]
         var search: AgentSearch
-        /// The endpoints that have agents, and when the others lost theirs, in seconds since 1970.
+        /// The endpoints that have agents, and when the others lost theirs.
         var served: Set<String> = []
-        var gone: [String: Double] = [:]
+        var gone: [String: WallTime] = [:]
         var goneSlots = ShareLedger<String>()
         var cuts = ConnectionCuts()
         /// Whose agent was the last one on this node.
         var last: [String: String] = [:]
-        /// When this process took the sockets of its predecessor, in seconds since 1970.
-        var restartedAt: Double?
+        /// When this process took the sockets of its predecessor.
+        var restartedAt: WallTime?
     }
 
     let table: NodeTable
@@ -236,12 +236,12 @@ final class AgentMemory: Sendable {
     }
 
     private static let gone = "gone"
-    /// Seconds for which forwards may look for the agent.
-    private static let timeToSearch: UInt64 = 600
+    /// How long forwards may look for the agent.
+    private static let timeToSearch: TimeAmount = .minutes(10)
 
     /// Tells all nodes that the agent's TCP connections cannot continue, so that their clients need not wait.
     func noteGone(_ listener: ListenerName) {
-        let end = WallTime.now.wholeUnixSeconds + Self.timeToSearch
+        let end = WallTime.now + Self.timeToSearch
         guard hasRoom(Self.gone, listener.text, for: listener.endpoint) else { return }
         _ = try? table.write(Self.gone, listener.text, value: "1", end: end)
     }
@@ -249,14 +249,14 @@ final class AgentMemory: Sendable {
     /// Tells all nodes that no request need wait for the endpoint's agent, which was revoked.
     /// - Parameter timeout: how long they would wait. Later outages are those of other agents.
     func noteRevoked(_ endpoint: String, timeout: TimeAmount) {
-        let end = WallTime.now.wholeUnixSeconds + timeout.wholeSeconds + 2
+        let end = WallTime.now + .seconds(timeout.wholeSeconds + 2)
         _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: "1", end: end)
     }
 
     /// The agent was let in again, so its TCP connections can continue.
     func noteBack(_ listener: ListenerName) {
         if table[Self.gone, listener.text] != nil {
-            _ = try? table.write(Self.gone, listener.text, value: "", end: 0)
+            _ = try? table.write(Self.gone, listener.text, value: "", end: .epoch)
         }
     }
 
@@ -273,15 +273,15 @@ final class AgentMemory: Sendable {
 
     // MARK: Who was here
 
-    /// Seconds for which an endpoint without an agent is remembered, and the maximum number of them.
-    private static let endpointMemory = 3600.0
+    /// How long an endpoint without an agent is remembered, and the maximum number of them.
+    private static let endpointMemory = TimeAmount.hours(1)
     private static let mostEndpoints = FixedLimit.offlineEndpoints.value
 
     /// Since when endpoints have no agent.
-    var lost: [String: Double] { state.withLock { $0.gone } }
+    var lost: [String: WallTime] { state.withLock { $0.gone } }
 
     /// Forgets the endpoints that have had no agent for an hour.
-    func expireLost(now: Double) {
+    func expireLost(now: WallTime) {
         state.withLock { state in
             for (name, since) in state.gone where now - since >= Self.endpointMemory {
                 state.gone[name] = nil
@@ -297,11 +297,11 @@ final class AgentMemory: Sendable {
 
     /// A node says how many tunnels an endpoint has there.
     func noteTunnels(of endpoint: String, on node: ServerNode) {
-        record(endpoint, isServed: node.cluster.isServed(endpoint), now: WallTime.now.unixSeconds)
+        record(endpoint, isServed: node.cluster.isServed(endpoint), now: WallTime.now)
     }
 
     /// - Parameter isServed: whether it has an agent now, on any node.
-    func record(_ endpoint: String, isServed: Bool, now: Double) {
+    func record(_ endpoint: String, isServed: Bool, now: WallTime) {
         let isKept = state.withLock { state in
             if isServed {
                 // Another agent has served it since.
@@ -333,47 +333,43 @@ final class AgentMemory: Sendable {
     /// - Parameter timeout: how long an agent may be offline.
     func mayReturn(_ endpoint: String, within timeout: TimeAmount, on node: ServerNode) -> Bool {
         let revocation = table[Self.gone, ListenerName(endpoint: endpoint).text]
-        if let end = revocation?.end, WallTime.now.wholeUnixSeconds < end { return false }
+        if let end = revocation?.expiry, WallTime.now < end { return false }
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
-        if let goneAt { return WallTime.now.unixSeconds - goneAt < timeout.seconds }
-        if let restartedAt = state.withLock({ $0.restartedAt }),
-            WallTime.now.unixSeconds - restartedAt < timeout.seconds
-        {
-            return true
-        }
+        if let goneAt { return WallTime.now < goneAt + timeout }
+        if let restartedAt = state.withLock({ $0.restartedAt }), WallTime.now < restartedAt + timeout { return true }
         // The agent may have left just now, before gossip or `noteTunnels` has recorded that.
         return wasServed || node.cluster.isServed(endpoint)
     }
 
     /// The server has restarted, and does not know which agents will reconnect.
-    func expectAll() { state.withLock { $0.restartedAt = WallTime.now.unixSeconds } }
+    func expectAll() { state.withLock { $0.restartedAt = WallTime.now } }
 
     private static let kind = "agents"
-    /// Seconds after which an agent that connects again is written again.
-    private static let day: UInt64 = 86_400
-    /// Seconds within which an agent that connects and disconnects is written once.
-    private static let pause: UInt64 = 60
-    /// Seconds for which devices are remembered. One may be switched off for a year.
-    private static let memory: UInt64 = 400 * day
-    /// Seconds for which all others with a name are remembered.
-    private static let shortMemory: UInt64 = 30 * day
+    /// Time after which an agent that connects again is written again.
+    private static let day: TimeAmount = .days(1)
+    /// Time within which an agent that connects and disconnects is written once.
+    private static let pause: TimeAmount = .minutes(1)
+    /// How long devices are remembered. One may be switched off for a year.
+    private static let memory: TimeAmount = .days(400)
+    /// How long all others with a name are remembered.
+    private static let shortMemory: TimeAmount = .days(30)
 
     /// An agent has opened or closed a tunnel.
-    /// - Parameter end: when its token expires, in seconds since 1970. A token without a name is gone with that.
-    func note(_ row: AgentRow, isDevice: Bool, isOpen: Bool, end: Double) {
+    /// - Parameter end: when its token expires. A token without a name is gone with that.
+    func note(_ row: AgentRow, isDevice: Bool, isOpen: Bool, end: WallTime) {
         guard row.name != nil else { return }
-        let now = WallTime.now.wholeUnixSeconds
-        let last = table[Self.kind, row.identity].map { $0.version / 1_000_000 } ?? 0
+        let now = WallTime.now.rounded(.down)
+        let last = table[Self.kind, row.identity]?.writtenAt.rounded(.down) ?? .epoch
         let signer = renewedSigner(of: row)
         let hasNewSigner = isOpen && row.key != row.name && signer != row.signedBy
         guard hasNewSigner || now > last + (isOpen ? Self.day : Self.pause) else { return }
         var row = row
         if !isOpen, let signer { row.signedBy = signer }
-        row.lastSeen = ISO8601.text(Double(now))
+        row.lastSeen = ISO8601.text(now)
         (row.since, row.requests, row.open, row.roundTrip) = (nil, nil, nil, nil)
         let isNamed = row.name != row.key
         let longest = now + (isDevice ? Self.memory : Self.shortMemory)
-        let expiry = isNamed || end >= Double(longest) ? longest : UInt64(max(end, 0))
+        let expiry = isNamed ? longest : min(end, longest)
         guard hasRoom(Self.kind, row.identity, for: row.endpoint) else { return }
         // A full table forgets nobody who is in it.
         _ = try? table.write(Self.kind, row.identity, value: row.storedJSON.text, end: expiry)

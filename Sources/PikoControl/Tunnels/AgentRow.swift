@@ -19,7 +19,7 @@ struct AgentRow: Decodable, Sendable {
         set { (sinceText, openedAt) = (newValue, nil) }
     }
     private var sinceText: String?
-    private var openedAt: Double?
+    private var openedAt: WallTime?
     /// The id of the agent's process, which only stored rows show.
     private var process: String?
     var requests: UInt64?
@@ -114,7 +114,7 @@ struct AgentRow: Decodable, Sendable {
         (part.name, part.tenant, part.address, part.version) = (name ?? "", tenant ?? "", address, version ?? "")
         part.isOnline = since != nil
         let time = (since ?? lastSeen).flatMap { try? Date($0, strategy: .iso8601) }
-        part.since = UInt64(max(time?.timeIntervalSince1970 ?? 0, 0))
+        part.since = WallTime(unixSeconds: max(time?.timeIntervalSince1970 ?? 0, 0)).rounded(.down)
         part.roundTrip = roundTrip.flatMap { UInt64(exactly: ($0 * 1_000).rounded()) }
         part.endpoints = [endpoint]
         if let node { part.nodes = [node] }

@@ -7,8 +7,7 @@ import PikoRuntime
 import Synchronization
 
 final class OfflineAgents: Sendable {
-    /// In seconds.
-    private static let memory: UInt64 = 3_600
+    private static let memory: TimeAmount = .hours(1)
 
     private struct Key: Hashable {
         let endpoint: String
@@ -38,7 +37,7 @@ final class OfflineAgents: Sendable {
 
     func tunnelClosed(of agent: AgentIdentity, endpoint: String, node: String) {
         var part = FleetAgent(agent, endpoint: endpoint, node: node)
-        (part.isOnline, part.since) = (false, WallTime.now.wholeUnixSeconds)
+        (part.isOnline, part.since) = (false, WallTime.now.rounded(.down))
         let key = Key(endpoint: endpoint, name: part.name)
         let owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
         let isKept = state.withLock { state in
@@ -53,8 +52,7 @@ final class OfflineAgents: Sendable {
         if !isKept { log.reached(.offlineAgents) }
     }
 
-    /// - Parameter now: seconds since 1970.
-    func expire(now: UInt64) {
+    func expire(now: WallTime) {
         state.withLock { state in
             let agents = state.agents.filter { $0.value.since + Self.memory > now }
             guard agents.count < state.agents.count else { return }

@@ -82,8 +82,7 @@ final class ServerTunnel: TunnelSessionHandler {
     var agent = AgentIdentity()
     /// The agent's address as text, which each request needs.
     private(set) lazy var address = agent.shownAddress
-    /// Seconds since 1970.
-    let connectedAt = WallTime.now.unixSeconds
+    let connectedAt = WallTime.now
     var meter = TunnelMeter()
     /// nil if the tunnel has a connection of its own.
     weak var sharedConnection: SharedConnection?
@@ -100,8 +99,8 @@ final class ServerTunnel: TunnelSessionHandler {
     /// How long streams survive while the agent is silent; 0: they end with the first ping that times
     /// out.
     private var lostTimeout: TimeAmount = .zero
-    /// When the agent is disconnected, in seconds since 1970; infinite: never.
-    let expiry: Double
+    /// When the agent is disconnected; `.distantFuture`: never.
+    let expiry: WallTime
     private var expiryWatch: TokenExpiry?
     private var successor = Successor.none
     /// Called with the result of a ping that requests may wait for: true if the agent is silent.
@@ -113,7 +112,7 @@ final class ServerTunnel: TunnelSessionHandler {
     ///   - id: a slot taken in the registry; released when the tunnel has closed.
     init(
         id: TunnelID, endpoint: String, registry: TunnelRegistry, log: Log, faults: SessionFaults, speaksGoAway: Bool,
-        expiry: Double = .infinity,
+        expiry: WallTime = .distantFuture,
         onClosed: @escaping (ServerTunnel, EngineError?) -> Void
     ) {
         self.id = id

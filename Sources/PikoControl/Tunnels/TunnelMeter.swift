@@ -6,29 +6,27 @@ import PikoEngine
 import PikoRuntime
 
 struct TunnelMeter {
-    /// Seconds between two pings while an operator watches.
-    private static let pingInterval = 60.0
+    /// Time between two pings while an operator watches.
+    private static let pingInterval = TimeAmount.minutes(1)
 
-    private var rate = RateMeter(now: TunnelMeter.now)
-    private var pingedAt = -Double.infinity
+    private var rate = RateMeter(now: .now)
+    private var nextPing = Deadline.distantPast
 
-    private static var now: Double { Double(EventLoop.nanoseconds) / 1e9 }
-
-    mutating func sample(_ session: TunnelSession?) { rate.sample(session?.bytes ?? 0, now: Self.now) }
+    mutating func sample(_ session: TunnelSession?) { rate.sample(session?.bytes ?? 0, now: .now) }
 
     func load(of session: TunnelSession?, open: Int) -> TunnelLoad {
         var load = TunnelLoad()
         load.open = UInt64(clamping: open)
         load.bytes = session?.bytes ?? 0
-        load.bytesPerSecond = rate.rate(load.bytes, now: Self.now)
+        load.bytesPerSecond = rate.rate(load.bytes, now: .now)
         return load
     }
 
     /// The last round trip in microseconds. On an idle tunnel only the agent pings, so this starts a new measurement.
     mutating func roundTrip(of session: TunnelSession?) -> UInt64? {
         guard let session else { return nil }
-        if Self.now - pingedAt >= Self.pingInterval {
-            pingedAt = Self.now
+        if Deadline.now >= nextPing {
+            nextPing = Deadline.now + Self.pingInterval
             session.measure()
         }
         return session.roundTrip == 0 ? nil : session.roundTrip / 1_000
@@ -45,7 +43,7 @@ extension ServerTunnel {
     func fleetPart(node: String) -> FleetAgent {
         var part = FleetAgent(agent, endpoint: endpoint, node: node)
         part.isOnline = !isSilent
-        part.since = isSilent ? WallTime.now.wholeUnixSeconds : UInt64(max(connectedAt, 0))
+        part.since = (isSilent ? WallTime.now : connectedAt).rounded(.down)
         part.load = load
         part.roundTrip = if let sharedConnection { sharedConnection.roundTrip() } else { meter.roundTrip(of: session) }
         return part
@@ -67,7 +65,7 @@ extension FleetAgent {
     /// Without load and round trip, whose measurement would cost an idle agent a ping each minute.
     init(presenceOf tunnel: ServerTunnel, node: String) {
         self.init(tunnel.agent, endpoint: tunnel.endpoint, node: node)
-        since = UInt64(max(tunnel.connectedAt, 0))
+        since = tunnel.connectedAt.rounded(.down)
     }
 }
 

@@ -57,7 +57,7 @@ struct TunnelOpener {
         let tunnel = ServerTunnel(
             id: tunnelID, endpoint: endpoint, registry: server.node.registry, log: server.upstreamLog,
             faults: server.node.refusals.agentFaults, speaksGoAway: isOurs,
-            expiry: agent.grant?.disconnect ?? .infinity
+            expiry: agent.grant?.disconnect ?? .distantFuture
         ) { [server, tunnelID] in
             server.node.agents.leave(tunnelID, of: ListenerName(endpoint: endpoint))
             server.didClose($0, $1)

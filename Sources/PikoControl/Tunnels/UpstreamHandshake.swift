@@ -177,7 +177,7 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         var authorization = AgentAuthorization(
             of: principal, tenant: tenantID, server.access.permissions, server.node.revocations,
-            now: WallTime.now.unixSeconds)
+            now: WallTime.now)
         authorization.host = server.node.configuration.proxy.publicURL?.host
         return authorization
     }

@@ -40,10 +40,9 @@ public struct AccessDecision<Excluded: Exclusions> {
     /// The one for the endpoint; nil if there is none.
     public let rule: AccessRules.Rule?
     private let exclusions: Excluded
-    /// In seconds since 1970.
-    private let now: Double
+    private let now: WallTime
 
-    public init(_ visit: Visit, by rule: AccessRules.Rule?, _ exclusions: Excluded, now: Double) {
+    public init(_ visit: Visit, by rule: AccessRules.Rule?, _ exclusions: Excluded, now: WallTime) {
         self.visit = visit
         self.rule = rule
         self.exclusions = exclusions
@@ -109,12 +108,11 @@ public struct AccessDecision<Excluded: Exclusions> {
 }
 
 extension Identity {
-    /// Milliseconds for which a login is not repeated because of new rules: another node may still have the old ones.
-    private static let settlingTime: UInt64 = 60_000
+    /// How long a login is not repeated because of new rules: another node may still have the old ones.
+    private static let settlingTime: TimeAmount = .minutes(1)
 
     /// Whether rules name other groups than when the person logged in, so that a new login may change the answer.
-    /// - Parameter now: in seconds since 1970.
-    public func isOutdated(by rules: AccessRules, now: Double) -> Bool {
-        mark != rules.mark && Double(start + Self.settlingTime) < now * 1000
+    public func isOutdated(by rules: AccessRules, now: WallTime) -> Bool {
+        mark != rules.mark && start + Self.settlingTime < now
     }
 }

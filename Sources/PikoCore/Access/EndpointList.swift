@@ -17,10 +17,9 @@ public struct EndpointList: Sendable {
     /// - Parameters:
     ///   - online: the offers of connected agents, by endpoint.
     ///   - offline: the last offers of endpoints without an agent.
-    ///   - now: seconds since 1970.
     public init(
         for grant: TokenGrant, from address: NumericAddress?, online: [String: [ServiceOffer]],
-        offline: [String: [ServiceOffer]], rules: AccessRules, _ exclusions: some Exclusions, now: Double
+        offline: [String: [ServiceOffer]], rules: AccessRules, _ exclusions: some Exclusions, now: WallTime
     ) {
         let (named, anonymous) = (ServiceOffer.hashes(admitting: grant), ServiceOffer.hashes(admitting: nil))
         let principal = Principal(grant, from: address)

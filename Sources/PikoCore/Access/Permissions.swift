@@ -92,8 +92,7 @@ public struct Permissions: Sendable {
     }
 
     /// Returns why the principal may not do it; nil: it may.
-    /// - Parameter now: seconds since 1970.
-    public func denial(for principal: Principal, _ action: Action, _ exclusions: some Exclusions, now: Double)
+    public func denial(for principal: Principal, _ action: Action, _ exclusions: some Exclusions, now: WallTime)
         -> DenialReason?
     {
         do throws(DenialReason) {
@@ -108,7 +107,7 @@ public struct Permissions: Sendable {
     /// - Parameter rule: the one of `access`; nil if there is none.
     public static func denial(
         for principal: Principal, using endpoint: String, by rule: AccessRules.Rule?, _ exclusions: some Exclusions,
-        now: Double
+        now: WallTime
     ) -> DenialReason? {
         do throws(DenialReason) {
             try check(principal, using: endpoint, by: rule, exclusions, now)
@@ -121,7 +120,7 @@ public struct Permissions: Sendable {
     /// The names that somebody may serve, such as "dev-*".
     public func names(for grant: TokenGrant) -> [String] { asksAgents ? serve.names(for: grant) : ["*"] }
 
-    private func check(_ principal: Principal, _ action: Action, _ exclusions: some Exclusions, _ now: Double)
+    private func check(_ principal: Principal, _ action: Action, _ exclusions: some Exclusions, _ now: WallTime)
         throws(DenialReason)
     {
         switch action {
@@ -155,7 +154,7 @@ public struct Permissions: Sendable {
 
     private static func check(
         _ principal: Principal, using endpoint: String, by rule: AccessRules.Rule?, _ exclusions: some Exclusions,
-        _ now: Double
+        _ now: WallTime
     ) throws(DenialReason) {
         guard let rule else { throw .closed }
         try check(principal.address, rule)
@@ -169,7 +168,7 @@ public struct Permissions: Sendable {
     }
 
     /// Returns what the principal's token or login says, if that still counts.
-    private static func identify(_ principal: Principal, _ exclusions: some Exclusions, _ now: Double)
+    private static func identify(_ principal: Principal, _ exclusions: some Exclusions, _ now: WallTime)
         throws(DenialReason)
         -> TokenGrant
     {

@@ -32,14 +32,14 @@ public struct TenantLimits: Equatable, Sendable {
 public struct TenantEpoch: Equatable, Sendable {
     /// The number of its removals. Tokens that a node signs carry it, so neither clocks nor partitions matter.
     public let generation: Int
-    /// For all other tokens: when it was added again, in seconds since 1970. 0 if it was never removed.
-    public let notBefore: UInt64
+    /// For all other tokens: when it was added again. `.epoch` if it was never removed.
+    public let notBefore: WallTime
 
-    public init(generation: Int, notBefore: UInt64) { (self.generation, self.notBefore) = (generation, notBefore) }
+    public init(generation: Int, notBefore: WallTime) { (self.generation, self.notBefore) = (generation, notBefore) }
 
     /// A higher generation is that of a tenant that was lost with all disks.
     func admits(_ bearer: TokenBearer) -> Bool {
-        bearer.generation ?? generation >= generation && (notBefore == 0 || bearer.issuedAt ?? 0 >= Double(notBefore))
+        bearer.generation ?? generation >= generation && (notBefore == .epoch || bearer.issuedAt ?? .epoch >= notBefore)
     }
 }
 

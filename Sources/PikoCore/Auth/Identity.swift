@@ -16,9 +16,9 @@ public struct Identity: Equatable, Sendable {
     public let lacksGroups: Bool
     /// Which groups the rules named when the person logged in (AccessRules.mark).
     public let mark: UInt32
-    /// When the login began and when it ends, in milliseconds since 1970.
-    public let start: UInt64
-    public let end: UInt64
+    /// When the login began and when it ends.
+    public let start: WallTime
+    public let end: WallTime
 
     /// Maximum length of `subject` in bytes (OpenID Connect Core 2), and of `account`.
     private static let longestName = 255
@@ -29,7 +29,7 @@ public struct Identity: Equatable, Sendable {
     /// there is no room are left out.
     public init?(
         subject: String, account: String, hasAddress: Bool, groups: [String], lacksGroups: Bool = false, mark: UInt32,
-        start: UInt64, end: UInt64
+        start: WallTime, end: WallTime
     ) {
         let isShort = !account.isEmpty && account.utf8.count <= Self.longestName
         let account = isShort ? account : subject
@@ -56,7 +56,8 @@ public struct Identity: Equatable, Sendable {
     /// One value per line.
     public var text: String {
         let kind = (hasAddress ? "address" : "name") + (lacksGroups ? Self.markOfLack : "")
-        return ([subject, account, kind, String(mark), String(start), String(end)] + groups).joined(separator: "\n")
+        let times = [start, end].map { String($0.unixMilliseconds) }
+        return ([subject, account, kind, String(mark)] + times + groups).joined(separator: "\n")
     }
 
     /// Reads `text`. Returns nil for anything else.
@@ -66,7 +67,8 @@ public struct Identity: Equatable, Sendable {
         else { return nil }
         self.init(
             subject: lines[0], account: lines[1], hasAddress: lines[2].hasPrefix("address"), groups: Array(lines[6...]),
-            lacksGroups: lines[2].hasSuffix(Self.markOfLack), mark: mark, start: start, end: end)
+            lacksGroups: lines[2].hasSuffix(Self.markOfLack), mark: mark, start: WallTime(unixMilliseconds: start),
+            end: WallTime(unixMilliseconds: end))
     }
 
     /// The header lines that tell a service who is asking. Percent signs, commas and everything but visible ASCII and

@@ -5,8 +5,8 @@
 public enum LoginToken {
     /// Starts the login of a program, which is sent like a token.
     public static let prefix = "login_"
-    /// How long a login is valid, in milliseconds: a working day.
-    public static let lifetime: UInt64 = 12 * 3_600_000
+    /// How long a login is valid: a working day.
+    public static let lifetime: TimeAmount = .hours(12)
 
     /// Whether a program has sent a login instead of a token.
     public static func isLogin(_ token: UnsafeRawBufferPointer) -> Bool { token.starts(with: prefix.utf8) }

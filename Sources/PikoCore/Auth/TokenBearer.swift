@@ -11,8 +11,8 @@ public struct TokenBearer: Equatable, Sendable {
     public var tokenID = ""
     /// The id of the token with which a device got this one.
     public var key: String?
-    /// When the token was made, in seconds since 1970; nil: unknown.
-    public var issuedAt: Double?
+    /// When the token was made; nil: unknown.
+    public var issuedAt: WallTime?
     /// The id of the configured HMAC secret that has verified the token; nil for all other keys.
     public var signer: String?
     /// `piko.tenant`: the token is for the endpoints of this tenant only.

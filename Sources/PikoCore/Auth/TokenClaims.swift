@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: MIT
 // The claims of a signed token, and the rules that decide whether they permit access to a port: times, audience, issuer
-// and endpoints. Pure; the caller passes the time in, in seconds since 1970. Signatures are verified elsewhere.
+// and endpoints. Pure; the caller passes the time in. Signatures are verified elsewhere.
 
 /// The claims of a token whose signature is valid.
 public struct TokenClaims: Sendable, Equatable {
-    /// `exp` and `nbf`, in seconds since 1970; nil if the claim is missing.
-    public var expiry: Double?
-    public var notBefore: Double?
+    /// `exp` and `nbf`; nil if the claim is missing.
+    public var expiry: WallTime?
+    public var notBefore: WallTime?
     public var audience: [String] = []
     public var issuer: String?
     /// `piko.endpoints`. nil if it is missing or null; an empty list permits no endpoint.
@@ -28,8 +28,8 @@ public struct TokenRules: Sendable, Equatable {
     /// The required audience and issuer. Empty: any.
     public var audience = ""
     public var issuer = ""
-    /// The clock difference that is tolerated, in seconds.
-    public var leeway = 0.0
+    /// The clock difference that is tolerated.
+    public var leeway = TimeAmount.zero
     /// A token without endpoints permits none, instead of all.
     public var requiresEndpoints = false
     public var disconnectsAtExpiry = true
@@ -39,7 +39,7 @@ public struct TokenRules: Sendable, Equatable {
     public init(_ configuration: AuthConfiguration) {
         audience = configuration.audience
         issuer = configuration.issuer
-        leeway = Double(configuration.leeway.wholeMilliseconds) / 1000
+        leeway = TimeAmount(configuration.leeway)
         requiresEndpoints = configuration.requireEndpoints
         disconnectsAtExpiry = !configuration.disableDisconnectOnExpiry
     }
@@ -47,8 +47,8 @@ public struct TokenRules: Sendable, Equatable {
     /// Returns what the claims permit. A token is valid while `now < exp + leeway` and `now >= nbf - leeway` (RFC 7519
     /// 4.1.4 and 4.1.5).
     /// - Parameter now: nil: when the token was valid.
-    public func grant(_ claims: TokenClaims, now: Double?) -> Result<TokenGrant, TokenFault> {
-        let end = claims.expiry.map { $0 + leeway } ?? .infinity
+    public func grant(_ claims: TokenClaims, now: WallTime?) -> Result<TokenGrant, TokenFault> {
+        let end = claims.expiry.map { $0 + leeway } ?? .distantFuture
         if let now, now >= end { return .failure(.expired) }
         if let now, let notBefore = claims.notBefore, now < notBefore - leeway { return .failure(.invalid) }
         guard fits(claims) else { return .failure(.invalid) }
@@ -63,10 +63,10 @@ public struct TokenRules: Sendable, Equatable {
 
 /// What a valid token or a login permits, and until when.
 public final class TokenGrant: Sendable {
-    /// When the token expires, in seconds since 1970, including the leeway. Infinite if it does not expire.
-    public let end: Double
+    /// When the token expires, including the leeway. `.distantFuture` if it does not expire.
+    public let end: WallTime
     /// When the connections end that were opened with the token. Infinite: never.
-    public let disconnect: Double
+    public let disconnect: WallTime
     /// Whether the token opens the admin port. One that names endpoints is for agents and clients only, even if the
     /// list is empty, unless it has a scope.
     public let permitsAdmin: Bool
@@ -89,7 +89,7 @@ public final class TokenGrant: Sendable {
 
     /// The grant of a login. The rules of `access` decide about its endpoints.
     public init(_ identity: Identity) {
-        end = Double(identity.end) / 1000
+        end = identity.end
         disconnect = end
         permitsAdmin = false
         scope = nil
@@ -104,7 +104,7 @@ public final class TokenGrant: Sendable {
         identityLines = identity.headerLines
     }
 
-    init(_ claims: TokenClaims, end: Double, rules: TokenRules) {
+    init(_ claims: TokenClaims, end: WallTime, rules: TokenRules) {
         var endpoints = claims.endpoints
         // Within a tenant, an empty list means the bearer's own names. An enrolment key has none.
         if claims.bearer.tenant != nil, endpoints?.isEmpty ?? true {
@@ -118,7 +118,7 @@ public final class TokenGrant: Sendable {
         name = String((claims.bearer.subject ?? "").prefix(255))
         identity = nil
         identityLines = ""
-        disconnect = rules.disconnectsAtExpiry ? end : .infinity
+        disconnect = rules.disconnectsAtExpiry ? end : .distantFuture
         scope = claims.scope.flatMap { AdminScope(rawValue: $0) }
         // With a tenant or a scope, an empty list only makes older nodes refuse the token.
         let namesNone = endpoints?.isEmpty ?? true

@@ -48,8 +48,10 @@ public struct NodeAgreement: Sendable {
     /// Whether a peer runs a version that does not store devices by tenant.
     public var hasOlderPeer: Bool { peers.contains { $0 != nil && $0?.keyLayout == nil } }
 
-    /// Seconds by which the slowest clock is behind that of this node.
-    public var lag: UInt64 { clocksAgree ? 0 : UInt64(min(peers.reduce(0) { max($0, -($1?.lead ?? 0)) }, 1e11)) }
+    /// How far the slowest clock is behind that of this node.
+    public var lag: TimeAmount {
+        clocksAgree ? .zero : .seconds(UInt64(min(peers.reduce(0) { max($0, -($1?.lead ?? 0)) }, 1e11)))
+    }
 
     /// Whether all peers sign with the key that has this fingerprint, or have as many keys if that is unknown.
     public func allSign(with key: String) -> Bool {

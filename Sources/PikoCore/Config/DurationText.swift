@@ -21,15 +21,6 @@ extension Duration {
         self = .nanoseconds(Int64(nanoseconds.rounded()))
     }
 
-    /// The duration in milliseconds, rounded up so that a short limit does not become zero, which means no limit.
-    public var wholeMilliseconds: UInt64 {
-        let (seconds, attoseconds) = components
-        guard seconds >= 0, attoseconds >= 0 else { return 0 }
-        let fraction = (attoseconds + 999_999_999_999_999) / 1_000_000_000_000_000
-        let (whole, overflow) = UInt64(seconds).multipliedReportingOverflow(by: 1000)
-        return overflow ? .max : whole &+ UInt64(fraction)
-    }
-
     /// The shortest text that is read as this duration, such as "1m30s".
     public var configured: String {
         var rest = components.seconds * 1_000_000_000 + components.attoseconds / 1_000_000_000

@@ -2,21 +2,22 @@
 // What `piko agent enable` and `disable` have set: the content of the switch file beside an agent's configuration.
 // Pure: the caller reads the file and the clocks.
 
-/// A moment by both clocks of a machine, in milliseconds.
+/// A moment by both clocks of a machine.
 public struct MachineTime: Equatable, Sendable {
-    /// Since 1970. It can be wrong, and it can jump.
-    public var wall: UInt64
+    /// It can be wrong, and it can jump.
+    public var wall: WallTime
     /// Changes with each boot. Empty if unknown.
     public var bootID: String
     /// Since that boot, including suspend.
-    public var uptime: UInt64
+    public var uptime: TimeAmount
 
-    public init(wall: UInt64, bootID: String, uptime: UInt64) {
+    public init(wall: WallTime, bootID: String, uptime: TimeAmount) {
         (self.wall, self.bootID, self.uptime) = (wall, bootID, uptime)
     }
 
-    public func adding(_ milliseconds: UInt64) -> Self {
-        Self(wall: wall + milliseconds, bootID: bootID, uptime: uptime + milliseconds)
+    public func adding(_ time: TimeAmount) -> Self {
+        let end = WallTime(unixMilliseconds: (wall + time).unixMilliseconds)  // as the file holds it
+        return Self(wall: end, bootID: bootID, uptime: uptime + time)
     }
 
     /// Both clocks must agree. After a reboot only the wall clock is left, which is not trusted alone.
@@ -59,7 +60,9 @@ public struct ListenerSwitches: Equatable, Sendable {
         guard words.count == 4, words[0] == "until", let wall = UInt64(words[1]), let uptime = UInt64(words[3]) else {
             return nil
         }
-        return .until(MachineTime(wall: wall, bootID: String(words[2]), uptime: uptime))
+        return .until(
+            MachineTime(wall: WallTime(unixMilliseconds: wall), bootID: String(words[2]), uptime: .milliseconds(uptime))
+        )
     }
 
     public var text: String {
@@ -67,7 +70,8 @@ public struct ListenerSwitches: Equatable, Sendable {
             switch setting {
             case .disabled: "\(endpoint) disabled"
             case .enabled: "\(endpoint) enabled"
-            case .until(let end): "\(endpoint) until \(end.wall) \(end.bootID) \(end.uptime)"
+            case .until(let end):
+                "\(endpoint) until \(end.wall.unixMilliseconds) \(end.bootID) \(end.uptime.milliseconds)"
             }
         }
         let comment = "# Written by 'piko agent enable' and 'piko agent disable'. Overrides 'enabled' of listeners."
@@ -97,8 +101,8 @@ public struct SwitchPositions: Equatable, Sendable {
         return settings[endpoint].map { $0 != .disabled } ?? configured
     }
 
-    /// When the open support window of an endpoint ends, in milliseconds since 1970.
-    public func windowEnd(of endpoint: String) -> UInt64? {
+    /// When the open support window of an endpoint ends.
+    public func windowEnd(of endpoint: String) -> WallTime? {
         if case .until(let end)? = settings?[endpoint] { end.wall } else { nil }
     }
 }

@@ -3,8 +3,8 @@
 // safe for arbitrary bytes.
 
 package enum TimestampParser {
-    /// Returns the seconds since 1970 of a time such as "2026-01-02T04:00:00Z" or "2026-01-02T04:00:00.5+01:00".
-    package static func seconds(_ text: String) -> UInt64? {
+    /// Reads a time such as "2026-01-02T04:00:00Z" or "2026-01-02T04:00:00.5+01:00".
+    package static func time(_ text: String) -> WallTime? {
         let bytes = Array(text.utf8)
         guard bytes.count >= 20, bytes[4] == UInt8(ascii: "-"), bytes[7] == UInt8(ascii: "-"),
             bytes[10] | 0x20 == UInt8(ascii: "t"), bytes[13] == UInt8(ascii: ":"), bytes[16] == UInt8(ascii: ":"),
@@ -17,15 +17,14 @@ package enum TimestampParser {
         return since1970(year, month, day, time - zone)
     }
 
-    /// Returns the seconds to wait that a Retry-After field asks for.
-    /// - Parameter now: seconds since 1970.
-    package static func wait(_ field: String, now: UInt64) -> UInt64? {
-        if let seconds = UInt64(field) { return seconds }
-        return date(field).map { $0 > now ? $0 - now : 0 }
+    /// Returns the wait that a Retry-After field asks for.
+    package static func wait(_ field: String, now: WallTime) -> TimeAmount? {
+        if let seconds = UInt64(field) { return .seconds(seconds) }
+        return date(field).map { $0 - now }
     }
 
-    /// Returns the seconds since 1970 of a time such as "Fri, 31 Dec 1999 23:59:59 GMT".
-    package static func date(_ field: String) -> UInt64? {
+    /// Reads a time such as "Fri, 31 Dec 1999 23:59:59 GMT".
+    package static func date(_ field: String) -> WallTime? {
         let parts = field.split(separator: " ")
         guard parts.count == 6, parts[5] == "GMT", let day = number(parts[1].utf8), let year = number(parts[3].utf8),
             let month = HTTPDate.months.firstIndex(where: { $0 == parts[2] }), parts[4].utf8.count == 8,
@@ -64,11 +63,11 @@ package enum TimestampParser {
     }
 
     /// The reverse of HTTPDate: years are counted from March, so that a leap day is the last day of its year.
-    private static func since1970(_ year: Int, _ month: Int, _ day: Int, _ time: Int) -> UInt64? {
+    private static func since1970(_ year: Int, _ month: Int, _ day: Int, _ time: Int) -> WallTime? {
         guard (1970...9999).contains(year), (1...12).contains(month), (1...31).contains(day) else { return nil }
         let year = month > 2 ? year : year - 1
         let ofYear = (153 * (month > 2 ? month - 3 : month + 9) + 2) / 5 + day - 1
         let days = 365 * year + year / 4 - year / 100 + year / 400 + ofYear - 719_468
-        return UInt64(exactly: days * 86_400 + time)
+        return UInt64(exactly: days * 86_400 + time).map { WallTime(unixSeconds: $0) }
     }
 }

@@ -9,15 +9,14 @@ public struct AgentAuthorization {
     private let agent: Principal
     private let tenant: String?
     private let exclusions: any Exclusions
-    private let now: Double
+    private let now: WallTime
     /// The server's host name, for messages.
     public var host: String?
 
     /// - Parameters:
     ///   - tenant: the one that the token names, or whose keys have verified it.
-    ///   - now: seconds since 1970.
     public init(
-        of agent: Principal, tenant: String?, _ permissions: Permissions, _ exclusions: any Exclusions, now: Double
+        of agent: Principal, tenant: String?, _ permissions: Permissions, _ exclusions: any Exclusions, now: WallTime
     ) {
         self.agent = agent
         self.tenant = tenant

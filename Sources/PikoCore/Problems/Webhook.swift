@@ -43,7 +43,9 @@ public struct Webhook: Equatable, Sendable {
         if (200..<300).contains(status) { return .delivered }
         if (400..<500).contains(status), status != 408, status != 429 { return .rejected }
         // Discord sends fractions of a second.
-        let seconds = retryAfter.flatMap { Double($0) ?? TimestampParser.wait($0, now: now).map { Double($0) } }
+        let seconds = retryAfter.flatMap {
+            Double($0) ?? TimestampParser.wait($0, now: WallTime(unixSeconds: now))?.seconds
+        }
         return .retry(after: seconds.flatMap { $0 >= 0 ? min(max($0, 1), maxRetryAfter) : nil })
     }
 

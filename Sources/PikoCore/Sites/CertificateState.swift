@@ -7,43 +7,43 @@ public struct CertificateState: Equatable, Sendable {
     public var name: String
     /// The configuration key of its file; empty: piko orders and renews it.
     public var key = ""
-    /// In seconds since 1970; nil: there is none.
-    public var end: UInt64?
-    /// Seconds before the end from which people should know of it: piko should have renewed it by then.
-    public var notice: UInt64 = 7 * 86_400
+    /// nil: there is none.
+    public var end: WallTime?
+    /// Time before the end from which people should know of it: piko should have renewed it by then.
+    public var notice: TimeAmount = .days(7)
     /// Why there is no newer one; empty: nothing has failed.
     public var reason = ""
     /// When piko tries again; 0: at once, or it has no reason to.
-    public var nextTry: UInt64 = 0
+    public var nextTry: WallTime = .epoch
 
-    public init(name: String, end: UInt64?) {
+    public init(name: String, end: WallTime?) {
         self.name = name
         self.end = end
     }
 
     /// Whether the certificate has ended, or will soon.
-    public func isEnding(now: UInt64) -> Bool { end.map { $0 <= now + notice } ?? false }
+    public func isEnding(now: WallTime) -> Bool { end.map { $0 <= now + notice } ?? false }
 
     /// Whether somebody has to do something: it ends, or the authority has refused the first one.
-    public func needsAttention(now: UInt64) -> Bool { isEnding(now: now) || end == nil && !reason.isEmpty }
+    public func needsAttention(now: WallTime) -> Bool { isEnding(now: now) || end == nil && !reason.isEmpty }
 }
 
 /// Decides when to warn of certificates that end: once a day, and when one has ended.
 public struct ExpiryWarnings: Sendable {
-    private static let pause: UInt64 = 86_400
+    private static let pause: TimeAmount = .days(1)
 
-    private var said: [String: (at: UInt64, isOver: Bool)] = [:]
+    private var said: [String: (at: WallTime, isOver: Bool)] = [:]
 
     public init() {}
 
     /// Returns the certificates of which people should hear now.
-    public mutating func news(of states: [CertificateState], now: UInt64) -> [CertificateState] {
+    public mutating func news(of states: [CertificateState], now: WallTime) -> [CertificateState] {
         let ending = states.filter { $0.isEnding(now: now) }
-        var next: [String: (at: UInt64, isOver: Bool)] = [:]
+        var next: [String: (at: WallTime, isOver: Bool)] = [:]
         defer { said = next }
         return ending.filter { state in
             let id = "\(state.key) \(state.name)"
-            let isOver = (state.end ?? 0) <= now
+            let isOver = (state.end ?? .epoch) <= now
             if let last = said[id], last.isOver == isOver, now < last.at + Self.pause {
                 next[id] = last
                 return false

@@ -113,7 +113,7 @@ public struct Fleet: Sendable {
         case .endpoints: ListQuery.cursor(UInt64(agent.endpoints.count))
         case .open: ListQuery.cursor(agent.load.open)
         case .traffic: ListQuery.cursor(agent.load.bytesPerSecond) + ListQuery.cursor(agent.load.bytes)
-        case .lastSeen: (agent.isOnline ? "1" : "0") + ListQuery.cursor(agent.since)
+        case .lastSeen: (agent.isOnline ? "1" : "0") + ListQuery.cursor(agent.since.wholeUnixSeconds)
         // Agents without a measurement come last in both directions.
         case .roundTrip: agent.roundTrip.map(ListQuery.cursor) ?? (query.isDescending ? "" : "~")
         }

@@ -25,22 +25,21 @@ public struct TunnelLoad: Equatable, Sendable {
 
 /// The rate of a byte counter over the last 30 to 70 seconds. It is sampled, so traffic costs nothing more.
 public struct RateMeter: Sendable {
-    private static let window = 30.0
+    private static let window = TimeAmount.seconds(30)
     /// A few bytes in a tunnel's first moments are not a high rate.
-    private static let minWindow = 5.0
+    private static let minWindow = TimeAmount.seconds(5)
 
-    private var older: (time: Double, bytes: UInt64)
-    private var newer: (time: Double, bytes: UInt64)
+    private var older: (time: Deadline, bytes: UInt64)
+    private var newer: (time: Deadline, bytes: UInt64)
 
-    /// Times are in seconds.
-    public init(now: Double) { (older, newer) = ((now, 0), (now, 0)) }
+    public init(now: Deadline) { (older, newer) = ((now, 0), (now, 0)) }
 
-    public mutating func sample(_ bytes: UInt64, now: Double) {
+    public mutating func sample(_ bytes: UInt64, now: Deadline) {
         if now - newer.time >= Self.window { (older, newer) = (newer, (now, bytes)) }
     }
 
-    public func rate(_ bytes: UInt64, now: Double) -> UInt64 {
-        (bytes - min(older.bytes, bytes)) / UInt64(max(now - older.time, Self.minWindow))
+    public func rate(_ bytes: UInt64, now: Deadline) -> UInt64 {
+        (bytes - min(older.bytes, bytes)) / max(now - older.time, Self.minWindow).wholeSeconds
     }
 }
 
@@ -55,8 +54,8 @@ public struct FleetAgent: Equatable, Sendable {
     /// Empty for Piko 0.9.
     public var version = ""
     public var isOnline = true
-    /// When it connected, or when it was last seen if it is offline. Seconds since 1970.
-    public var since: UInt64 = 0
+    /// When it connected, or when it was last seen if it is offline.
+    public var since: WallTime = .epoch
     /// In microseconds; nil before the first measurement.
     public var roundTrip: UInt64?
     public var endpoints: Set<String> = []
@@ -90,7 +89,7 @@ public struct FleetAgent: Equatable, Sendable {
     public func fields(endpoints shown: [String]) -> [(String, JSONValue)] {
         let own: [(String, JSONValue)] = [
             ("id", .text(id)), ("name", .text(name)), ("tenant_id", .text(tenant)), ("addr", .text(address)),
-            ("version", .text(version)), ("online", .flag(isOnline)), ("since", .number(since)),
+            ("version", .text(version)), ("online", .flag(isOnline)), ("since", .number(since.wholeUnixSeconds)),
             ("round_trip_us", roundTrip.map { .number($0) } ?? .null),
             ("endpoints", .list(shown.map { .text($0) })), ("nodes", .list(nodes.sorted().map { .text($0) })),
         ]
@@ -107,7 +106,7 @@ public struct FleetAgent: Equatable, Sendable {
         guard let id = json["id"]?.string, case .flag(let isOnline)? = json["online"] else { return nil }
         (self.id, self.isOnline) = (id, isOnline)
         (name, tenant, address, version) = (text("name"), text("tenant_id"), text("addr"), text("version"))
-        (since, roundTrip) = (number("since"), json["round_trip_us"]?.unsigned)
+        (since, roundTrip) = (WallTime(unixSeconds: number("since")), json["round_trip_us"]?.unsigned)
         (endpoints, nodes) = (texts("endpoints"), texts("nodes"))
         (load.open, load.bytes, load.bytesPerSecond) = (number("open"), number("bytes"), number("bytes_per_second"))
     }

@@ -10,7 +10,11 @@ public struct TimeAmount: Hashable, Comparable, AdditiveArithmetic, Sendable {
     @inlinable public init(milliseconds: UInt64) { self.milliseconds = milliseconds }
 
     /// Rounds up, so that a short limit does not become zero, which means no limit.
-    public init(_ duration: Duration) { milliseconds = duration.wholeMilliseconds }
+    public init(_ duration: Duration) {
+        let (seconds, attoseconds) = Swift.max(duration, .zero).components
+        let fraction = (attoseconds + 999_999_999_999_999) / 1_000_000_000_000_000
+        self = Self.seconds(UInt64(seconds)) + Self.milliseconds(UInt64(fraction))
+    }
 
     @inlinable public static var zero: Self { Self(milliseconds: 0) }
     @inlinable public static var max: Self { Self(milliseconds: .max) }

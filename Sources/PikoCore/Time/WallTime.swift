@@ -13,6 +13,7 @@ public struct WallTime: Hashable, Comparable, Sendable {
 
     @inlinable public static var epoch: Self { Self(unixSeconds: 0.0) }
     @inlinable public static var distantFuture: Self { Self(unixSeconds: Double.infinity) }
+    @inlinable public static var distantPast: Self { Self(unixSeconds: -Double.infinity) }
 
     /// Rounded down. Like the other integers, it is 0 before 1970 and `.max` for the distant future.
     @inlinable public var wholeUnixSeconds: UInt64 { UInt64(saturating: unixSeconds) }

@@ -48,16 +48,16 @@ final class DeviceToken: CredentialSource {
         let name: String?
         /// Whether it is a key with which devices get a token of their own.
         let isKey: Bool
-        /// Seconds since 1970; 0: unknown.
-        let issuedAt: Double
-        let expiry: Double
+        /// `.epoch`: unknown.
+        let issuedAt: WallTime
+        let expiry: WallTime
 
         init?(_ token: String) {
             guard let claims = JOSEText(Array(token.utf8))?.claims else { return nil }
             name = claims.piko?.key == nil ? nil : claims.sub
             isKey = claims.piko?.device != nil
-            issuedAt = claims.iat ?? 0
-            expiry = claims.exp ?? .infinity
+            issuedAt = WallTime(unixSeconds: claims.iat ?? 0)
+            expiry = WallTime(unixSeconds: claims.exp ?? .infinity)
         }
 
         static func given(_ token: String) -> DeviceFile.Given {
@@ -90,9 +90,9 @@ final class DeviceToken: CredentialSource {
     /// Time of nothing but refusals before the device gives up its token. One node may have a wrong key.
     private static let refusalTimeout: TimeAmount = .minutes(10)
     /// A clock that shows an earlier time was not set: the beginning of 2025.
-    private static let firstTime = 1_735_689_600.0
-    /// Seconds after which a token is renewed.
-    private static let month = 30.0 * 86_400
+    private static let firstTime = WallTime(unixSeconds: 1_735_689_600)
+    /// Time after which a token is renewed.
+    private static let month = TimeAmount.days(30)
     /// Time between two checks whether the token is due.
     private static let interval: TimeAmount = .hours(1)
     private static let timeout: TimeAmount = .seconds(10)
@@ -178,13 +178,13 @@ final class DeviceToken: CredentialSource {
         }
         // The server has told this time with the token. It counts only while the device's clock is not set: if the
         // server's clock was wrong that day, all certificates would seem to have expired.
-        let isKnown = WallTime.now.unixSeconds < Self.firstTime && claims.issuedAt > 0 && claims.issuedAt < 1e12
-        TLSContext.know(time: isKnown ? Int64(claims.issuedAt) : 0)
+        let isKnown = WallTime.now < Self.firstTime && claims.issuedAt > .epoch && claims.issuedAt.unixSeconds < 1e12
+        TLSContext.know(time: isKnown ? claims.issuedAt : .epoch)
         // The disk may have room by now.
         if own != kept { try? keep(own) }
-        let age = WallTime.now.unixSeconds - claims.issuedAt
+        let now = WallTime.now
         // A device without a clock cannot know how old its token is, so it renews it at each start and a month later.
-        let isDue = age < 0 ? isMonthOver : age >= Self.month
+        let isDue = now < claims.issuedAt ? isMonthOver : now >= claims.issuedAt + Self.month
         guard isDue || isDoubtful else {
             connect(with: own)
             timer?.arm(Self.interval)
@@ -197,7 +197,7 @@ final class DeviceToken: CredentialSource {
     }
 
     /// Whether the device got no token for a month, or since its start.
-    private var isMonthOver: Bool { renewedAt.map { (loop.now - $0).seconds >= Self.month } ?? true }
+    private var isMonthOver: Bool { renewedAt.map { loop.now - $0 >= Self.month } ?? true }
 
     func receive(_ outcome: DialOutcome) {
         guard outcome != .accepted else {
@@ -226,7 +226,7 @@ final class DeviceToken: CredentialSource {
         }
         let since = refusals.since ?? loop.now
         refusals.since = since
-        let hasExpired = fault == .expired && WallTime.now.unixSeconds >= claims.expiry
+        let hasExpired = fault == .expired && WallTime.now >= claims.expiry
         return refusals.hasNewKey || hasExpired || loop.now - since >= Self.refusalTimeout
     }
 

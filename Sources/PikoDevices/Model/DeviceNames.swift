@@ -3,20 +3,22 @@
 // names of two devices whose tokens are valid for months. Plain values and decisions; the nodes keep them in their
 // shared table.
 
+import PikoCore
+
 /// The machine that has a device's name, as the nodes remember it.
 struct DeviceMachine: Equatable, Sendable {
     /// Differs between two machines, and after a restart of the machine. Two folders of one machine have the part
     /// before the hyphen in common.
     var machineID: String
-    /// When it got the name, in seconds since 1970.
-    var since: UInt64
-    /// When the newest token was made that the device has exchanged for another one. Seconds since 1970.
-    var renewed: UInt64
+    /// When it got the name.
+    var since: WallTime
+    /// When the newest token was made that the device has exchanged for another one.
+    var renewed: WallTime
     var address: String
     /// An endpoint that it serves. Its tunnels show whether the machine is still there.
     var endpoint: String
 
-    init(machineID: String, since: UInt64 = 0, renewed: UInt64 = 0, address: String, endpoint: String) {
+    init(machineID: String, since: WallTime = .epoch, renewed: WallTime = .epoch, address: String, endpoint: String) {
         self.machineID = machineID
         self.since = since
         self.renewed = renewed
@@ -27,11 +29,13 @@ struct DeviceMachine: Equatable, Sendable {
     init?(text: String) {
         let parts = text.split(separator: " ", maxSplits: 4, omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 5, let since = UInt64(parts[1]), let renewed = UInt64(parts[2]) else { return nil }
-        self.init(machineID: parts[0], since: since, renewed: renewed, address: parts[3], endpoint: parts[4])
+        self.init(
+            machineID: parts[0], since: WallTime(unixSeconds: since), renewed: WallTime(unixSeconds: renewed),
+            address: parts[3], endpoint: parts[4])
     }
 
-    /// Whether it got the name within the last seconds. A time in the future comes from a wrong clock.
-    func isNew(at now: UInt64, for seconds: UInt64) -> Bool { max(now, since) - min(now, since) < seconds }
+    /// Whether it got the name within `time`. A time in the future comes from a wrong clock.
+    func isNew(at now: WallTime, for time: TimeAmount) -> Bool { max(now, since) - min(now, since) < time }
 
     func isSameMachine(as machineID: String) -> Bool {
         self.machineID.prefix { $0 != "-" } == machineID.prefix { $0 != "-" }
@@ -42,7 +46,7 @@ struct DeviceMachine: Equatable, Sendable {
         self.machineID != machineID && self.endpoint != endpoint && isSameMachine(as: machineID)
     }
 
-    var text: String { "\(machineID) \(since) \(renewed) \(address) \(endpoint)" }
+    var text: String { "\(machineID) \(since.wholeUnixSeconds) \(renewed.wholeUnixSeconds) \(address) \(endpoint)" }
 }
 
 /// Whether a machine can have the name of a device.
@@ -81,15 +85,15 @@ enum NameClaim: Equatable, Sendable {
 
 /// A device uses its token, or exchanges it for a newer one.
 struct TokenRenewal: Equatable, Sendable {
-    /// Seconds after which a device has a newer token if it can write.
-    private static let twoMonths: UInt64 = 60 * 86_400
-    /// Seconds within which all services of a machine renew their copies of one token.
-    private static let day: UInt64 = 86_400
+    /// Time after which a device has a newer token if it can write.
+    private static let twoMonths: TimeAmount = .days(60)
+    /// Time within which all services of a machine renew their copies of one token.
+    private static let day: TimeAmount = .days(1)
 
-    /// When its token was made, and the newest one that was used under its name. Seconds since 1970.
-    var madeAt: UInt64 = 0
-    var newest: UInt64 = 0
-    var now: UInt64 = 0
+    /// When its token was made, and the newest one that was used under its name.
+    var madeAt: WallTime = .epoch
+    var newest: WallTime = .epoch
+    var now: WallTime = .epoch
     /// The newest token was used by this machine.
     var isSameMachine = false
     /// Whether the device says that it has to come back with this token; nil: an older agent does not say it.
@@ -113,11 +117,11 @@ struct TokenRenewal: Equatable, Sendable {
 
 /// From this time on, the device has another name.
 struct NameChange: Equatable, Sendable {
-    /// Seconds since 1970. Tokens that were made before have the old name.
-    let time: UInt64
+    /// Tokens that were made before have the old name.
+    let time: WallTime
     let name: String
 
-    init(time: UInt64, name: String) {
+    init(time: WallTime, name: String) {
         self.time = time
         self.name = name
     }
@@ -126,17 +130,18 @@ struct NameChange: Equatable, Sendable {
     static func read(_ text: String) -> [NameChange] {
         text.split(separator: "\n").compactMap { line in
             let parts = line.split(separator: " ", maxSplits: 1)
-            return parts.count == 2 ? UInt64(parts[0]).map { NameChange(time: $0, name: String(parts[1])) } : nil
+            guard parts.count == 2, let time = UInt64(parts[0]) else { return nil }
+            return NameChange(time: WallTime(unixSeconds: time), name: String(parts[1]))
         }
     }
 
-    var text: String { "\(time) \(name)" }
+    var text: String { "\(time.wholeUnixSeconds) \(name)" }
 
     /// Returns the present name of a device, and since when it has it.
     /// - Parameters:
     ///   - time: when the device had this name.
     ///   - changes: those of a name, oldest first.
-    static func last(of name: String, at time: UInt64, _ changes: (String) -> [NameChange]) -> NameChange {
+    static func last(of name: String, at time: WallTime, _ changes: (String) -> [NameChange]) -> NameChange {
         var last = NameChange(time: time, name: name)
         while let next = changes(last.name).first(where: { $0.time > last.time }) { last = next }
         return last

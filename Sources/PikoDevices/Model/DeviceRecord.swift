@@ -6,7 +6,7 @@ struct DeviceRecord: Equatable, Sendable {
     /// Enough for both images of an A/B update, and for their successors.
     private static let maxCredentials = 4
 
-    /// The device's name, and when it had this name, in seconds since 1970. An operator may have swapped it since.
+    /// The device's name, and when it had this name. An operator may have swapped it since.
     var name: NameChange
     /// The device is known to have no storage. Older agents do not report that, so all of them get a record.
     var isConfirmed = false

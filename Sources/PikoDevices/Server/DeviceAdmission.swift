@@ -15,8 +15,8 @@ enum DeviceAdmission {
 }
 
 extension DeviceNaming {
-    /// Seconds until the other nodes expect a returning device.
-    private static let timeToExpect: UInt64 = 2
+    /// Time until the other nodes expect a returning device.
+    private static let timeToExpect: TimeAmount = .seconds(2)
 
     /// - Parameters:
     ///   - request: its agent has no grant.
@@ -57,7 +57,7 @@ extension DeviceNaming {
         let key: DeviceTable.RecordKey
         if claims.bearer.isDevice {
             let bearer = present(claims.bearer)
-            let hasExpired = claims.expiry.map { $0 <= WallTime.now.unixSeconds } ?? false
+            let hasExpired = claims.expiry.map { $0 <= WallTime.now } ?? false
             guard hasExpired ? table.isStillUsed(bearer) : !table.wasReplaced(bearer) else { return false }
             key = .subject(claims.bearer.name)
         } else {

@@ -11,10 +11,10 @@ import PikoTokens
 
 /// What the nodes remember about the names of devices.
 struct DeviceNaming: Sendable {
-    /// Seconds until all nodes know who has a name.
-    private static let timeToSpread: UInt64 = 5
-    /// Seconds within which a device may dial with its old token although it has a newer one.
-    private static let timeToSwitch: UInt64 = 3
+    /// Time until all nodes know who has a name.
+    private static let timeToSpread: TimeAmount = .seconds(5)
+    /// Time within which a device may dial with its old token although it has a newer one.
+    private static let timeToSwitch: TimeAmount = .seconds(3)
 
     /// An agent that asks for a name, and the endpoint where other machines with this name can be asked.
     struct Conflict {
@@ -37,7 +37,7 @@ struct DeviceNaming: Sendable {
         guard bearer.isDevice else { return bearer }
         let last = NameChange.last(of: bearer.name, at: bearer.madeAt, table.changes)
         var bearer = bearer
-        (bearer.subject, bearer.issuedAt) = (last.name, Double(last.time))
+        (bearer.subject, bearer.issuedAt) = (last.name, last.time)
         return bearer
     }
 
@@ -57,7 +57,7 @@ struct DeviceNaming: Sendable {
         guard let name = agent.device else { return nil }
         var facts = NameClaim.Facts()
         facts.last = agent.sendsMachineID ? table.machine(of: name) : nil
-        facts.isNew = facts.last?.isNew(at: WallTime.now.wholeUnixSeconds, for: Self.timeToSpread) ?? false
+        facts.isNew = facts.last?.isNew(at: WallTime.now.rounded(.down), for: Self.timeToSpread) ?? false
         facts.isShared = !node.configuration.cluster.gossip.keys.isEmpty
         if let last = facts.last, let machineID = agent.machineID, last.leavesRoom(for: machineID, at: endpoint) {
             return nil
@@ -80,7 +80,7 @@ struct DeviceNaming: Sendable {
         guard let machineID = agent.ownMachineID else {
             // Addresses prove nothing behind a load balancer, so each replaced token is reported.
             var renewal = renewal(of: bearer, agent)
-            renewal.isSameMachine = (table.newest(of: name)?.age ?? 0) < Self.timeToSwitch
+            renewal.isSameMachine = (table.newest(of: name)?.age ?? .zero) < Self.timeToSwitch
             if renewal.isDuplicate { reportOldToken(of: bearer, from: agent.client) }
             return
         }
@@ -90,7 +90,7 @@ struct DeviceNaming: Sendable {
         let address = agent.client.textWithPort
         table.write(
             DeviceMachine(
-                machineID: machineID, since: WallTime.now.wholeUnixSeconds, renewed: last?.renewed ?? 0,
+                machineID: machineID, since: WallTime.now.rounded(.down), renewed: last?.renewed ?? .epoch,
                 address: address,
                 endpoint: endpoint),
             of: name)
@@ -117,13 +117,13 @@ struct DeviceNaming: Sendable {
     }
 
     /// Gives two devices each other's name.
-    /// - Returns: the time from which their tokens have the new names, in seconds since 1970.
+    /// - Returns: the time from which their tokens have the new names.
     @discardableResult
-    func swap(_ one: String, _ other: String) throws(TableFault) -> UInt64 {
+    func swap(_ one: String, _ other: String) throws(TableFault) -> WallTime {
         let before = [one, other].map(table.changes)
         // A node with a wrong clock may have dated their tokens in the future.
         let times = before.compactMap(\.last?.time) + [one, other].compactMap { table.newest(of: $0)?.madeAt }
-        let time = times.reduce(WallTime.now.wholeUnixSeconds) { max($0, $1) } + 1
+        let time = times.reduce(WallTime.now.rounded(.down)) { max($0, $1) } + .seconds(1)
         for (name, changes) in zip([one, other], before) {
             try table.write(changes + [NameChange(time: time, name: name == one ? other : one)], of: name)
         }
@@ -191,7 +191,7 @@ extension DeviceNaming {
         if let ownName = answer.ownName, let time = try? swap(answer.name, ownName) { answer.since = time }
         if answer.isFirst {
             // Otherwise its new token would count as a replaced one.
-            answer.since = max(answer.since, table.newest(of: answer.name)?.madeAt ?? 0)
+            answer.since = max(answer.since, table.newest(of: answer.name)?.madeAt ?? .epoch)
             recordEnrolment(answer, request)
         } else if let bearer = request.agent.bearer {
             recordRenewal(of: present(bearer), request)
@@ -206,7 +206,7 @@ extension DeviceNaming {
     private func tokens(for request: TokenRequest) -> DeviceTokens {
         let (table, auth) = (table, auth)
         var tokens = DeviceTokens(
-            auth: auth, now: WallTime.now.wholeUnixSeconds, changes: table.changes(of:),
+            auth: auth, now: WallTime.now.rounded(.down), changes: table.changes(of:),
             lastHost: { table.newest(of: $0).map { Self.host($0.address) } })
         tokens.recordedName = { table.record(.secret($0, pattern: $1))?.name.name }
         tokens.returning = request.agent.ownMachineID.flatMap(table.returning)?.name
@@ -230,7 +230,7 @@ extension DeviceNaming {
         // With a key of another issuer, nothing has shown that the secret behind a new name is the right one.
         guard answer.isRepeated || grant.bearer.signer != nil || node.agreedSecret(of: tenant) != nil else { return }
         let isConfirmed = request.cannotWrite == true || answer.isBare || answer.isRepeated
-        let first = NameChange(time: 0, name: name)
+        let first = NameChange(time: .epoch, name: name)
         record(.secret(secret, pattern: pattern), as: first, isConfirmed: isConfirmed, request)
     }
 
@@ -243,8 +243,8 @@ extension DeviceNaming {
         let host = agent.address?.host ?? ""
         var renewal = TokenRenewal()
         renewal.madeAt = bearer.madeAt
-        renewal.newest = newest?.madeAt ?? 0
-        renewal.now = WallTime.now.wholeUnixSeconds
+        renewal.newest = newest?.madeAt ?? .epoch
+        renewal.now = WallTime.now.rounded(.down)
         if agent.sendsMachineID, let last, let machineID = agent.machineID, !last.machineID.isEmpty {
             renewal.isSameMachine = last.isSameMachine(as: machineID)
         } else {
@@ -266,7 +266,7 @@ extension DeviceNaming {
         }
         if renewal.isDuplicate {
             reportOldToken(of: bearer, from: request.agent.client)
-        } else if renewal.madeAt > last?.renewed ?? 0 {
+        } else if renewal.madeAt > last?.renewed ?? .epoch {
             var machine = last ?? DeviceMachine(machineID: "", address: "", endpoint: bearer.name)
             machine.renewed = renewal.madeAt
             table.write(machine, of: bearer.name)

@@ -25,10 +25,10 @@ struct DeviceTable: Sendable {
     private static let unproven = "device-unproven"
     /// The name of a device whose token has expired, by its machine ID, until it enrols again.
     private static let returns = "device-returns"
-    /// Seconds for which devices are remembered. One may be switched off for a year.
-    private static let memory: UInt64 = 400 * 86_400
-    /// Seconds within which a device with an expired token enrols again.
-    private static let timeToReturn: UInt64 = 600
+    /// How long devices are remembered. One may be switched off for a year.
+    private static let memory: TimeAmount = .days(400)
+    /// Time within which a device with an expired token enrols again.
+    private static let timeToReturn: TimeAmount = .minutes(10)
 
     let node: any AdmissionHost
     /// Empty for none.
@@ -41,14 +41,16 @@ struct DeviceTable: Sendable {
         let own = node.table[kind, scoped(name)]
         guard !tenant.isEmpty, let earlier = node.table[kind, name] else { return own }
         guard let own else { return earlier }
-        let isFromFuture = earlier.version > WallTime.now.unixMicroseconds + 60_000_000
+        let isFromFuture = earlier.writtenAt > WallTime.now + .minutes(1)
         return earlier.version > own.version && !isFromFuture ? earlier : own
     }
 
-    private func write(_ kind: String, _ name: String, _ value: String, end: UInt64) throws(TableFault) {
+    private func write(_ kind: String, _ name: String, _ value: String, end: WallTime) throws(TableFault) {
         try reserve(kind, name)
         // During a rolling upgrade, an older node would take a rebooted device for a copy.
-        if !tenant.isEmpty, node.agreement.hasOlderPeer { try node.table.write(kind, name, value: value, end: end) }
+        if !tenant.isEmpty, node.agreement.hasOlderPeer {
+            try node.table.write(kind, name, value: value, end: end)
+        }
         try node.table.write(kind, scoped(name), value: value, end: end)
     }
 
@@ -56,9 +58,9 @@ struct DeviceTable: Sendable {
         if node.hasSeveralOwners { try node.table.reserve(kind, scoped(name), for: ShareOwner(tenant: tenant)) }
     }
 
-    /// Seconds between the last change of an entry and now, in either direction: the writer's clock may be wrong.
-    private func age(of entry: TableEntry) -> UInt64 {
-        let (now, then) = (WallTime.now.wholeUnixSeconds, entry.version / 1_000_000)
+    /// Time between the last change of an entry and now, in either direction: the writer's clock may be wrong.
+    private func age(of entry: TableEntry) -> TimeAmount {
+        let (now, then) = (WallTime.now.rounded(.down), entry.writtenAt.rounded(.down))
         return max(now, then) - min(now, then)
     }
 
@@ -70,13 +72,13 @@ struct DeviceTable: Sendable {
 
     func write(_ machine: DeviceMachine, of name: String) {
         // A full table keeps the entries that it has.
-        try? write(Self.machines, name, machine.text, end: WallTime.now.wholeUnixSeconds + Self.memory)
+        try? write(Self.machines, name, machine.text, end: WallTime.now + Self.memory)
     }
 
     func changes(of name: String) -> [NameChange] { entry(Self.changes, name).map { NameChange.read($0.value) } ?? [] }
 
     func write(_ changes: [NameChange], of name: String) throws(TableFault) {
-        try write(Self.changes, name, changes.map(\.text).joined(separator: "\n"), end: .max)
+        try write(Self.changes, name, changes.map(\.text).joined(separator: "\n"), end: .distantFuture)
     }
 
     /// Whether a device of this tenant has connected under the name. Entries of earlier versions do not count.
@@ -88,35 +90,36 @@ struct DeviceTable: Sendable {
 
     /// A device has connected with this token.
     func recordToken(of agent: AgentIdentity) {
-        guard let bearer = agent.bearer, bearer.isDevice, bearer.madeAt > newest(of: bearer.name)?.madeAt ?? 0 else {
+        guard let bearer = agent.bearer, bearer.isDevice, bearer.madeAt > newest(of: bearer.name)?.madeAt ?? .epoch
+        else {
             return
         }
-        let value = "\(bearer.madeAt) \(agent.address?.description ?? "")"
-        try? write(Self.devices, bearer.name, value, end: WallTime.now.wholeUnixSeconds + Self.memory)
+        let value = "\(bearer.madeAt.wholeUnixSeconds) \(agent.address?.description ?? "")"
+        try? write(Self.devices, bearer.name, value, end: WallTime.now + Self.memory)
     }
 
-    /// The newest token that was used under a device's name, from where, and how many seconds ago it was first used.
-    func newest(of name: String) -> (madeAt: UInt64, address: String, age: UInt64)? {
+    /// The newest token that was used under a device's name, from where, and how long ago it was first used.
+    func newest(of name: String) -> (madeAt: WallTime, address: String, age: TimeAmount)? {
         guard let entry = entry(Self.devices, name) else { return nil }
         let parts = entry.value.split(separator: " ", maxSplits: 1)
         let madeAt = parts.first.flatMap { Double($0) }.map { UInt64(min(max($0, 0), 1e11)) } ?? 0
-        return (madeAt, parts.count > 1 ? String(parts[1]) : "", age(of: entry))
+        return (WallTime(unixSeconds: madeAt), parts.count > 1 ? String(parts[1]) : "", age(of: entry))
     }
 
     /// The device needs this token also after it expires.
     func recordUse(of bearer: TokenBearer) {
         // `isStillUsed` enforces the time limit. If the entry expired then, a wrong clock would delete it for good.
-        try? write(Self.oldTokens, bearer.tokenID, "1", end: WallTime.now.wholeUnixSeconds + 25 * Self.memory)
+        try? write(Self.oldTokens, bearer.tokenID, "1", end: WallTime.now + Self.memory * 25)
     }
 
     /// Whether a device may renew this token after it expires: it has done so before, and cannot write a newer one.
     func isStillUsed(_ bearer: TokenBearer) -> Bool {
         guard bearer.isDevice, let entry = entry(Self.oldTokens, bearer.tokenID) else { return false }
-        return WallTime.now.wholeUnixSeconds < entry.version / 1_000_000 + Self.memory && !wasReplaced(bearer)
+        return WallTime.now < entry.writtenAt.rounded(.down) + Self.memory && !wasReplaced(bearer)
     }
 
     /// Whether the device has exchanged a newer token than this one, so it has stored that.
-    func wasReplaced(_ bearer: TokenBearer) -> Bool { (machine(of: bearer.name)?.renewed ?? 0) > bearer.madeAt }
+    func wasReplaced(_ bearer: TokenBearer) -> Bool { (machine(of: bearer.name)?.renewed ?? .epoch) > bearer.madeAt }
 
     // MARK: Devices without persistent storage
 
@@ -167,15 +170,15 @@ struct DeviceTable: Sendable {
     /// - Parameter machineID: nil when the device has shown that it has storage.
     func setUnprovenMachine(_ machineID: String?, of name: String) {
         guard machineID != unprovenMachine(of: name) else { return }
-        let end = machineID == nil ? WallTime.now.wholeUnixSeconds + Self.memory : .max
+        let end = machineID == nil ? WallTime.now + Self.memory : .distantFuture
         guard (try? reserve(Self.unproven, name)) != nil else { return }
         _ = try? node.table.write(Self.unproven, scoped(name), value: machineID ?? "", end: end)
     }
 
     // MARK: Devices whose token has expired
 
-    /// The device that is about to enrol again from this machine ID, and for how many seconds that has been known.
-    func returning(at machineID: String) -> (name: NameChange, age: UInt64)? {
+    /// The device that is about to enrol again from this machine ID, and for how long that has been known.
+    func returning(at machineID: String) -> (name: NameChange, age: TimeAmount)? {
         guard let entry = node.table[Self.returns, scoped(machineID)], age(of: entry) < Self.timeToReturn else {
             return nil
         }
@@ -184,7 +187,7 @@ struct DeviceTable: Sendable {
 
     /// - Parameter name: nil when the device has returned.
     func expect(_ name: NameChange?, at machineID: String) throws(TableFault) {
-        let end = WallTime.now.wholeUnixSeconds + Self.timeToReturn
+        let end = WallTime.now + Self.timeToReturn
         try reserve(Self.returns, machineID)
         try node.table.write(Self.returns, scoped(machineID), value: name?.text ?? "", end: end)
     }

@@ -10,8 +10,8 @@ import PikoTokens
 struct DeviceTokens {
     static let path = "/piko/v1/token"
     static let secretLength = 32...128
-    /// Seconds for which a device's token is valid.
-    static let life: UInt64 = 365 * 86_400
+    /// How long a device's token is valid.
+    static let life: TimeAmount = .days(365)
 
     struct Refusal: Error {
         let status: UInt16
@@ -24,8 +24,8 @@ struct DeviceTokens {
         var name: String
         /// The token that let the device in first.
         let key: String
-        /// The new token must not be older than this. Seconds since 1970.
-        var since: UInt64
+        /// The new token must not be older than this.
+        var since: WallTime
         /// The device did not have a token of its own yet.
         var isFirst = false
         /// The device has no secret. Others with the same hardware could take its name.
@@ -41,8 +41,7 @@ struct DeviceTokens {
 
     /// The section whose secret signs the token.
     let auth: AuthConfiguration
-    /// Seconds since 1970.
-    let now: UInt64
+    let now: WallTime
     /// The changes of a name.
     let changes: (String) -> [NameChange]
     /// The host from which a device of this name came last; nil: there was none.
@@ -55,8 +54,8 @@ struct DeviceTokens {
     var admitsBare = false
     /// The secret that signs the token; nil: the section's first one.
     var signingSecret: String?
-    /// Seconds by which the slowest clock of the cluster is behind `now`.
-    var lag: UInt64 = 0
+    /// Time by which the slowest clock of the cluster is behind `now`.
+    var lag: TimeAmount = .zero
     /// Signs with a raw secret as earlier versions read it. Their nodes would make the device enrol again otherwise.
     var usesFormerKey = false
     /// The tenant that the device's present token names, and its epoch if it is in the shared table.
@@ -85,7 +84,7 @@ struct DeviceTokens {
             return .failure(Refusal(status: 400, text: "x-piko-device missing"))
         }
         let own = name(of: secret, pattern, grant.bearer)
-        var answer = Answer(name: own.name, key: grant.bearer.tokenID, since: 0, isFirst: true)
+        var answer = Answer(name: own.name, key: grant.bearer.tokenID, since: .epoch, isFirst: true)
         if let returning, !own.isKnown, returning.name.dropLast(TokenID.length) == pattern.dropLast() {
             (answer.name, answer.since) = (returning.name, returning.time)
             return .success(answer)
@@ -101,7 +100,7 @@ struct DeviceTokens {
             answer.isBare = true
             return .success(answer)
         }
-        let last = NameChange.last(of: own.name, at: 0, changes)
+        let last = NameChange.last(of: own.name, at: .epoch, changes)
         (answer.name, answer.since) = (last.name, last.time)
         if last.time == 0, let former = machine.map({ name(of: $0, pattern, grant.bearer).name }),
             changes(former).isEmpty, lastHost(former) == host
@@ -145,7 +144,7 @@ struct DeviceTokens {
         content.subject = answer.name
         content.key = answer.key
         // A date in the future would stay with all later tokens of the device.
-        content.issuedAt = max(self.now - min(lag, self.now), answer.since, epoch?.notBefore ?? 0)
+        content.issuedAt = max(self.now - lag, answer.since, epoch?.notBefore ?? .epoch)
         // The names follow from the subject then.
         if tenant != nil { (content.tenant, content.generation, content.endpoints) = (tenant, epoch?.generation, []) }
         let former = usesFormerKey ? SecretText.formerKey(secret).map { SecretText.text($0) } : nil
@@ -154,6 +153,6 @@ struct DeviceTokens {
 }
 
 extension TokenBearer {
-    /// When the token was made, in seconds since 1970; 0: unknown.
-    var madeAt: UInt64 { UInt64(min(max(issuedAt ?? 0, 0), 1e11)) }
+    /// When the token was made, in whole seconds; `.epoch`: unknown.
+    var madeAt: WallTime { WallTime(unixSeconds: min(max(issuedAt?.unixSeconds ?? 0, 0), 1e11)).rounded(.down) }
 }

@@ -66,15 +66,14 @@ struct LoginAttempt: Equatable, Sendable {
     let id: String
     /// Recognizes the browser at the name where people log in.
     let browser: String
-    /// In milliseconds since 1970.
-    let start: UInt64
+    let start: WallTime
     let goal: LoginGoal
     /// The provider had to ask who it is, because the person has logged out before.
     let forcesPrompt: Bool
     /// nil until the browser is sent to the provider, and if an older node has sent it.
     var scopes: LoginScopes?
 
-    init(id: String, browser: String, start: UInt64, goal: LoginGoal, forcesPrompt: Bool = false) {
+    init(id: String, browser: String, start: WallTime, goal: LoginGoal, forcesPrompt: Bool = false) {
         self.id = id
         self.browser = browser
         self.start = start
@@ -86,12 +85,12 @@ struct LoginAttempt: Equatable, Sendable {
         var query = goal.query
         if forcesPrompt { query.append("who", "1") }
         if let scopes { query.append("scopes", scopes.text) }
-        return "\(id)\n\(browser)\n\(start)\n\(query.text)"
+        return "\(id)\n\(browser)\n\(start.unixMilliseconds)\n\(query.text)"
     }
 
     init?(text: String) {
         let lines = text.split(separator: "\n", omittingEmptySubsequences: false)
-        guard lines.count == 4, let start = UInt64(lines[2]) else { return nil }
+        guard lines.count == 4, let start = UInt64(lines[2]).map(WallTime.init(unixMilliseconds:)) else { return nil }
         let query = QueryFields(text: lines[3].utf8)
         self.init(
             id: String(lines[0]), browser: String(lines[1]), start: start, goal: LoginGoal(query),
@@ -104,23 +103,24 @@ struct LoginAttempt: Equatable, Sendable {
 struct LoginCode: Equatable, Sendable {
     /// Random. A node accepts each one once.
     let id: String
-    /// In milliseconds since 1970.
-    let end: UInt64
+    let end: WallTime
     let goal: LoginGoal
     let identity: Identity
 
-    init(id: String, end: UInt64, goal: LoginGoal, identity: Identity) {
+    init(id: String, end: WallTime, goal: LoginGoal, identity: Identity) {
         self.id = id
         self.end = end
         self.goal = goal
         self.identity = identity
     }
 
-    var text: String { "\(id)\n\(end)\n\(goal.query.text)\n\(identity.text)" }
+    var text: String { "\(id)\n\(end.unixMilliseconds)\n\(goal.query.text)\n\(identity.text)" }
 
     init?(text: String) {
         let lines = text.split(separator: "\n", maxSplits: 3, omittingEmptySubsequences: false)
-        guard lines.count == 4, let end = UInt64(lines[1]), let identity = Identity(text: lines[3]) else { return nil }
+        guard lines.count == 4, let end = UInt64(lines[1]).map(WallTime.init(unixMilliseconds:)),
+            let identity = Identity(text: lines[3])
+        else { return nil }
         self.init(
             id: String(lines[0]), end: end, goal: LoginGoal(QueryFields(text: lines[2].utf8)), identity: identity)
     }

@@ -8,10 +8,10 @@ import PikoCore
 
 /// A request for a page of the login.
 struct LoginVisit {
-    /// Milliseconds that a person has to log in at the provider.
-    private static let attemptLifetime: UInt64 = 3_600_000
-    /// A login that is older begins again, so that a program's lasts a whole day. In milliseconds.
-    private static let maxAge: UInt64 = 300_000
+    /// Time that a person has to log in at the provider.
+    private static let attemptLifetime: TimeAmount = .hours(1)
+    /// A login that is older begins again, so that a program's lasts a whole day.
+    private static let maxAge: TimeAmount = .minutes(5)
     /// The length of a SHA-256 digest in Base64url.
     private static let challengeLength = 43
 
@@ -35,8 +35,7 @@ struct LoginVisit {
     /// What the browser has brought from the provider, and from the name where people log in.
     var attempt: LoginAttempt?
     var code: LoginCode?
-    /// In milliseconds since 1970.
-    var now: UInt64 = 0
+    var now: WallTime = .epoch
 
     /// Returns nil if the request is not for the login.
     init?(_ head: RequestHead, at site: Site, _ rules: AccessRules) {
@@ -60,7 +59,7 @@ struct LoginVisit {
     }
 
     /// The login, unless it knows too little about groups.
-    var person: Identity? { login.flatMap { $0.isOutdated(by: rules, now: Double(now) / 1000) ? nil : $0 } }
+    var person: Identity? { login.flatMap { $0.isOutdated(by: rules, now: now) ? nil : $0 } }
 
     /// - Parameter names: where people log in, and the endpoints.
     func answer(at names: LoginNames) -> LoginAnswer {
@@ -84,7 +83,7 @@ struct LoginVisit {
     /// Sends the browser to the provider, or back at once if the person has logged in before.
     private func begin() -> LoginAnswer {
         let goal = LoginGoal(query)
-        let after = query["after"].flatMap { UInt64($0) } ?? 0
+        let after = WallTime(unixMilliseconds: query["after"].flatMap { UInt64($0) } ?? 0)
         if let person, person.start > after { return .enter(goal, person) }
         // Only our own page can have asked.
         let hasAsked = query["asked"] != nil && !comesFromForeignPage
@@ -137,7 +136,7 @@ struct LoginVisit {
         }
         guard let person, isConfirmed || now < person.start + Self.maxAge else {
             var begin = goal.query
-            begin.append("after", String(now - Self.maxAge))
+            begin.append("after", String((now - Self.maxAge).unixMilliseconds))
             return .redirect(begin.added(to: names.url(of: .begin)))
         }
         let program: LoginPage.Program = query["for"] == "dashboard" ? .dashboard : .terminal

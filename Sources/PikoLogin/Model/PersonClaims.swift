@@ -16,8 +16,8 @@ struct PersonClaims: Decodable, Sendable {
     let nonce: String?
     let party: String?
     let expires: Bool
-    /// When the person has entered a password, in seconds since 1970; nil: the provider does not say.
-    let loginTime: Double?
+    /// When the person has entered a password; nil: the provider does not say.
+    let loginTime: WallTime?
     private(set) var email: String?
     private(set) var isVerified: Bool
     /// Whether Microsoft Entra knows that the address belongs to the tenant of the account. Guests can have any address
@@ -41,7 +41,7 @@ struct PersonClaims: Decodable, Sendable {
         nonce = value("nonce")
         party = value("azp")
         expires = values.contains(Name(stringValue: "exp"))
-        loginTime = value("auth_time", as: Double.self)
+        loginTime = value("auth_time", as: Double.self).map { WallTime(unixSeconds: $0) }
         email = value("email")
         username = value("preferred_username")
         isVerified = value("email_verified", as: Bool.self) ?? (value("email_verified") == "true")
@@ -66,7 +66,7 @@ struct PersonClaims: Decodable, Sendable {
     /// Who has logged in; nil if the provider sent an unusable name.
     /// - Parameter hint: what the log says to do about it.
     func identity(
-        _ configuration: LoginConfiguration, _ rules: AccessRules, from start: UInt64, to end: UInt64,
+        _ configuration: LoginConfiguration, _ rules: AccessRules, from start: WallTime, to end: WallTime,
         hint: inout String?
     ) -> Identity? {
         let hasAddress: Bool
@@ -106,11 +106,11 @@ struct PersonClaims: Decodable, Sendable {
 }
 
 extension LoginAttempt {
-    /// Seconds by which the provider's clock may be behind.
-    private static let leeway = 60.0
+    /// Time by which the provider's clock may be behind.
+    private static let leeway = TimeAmount.seconds(60)
 
     /// Whether the provider has asked who it is, if it had to; nil: it does not say.
     func isAnswered(by claims: PersonClaims) -> Bool? {
-        forcesPrompt ? claims.loginTime.map { $0 + Self.leeway > Double(start) / 1000 } : true
+        forcesPrompt ? claims.loginTime.map { $0 + Self.leeway > start } : true
     }
 }

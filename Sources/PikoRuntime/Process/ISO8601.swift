@@ -2,8 +2,10 @@
 // Timestamps for JSON and status lines. Any thread.
 
 import FoundationEssentials
+import PikoCore
 
 package enum ISO8601 {
-    /// - Parameter seconds: since 1970.
-    package static func text(_ seconds: Double) -> String { Date(timeIntervalSince1970: seconds).formatted(.iso8601) }
+    package static func text(_ time: WallTime) -> String {
+        Date(timeIntervalSince1970: time.unixSeconds).formatted(.iso8601)
+    }
 }

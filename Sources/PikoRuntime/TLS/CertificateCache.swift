@@ -32,7 +32,7 @@ package final class CertificateCache: Sendable {
         /// Whether the authority may have a certificate for the host, or a newer one.
         func lacks(_ host: String) -> Bool {
             guard contexts[host] == nil, contexts[Self.all(at: host)] == nil else { return false }
-            return context(for: host)?.hasExpired ?? true
+            return context(for: host)?.hasExpired(at: .now) ?? true
         }
 
         private static func all(at host: String) -> String {

@@ -47,8 +47,8 @@ package final class TLSStore {
     /// Where the certificates of host names are.
     private var shelf: CertificateCache?
     private var warnings = ExpiryWarnings()
-    /// When to look for certificates that end, in seconds since 1970.
-    private var nextLook: UInt64 = 0
+    /// When to look for certificates that end.
+    private var nextLook: WallTime = .epoch
     /// The certificates that come from elsewhere.
     package var others: () -> [CertificateState] = { [] }
     /// The number of times that new files were invalid and the old ones stayed in use.
@@ -196,7 +196,7 @@ package final class TLSStore {
             case .read:
                 if let shelf { end.lend(on: shelf) }
                 log.info("certificates read again") { $0.add("key", end.keys()) }
-                nextLook = 0
+                nextLook = .epoch
             case .refused(let reason):
                 refusals.add()
                 log.error("certificates not changed") {
@@ -210,17 +210,17 @@ package final class TLSStore {
 
     /// Logs a warning for each certificate that has ended or will soon, wherever it came from.
     private func warnOfExpiry() {
-        let now = WallTime.now.wholeUnixSeconds
+        let now = WallTime.now.rounded(.down)
         guard now >= nextLook else { return }
-        nextLook = now + 60
+        nextLook = now + .minutes(1)
         let own = ends.map { CertificateState($0.identity.context, of: "", key: $0.keys("cert")) }
         for state in warnings.news(of: own + others(), now: now) {
-            let end = state.end ?? 0
+            let end = state.end ?? .epoch
             log.warn(end <= now ? "certificate has expired" : "certificate expires soon") {
                 if state.key.isEmpty { $0.add("name", state.name) } else { $0.add("key", state.key) }
-                $0.add("hours", (max(end, now) - now) / 3600)
+                $0.add("hours", (end - now).wholeSeconds / 3600)
                 if !state.reason.isEmpty { $0.add("error", state.reason) }
-                if state.nextTry > now { $0.add("retry_in", Duration.seconds(state.nextTry - now).configured) }
+                if state.nextTry > now { $0.add("retry_in", (state.nextTry - now).duration.configured) }
             }
         }
     }
@@ -238,7 +238,7 @@ extension String {
 
 extension CertificateState {
     package init(_ context: TLSContext, of name: String, key: String) {
-        self.init(name: name, end: context.expiry.map { UInt64(max($0, 0)) })
+        self.init(name: name, end: context.expiry.map { max($0, .epoch) })
         self.key = key
     }
 }

@@ -34,7 +34,8 @@ enum ClusterEvent: Equatable, Sendable {
     private static func json(_ agent: FleetAgent) -> JSONValue {
         .object([
             ("id", .text(agent.id)), ("name", .text(agent.name)), ("tenant_id", .text(agent.tenant)),
-            ("addr", .text(agent.address)), ("version", .text(agent.version)), ("since", .number(agent.since)),
+            ("addr", .text(agent.address)), ("version", .text(agent.version)),
+            ("since", .number(agent.since.wholeUnixSeconds)),
             ("endpoints", list(agent.endpoints)),
         ])
     }

@@ -7,8 +7,8 @@ struct TenantChange: Equatable {
     /// nil: the tenant keeps the limit that it has.
     var tunnels: Int?
     var connections: Int?
-    /// Seconds for which the token is valid; nil: until it is revoked.
-    var expiry: UInt64?
+    /// How long the token is valid; nil: until it is revoked.
+    var expiry: TimeAmount?
 }
 
 extension TenantChange {
@@ -23,7 +23,7 @@ extension TenantChange {
         }
         for (name, value) in fields {
             switch name {
-            case "expiry": expiry = try Self.seconds(value)
+            case "expiry": expiry = try Self.duration(value)
             case "limits": try readLimits(value)
             default: throw InvalidParameter("body", expected: "the fields limits and expiry", got: name)
             }
@@ -54,7 +54,7 @@ extension TenantChange {
         return number
     }
 
-    private static func seconds(_ value: JSONValue) throws(InvalidParameter) -> UInt64 {
+    private static func duration(_ value: JSONValue) throws(InvalidParameter) -> TimeAmount {
         let text = value.string ?? ""
         let digits = text.dropLast()
         guard let unit = text.last.flatMap({ units[$0] }), digits.count <= 10, let first = digits.first,
@@ -63,6 +63,6 @@ extension TenantChange {
             let expected = "a number and one of s, m, h and d, such as 365d"
             throw InvalidParameter("expiry", expected: expected, got: value.string ?? value.text)
         }
-        return number * unit
+        return .seconds(number * unit)
     }
 }

@@ -17,25 +17,28 @@ enum TenantEntry: String, CaseIterable {
     case connected = "tenants-connected"
 }
 
-/// Times are in seconds since 1970.
+/// Times are whole seconds.
 struct Tenant: Equatable, Sendable {
     let id: String
     let generation: Int
-    var added: UInt64 = 0
+    var added: WallTime = .epoch
     /// Older tokens are from before a removal. 0 in the first generation, so that a tenant that was lost with all
     /// disks accepts its old tokens.
-    var notBefore: UInt64 = 0
+    var notBefore: WallTime = .epoch
     var limits = TenantLimits()
 
     var entryName: String { "\(id) \(generation)" }
 
     var entryValue: String {
         JSONValue.object([
-            ("added", .number(added)), ("not_before", .number(notBefore)), ("limits", limits.json),
+            ("added", .number(added.wholeUnixSeconds)), ("not_before", .number(notBefore.wholeUnixSeconds)),
+            ("limits", limits.json),
         ]).text
     }
 
-    static func entryValue(removedAt time: UInt64) -> String { JSONValue.object([("removed", .number(time))]).text }
+    static func entryValue(removedAt time: WallTime) -> String {
+        JSONValue.object([("removed", .number(time.wholeUnixSeconds))]).text
+    }
 }
 
 extension Tenant {
@@ -44,7 +47,8 @@ extension Tenant {
         else { return nil }
         func limit(_ name: String) -> Int { Int(clamping: json["limits"]?[name]?.unsigned ?? 0) }
         self.init(
-            id: id, generation: generation, added: json["added"]?.unsigned ?? 0, notBefore: notBefore,
+            id: id, generation: generation, added: WallTime(unixSeconds: json["added"]?.unsigned ?? 0),
+            notBefore: WallTime(unixSeconds: notBefore),
             limits: TenantLimits(tunnels: limit("tunnels"), connections: limit("connections")))
     }
 }
@@ -58,12 +62,12 @@ extension TenantLimits {
 struct TenantLedger: Sendable {
     private struct History {
         /// The time of each removal, by the name of its entry.
-        var removals: [String: UInt64] = [:]
+        var removals: [String: WallTime] = [:]
         var generations: [Int: Tenant] = [:]
         var connected: Set<Int> = []
 
         /// The second copies of removals: their time, by the generation that they have ended.
-        var ended: [Int: UInt64] = [:]
+        var ended: [Int: WallTime] = [:]
 
         var generation: Int { max(removals.count, generations.keys.max() ?? 0, (ended.keys.max() ?? -1) + 1) }
         var current: Tenant? { generations[generation] }
@@ -79,10 +83,10 @@ struct TenantLedger: Sendable {
         guard TenantID.isValid(id) else { return }
         var history = histories[id] ?? History()
         switch (kind, Int(name.dropFirst(id.count + 1))) {
-        case (.removal, _): history.removals[name] = value.flatMap { UInt64($0) } ?? 0
+        case (.removal, _): history.removals[name] = WallTime(unixSeconds: value.flatMap { UInt64($0) } ?? 0)
         case (.tenant, let generation?) where (0..<1 << 30).contains(generation):
             if let time = value.flatMap({ JSONValue(parsing: Array($0.utf8))?["removed"]?.unsigned }) {
-                history.ended[generation] = time
+                history.ended[generation] = WallTime(unixSeconds: time)
             }
             history.generations[generation] = value.flatMap { Tenant(id: id, generation: generation, entryValue: $0) }
         case (.connected, let generation?) where value != nil: history.connected.insert(generation)
@@ -100,7 +104,7 @@ struct TenantLedger: Sendable {
 
     func hasConnected(_ tenant: Tenant) -> Bool { histories[tenant.id]?.connected.contains(tenant.generation) ?? false }
 
-    func lastRemoval(of id: String) -> UInt64? {
+    func lastRemoval(of id: String) -> WallTime? {
         histories[id].flatMap { (Array($0.removals.values) + $0.ended.values).max() }
     }
 
@@ -111,10 +115,10 @@ struct TenantLedger: Sendable {
     }
 
     /// The tenant after a PUT.
-    func putting(_ id: String, _ change: TenantChange, now: UInt64) -> Tenant {
+    func putting(_ id: String, _ change: TenantChange, now: WallTime) -> Tenant {
         var tenant = self[id] ?? Tenant(id: id, generation: histories[id]?.generation ?? 0, added: now)
         // Not just the time of the removal: a node that did not know it may have issued tokens since.
-        if self[id] == nil, let removal = lastRemoval(of: id) { tenant.notBefore = max(now, removal + 1) }
+        if self[id] == nil, let removal = lastRemoval(of: id) { tenant.notBefore = max(now, removal + .seconds(1)) }
         tenant.limits.tunnels = change.tunnels ?? tenant.limits.tunnels
         tenant.limits.connections = change.connections ?? tenant.limits.connections
         return tenant

@@ -23,7 +23,8 @@ struct TenantRow {
         let online = agents.filter(\.isOnline)
         let isOnline = !online.isEmpty || !gossiped.isEmpty
         let state: State = isRevoked ? .revoked : isOnline ? .online : hasConnected ? .offline : .neverConnected
-        let shown = online.isEmpty && hasConnected ? agents.filter { $0.since >= tenant.notBefore } : online
+        let shown =
+            online.isEmpty && hasConnected ? agents.filter { $0.since >= tenant.notBefore } : online
         return .object([
             ("id", .text(tenant.id)), ("state", .text(state.rawValue)), ("agents", .number(UInt64(online.count))),
             ("versions", list(shown.map(\.version))), ("endpoints", list(shown.flatMap(\.endpoints) + gossiped)),

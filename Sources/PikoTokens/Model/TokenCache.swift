@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Caches verified tokens, so that each is verified only once. The cache is limited in size, and entries are removed
 // when their token expires. Only valid tokens are stored, so clients without one cannot evict others. A plain value,
-// confined to one event loop; the caller passes the time in, in seconds since 1970.
+// confined to one event loop; the caller passes the time in.
 
 import PikoCore
 
@@ -44,7 +44,7 @@ package struct TokenCache {
 
     /// Returns what the token grants, or nil if it must be verified.
     /// - Parameter tenant: empty if there is none.
-    package mutating func find(_ token: UnsafeRawBufferPointer, tenant: UnsafeRawBufferPointer, now: Double)
+    package mutating func find(_ token: UnsafeRawBufferPointer, tenant: UnsafeRawBufferPointer, now: WallTime)
         -> TokenGrant?
     {
         if count == 0 { return nil }
@@ -67,7 +67,7 @@ package struct TokenCache {
         old = Half()
     }
 
-    private mutating func grant(_ entry: Entry, _ key: Int, _ now: Double) -> TokenGrant? {
+    private mutating func grant(_ entry: Entry, _ key: Int, _ now: WallTime) -> TokenGrant? {
         if now < entry.grant.end { return entry.grant }
         if young.entries.removeValue(forKey: key) != nil { young.bytes -= entry.bytes }
         return nil

@@ -35,7 +35,8 @@ import Testing
             _ = try members[index].table.write(
                 kind, "n\(Int.random(in: 0..<4, using: &random))",
                 value: ["", "a", "b"].randomElement(using: &random)!,
-                end: [.max, 5_000, 6_000].randomElement(using: &random)!, now: .random(in: 1...5, using: &random))
+                end: [.distantFuture, 5_000, 6_000].randomElement(using: &random)!,
+                now: WallTime(unixMicroseconds: .random(in: 1...5, using: &random)))
         }
 
         /// A member asks those that have news. Answers can be lost, late or repeated.
@@ -129,7 +130,7 @@ import Testing
         }
         var table = SharedTable(run: 1)
         _ = table.merge(entry("a", 1 << 40), now: 0)
-        _ = try table.write("revoked", "n", value: "", now: 5)
+        _ = try table.write("revoked", "n", value: "", now: WallTime(unixMicroseconds: 5))
         #expect(table["revoked", "n"] == nil, "a clock that is late does not keep anybody from writing")
     }
 
@@ -139,7 +140,7 @@ import Testing
         let clocks: [UInt64]
 
         mutating func order(_ node: Int, _ value: String) throws {
-            _ = try tables[node].write("revoked", "n", value: value, now: clocks[node])
+            _ = try tables[node].write("revoked", "n", value: value, now: WallTime(unixMicroseconds: clocks[node]))
         }
 
         /// Returns whether the name is locked out on both nodes.
@@ -190,8 +191,8 @@ import Testing
     @Test("entries end, and one that missed a newer entry does not bring the older one back")
     func ends() throws {
         var table = SharedTable(run: 1)
-        let old = try table.write("revoked", "n", value: "a", end: 100, now: 1)
-        let new = try table.write("revoked", "n", value: "", end: 50, now: 2)
+        let old = try table.write("revoked", "n", value: "a", end: 100, now: WallTime(unixMicroseconds: 1))
+        let new = try table.write("revoked", "n", value: "", end: 50, now: WallTime(unixMicroseconds: 2))
         #expect(new.end == 100)
         let early = table.removeEnded(now: 99)
         let wasMissed = table.merge(old, now: 99)
@@ -208,17 +209,21 @@ import Testing
         var written = 0
         #expect(throws: TableFault.full) {
             while true {
-                _ = try table.write("agents", "\(written)", value: long, now: 1)
+                _ = try table.write("agents", "\(written)", value: long, now: WallTime(unixMicroseconds: 1))
                 written += 1
             }
         }
         #expect((1000...1024).contains(written))
-        _ = try table.write("agents", "0", value: "shorter", now: 1)
-        _ = try table.write("revoked", "n", value: "a", now: 1)
+        _ = try table.write("agents", "0", value: "shorter", now: WallTime(unixMicroseconds: 1))
+        _ = try table.write("revoked", "n", value: "a", now: WallTime(unixMicroseconds: 1))
         let isTaken = table.merge(TableEntry(kind: "agents", name: "n", value: long, version: 1, end: .max), now: 0)
         #expect(isTaken)
-        #expect(throws: TableFault.size) { try table.write("agents", "n", value: long + "x", now: 1) }
-        #expect(throws: TableFault.size) { try table.write("agents", "", value: "a", now: 1) }
+        #expect(throws: TableFault.size) {
+            try table.write("agents", "n", value: long + "x", now: WallTime(unixMicroseconds: 1))
+        }
+        #expect(throws: TableFault.size) {
+            try table.write("agents", "", value: "a", now: WallTime(unixMicroseconds: 1))
+        }
         let isOdd = table.merge(TableEntry(kind: "../x", name: "n", value: "a", version: 1, end: .max), now: 0)
         #expect(!isOdd)
     }
@@ -226,17 +231,23 @@ import Testing
     @Test("entries that were taken back leave room for others")
     func takenBack() throws {
         var table = SharedTable(run: 1)
-        for number in 0..<SharedTable.maxEntries { _ = try table.write("revoked", "\(number)", value: "a", now: 1) }
-        #expect(throws: TableFault.full) { try table.write("revoked", "n", value: "a", now: 1) }
-        _ = try table.write("revoked", "0", value: "", now: 2)
-        _ = try table.write("revoked", "n", value: "a", now: 2)
-        #expect(throws: TableFault.full) { try table.write("revoked", "0", value: "a", now: 3) }
+        for number in 0..<SharedTable.maxEntries {
+            _ = try table.write("revoked", "\(number)", value: "a", now: WallTime(unixMicroseconds: 1))
+        }
+        #expect(throws: TableFault.full) {
+            try table.write("revoked", "n", value: "a", now: WallTime(unixMicroseconds: 1))
+        }
+        _ = try table.write("revoked", "0", value: "", now: WallTime(unixMicroseconds: 2))
+        _ = try table.write("revoked", "n", value: "a", now: WallTime(unixMicroseconds: 2))
+        #expect(throws: TableFault.full) {
+            try table.write("revoked", "0", value: "a", now: WallTime(unixMicroseconds: 3))
+        }
     }
 
     @Test("texts that only look the same are different names")
     func bytes() throws {
         var table = SharedTable(run: 1)
-        _ = try table.write("revoked", "\u{E9}", value: "a", now: 1)
+        _ = try table.write("revoked", "\u{E9}", value: "a", now: WallTime(unixMicroseconds: 1))
         #expect(table["revoked", "e\u{301}"] == nil && table["revoked", "\u{E9}"] != nil)
     }
 
@@ -244,7 +255,9 @@ import Testing
     func coding() throws {
         let entry = TableEntry(kind: "revoked", name: "device-1", value: "{\"a\":1}", version: 1 << 50, end: .max)
         var table = SharedTable(run: 1)
-        for value in ["a", "", "b"] { _ = try table.write("revoked", "device-1", value: value, now: 1 << 50) }
+        for value in ["a", "", "b"] {
+            _ = try table.write("revoked", "device-1", value: value, now: WallTime(unixMicroseconds: 1 << 50))
+        }
         let ordered = try #require(table["revoked", "device-1"])
         #expect(try TableEntry(file: ordered.file) == ordered && ordered.orders?.open == [ordered.version])
         let file = entry.file
@@ -269,8 +282,8 @@ import Testing
     func earlierEnd() throws {
         for (kind, end) in [("parts", UInt64(5_000)), ("agents", 9_000)] {
             var (one, other) = (SharedTable(run: 1), SharedTable(run: 2))
-            let long = try one.write(kind, "a", value: "1", end: 9_000, now: 1)
-            let short = try one.write(kind, "a", value: "1", end: 5_000, now: 2)
+            let long = try one.write(kind, "a", value: "1", end: 9_000, now: WallTime(unixMicroseconds: 1))
+            let short = try one.write(kind, "a", value: "1", end: 5_000, now: WallTime(unixMicroseconds: 2))
             #expect(short.end == end)
             for entry in [short, long] { _ = other.merge(entry, now: 1) }
             #expect(other[kind, "a"]?.end == end)

@@ -43,9 +43,9 @@ import Testing
     func repetitions() {
         var repetitions = Repetitions()
         #expect(repetitions.count("a", now: 0) == 1)
-        for second in UInt64(1)..<100 { #expect(repetitions.count("a", now: second) == nil) }
+        for second in UInt64(1)..<100 { #expect(repetitions.count("a", now: WallTime(unixSeconds: second)) == nil) }
         #expect(repetitions.count("b", now: 5) == 1)
-        #expect(repetitions.count("a", now: Repetitions.pause) == 100)
-        #expect(repetitions.count("a", now: Repetitions.pause + 1) == nil)
+        #expect(repetitions.count("a", now: .epoch + Repetitions.pause) == 100)
+        #expect(repetitions.count("a", now: .epoch + (Repetitions.pause + .seconds(1))) == nil)
     }
 }

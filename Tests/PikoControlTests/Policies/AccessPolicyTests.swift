@@ -20,7 +20,7 @@ private final class FakeAuthenticator: Authenticator {
     private func identity(_ user: Substring) -> Identity? {
         Identity(
             subject: String(user), account: "\(user)@example.com", hasAddress: true, groups: [],
-            mark: AccessRules([]).mark, start: 1, end: 1 << 50
+            mark: AccessRules([]).mark, start: WallTime(unixMilliseconds: 1), end: WallTime(unixMilliseconds: 1 << 50)
         ).flatMap { revocations.hasLoggedOut($0) ? nil : $0 }
     }
 
@@ -183,7 +183,7 @@ struct AccessPolicyTests {
     func cache() throws {
         let (first, second) = (try Port(), try Port())
         for port in [first, second] { #expect(try port.send("web", cookie("ann.web")).text == ann) }
-        try first.revocations.logOut("ann", at: 2, until: 1 << 33)
+        try first.revocations.logOut("ann", at: WallTime(unixMilliseconds: 2), until: WallTime(unixSeconds: 1 << 33))
         #expect(try first.send("web", cookie("ann.web")).text == unknown)
         try second.table.write(Revocations.kind, "ann@example.com", value: "")
         #expect(try second.send("web", cookie("ann.web")).text == "403 locked out")

@@ -17,7 +17,7 @@ import Testing
         for isDevice in [true, false] {
             var row = AgentRow(endpoint: "web")
             (row.name, row.key) = ("\(isDevice)", "token-abc")
-            memory.note(row, isDevice: isDevice, isOpen: false, end: .infinity)
+            memory.note(row, isDevice: isDevice, isOpen: false, end: .distantFuture)
         }
         let days = memory.table.entries(of: "agents").map { ($0.end - $0.version / 1_000_000 + 3600) / 86_400 }
         #expect(days == [30, 400])
@@ -26,7 +26,7 @@ import Testing
     @Test("an endpoint without an agent is remembered for an hour, which begins again when an agent returns and goes")
     func endpoints() {
         let memory = AgentMemory(localID: "a", table: NodeTable(log: Log(sink: LoggingCapture().sink())))
-        func lost(serving names: Set<String>, now: Double) -> [String: Double] {
+        func lost(serving names: Set<String>, now: WallTime) -> [String: WallTime] {
             for name in ["web", "db"] { memory.record(name, isServed: names.contains(name), now: now) }
             memory.expireLost(now: now)
             return memory.lost

@@ -29,7 +29,8 @@ struct AccessDecisionTests {
         TokenGrant(
             try #require(
                 Identity(
-                    subject: "1", account: account, hasAddress: true, groups: [], mark: mark, start: 0, end: 10_000_000)
+                    subject: "1", account: account, hasAddress: true, groups: [], mark: mark,
+                    start: WallTime(unixMilliseconds: 0), end: WallTime(unixMilliseconds: 10_000_000))
             ))
     }
 

@@ -15,7 +15,8 @@ struct AccessRulesTests {
 
     private func person(_ account: String, isVerified: Bool = true, groups: [String] = []) -> Identity {
         Identity(
-            subject: "1", account: account, hasAddress: isVerified, groups: groups, mark: 0, start: 0, end: 1)!
+            subject: "1", account: account, hasAddress: isVerified, groups: groups, mark: 0,
+            start: WallTime(unixMilliseconds: 0), end: WallTime(unixMilliseconds: 1))!
     }
 
     @Test("a long list is searched by its patterns, and the first rule that fits still decides")

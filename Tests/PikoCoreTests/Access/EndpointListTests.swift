@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // `piko forward list` against the checks of a connection, and the choice among sticky agents.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -20,7 +21,8 @@ struct EndpointListTests {
         let people = [("ann@example.com", true, ["dba"]), ("ann@example.com", false, []), ("eve@other.org", true, [])]
         let logins = people.compactMap { account, hasAddress, groups in
             Identity(
-                subject: "id", account: account, hasAddress: hasAddress, groups: groups, mark: 0, start: 0, end: 9000)
+                subject: "id", account: account, hasAddress: hasAddress, groups: groups, mark: 0,
+                start: WallTime(unixMilliseconds: 0), end: WallTime(unixMilliseconds: 9000))
         }
         let tokens = [["db"], ["other"]].compactMap { endpoints in
             var claims = TokenClaims()

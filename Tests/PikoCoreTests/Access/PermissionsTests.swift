@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The check of who may do what, with every combination of who, what for, from where and what has ended since.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -27,8 +28,9 @@ struct PermissionsTests {
             }
             func person(_ account: String, groups: [String] = []) -> TokenGrant? {
                 Identity(
-                    subject: "id-1", account: account, hasAddress: true, groups: groups, mark: 0, start: 0,
-                    end: 1_000_000
+                    subject: "id-1", account: account, hasAddress: true, groups: groups, mark: 0,
+                    start: WallTime(unixMilliseconds: 0),
+                    end: WallTime(unixMilliseconds: 1_000_000)
                 ).map { TokenGrant($0) }
             }
             switch self {

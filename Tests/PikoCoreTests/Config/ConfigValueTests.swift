@@ -48,11 +48,11 @@ struct ConfigValueTests {
 
     @Test("duration: milliseconds are rounded up, so that a short limit does not become zero")
     func milliseconds() {
-        #expect(Duration.nanoseconds(1).wholeMilliseconds == 1)
-        #expect(Duration.milliseconds(1500).wholeMilliseconds == 1500)
-        #expect(Duration.zero.wholeMilliseconds == 0)
-        #expect(Duration.seconds(-1).wholeMilliseconds == 0)
-        #expect(Duration.seconds(Int64.max).wholeMilliseconds == .max)
+        #expect(TimeAmount(Duration.nanoseconds(1)).milliseconds == 1)
+        #expect(TimeAmount(Duration.milliseconds(1500)).milliseconds == 1500)
+        #expect(TimeAmount(Duration.zero).milliseconds == 0)
+        #expect(TimeAmount(Duration.seconds(-1)).milliseconds == 0)
+        #expect(TimeAmount(Duration.seconds(Int64.max)).milliseconds == .max)
     }
 
     @Test(

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: MIT
 // The switch file, and the header that names a session.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
 
 struct ListenerSwitchesTests {
-    private let start = MachineTime(wall: 1_000_000, bootID: "boot", uptime: 5000)
+    private let start = MachineTime(wall: 1_000, bootID: "boot", uptime: 5000)
 
     @Test("switch: a setting overrides `enabled`, also after an editor has saved the file")
     func overrides() throws {
@@ -35,7 +36,7 @@ struct ListenerSwitchesTests {
         let isOpen = { switches.positions(at: $0).isEnabled("ssh", configured: true) }
         #expect(isOpen(start.adding(999)) && !isOpen(start.adding(1000)))
         #expect(!isOpen(MachineTime(wall: 0, bootID: "boot", uptime: 6000)))
-        #expect(!isOpen(MachineTime(wall: 1_001_000, bootID: "boot", uptime: 5001)))
+        #expect(!isOpen(MachineTime(wall: 1_001, bootID: "boot", uptime: 5001)))
         #expect(!isOpen(MachineTime(wall: 0, bootID: "next", uptime: 0)))
     }
 

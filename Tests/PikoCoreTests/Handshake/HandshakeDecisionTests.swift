@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What a node does with an agent's upgrade request, and the order of its checks.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -20,7 +21,7 @@ private struct Dial {
     var facts = HandshakeDecision.Facts(nodeID: "n1")
     var agent: Principal
     var revoked = Revoked()
-    var now = 0.0
+    var now = WallTime.epoch
 
     init() throws {
         var claims = TokenClaims()
@@ -132,7 +133,8 @@ private struct Dial {
     func login() throws {
         var dial = try Dial()
         let identity = Identity(
-            subject: "id-1", account: "ann@example.com", hasAddress: true, groups: [], mark: 0, start: 0, end: 9000)
+            subject: "id-1", account: "ann@example.com", hasAddress: true, groups: [], mark: 0,
+            start: WallTime(unixMilliseconds: 0), end: WallTime(unixMilliseconds: 9000))
         dial.agent = Principal(TokenGrant(try #require(identity)))
         #expect(dial.outcome == "403 ann@example.com cannot serve web, only blog: ask the operator of this server")
         #expect(dial.outcome { $0.target = .endpoint("blog") } == "tunnel blog")

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Pages of lists, and the rows of the fleet table.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -75,9 +76,11 @@ import Testing
     @Test("the rate of a tunnel is that of the last minute")
     func rate() {
         var meter = RateMeter(now: 0)
-        for second in stride(from: 10, through: 100, by: 10) { meter.sample(UInt64(second) * 500, now: Double(second)) }
-        #expect(meter.rate(50_000, now: 100) == 500)
-        for second in stride(from: 110, through: 170, by: 10) { meter.sample(50_000, now: Double(second)) }
-        #expect(meter.rate(50_000, now: 170) == 0)
+        for second in stride(from: 10, through: 100, by: 10) {
+            meter.sample(UInt64(second) * 500, now: .at(second * 1000))
+        }
+        #expect(meter.rate(50_000, now: 100_000) == 500)
+        for second in stride(from: 110, through: 170, by: 10) { meter.sample(50_000, now: .at(second * 1000)) }
+        #expect(meter.rate(50_000, now: 170_000) == 0)
     }
 }
