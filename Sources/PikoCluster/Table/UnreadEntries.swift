@@ -10,7 +10,7 @@ package struct FailClosedKind: Sendable {
 
     package init(
         name: String, message: StaticString,
-        substitute: @escaping @Sendable (_ start: WallTime) -> (value: String, end: UInt64)
+        substitute: @escaping @Sendable (_ start: WallTime) -> (value: String, end: WallTime)
     ) {
         (self.name, self.message, self.substitute) = (name, message, substitute)
     }

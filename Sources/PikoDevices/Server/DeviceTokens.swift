@@ -102,7 +102,7 @@ struct DeviceTokens {
         }
         let last = NameChange.last(of: own.name, at: .epoch, changes)
         (answer.name, answer.since) = (last.name, last.time)
-        if last.time == 0, let former = machine.map({ name(of: $0, pattern, grant.bearer).name }),
+        if last.time == .epoch, let former = machine.map({ name(of: $0, pattern, grant.bearer).name }),
             changes(former).isEmpty, lastHost(former) == host
         {
             (answer.name, answer.ownName) = (former, last.name)
