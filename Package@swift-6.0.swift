@@ -37,16 +37,10 @@ let package = Package(
             name: "PikoControl",
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
-                "PikoAgent",
             ],
             resources: [
-                .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
-                .embedInCode("Web/copies.js"), .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"),
-                .embedInCode("Web/difference.js"), .embedInCode("Web/edit.js"), .embedInCode("Web/elements.js"),
-                .embedInCode("Web/exchange.js"), .embedInCode("Web/fleet.js"), .embedInCode("Web/inspector.css"),
-                .embedInCode("Web/inspector.html"), .embedInCode("Web/inspector.js"), .embedInCode("Web/json.js"),
-                .embedInCode("Web/messages.js"), .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"),
-                .embedInCode("Web/text.js"), .embedInCode("Web/warnings.js"),
+                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"), .embedInCode("Web/elements.js"),
+                .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
         .target(
             name: "PikoACME",
@@ -67,6 +61,19 @@ let package = Package(
                 .embedInCode("openapi.json"),
             ]),
         .target(
+            name: "PikoInspector",
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoAgent"],
+            resources: [
+                .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
+                .embedInCode("Web/copies.js"), .embedInCode("Web/difference.js"), .embedInCode("Web/edit.js"),
+                .embedInCode("Web/exchange.js"), .embedInCode("Web/inspector.css"), .embedInCode("Web/inspector.html"),
+                .embedInCode("Web/inspector.js"), .embedInCode("Web/json.js"), .embedInCode("Web/messages.js"),
+                .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
+            ]),
+        .target(
+            name: "PikoKubernetes",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),
+        .target(
             name: "PikoDevices",
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
@@ -79,7 +86,7 @@ let package = Package(
             name: "PikoApp",
             dependencies: [
                 "PikoCore", "PikoRuntime", "PikoTokens", "PikoAgent", "PikoControl", "PikoACME", "PikoLogin",
-                "PikoTenants", "PikoDevices", "PikoTools", "CYAML",
+                "PikoTenants", "PikoInspector", "PikoKubernetes", "PikoDevices", "PikoTools", "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
     ],

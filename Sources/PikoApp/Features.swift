@@ -5,6 +5,8 @@ import PikoACME
 import PikoAgent
 import PikoControl
 import PikoDevices
+import PikoInspector
+import PikoKubernetes
 import PikoLogin
 import PikoTenants
 

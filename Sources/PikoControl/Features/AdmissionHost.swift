@@ -4,6 +4,7 @@
 import PikoCluster
 import PikoCore
 import PikoEngine
+import PikoProxy
 import PikoRuntime
 
 package protocol AdmissionHost: Sendable {

@@ -6,9 +6,9 @@ public struct ValueType<Value> {
     /// The placeholder in help, such as "DURATION". Empty for a boolean, which needs no value.
     let placeholder: String
     /// Completes the error message "expected …".
-    private(set) var expected: String
+    public private(set) var expected: String
     /// Parses the given texts: one for a scalar, any number for a list. Returns nil if they are invalid.
-    private(set) var read: ([String]) -> Value?
+    public private(set) var read: ([String]) -> Value?
     /// Returns a text that is parsed as the same value; empty if there is no value.
     let write: (Value) -> String
     var isList = false
@@ -188,7 +188,7 @@ extension ValueType<String> {
     }
 
     /// The endpoint of an agent. On a device, one `*` stands for the part of the name that the device has for itself.
-    static var servedEndpoint: Self {
+    public static var servedEndpoint: Self {
         let type = endpointOrPart
         return Self(
             type.placeholder, type.expected,

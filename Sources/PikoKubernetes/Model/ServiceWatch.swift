@@ -2,8 +2,10 @@
 // Follows the Services of a namespace: reads the list once, then its changes, and the list again when the API server
 // has forgotten where we were. Decides what to ask next; has no connection and no clock.
 
+import PikoCore
+
 /// The answer to a request for the list.
-public struct KubernetesServiceList: Decodable, Sendable {
+struct KubernetesServiceList: Decodable, Sendable {
     struct Metadata: Decodable, Sendable { let resourceVersion: String }
 
     let metadata: Metadata
@@ -11,7 +13,7 @@ public struct KubernetesServiceList: Decodable, Sendable {
 }
 
 /// A line of the answer to a request for changes.
-public enum KubernetesChange: Decodable, Sendable {
+enum KubernetesChange: Decodable, Sendable {
     case present(KubernetesService)
     case gone(KubernetesService)
     /// Nothing has changed up to this version.
@@ -24,7 +26,7 @@ public enum KubernetesChange: Decodable, Sendable {
     private struct Status: Decodable { let code: Int?, message: String? }
     private struct Mark: Decodable { let metadata: KubernetesServiceList.Metadata }
 
-    public init(from decoder: any Decoder) throws {
+    init(from decoder: any Decoder) throws {
         let fields = try decoder.container(keyedBy: Key.self)
         switch try fields.decode(String.self, forKey: .type) {
         case "ADDED", "MODIFIED": self = .present(try fields.decode(KubernetesService.self, forKey: .object))
@@ -39,52 +41,52 @@ public enum KubernetesChange: Decodable, Sendable {
 }
 
 /// The Services with the label, as last heard.
-public struct ServiceWatch: Sendable {
+struct ServiceWatch: Sendable {
     /// Why a Service is no endpoint.
-    public struct Complaint: Sendable {
-        public let service: KubernetesService
-        public let text: String
+    struct Complaint: Sendable {
+        let service: KubernetesService
+        let text: String
 
-        public init(service: KubernetesService, text: String) {
+        init(service: KubernetesService, text: String) {
             self.service = service
             self.text = text
         }
     }
 
     /// What follows from the Services.
-    public struct Result: Sendable {
-        public var listeners: [ListenerConfiguration] = []
+    struct Result: Sendable {
+        var listeners: [ListenerConfiguration] = []
         /// The Service of each endpoint.
-        public var services: [String: KubernetesService] = [:]
-        public var complaints: [Complaint] = []
+        var services: [String: KubernetesService] = [:]
+        var complaints: [Complaint] = []
     }
 
     /// Whether the list was read. Later it stays in use while the API server does not answer.
-    public private(set) var isKnown = false
+    private(set) var isKnown = false
     private var services: [String: KubernetesService] = [:]
     /// Where the changes go on; nil: the list has to be read.
     private var version: String?
 
-    public init() {}
+    init() {}
 
     /// The request for the API server, a path and query in this namespace.
     /// - Parameter seconds: how long the answer with the changes may last.
-    public func request(_ namespace: String, seconds: Int) -> String {
+    func request(_ namespace: String, seconds: Int) -> String {
         let list = "/api/v1/namespaces/\(namespace)/services?labelSelector=piko%2Fexpose%3Dtrue"
         guard let version else { return list }
         return "\(list)&watch=1&allowWatchBookmarks=true&timeoutSeconds=\(seconds)&resourceVersion=\(version)"
     }
 
     /// Whether the next request is for changes, which arrive over a long time.
-    public var hasList: Bool { version != nil }
+    var hasList: Bool { version != nil }
 
-    public mutating func take(_ list: KubernetesServiceList) {
+    mutating func take(_ list: KubernetesServiceList) {
         services = Dictionary(list.items.map { ($0.metadata.name, $0) }) { _, last in last }
         version = list.metadata.resourceVersion
         isKnown = true
     }
 
-    public mutating func take(_ change: KubernetesChange) {
+    mutating func take(_ change: KubernetesChange) {
         switch change {
         case .present(let service):
             services[service.metadata.name] = service
@@ -103,11 +105,11 @@ public struct ServiceWatch: Sendable {
     }
 
     /// The API server no longer knows our version. The services stay until the next list.
-    public mutating func loseTrack() { version = nil }
+    mutating func loseTrack() { version = nil }
 
     /// What follows from the Services. If several want the same endpoint, the oldest one gets it.
     /// - Parameter taken: the endpoints of the agent's configuration.
-    public func result(besides taken: Set<String>) -> Result {
+    func result(besides taken: Set<String>) -> Result {
         var result = Result()
         for service in services.values.sorted(by: { $0.age < $1.age }) {
             do throws(KubernetesService.Fault) {

@@ -5,6 +5,7 @@ import Foundation
 import Testing
 
 @testable import PikoCore
+@testable import PikoKubernetes
 
 struct KubernetesServiceTests {
     /// What the agent serves, or why it does not.

@@ -4,7 +4,7 @@
 import PikoCore
 import Testing
 
-@testable import PikoControl
+@testable import PikoInspector
 
 @Suite struct RecordedMessageTests {
     private func request(_ text: String) -> RecordedMessage? { RecordedHeads().request(in: Array(text.utf8)) }

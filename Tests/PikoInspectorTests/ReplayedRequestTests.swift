@@ -8,7 +8,7 @@ import Synchronization
 import TestSupport
 import Testing
 
-@testable import PikoControl
+@testable import PikoInspector
 @testable import PikoRuntime
 
 @Suite struct ReplayedRequestTests {

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: MIT
 // A Service of Kubernetes that asks for an endpoint, and the listener that follows from it. Plain values.
 
+import PikoCore
+
 /// A Service, as the API server describes it. Only the fields that matter here.
-public struct KubernetesService: Decodable, Equatable, Sendable {
-    public struct Metadata: Decodable, Equatable, Sendable {
-        public let name: String
-        public let namespace: String
-        public let uid: String?
+struct KubernetesService: Decodable, Equatable, Sendable {
+    struct Metadata: Decodable, Equatable, Sendable {
+        let name: String
+        let namespace: String
+        let uid: String?
         let resourceVersion: String?
         let creationTimestamp: String?
         let annotations: [String: String]?
@@ -44,11 +46,11 @@ public struct KubernetesService: Decodable, Equatable, Sendable {
     struct Fault: Error { let text: String }
 
     /// Services with this label become endpoints.
-    public static let label = "piko/expose"
+    static let label = "piko/expose"
     private static let endpointKey = "piko/endpoint"
     private static let portKey = "piko/port"
 
-    public let metadata: Metadata
+    let metadata: Metadata
     let spec: Spec
 
     var listener: ListenerConfiguration {
