@@ -13,6 +13,7 @@ import PikoTenants
 enum Features {
     static let server: FeatureList = [
         ACMEFeature.self,
+        DiagnosticsFeature.self,
         LoginFeature.self,
         DevicesFeature.self,
         TenantsFeature.self,

@@ -15,11 +15,10 @@ final class AdminPages {
     private let loop: EventLoop
     let forwards: AdminForwards
     private let gossip: LoopBound<GossipShell>
-    private let builder: PageBuilder
+    let builder: PageBuilder
     /// Scrapes do not wait for lists.
     private let metricsBuilder: PageBuilder
     let agents: AgentLists
-    let overview: Overview
     private let orders: RevocationHandler
     let operators: Operators
     /// The port that serves these pages.
@@ -35,19 +34,15 @@ final class AdminPages {
         agents = AgentLists(
             loops: node.loops, cluster: node.cluster, memory: node.agents, forwards: forwards, builder: builder,
             loop: loop, registry: node.registry, readiness: node.readiness, markOldKeys: { node.markingOldKeys($0) })
-        overview = Overview(node: node, builder: builder, loop: loop)
         orders = RevocationHandler(node: node, gossip: gossip, forwards: forwards, loop: loop)
         operators = Operators(node)
     }
 
     /// Cancels the requests to other nodes; clients waiting for them receive no answer.
-    func end() {
-        forwards.end()
-        overview.end()
-    }
+    func end() { forwards.end() }
 
     var routes: [FeatureRoute] {
-        var routes = DashboardFiles.routes
+        var routes: [FeatureRoute] = []
         func page(_ path: String, needs action: AdminAction? = .read, _ page: @escaping FeatureRoute.Page) {
             routes.append(
                 FeatureRoute([.get, .head], path.split(separator: "/").map(String.init), needs: action, page: page))
@@ -59,9 +54,6 @@ final class AdminPages {
         page("ready", needs: nil) { [self] in $1(ready($0)) }
         page("metrics") { [self] in metrics($1) }
         page("login", needs: nil) { [self] in $1(operators.logIn($0)) }
-        page("status/problems") { [self] in $1(.json(JSONValue(node.problems.list))) }
-        order("dismissed") { [self] in $1(dismiss($0.path[1], $0)) }
-        page("status/overview") { [self] in overview.respond(try ListQuery($0.query), $1) }
         order("revoked") { [self] in revoke($0.path[1], $0, $1) }
         order("routes") { [self] in release($0.path[1], $0, $1) }
         page("status/visitors") { [self] request, answer in orders.traces(request) { answer(.json($0.json)) } }
@@ -136,18 +128,6 @@ final class AdminPages {
         orders.carryOut(order, answer)
     }
 
-    private func dismiss(_ id: String, _ request: AdminRequest) -> HTTPResponse {
-        guard let by = request.by, request.method == .put else { return .error(405, "method not allowed") }
-        guard node.problems.list.silentNodes.contains(id) else { return .error(404, "no unreachable node \(id)") }
-        node.problems.record(.dismissed(id))
-        node.audit.log.info("node dismissed") {
-            $0.add("node_id", id)
-            $0.add("by", by.bearer.name)
-            $0.add("peer", by.address)
-        }
-        return .json(.object([("dismissed", .flag(true))]))
-    }
-
     private var offlineRoutes: OfflineRoutes {
         OfflineRoutes(table: node.table, cluster: node.cluster, audit: node.audit.log)
     }
@@ -198,7 +178,7 @@ final class AdminPages {
         page.add(upstreams)
         page.add(node.lanes)
         page.add(clusterNodes: node.cluster.nodes.map(\.status))
-        page.add(node.problems.list)
+        page.add(node.hooks.metrics, after: .cluster)
         if let gossip { page.add(gossip.counters, lostPackets: gossip.lostPackets, gossip.nodes) }
         if let refused { page.add([refused]) }
         page.add(exhaustedDescriptors: parts.reduce(exhausted) { $0 + $1.3 } + (gossip?.exhausted ?? 0))

@@ -11,7 +11,7 @@ extension ServerNode {
         let peers = cluster.nodes.filter { $0.id != id && $0.status != .left }
         return NodeAgreement(
             own: tokens.signing.fingerprints, age: tokens.signing.age,
-            peers: peers.map { problems.facts(of: [$0.id]).first })
+            peers: peers.map { hooks.peerKeys($0.id) })
     }
 
     /// Whether the records of devices outlive a restart, and reach all nodes.

@@ -16,29 +16,35 @@ package protocol CertificateSource: Sendable {
 }
 
 package struct CertificateHost: Sendable {
-    private let node: ServerNode
+    /// The certificates of the proxy port.
+    package let cache: CertificateCache
+    // Not the node itself, which holds the source.
+    private let sites: Sites
+    private let registry: TunnelRegistry
+    private let cluster: Cluster
+    private let loops: LoopGroup<ServerLoop>
     private let lock: StateLock?
 
-    init(_ node: ServerNode, lock: StateLock?) { (self.node, self.lock) = (node, lock) }
+    init(_ node: ServerNode, lock: StateLock?) {
+        (cache, sites, registry, cluster) = (node.tls.certificates, node.sites, node.registry, node.cluster)
+        (loops, self.lock) = (node.loops, lock)
+    }
 
-    /// The certificates of the proxy port.
-    package var cache: CertificateCache { node.tls.certificates }
     /// Whether the cluster has no other active node.
-    package var isAlone: Bool { node.otherNodes.isEmpty }
+    package var isAlone: Bool { !cluster.nodes.contains { $0.id != cluster.localID && $0.status == .active } }
 
     /// Whether an agent serves the host name, and the server terminates its TLS.
     package func isServed(_ host: String) -> Bool {
-        node.sites.endpoints(of: host).contains {
-            (node.registry.count(endpoint: $0) > 0 || node.cluster.remoteListeners($0) > 0)
-                && !node.sites.passesTLS(to: $0)
+        sites.endpoints(of: host).contains {
+            (registry.count(endpoint: $0) > 0 || cluster.remoteListeners($0) > 0) && !sites.passesTLS(to: $0)
         }
     }
 
     /// Asks the source again for the obstacles of all endpoints, and sends them to the agents.
-    package func notifyAgents() { node.loops.post { $0.noteCertificates() } }
+    package func notifyAgents() { loops.post { $0.noteCertificates() } }
 
     /// Stores the id of this process in `state_dir`. Returns that of the previous one; empty if it is unknown.
     package func exchangeProcessID(_ id: String) -> String { lock?.exchange(id) ?? "" }
 
-    package func challengeGuard(for names: CertificateNames) -> ChallengeGuard { ChallengeGuard(names, node.sites) }
+    package func challengeGuard(for names: CertificateNames) -> ChallengeGuard { ChallengeGuard(names, sites) }
 }

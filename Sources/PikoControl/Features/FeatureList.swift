@@ -14,7 +14,7 @@ package enum FeatureName: String, CaseIterable, Sendable {
         switch self {
         case .acme: configuration.ordersCertificates ? ("domain", "automatic certificates") : nil
         case .devices, .tenants: nil
-        case .diagnostics: nil
+        case .diagnostics: configuration.notify.url.isEmpty ? nil : ("notify.url", "alerts")
         case .login: configuration.login.isEnabled ? ("login.issuer", "single sign-on (SSO)") : nil
         }
     }

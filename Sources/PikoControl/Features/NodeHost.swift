@@ -13,6 +13,8 @@ struct NodeHost: ServerHost {
     let agents: AgentLists?
     let gossip: LoopBound<GossipShell>
     let loop: EventLoop
+    let pageBuilder: PageBuilder
+    var adminRefusals: Counter?
     var stateLock: StateLock?
 
     var configuration: ServerConfiguration { node.configuration }
@@ -20,7 +22,7 @@ struct NodeHost: ServerHost {
     var log: Log { node.log }
     var audit: Log { node.audit.log }
     var isServing: Bool { node.readiness.isServing.load(ordering: .relaxed) }
-    var reports: ProblemReports { node.problems.reports }
+    var reports: ProblemReports { node.reports }
     var certificates: CertificateHost { CertificateHost(node, lock: stateLock) }
     var admission: any AdmissionHost { NodeAdmissionHost(node: node) }
     var table: NodeTable { node.table }
@@ -31,6 +33,8 @@ struct NodeHost: ServerHost {
     var tableObstacle: String? {
         configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? RevocationHandler.needsKeys : nil
     }
+
+    func makeProbe() -> NodeProbe { NodeProbe(node, gossip: gossip, adminRefusals: adminRefusals, on: loop) }
 
     func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void) {
         TableBroadcast.write(kind, [name], value: value, to: node.table, gossip: gossip, from: loop, completion)

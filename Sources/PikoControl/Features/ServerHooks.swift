@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: MIT
 // What features add to the server. All hooks are fixed before the worker loops start.
 
+import PikoCore
+
 /// The hooks that the control loop calls.
 package struct ServerHooks {
     package var routes: [FeatureRoute] = []
     /// Asked at the admission of each tunnel and client with a tenant, and again after `recheckAccess`.
     package var tenants: (any TenantSource)?
+    /// Called every ten seconds, with the endpoints that have just lost their counters.
+    package var onHousekeeping: [(_ forgotten: Set<String>) -> Void] = []
     package var shared = SharedHooks()
 }
 
@@ -22,6 +26,15 @@ package struct SharedHooks: Sendable {
     package var credentialRecords: (any CredentialRecords)?
     /// The node has joined its cluster, or has given up and runs alone.
     package var onJoin: [@Sendable () -> Void] = []
+    /// The cluster view has applied a change.
+    package var onClusterChange: [@Sendable (ClusterChange) -> Void] = []
+    package var onAgentEvent: @Sendable (AgentEvent) -> Void = { _ in }
+    /// Whether nodes cannot reach each other. Each request without an agent may ask.
+    package var isPartitioned: @Sendable () -> Bool = { false }
+    /// nil if the peer has published nothing; then the nodes do not count as agreeing.
+    package var peerKeys: @Sendable (_ peer: String) -> PeerKeys? = { _ in nil }
+    /// All ports are open (true), or the node has begun to drain (false). Runs on the main thread, and may block.
+    package var onServingChange: [@Sendable (_ isServing: Bool) -> Void] = []
     /// The shutdown has begun. Runs on the main thread, and may block.
     package var onDrain: [@Sendable () -> Void] = []
 }

@@ -32,6 +32,9 @@ package protocol ServerHost {
 
     var logouts: any Logouts { get }
     var certificates: CertificateHost { get }
+    /// Builds long pages of the admin port in the background.
+    var pageBuilder: PageBuilder { get }
+    func makeProbe() -> NodeProbe
 
     func isRevoked(_ name: String) -> Bool
     /// Ends the tunnels and clients that are no longer permitted. The closure can be called on any thread.

@@ -13,24 +13,21 @@ extension ServerNode {
     /// updated. Any thread.
     func clusterDidChange(_ change: ClusterChange) {
         KnownOffers(cluster: cluster, table: table).record(change) { agents.hasRoom($0, $1, for: $1) }
+        for hook in hooks.onClusterChange { hook(change) }
         switch change {
         // Clients of a cluster node are better refused than kept waiting, also after a crash.
         case .added(let id) where id != self.id: SocketStore.disable()
         case .status(let id, let status):
-            if status == .left { problems.record(.nodeLeft(id)) }
             loops.post { $0.nodeDidChange(id, status) }
             let endpoints = cluster.nodes.first { $0.id == id }?.endpoints.keys.map(\.self) ?? []
             for endpoint in endpoints { agents.noteTunnels(of: endpoint, on: self) }
         case .removed(let id):
             agents.search { $0.forget(id) }
-            problems.forget(id)
             loops.post { $0.nodeDidChange(id, nil) }
         case .note(let id, let note, let isSet):
             agents.search { $0.hear(note, isSet: isSet, from: id, now: Deadline.now) }
             guard case .misses(let name) = note, name.id.isEmpty, isSet, id != self.id else { return }
             loops.post { $0.askAgents(of: name.endpoint) }
-        case .facts(let id, let part, let text):
-            problems.hear(part, text, from: id, keys: configuration.cluster.gossip.keys)
         case .mark(_, let endpoint, .owner(let owner), isSet: true): agents.owners.record(owner, of: endpoint)
         case .endpoint(_, let endpoint, _):
             notePart(endpoint)

@@ -8,6 +8,14 @@ import PikoEngine
 import PikoRuntime
 import Synchronization
 
+/// ProblemMonitor evaluates these once a second.
+enum ProblemEvent: Sendable {
+    case agent(AgentEvent)
+    case nodeLeft(String)
+    /// An operator has dismissed an unreachable node.
+    case dismissed(String)
+}
+
 /// What a node knows about problems.
 final class KnownProblems: Sendable {
     private struct Known {
@@ -27,12 +35,12 @@ final class KnownProblems: Sendable {
         /// The nodes that answer to gossip over TCP only.
         var silent: [String] = []
         var ownCrashes: [Double] = []
+        var gossipKeys: [GossipSecret] = []
     }
 
     private let state = Mutex(State())
     private let apart = Atomic(false)
     private let events = Mutex<[ProblemEvent]>([])
-    let reports = ProblemReports()
 
     /// Maximum number of events between two polls: one for each tunnel of a full node.
     private static let maxEvents = 100_000
@@ -65,8 +73,21 @@ final class KnownProblems: Sendable {
 
     // MARK: Other nodes
 
+    func configure(_ configuration: ServerConfiguration) {
+        state.withLock { $0.gossipKeys = configuration.cluster.gossip.keys }
+    }
+
+    func clusterDidChange(_ change: ClusterChange) {
+        switch change {
+        case .status(let id, .left): record(.nodeLeft(id))
+        case .removed(let id): forget(id)
+        case .facts(let id, let part, let text): receive(part, text, from: id, keys: state.withLock { $0.gossipKeys })
+        default: break
+        }
+    }
+
     /// Another node has sent a part of its facts; nil: it has no such part any more.
-    func hear(_ part: Int, _ text: String?, from node: String, keys: [GossipSecret]) {
+    private func receive(_ part: Int, _ text: String?, from node: String, keys: [GossipSecret]) {
         let whole = state.withLock { state in
             state.parts[node, default: [:]][part] = text
             return state.parts[node].flatMap { FactsText.text(of: $0) }
@@ -87,7 +108,7 @@ final class KnownProblems: Sendable {
         state.withLock { $0.facts[own.id] = Known(facts: own, offset: own.time - Self.seconds) }
     }
 
-    func forget(_ node: String) {
+    private func forget(_ node: String) {
         state.withLock { state in
             state.parts[node] = nil
             state.facts[node] = nil

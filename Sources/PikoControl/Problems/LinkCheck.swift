@@ -14,13 +14,13 @@ final class LinkCheck {
     /// Maximum number of nodes that are checked at once. The others have their turn later.
     private static let most = 8
 
-    private let tls: ServerTLS
+    private let tls: (proxy: TLSIdentity?, admin: TLSIdentity?)
     private let loop: EventLoop
     private var dials: [String: Dialer] = [:]
     private var turn = 0
     var links = NodeLinks()
 
-    init(_ tls: ServerTLS, on loop: EventLoop) {
+    init(_ tls: (proxy: TLSIdentity?, admin: TLSIdentity?), on loop: EventLoop) {
         self.tls = tls
         self.loop = loop
     }
@@ -29,9 +29,9 @@ final class LinkCheck {
     func check(_ nodes: [ClusterNode]) {
         for offset in 0..<min(nodes.count, Self.most) {
             let other = nodes[(turn + offset) % nodes.count]
-            dial("proxy", other.proxyAddress, of: other.id, tls.nodes)
+            dial("proxy", other.proxyAddress, of: other.id, tls.proxy)
             // An admin port that only its own machine can reach is closed on purpose.
-            if !other.hidesAdminPort { dial("admin", other.adminAddress, of: other.id, tls.admins) }
+            if !other.hidesAdminPort { dial("admin", other.adminAddress, of: other.id, tls.admin) }
         }
         turn = nodes.isEmpty ? 0 : (turn + Self.most) % nodes.count
     }

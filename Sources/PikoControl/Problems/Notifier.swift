@@ -21,7 +21,8 @@ final class Notifier {
     /// Seconds within which the sender's peers learn that a delivery has failed.
     private static let confirmationTime = 15.0
 
-    private let node: ServerNode
+    private let host: any ServerHost
+    private let node: NodeProbe
     private let loop: EventLoop
     private let log: Log
     private var hook: Webhook?
@@ -35,10 +36,9 @@ final class Notifier {
     private var nextTry = 0.0
     private var pause = backoff.first
 
-    init(_ node: ServerNode, on loop: EventLoop) {
-        self.node = node
-        self.loop = loop
-        log = node.log.named("problems")
+    init(host: any ServerHost, node: NodeProbe) {
+        (self.host, self.node, loop) = (host, node, host.loop)
+        log = host.log.named("problems")
     }
 
     var watchedEndpoints: [String] { plan.watchedEndpoints }
@@ -51,7 +51,7 @@ final class Notifier {
     }
 
     func poll(_ list: Problems, peers: [NodeFacts], isServed: (String) -> Bool) {
-        let hook = Webhook(node.configuration.notify.url)
+        let hook = Webhook(host.configuration.notify.url)
         if hook != self.hook {
             self.hook = hook
             unconfirmed = [:]
@@ -59,7 +59,7 @@ final class Notifier {
             resetFailure()
         }
         guard hook != nil else { return }
-        let entries = node.table.entries(of: Self.kind)
+        let entries = host.table.entries(of: Self.kind)
         let stored = Dictionary(entries.map { ($0.name, $0.value) }) { first, _ in first }
         unconfirmed = unconfirmed.filter { $0.value != stored[$0.key] ?? "" }
         let sent = stored.merging(unconfirmed) { $1 }.filter { !$0.value.isEmpty }
@@ -70,7 +70,7 @@ final class Notifier {
             queue = []
             plan.giveUp()
             resetFailure()
-            guard node.configuration.cluster.gossip.keys.isEmpty else {
+            guard host.configuration.cluster.gossip.keys.isEmpty else {
                 unconfirmed = [:]
                 return
             }
@@ -116,7 +116,7 @@ final class Notifier {
         let end = WallTime.now.wholeUnixSeconds + Self.memory
         // If the table is full, the problem stays among the waiting ones, and is not sent again.
         for (name, text) in records
-        where (try? node.table.write(Self.kind, name, value: text, end: WallTime(unixSeconds: end))) != nil {
+        where (try? host.table.write(Self.kind, name, value: text, end: WallTime(unixSeconds: end))) != nil {
             unconfirmed[name] = nil
             plan.finish(name)
         }
@@ -178,10 +178,10 @@ final class Notifier {
     }
 
     /// The problem lasts until a message arrives.
-    private func reportFailure(_ text: String) { node.problems.reports.add(.webhookFailed, "", text, for: .infinity) }
+    private func reportFailure(_ text: String) { host.reports.add(.webhookFailed, "", text, for: .infinity) }
 
     private func resetFailure() {
         (nextTry, pause) = (0, Self.backoff.first)
-        node.problems.reports.remove(.webhookFailed, "")
+        host.reports.remove(.webhookFailed, "")
     }
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Collects this node's facts, gossips them, and makes the list of problems from the facts of all nodes. Control loop
-// only. PikoCore/Problems decides what belongs into the list.
+// only. `Problems` decides what belongs into the list.
 
 import FoundationEssentials
 import PikoCluster
@@ -25,9 +25,9 @@ final class ProblemMonitor {
     /// Maximum size of the facts in bytes, and number of elements of each kind in them.
     private static let maxFacts = (bytes: 20_000, elements: 100)
 
-    private let node: ServerNode
-    private let gossip: LoopBound<GossipShell>
-    private let refusedOperators: Counter
+    private let host: any ServerHost
+    private let node: NodeProbe
+    private let problems: KnownProblems
     private let loop: EventLoop
     private let check: LinkCheck
     private let notifier: Notifier
@@ -39,8 +39,6 @@ final class ProblemMonitor {
     /// The wall clock and the loop's at the last poll.
     private var last: (time: Double, at: Deadline)
     private var history = ProblemHistory()
-    private var limits = ReachedLimits()
-    private var keys = MissingKeys()
     private var tokens: EndingTokens
     private var requests = RequestWindow()
     private var agents = AgentLedger()
@@ -53,15 +51,11 @@ final class ProblemMonitor {
     private var sealed: (secrets: SecretFingerprints, text: String?)?
     private var differing: [String: Double] = [:]
 
-    /// - Parameter refusedOperators: what the admin port has refused, by status.
-    init(_ node: ServerNode, gossip: LoopBound<GossipShell>, refusedOperators: Counter, on loop: EventLoop) {
-        self.node = node
-        self.refusedOperators = refusedOperators
-        self.gossip = gossip
-        self.loop = loop
-        log = node.log.named("problems")
-        check = LinkCheck(node.tls, on: loop)
-        notifier = Notifier(node, on: loop)
+    init(_ problems: KnownProblems, host: any ServerHost, node: NodeProbe) {
+        (self.problems, self.host, self.node, loop) = (problems, host, node, host.loop)
+        log = host.log.named("problems")
+        check = LinkCheck(node.peerTLS, on: loop)
+        notifier = Notifier(host: host, node: node)
         tokens = EndingTokens(node, on: loop)
         last = (started, loop.now)
         timer = Timer(on: loop) { [unowned self] in poll() }
@@ -80,21 +74,16 @@ final class ProblemMonitor {
         timer?.arm(Self.interval)
         let now = WallTime.now.unixSeconds
         checkClock(now)
-        gossip.post { [problems = node.problems] in problems.silentNodes = $0.nodesWithoutPackets }
+        node.peersWithoutUDP { [problems] in problems.silentNodes = $0 }
         let others = node.cluster.nodes.filter { $0.id != node.id }
-        check.links.update(others, silent: node.problems.silentNodes, ownAddress: ownAddress, now: now)
+        check.links.update(others, silent: problems.silentNodes, ownAddress: ownAddress, now: now)
         if loop.now >= nextCheck {
             nextCheck = loop.now + Self.checking
             check.check(others.filter { $0.status == .active })
         }
-        limits.poll(node, operators: refusedOperators["503"])
-        keys.poll(node)
+        node.updateReports()
         tokens.poll()
-        LoopQuery.start(from: node.loops, to: loop) {
-            $0.metrics.endpoints?.takeOutcomes() ?? []
-        } completion: { [weak self] in
-            self?.update(Array($0.joined()))
-        }
+        node.takeOutcomes { [weak self] in self?.update($0) }
     }
 
     /// If this node's clock was set, the others get its facts at once.
@@ -109,8 +98,8 @@ final class ProblemMonitor {
         guard timer != nil else { return }
         let now = WallTime.now.unixSeconds
         let isServed = { [cluster = node.cluster] (endpoint: String) in cluster.isServed(endpoint) }
-        let owners = node.agents.owners.all
-        let peers = node.problems.facts(of: node.otherNodes.map(\.id))
+        let owners = node.owners
+        let peers = problems.facts(of: node.otherNodes.map(\.id))
         for (endpoint, outcomes) in outcomes { requests.add(outcomes, of: endpoint, now: now) }
         takeEvents()
         var own = NodeFacts(id: node.id, version: PikoVersion.text, time: now, started: started)
@@ -120,7 +109,7 @@ final class ProblemMonitor {
         addRequests(to: &own, peers: peers)
         own = publish(own, owners: owners)
         own.lead = 0
-        node.problems.keep(own)
+        problems.keep(own)
 
         explained = explained.filter { abs(now - $0.value) < Self.recoveryTime }
         var list = Problems(
@@ -128,14 +117,14 @@ final class ProblemMonitor {
         for endpoint in explained.keys where !list.explained.contains(endpoint) { requests.clearFailures(of: endpoint) }
         for endpoint in list.explained { explained[endpoint] = now }
         let changes = history.update(&list, now: now, isServed: isServed)
-        node.problems.use(list)
+        problems.use(list)
         notifier.poll(list, peers: peers, isServed: isServed)
         for problem in changes.begun { report(problem) }
         for problem in changes.resolved { log.info("problem solved") { $0.add("problem", problem.what) } }
     }
 
     private func takeEvents() {
-        for event in node.problems.takeEvents() {
+        for event in problems.takeEvents() {
             switch event {
             case .agent(let event): agents.record(event)
             case .nodeLeft(let id): crashes.recordLeave(of: id)
@@ -145,10 +134,10 @@ final class ProblemMonitor {
     }
 
     private func addMachine(to own: inout NodeFacts) {
-        let configuration = node.configuration
-        own.isAway = node.readiness.isServing.load(ordering: .relaxed) ? nil : true
+        let configuration = host.configuration
+        own.isAway = host.isServing ? nil : true
         own.certificates = node.endingCertificates(own.time)
-        own.reports = node.problems.reports.current
+        own.reports = host.reports.current
         if configuration.hasOpenUpstreamPort { own.reports.append(.init(.openUpstreamPort, "", "", since: started)) }
         own.notifies = !configuration.notify.url.isEmpty
         addFingerprints(of: configuration, to: &own)
@@ -161,9 +150,9 @@ final class ProblemMonitor {
             }
             (settings, sealed) = ((configuration, fingerprints), nil)
         }
-        let keys = node.tokens.signing.fingerprints
+        let keys = node.signingKeys.fingerprints
         (own.settings, own.keyLayout) = (settings?.fingerprints, keys.layout)
-        own.hasNewKeys = node.tokens.signing.age < NodeAgreement.probation ? true : nil
+        own.hasNewKeys = node.signingKeys.age < NodeAgreement.probation ? true : nil
         guard let secret = configuration.cluster.gossip.keys.first else { return }
         own.agentKeys = keys
         let secrets = own.secretFingerprints
@@ -178,7 +167,7 @@ final class ProblemMonitor {
             crashes.record(peer, address: node.cluster.node(peer.id)?.proxyAddress ?? peer.id, now: now)
             for id in peer.dismissed { check.links.adoptDismissal(of: id) }
         }
-        let times = node.problems.ownCrashes
+        let times = problems.ownCrashes
         own.crashes = crashes.crashes(now: now)
         if !times.isEmpty { own.crashes.append(.init(ids: [node.id], address: ownAddress, times: times)) }
         (own.links, own.dismissed) = (check.links.broken, check.links.dismissed)
@@ -186,7 +175,7 @@ final class ProblemMonitor {
         withoutFacts = Dictionary(uniqueKeysWithValues: missing.map { ($0, withoutFacts[$0] ?? now) })
         own.open = node.openNodes
         // Such versions do not know path routes.
-        if node.sites.hasParts {
+        if node.hasPathRoutes {
             own.older = withoutFacts.filter { now - $0.value > Self.firstFacts }.keys.sorted()
         }
         differing = Problems.differingSections([own] + peers, known: differing, now: now)
@@ -197,13 +186,13 @@ final class ProblemMonitor {
         to own: inout NodeFacts, peers: [NodeFacts], owners: [String: ShareOwner], isServed: (String) -> Bool
     ) {
         for peer in peers { agents.adopt(from: peer, owners: owners, isServed: isServed) }
-        agents.publish(to: &own, owners: owners, isServed: isServed) { [node] in node.revocations.isOffboarded($0) }
+        agents.publish(to: &own, owners: owners, isServed: isServed) { [node] in node.isOffboarded($0) }
         own.tokens = tokens.ending
-        own.lost = node.agents.lost.mapValues(\.unixSeconds).smallest(Self.maxFacts.elements) {
+        own.lost = node.lostEndpoints.mapValues(\.unixSeconds).smallest(Self.maxFacts.elements) {
             ($1.value, $0.key) < ($0.value, $1.key)
         }
             .filter { !isServed($0.key) }.map { .init($0.key, since: $0.value.rounded()) }
-        own.tunnels = UInt64(node.registry.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })
+        own.tunnels = UInt64(node.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })
     }
 
     /// A peer's failures mean little without the successes of this node.
@@ -214,7 +203,7 @@ final class ProblemMonitor {
         (own.requests, own.failed) = (summary.requests, summary.failed)
         own.failing = summary.rows.map { row in
             var row = row
-            row.agent = node.agents.onlyAgent(of: row.endpoint).map { AgentLabel($0) }
+            row.agent = node.onlyAgent(of: row.endpoint)
             return row
         }
     }
@@ -233,7 +222,7 @@ final class ProblemMonitor {
             sent = (facts, loop.now)
             let stamp = UInt64(max(facts.time, 0) * 1_000)
             let parts = FactsText.parts(of: String(decoding: text, as: UTF8.self), stamp: stamp)
-            gossip.post { $0.tell(parts) }
+            node.publishFacts(parts)
             return facts
         }
     }

@@ -14,7 +14,7 @@ final class ControlLoop: EndingControl {
     private let port: AdminPort
     private let rebalancer: Rebalancer
     private let partition: PartitionCheck
-    private let problems: ProblemMonitor
+    private let housekeeping: Housekeeping
     private let pages: AdminPages
     private let features = ActiveFeatures()
     let loop: EventLoop
@@ -36,14 +36,17 @@ final class ControlLoop: EndingControl {
         pages.port = port.server
         rebalancer = Rebalancer(node, on: loop)
         partition = PartitionCheck(node, on: loop)
-        problems = ProblemMonitor(node, gossip: gossip, refusedOperators: port.server.refused, on: loop)
+        housekeeping = Housekeeping(node, builder: pages.builder, on: loop)
         node.tokens.start(on: loop)
     }
 
     /// Call it before the worker loops start.
     func startFeatures(_ lock: StateLock?) throws {
-        let host = NodeHost(node: node, agents: pages.agents, gossip: gossip, loop: loop, stateLock: lock)
+        let host = NodeHost(
+            node: node, agents: pages.agents, gossip: gossip, loop: loop, pageBuilder: pages.builder,
+            adminRefusals: port.server.refused, stateLock: lock)
         let hooks = try features.start(on: host)
+        housekeeping.observers = hooks.onHousekeeping
         port.serve(hooks.routes + pages.routes)
     }
 
@@ -73,7 +76,7 @@ final class ControlLoop: EndingControl {
         node.tokens.end()
         pages.end()
         partition.stop()
-        problems.end()
+        housekeeping.stop()
         port.stop()
         node.table.finish()
     }

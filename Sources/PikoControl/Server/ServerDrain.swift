@@ -77,7 +77,7 @@ struct ServerDrain {
         case .drain:
             node.readiness.isServing.store(false, ordering: .sequentiallyConsistent)
             node.loops.post { $0.drain() }
-            CrashFile(in: node.configuration.stateFolder)?.recordShutdown()
+            for hook in node.hooks.onServingChange { hook(false) }
         case .retireOriginals: node.loops.post { $0.retireOriginals() }
         case .stopListening:
             // The clients of a single server wait for its next process. Those of a cluster must find another node.

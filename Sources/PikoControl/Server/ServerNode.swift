@@ -42,7 +42,7 @@ final class ServerNode: Sendable {
     /// What all members of the cluster know.
     let table: NodeTable
     let audit: AuditLog
-    let problems = KnownProblems()
+    let reports = ProblemReports()
     /// `proxy.proxy_protocol`
     let isBalanced = Atomic(false)
     /// Number of streams opened for requests and TCP connections so far.
@@ -119,6 +119,11 @@ final class ServerNode: Sendable {
         let limit = configuration.upstream.limits.streamsPerSession
         settings.maxStreams = limit == 0 ? .max : UInt32(clamping: limit)
         return settings
+    }
+
+    /// The other active nodes that do not check who gets in. Empty if this node has no rules either.
+    var openNodes: [String] {
+        configuration.access.isEmpty ? [] : otherNodes.filter { !$0.checksAccess }.map(\.id)
     }
 
     /// The other active nodes.

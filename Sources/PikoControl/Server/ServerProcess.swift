@@ -188,7 +188,7 @@ public final class ServerProcess {
         // Until here, a failed start leaves the store as it was. From now on, a reload can close a port.
         SocketStore.commit()
         SocketStore.retain(false)
-        node.problems.ownCrashes = CrashFile(in: configuration.stateFolder)?.recordStart() ?? []
+        for hook in node.hooks.onServingChange { hook(true) }
         log.write(.info, .serverStarted) {
             $0.add("node_id", node.id)
             $0.add("proxy_addr", configuration.proxy.bindAddr.description)

@@ -141,7 +141,7 @@ final class TunnelUpstreams: UpstreamProvider {
     /// Whether the agent that holds a TCP connection has ended for good.
     private func isGone(_ holder: ListenerName) -> Bool {
         node.agents.tunnel(toHolder: holder) == nil
-            && node.agents.isGone(holder, isPartitioned: node.problems.areNodesApart, now: server.loop.now)
+            && node.agents.isGone(holder, isPartitioned: node.hooks.isPartitioned(), now: server.loop.now)
     }
 
     /// Why a client of TCP or UDP could not connect to the endpoint now; nil if it probably can. Opens no stream. What
@@ -218,7 +218,7 @@ final class TunnelUpstreams: UpstreamProvider {
         guard failure == .noUpstreams else { return .none(failure) }
         let asked = request.attempts.nodes.filter { !unfit.contains($0) }
         if node.cluster.remoteListeners(request.endpoint, excluding: asked) > 0 { return .none(.noNode) }
-        return .none(node.problems.areNodesApart ? .nodesApart : failure)
+        return .none(node.hooks.isPartitioned() ? .nodesApart : failure)
     }
 
     /// Whether another node is known to have the endpoint.

@@ -16,6 +16,19 @@ public struct KeyFingerprints: Codable, Equatable, Sendable {
     }
 }
 
+/// What a peer has published about its keys and its clock.
+public struct PeerKeys: Sendable {
+    /// nil without gossip keys.
+    public var agentKeys: KeyFingerprints?
+    /// nil for older versions.
+    public var keyLayout: String?
+    public var hasNewKeys: Bool?
+    /// Seconds by which its clock is ahead of this node's.
+    public var lead: Double?
+
+    public init() {}
+}
+
 /// This node compared with its peers.
 public struct NodeAgreement: Sendable {
     /// Seconds by which clocks may differ. Tokens of devices are valid for a year.
@@ -25,12 +38,12 @@ public struct NodeAgreement: Sendable {
 
     private let own: KeyFingerprints
     private let age: TimeAmount
-    private let peers: [NodeFacts?]
+    private let peers: [PeerKeys?]
 
     /// - Parameters:
     ///   - age: the time since this node got its keys.
-    ///   - peers: the facts of each peer; nil if it has sent none.
-    public init(own: KeyFingerprints, age: TimeAmount, peers: [NodeFacts?]) {
+    ///   - peers: nil for a peer that has published nothing.
+    public init(own: KeyFingerprints, age: TimeAmount, peers: [PeerKeys?]) {
         (self.own, self.age, self.peers) = (own, age, peers)
     }
 

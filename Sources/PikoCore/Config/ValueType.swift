@@ -137,7 +137,7 @@ extension ValueType<String> {
     static var webhook: Self {
         var type = Self(
             "URL", "a URL such as https://hooks.slack.com/services/...",
-            read: { Webhook($0) == nil ? nil : $0.trimmed }, write: { $0 })
+            read: { WebhookURL($0) == nil ? nil : $0.trimmed }, write: { $0 })
         type.isSecret = true
         return type
     }

@@ -35,6 +35,12 @@ public struct SecretFingerprints: Codable, Equatable, Sendable {
 }
 
 extension NodeFacts {
+    public var peerKeys: PeerKeys {
+        var keys = PeerKeys()
+        (keys.agentKeys, keys.keyLayout, keys.hasNewKeys, keys.lead) = (agentKeys, keyLayout, hasNewKeys, lead)
+        return keys
+    }
+
     public var secretFingerprints: SecretFingerprints {
         get { SecretFingerprints(sections: settings?.secrets ?? [:], agentKeys: agentKeys) }
         set {

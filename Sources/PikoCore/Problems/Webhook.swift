@@ -26,13 +26,8 @@ public struct Webhook: Equatable, Sendable {
 
     /// Returns nil if the text is no http or https URL.
     public init?(_ text: String) {
-        let text = text.trimmed
-        let parts = URLParts(text)
-        guard let server = ConfiguredURL(parts.origin), !text.contains("#"),
-            parts.target.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F })
-        else { return nil }
-        self.server = server
-        target = parts.requestTarget
+        guard let url = WebhookURL(text) else { return nil }
+        (server, target) = (url.server, url.target)
         let host = ".\(server.host.lowercased())"
         let isDiscord = host.hasSuffix(".discord.com") || host.hasSuffix(".discordapp.com")
         service = host == ".hooks.slack.com" ? .slack : isDiscord ? .discord : .other

@@ -200,7 +200,7 @@ import Testing
             var peer = NodeFacts(id: "b", version: "1", time: 1)
             (peer.keyLayout, peer.hasNewKeys) = (layout, isPeerNew)
             return NodeAgreement(
-                own: .init(signing: ["new"], all: "all", layout: "two"), age: .seconds(age), peers: [peer])
+                own: .init(signing: ["new"], all: "all", layout: "two"), age: .seconds(age), peers: [peer.peerKeys])
         }
         let (same, other) = (agreement(layout: "two", age: 3_599), agreement(layout: "one", age: 3_600))
         #expect(same.allSign(with: "new") && !same.isComplete && agreement(layout: "two", age: 3_600).isComplete)

@@ -216,6 +216,21 @@ import Testing
         #expect(texts == ["berlin refuses clients. The same on oslo and paris."])
     }
 
+    @Test func oneOwnerCannotCrowdAnotherOutOfTheProblems() {
+        var facts = NodeFacts(id: "node", version: "1", time: 100_000)
+        var owners = ["quiet": ShareOwner(tenant: "b")]
+        for index in 0..<300 {
+            let name = "noisy-\(index)"
+            owners[name] = ShareOwner(tenant: "a")
+            facts.offline.append(.init(agent: .init(name: name), process: name, endpoints: [name], since: 99_000))
+            facts.offline[index].since -= 100 * Double(index)
+        }
+        facts.offline.append(.init(agent: .init(name: "quiet"), process: "q", endpoints: ["quiet"], since: 1))
+        #expect(facts.limited(to: 10, owners: owners).offline.contains { $0.endpoints == ["quiet"] })
+        let list = Problems(of: [facts], now: facts.time, owners: owners)
+        #expect(list.omitted > 0 && list.entries.contains { $0.endpoints == ["quiet"] })
+    }
+
     @Test func noKindCrowdsOutAnother() {
         var node = NodeFacts(id: "a", version: "1", time: Self.now)
         node.reports = (0..<150).map { .init(.limitReached, "limit.\($0)", "clients", since: 1) }

@@ -60,18 +60,4 @@ import Testing
         #expect(plan([(0, false)], excess: 5).victims.count == 1 && plan([(0, false)], excess: 0).victims.isEmpty)
     }
 
-    @Test func oneOwnerCannotCrowdAnotherOutOfTheProblems() {
-        var facts = NodeFacts(id: "node", version: "1", time: 100_000)
-        var owners = ["quiet": Self.owners[1]]
-        for index in 0..<300 {
-            let name = "noisy-\(index)"
-            owners[name] = Self.owners[0]
-            facts.offline.append(.init(agent: .init(name: name), process: name, endpoints: [name], since: 99_000))
-            facts.offline[index].since -= 100 * Double(index)
-        }
-        facts.offline.append(.init(agent: .init(name: "quiet"), process: "q", endpoints: ["quiet"], since: 1))
-        #expect(facts.limited(to: 10, owners: owners).offline.contains { $0.endpoints == ["quiet"] })
-        let list = Problems(of: [facts], now: facts.time, owners: owners)
-        #expect(list.omitted > 0 && list.entries.contains { $0.endpoints == ["quiet"] })
-    }
 }

@@ -11,71 +11,37 @@ import PikoTokens
 
 /// Answers `/status/overview`.
 final class Overview {
-    private let node: ServerNode
-    private let loop: EventLoop
-    private var timer: Timer?
+    private let host: any ServerHost
+    private let node: NodeProbe
+    private let problems: KnownProblems
     private var lastMinute = LastMinute()
     private var hour = LastHour()
     private let startedAt = Deadline.now
     private let builder: PageBuilder
-    /// Whether the log has reported that `metrics.endpoints` is reached.
-    private var hasReportedLimit = false
     /// The number of endpoints in an answer without `limit`.
     private static let defaultRows = 50
     /// Maximum number of host names whose certificates are in an answer.
     private static let mostHosts = 20
 
-    init(node: ServerNode, builder: PageBuilder, loop: EventLoop) {
-        self.node = node
-        self.builder = builder
-        self.loop = loop
-        timer = Timer(on: loop) { [unowned self] in look() }
-        timer?.arm(LastMinute.interval)
+    init(_ problems: KnownProblems, host: any ServerHost, node: NodeProbe) {
+        (self.problems, self.host, self.node, builder) = (problems, host, node, host.pageBuilder)
     }
 
-    func end() { timer = nil }
-
-    private func look() {
-        TunnelScan.start(from: node.loops, to: loop) {
-            for tunnel in $0 { tunnel.meter.sample(tunnel.session) }
-        } completion: { _ in
-        }
-        builder.run({ [node] in Self.expire(on: node) }, then: { [weak self] in self?.sample(forgetting: $0) })
-    }
-
-    /// Forgets what has been offline for long. Returns the endpoints that lose their counters.
-    private static func expire(on node: ServerNode) -> Set<String> {
-        node.agents.expireLost(now: WallTime.now)
-        node.agents.offline.expire(now: WallTime.now)
-        return node.endpointNames.makeRoom(keeping: node.cluster.isServed)
-    }
-
-    private func sample(forgetting former: Set<String>) {
-        node.loops.post { $0.metrics.endpoints?.forget(former) }
+    /// - Parameter former: the endpoints whose counters begin at zero again.
+    func sample(forgetting former: Set<String>) {
         if !former.isEmpty {
             lastMinute.forget(former)
             hour.forget(former)
         }
         counters { [self] in
             lastMinute.add($0)
-            hour.look(at: $0, now: loop.now)
-            if $0[""]?.requests ?? 0 > 0 { reportLimit() }
+            hour.look(at: $0, now: host.loop.now)
         }
-        timer?.arm(LastMinute.interval)
-    }
-
-    private func reportLimit() {
-        let limit = node.configuration.metrics.endpoints
-        guard limit > 0, !hasReportedLimit else { return }
-        hasReportedLimit = true
-        node.log.limitReached("metrics.endpoints", value: limit, effect: "requests to further endpoints count as other")
     }
 
     /// Adds up the counters of all loops.
     private func counters(_ completion: @escaping ([String: Traffic]) -> Void) {
-        LoopQuery.start(from: node.loops, to: loop) {
-            ($0.metrics.endpoints?.parts ?? [:]).mapValues(Traffic.init)
-        } completion: { parts in
+        node.endpointCounters(Traffic.init(_:)) { parts in
             completion(parts.reduce(into: [:]) { sum, part in sum.merge(part) { $0.adding($1) } })
         }
     }
@@ -87,13 +53,13 @@ final class Overview {
         counters { [self] counters in
             let traffic = lastMinute.traffic(until: counters)
             let facts = facts(traffic) + [("total", total(counters)), ("hour", hour.json(of: nil))]
-            let worst = Self.worst(traffic.filter { node.cluster.isServed($0.key) || node.agents.wasServed($0.key) })
+            let worst = Self.worst(traffic.filter { node.cluster.isServed($0.key) || node.wasServed($0.key) })
             let table = EndpointTable(
-                nodes: node.cluster.nodes.filter { $0.status == .active }, offline: node.agents.lost,
-                failing: Set(node.problems.failingEndpoints), traffic: traffic, hour: hour)
+                nodes: node.cluster.nodes.filter { $0.status == .active }, offline: node.lostEndpoints,
+                failing: Set(problems.failingEndpoints), traffic: traffic, hour: hour)
             builder.run({ table.select(query, defaultLimit: Self.defaultRows) }) { [self] page in
                 let failing = worst.map(\.key)
-                services(of: page.names + failing) { [builder] services in
+                node.load(of: page.names + failing) { [builder] services in
                     builder.run(
                         {
                             let lists: [(String, JSONValue)] = [
@@ -106,15 +72,6 @@ final class Overview {
                 }
             }
         }
-    }
-
-    /// What the tunnels of this node carry, by loop.
-    private func services(of names: [String], _ completion: @escaping ([[String: EndpointLoad]]) -> Void) {
-        LoopQuery.start(
-            from: node.loops, to: loop,
-            ask: { (server: ServerLoop) in
-                Dictionary(names.map { ($0, EndpointLoad(server.tunnels(of: $0))) }) { first, _ in first }
-            }, completion: completion)
     }
 
     /// The endpoints with the most errors.
@@ -132,10 +89,10 @@ final class Overview {
     }
 
     private func facts(_ traffic: [String: Traffic]) -> [(String, JSONValue)] {
-        let clients = node.places.count
+        let clients = node.clientCount
         var fields: [(String, JSONValue)] = [
             ("id", .text(node.id)), ("version", .text(PikoVersion.text)),
-            ("tunnels", .number(UInt64(node.registry.tunnelCount))), ("clients", .number(UInt64(max(clients, 0)))),
+            ("tunnels", .number(UInt64(node.tunnelCount))), ("clients", .number(UInt64(max(clients, 0)))),
         ]
         fields += traffic.values.reduce(into: Traffic()) { $0 += $1 }.fields
         fields.append(("late_errors", .number(traffic[""]?.errors ?? 0)))
@@ -147,10 +104,8 @@ final class Overview {
         fields.append(("certificates", .list(ports)))
         fields.append(("host_certificates", .number(UInt64(hosts.count))))
         fields.append(("next_host_certificates", .list(hosts.prefix(Self.mostHosts).map(Self.row))))
-        fields.append(("warnings", .list(node.log.recentWarnings.map { .literal($0) })))
-        // Changes when the list of those who are locked out does; null: this port takes no orders.
-        let orders = node.tokens.admin.takesOrders ? node.revocations.version : nil
-        fields.append(("orders", orders.map { .number($0) } ?? .null))
+        fields.append(("warnings", .list(host.log.recentWarnings.map { .literal($0) })))
+        fields.append(("orders", node.revocationVersion.map { .number($0) } ?? .null))
         return fields
     }
 

@@ -6,17 +6,17 @@ import PikoCore
 import PikoRuntime
 
 /// What happened within some time to requests of a node's own clients. Those of other nodes are in their figures.
-package struct Traffic: Equatable, Sendable {
-    package var requests: UInt64 = 0
+struct Traffic: Equatable, Sendable {
+    var requests: UInt64 = 0
     /// Responses with a status of 500 or above, or that broke off. A request without a response is one whose client
     /// left.
-    package var errors: UInt64 = 0
+    var errors: UInt64 = 0
     /// The number of all requests in each range of `Histogram.Scale.latency`.
     fileprivate var durations = [UInt64](repeating: 0, count: Histogram.Scale.latency.bounds.count + 1)
 
-    package init() {}
+    init() {}
 
-    package init(_ endpoint: EndpointSnapshot) {
+    init(_ endpoint: EndpointSnapshot) {
         requests = endpoint.requests.reduce(0, &+) &- endpoint.passedOn.reduce(0, &+)
         errors = endpoint.requests[5] &- endpoint.passedOn[5] &+ endpoint.broken
         durations = endpoint.duration.counts
@@ -30,7 +30,7 @@ package struct Traffic: Equatable, Sendable {
         return traffic
     }
 
-    package static func += (sum: inout Traffic, more: Traffic) {
+    static func += (sum: inout Traffic, more: Traffic) {
         sum.requests &+= more.requests
         sum.errors &+= more.errors
         for index in sum.durations.indices { sum.durations[index] &+= more.durations[index] }
@@ -38,7 +38,7 @@ package struct Traffic: Equatable, Sendable {
 
     /// The duration in milliseconds that half of the requests stayed below, estimated within its range; nil without
     /// requests.
-    package var medianMilliseconds: Double? {
+    var medianMilliseconds: Double? {
         let all = durations.reduce(0, &+)
         guard all > 0 else { return nil }
         let bounds = Histogram.Scale.latency.bounds
@@ -58,29 +58,27 @@ package struct Traffic: Equatable, Sendable {
 }
 
 /// Samples of the counters, from which the traffic of the last minute follows.
-package struct LastMinute {
+struct LastMinute {
 
-    package init() {}
-    /// Time between two samples.
-    package static let interval: TimeAmount = .seconds(10)
+    init() {}
     private static let most = 6
 
     /// Oldest first. The counters begin at zero.
     private var samples: [[String: Traffic]] = [[:]]
 
-    /// Adds the counters of all endpoints. Call it once in each interval.
-    package mutating func add(_ counters: [String: Traffic]) {
+    /// Adds the counters of all endpoints. Call it every ten seconds.
+    mutating func add(_ counters: [String: Traffic]) {
         samples.append(counters)
         if samples.count > Self.most { samples.removeFirst() }
     }
 
     /// The counters of these endpoints begin at zero again.
-    package mutating func forget(_ names: Set<String>) {
+    mutating func forget(_ names: Set<String>) {
         for index in samples.indices { samples[index] = samples[index].filter { !names.contains($0.key) } }
     }
 
     /// The traffic since the oldest sample, of endpoints that had any.
-    package func traffic(until counters: [String: Traffic]) -> [String: Traffic] {
+    func traffic(until counters: [String: Traffic]) -> [String: Traffic] {
         var changes: [String: Traffic] = [:]
         for (name, now) in counters {
             let before = samples[0][name] ?? Traffic()

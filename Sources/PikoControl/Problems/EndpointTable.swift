@@ -5,18 +5,6 @@ import PikoCluster
 import PikoCore
 import PikoProxy
 
-/// The protocols and the traffic of an endpoint's tunnels on one loop. A forwarded connection counts once, at the node
-/// of its tunnel.
-struct EndpointLoad: Sendable {
-    fileprivate var protocols: Set<String> = []
-    fileprivate var load = TunnelLoad()
-
-    init(_ tunnels: [ServerTunnel]) {
-        protocols = Set(tunnels.compactMap { $0.service.speaks?.rawValue })
-        for tunnel in tunnels { load.add(tunnel.load) }
-    }
-}
-
 struct EndpointTable: Sendable {
     /// The active nodes.
     let nodes: [ClusterNode]

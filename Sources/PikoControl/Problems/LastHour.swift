@@ -5,9 +5,9 @@
 import PikoCore
 
 /// Requests and errors in each step, oldest first.
-package struct LastHour {
+struct LastHour {
 
-    package init() {}
+    init() {}
     /// The length of a step.
     static let step: TimeAmount = .minutes(2)
     static let steps = 30
@@ -22,10 +22,10 @@ package struct LastHour {
     private var next: Deadline?
 
     /// The counters of these endpoints begin at zero again.
-    package mutating func forget(_ names: Set<String>) { last = last.filter { !names.contains($0.key) } }
+    mutating func forget(_ names: Set<String>) { last = last.filter { !names.contains($0.key) } }
 
     /// Takes the counters of all endpoints. Adds a step if it is time.
-    package mutating func look(at counters: [String: Traffic], now: Deadline) {
+    mutating func look(at counters: [String: Traffic], now: Deadline) {
         guard let next else {
             next = now + Self.step
             return
@@ -50,7 +50,7 @@ package struct LastHour {
 
     /// - Parameter endpoint: nil for all of them.
     /// - Returns: the requests and the errors; null if there were none.
-    package func json(of endpoint: String?) -> JSONValue {
+    func json(of endpoint: String?) -> JSONValue {
         let name = endpoint ?? ""
         guard history.contains(where: { $0.requests[name] != nil }) else { return .null }
         let parts = [history.map { $0.requests[name] ?? 0 }, history.map { $0.errors[name] ?? 0 }]

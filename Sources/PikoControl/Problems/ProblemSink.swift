@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: MIT
-// Events of tunnels, dials and peers on their way to ProblemMonitor, which evaluates them once a second. Any thread.
+// Where the server puts reports and the events of tunnels and dials. A feature evaluates them. Any thread.
 
 import PikoCore
 import PikoRuntime
 
-enum ProblemEvent: Sendable {
-    case agent(AgentEvent)
-    case nodeLeft(String)
-    /// An operator has dismissed an unreachable node.
-    case dismissed(String)
+extension ServerNode {
+    var problems: ProblemSink { ProblemSink(reports: reports, onAgentEvent: hooks.onAgentEvent) }
 }
 
-extension KnownProblems {
+struct ProblemSink: Sendable {
+    let reports: ProblemReports
+    let onAgentEvent: @Sendable (AgentEvent) -> Void
+
     /// - Parameter owner: the name in a refused token, if its signature is valid.
     func record(_ kind: AgentEvent.Kind, of agent: AgentIdentity, at endpoint: String, owner: String? = nil) {
         var event = AgentEvent(kind, endpoint: endpoint, time: WallTime.now.unixSeconds.rounded())
@@ -19,7 +19,7 @@ extension KnownProblems {
         event.process = agent.process.map { String($0, radix: 16) } ?? ""
         event.owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
         event.names = agent.grant?.names ?? []
-        record(.agent(event))
+        onAgentEvent(event)
     }
 
     /// A tunnel has closed or is silent. If this node has sent the agent away, the agent is not to blame.

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: MIT
+// What the tunnels of an endpoint carry. A plain value.
+
+import PikoCore
+
+/// The protocols and the traffic of an endpoint's tunnels on one loop. A forwarded connection counts once, at the node
+/// of its tunnel.
+struct EndpointLoad: Sendable {
+    private(set) var protocols: Set<String> = []
+    private(set) var load = TunnelLoad()
+
+    init(_ tunnels: [ServerTunnel]) {
+        protocols = Set(tunnels.compactMap { $0.service.speaks?.rawValue })
+        for tunnel in tunnels { load.add(tunnel.load) }
+    }
+}

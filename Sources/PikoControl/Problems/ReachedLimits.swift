@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: MIT
+// Turns the counters of a node into problem reports: limits that refuse clients, and key sets that cannot be read.
+// Control loop only.
+
+import PikoCore
+import PikoEngine
+import Synchronization
+
+/// Reports the limits that have refused clients or agents since the last poll.
+struct ReachedLimits {
+    /// Seconds for which a limit counts as reached.
+    private static let duration = 60.0
+
+    private var counts: [String: UInt64] = [:]
+
+    /// - Parameter operators: how many connections the admin port has refused.
+    mutating func poll(_ node: ServerNode, operators: UInt64) {
+        let (refusals, tokens) = (node.refusals, node.tokens.counters.refused)
+        let limits: [(name: String, refused: String, count: UInt64)] = [
+            ("proxy.limits.connections", "clients", refusals.connections["connections"]),
+            ("upstream.limits.sessions", "agents", refusals.sessions.load(ordering: .relaxed)),
+            ("upstream.limits.streams_per_session", "requests", refusals.streams[]),
+            ("its limit of open files", "connections", refusals.descriptors.load(ordering: .relaxed)),
+            ("its memory for requests", "requests", node.heads.shortages.load(ordering: .relaxed)),
+            ("its limit of tokens to check", "clients", tokens["proxy", "overloaded"]),
+            ("its limit of agents' tokens to check", "agents", tokens["upstream", "overloaded"]),
+            ("its limit of agents that connect at once", "agents", refusals.dials.load(ordering: .relaxed)),
+            ("its limit of people who log in at once", "people", refusals.logins.load(ordering: .relaxed)),
+            ("its limit of connections to the admin port", "operators", operators &+ tokens["admin", "overloaded"]),
+        ]
+        // One client can cause these alone.
+        let quotas: [(name: String, refused: String, count: UInt64)] = [
+            (
+                "proxy.limits.connections_per_ip", "clients with too many connections",
+                refusals.connections["connections_per_ip"]
+            ), ("proxy.limits.requests_per_second_per_ip", "clients with too many requests", refusals.requests[]),
+        ]
+        note(limits, as: .limitReached, at: node)
+        note(quotas, as: .quotaReached, at: node)
+        let files = node.tls.refusals?[] ?? 0
+        if files > counts.updateValue(files, forKey: "tls") ?? 0 {
+            node.reports.add(.invalidCertificateFiles, "certificate", "", for: 15 * Self.duration)
+        }
+        // A node without a disk may get its certificates from others.
+        if let missing = node.hooks.certificates?.missingKey, node.readiness.hasCluster.load(ordering: .relaxed),
+            missing != "state_dir" || node.otherNodes.isEmpty
+        {
+            node.reports.add(.cannotOrderCertificates, missing, "", for: 10)
+        }
+        if let fault = node.table.diskFault { node.reports.add(.diskFull, "state_dir", fault, for: 10) }
+    }
+}
+
+extension ReachedLimits {
+    private mutating func note(
+        _ limits: [(name: String, refused: String, count: UInt64)], as cause: ProblemReport.Cause,
+        at node: ServerNode
+    ) {
+        for (name, refused, count) in limits where count > counts.updateValue(count, forKey: name) ?? 0 {
+            node.reports.add(cause, name, refused, for: Self.duration)
+        }
+    }
+}
+
+/// Reports key sets that cannot be read, so that tokens are refused.
+struct MissingKeys {
+    /// Seconds for which a failure counts. The next try comes earlier.
+    private static let duration = 25.0
+
+    private var failures: [String: UInt64] = [:]
+
+    mutating func poll(_ node: ServerNode) {
+        for port in node.tokens.all {
+            let count = node.tokens.counters.failures[port.port]
+            guard count > failures.updateValue(count, forKey: port.port) ?? 0 else { continue }
+            node.reports.add(port.haveKeys ? .staleKeySet : .missingKeySet, port.port, "", for: Self.duration)
+        }
+    }
+}

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: MIT
+// The periodic work of a node: it samples the traffic of tunnels, and forgets endpoints and agents that have been
+// offline for long. Control loop only.
+
+import PikoCore
+import PikoEngine
+
+final class Housekeeping {
+    private static let interval: TimeAmount = .seconds(10)
+
+    private let node: ServerNode
+    private let loop: EventLoop
+    private let builder: PageBuilder
+    private var timer: Timer?
+    /// Whether the log has reported that `metrics.endpoints` is reached.
+    private var hasReportedLimit = false
+    var observers: [(_ forgotten: Set<String>) -> Void] = []
+
+    init(_ node: ServerNode, builder: PageBuilder, on loop: EventLoop) {
+        (self.node, self.builder, self.loop) = (node, builder, loop)
+        timer = Timer(on: loop) { [unowned self] in run() }
+        timer?.arm(Self.interval)
+    }
+
+    func stop() { (timer, observers) = (nil, []) }
+
+    private func run() {
+        TunnelScan.start(from: node.loops, to: loop) {
+            for tunnel in $0 { tunnel.meter.sample(tunnel.session) }
+        } completion: { _ in
+        }
+        builder.run({ [node] in Self.expire(on: node) }, then: { [weak self] in self?.forget($0) })
+    }
+
+    /// Forgets what has been offline for long. Returns the endpoints that lose their counters.
+    private static func expire(on node: ServerNode) -> Set<String> {
+        node.agents.expireLost(now: WallTime.now)
+        node.agents.offline.expire(now: WallTime.now)
+        return node.endpointNames.makeRoom(keeping: node.cluster.isServed)
+    }
+
+    private func forget(_ endpoints: Set<String>) {
+        node.loops.post { $0.metrics.endpoints?.forget(endpoints) }
+        for observer in observers { observer(endpoints) }
+        LoopQuery.start(from: node.loops, to: loop) {
+            // Endpoints beyond the limit share the empty name.
+            $0.metrics.endpoints?.parts[""].map { $0.requests.reduce(0, &+) != $0.passedOn.reduce(0, &+) } ?? false
+        } completion: { [self] in
+            if $0.contains(true) { reportLimit() }
+        }
+        timer?.arm(Self.interval)
+    }
+
+    private func reportLimit() {
+        let limit = node.configuration.metrics.endpoints
+        guard limit > 0, !hasReportedLimit else { return }
+        hasReportedLimit = true
+        node.log.limitReached("metrics.endpoints", value: limit, effect: "requests to further endpoints count as other")
+    }
+}
