@@ -116,17 +116,17 @@ import Testing
 
     @Test func anEntryKeepsItsBeginningThroughAShortPause() {
         var history = ProblemHistory()
-        func look(_ names: [String], _ now: Double) -> (begun: Int, ended: Int, since: Double?) {
+        func record(_ names: [String], _ now: Double) -> (begun: Int, ended: Int, since: Double?) {
             var node = NodeFacts(id: "node", version: "1", time: now)
             node.open = names
             var list = Problems(of: [node], now: now)
             let changes = history.update(&list, now: now) { _ in true }
             return (changes.begun.count, changes.resolved.count, list.all.first?.since)
         }
-        #expect(look(["a"], 10) == (0, 0, 10))
-        #expect(look([], 12) == (0, 0, nil))
-        #expect(look(["a"], 14) == (1, 0, 10))
-        #expect(look([], 14 + ProblemHistory.pause) == (0, 1, nil))
-        #expect(look(["a"], 90) == (0, 0, 90))
+        #expect(record(["a"], 10) == (0, 0, 10))
+        #expect(record([], 12) == (0, 0, nil))
+        #expect(record(["a"], 14) == (1, 0, 10))
+        #expect(record([], 14 + ProblemHistory.pause) == (0, 1, nil))
+        #expect(record(["a"], 90) == (0, 0, 90))
     }
 }

@@ -7,7 +7,7 @@ package final class DiagnosticsFeature: ServerFeature {
     package static let name = FeatureName.diagnostics
 
     private let host: any ServerHost
-    private let problems = KnownProblems()
+    private let problems = ProblemStore()
     private let monitor: ProblemMonitor
     private let overview: Overview
 
@@ -33,7 +33,7 @@ package final class DiagnosticsFeature: ServerFeature {
         hooks.shared.metrics.append(MetricsHook(after: .cluster) { $0.add(problems.list) })
         hooks.shared.onClusterChange.append { problems.clusterDidChange($0) }
         hooks.shared.onAgentEvent = { problems.record(.agent($0)) }
-        hooks.shared.isPartitioned = { problems.areNodesApart }
+        hooks.shared.isPartitioned = { problems.isPartitioned }
         hooks.shared.peerKeys = { problems.facts(of: [$0]).first?.peerKeys }
         guard let file = CrashFile(in: host.configuration.stateFolder) else { return }
         hooks.shared.onServingChange.append { isServing in
@@ -42,7 +42,7 @@ package final class DiagnosticsFeature: ServerFeature {
     }
 
     package func reload(_ configuration: ServerConfiguration) { problems.configure(configuration) }
-    package func stop() { monitor.end() }
+    package func stop() { monitor.stop() }
 
     private func dismiss(_ id: String, _ request: AdminRequest) -> HTTPResponse {
         guard let by = request.by, request.method == .put else { return .error(405, "method not allowed") }

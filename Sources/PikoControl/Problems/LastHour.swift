@@ -25,7 +25,7 @@ struct LastHour {
     mutating func forget(_ names: Set<String>) { last = last.filter { !names.contains($0.key) } }
 
     /// Takes the counters of all endpoints. Adds a step if it is time.
-    mutating func look(at counters: [String: Traffic], now: Deadline) {
+    mutating func record(at counters: [String: Traffic], now: Deadline) {
         guard let next else {
             next = now + Self.step
             return

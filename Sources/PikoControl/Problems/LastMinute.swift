@@ -61,7 +61,7 @@ struct Traffic: Equatable, Sendable {
 struct LastMinute {
 
     init() {}
-    private static let most = 6
+    private static let maxSamples = 6
 
     /// Oldest first. The counters begin at zero.
     private var samples: [[String: Traffic]] = [[:]]
@@ -69,7 +69,7 @@ struct LastMinute {
     /// Adds the counters of all endpoints. Call it every ten seconds.
     mutating func add(_ counters: [String: Traffic]) {
         samples.append(counters)
-        if samples.count > Self.most { samples.removeFirst() }
+        if samples.count > Self.maxSamples { samples.removeFirst() }
     }
 
     /// The counters of these endpoints begin at zero again.

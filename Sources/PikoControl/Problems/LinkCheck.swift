@@ -12,7 +12,7 @@ final class LinkCheck {
     /// Time that a port has to answer.
     private static let timeout: TimeAmount = .seconds(2)
     /// Maximum number of nodes that are checked at once. The others have their turn later.
-    private static let most = 8
+    private static let maxChecks = 8
 
     private let tls: (proxy: TLSIdentity?, admin: TLSIdentity?)
     private let loop: EventLoop
@@ -27,13 +27,13 @@ final class LinkCheck {
 
     /// - Parameter nodes: the other active nodes.
     func check(_ nodes: [ClusterNode]) {
-        for offset in 0..<min(nodes.count, Self.most) {
+        for offset in 0..<min(nodes.count, Self.maxChecks) {
             let other = nodes[(turn + offset) % nodes.count]
             dial("proxy", other.proxyAddress, of: other.id, tls.proxy)
             // An admin port that only its own machine can reach is closed on purpose.
             if !other.hidesAdminPort { dial("admin", other.adminAddress, of: other.id, tls.admin) }
         }
-        turn = nodes.isEmpty ? 0 : (turn + Self.most) % nodes.count
+        turn = nodes.isEmpty ? 0 : (turn + Self.maxChecks) % nodes.count
     }
 
     private func dial(
@@ -59,7 +59,7 @@ final class LinkCheck {
         }
     }
 
-    func end() {
+    func stop() {
         for dial in dials.values { dial.cancel() }
         dials = [:]
     }

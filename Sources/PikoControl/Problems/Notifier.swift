@@ -45,7 +45,7 @@ final class Notifier {
 
     private var now: Double { loop.now.uptime.seconds }
 
-    func end() {
+    func stop() {
         exchange?.cancel()
         exchange = nil
     }
@@ -55,7 +55,7 @@ final class Notifier {
         if hook != self.hook {
             self.hook = hook
             unconfirmed = [:]
-            end()
+            stop()
             resetFailure()
         }
         guard hook != nil else { return }

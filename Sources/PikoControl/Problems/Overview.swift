@@ -13,7 +13,7 @@ import PikoTokens
 final class Overview {
     private let host: any ServerHost
     private let node: NodeProbe
-    private let problems: KnownProblems
+    private let problems: ProblemStore
     private var lastMinute = LastMinute()
     private var hour = LastHour()
     private let startedAt = Deadline.now
@@ -21,9 +21,9 @@ final class Overview {
     /// The number of endpoints in an answer without `limit`.
     private static let defaultRows = 50
     /// Maximum number of host names whose certificates are in an answer.
-    private static let mostHosts = 20
+    private static let maxHosts = 20
 
-    init(_ problems: KnownProblems, host: any ServerHost, node: NodeProbe) {
+    init(_ problems: ProblemStore, host: any ServerHost, node: NodeProbe) {
         (self.problems, self.host, self.node, builder) = (problems, host, node, host.pageBuilder)
     }
 
@@ -35,7 +35,7 @@ final class Overview {
         }
         counters { [self] in
             lastMinute.add($0)
-            hour.look(at: $0, now: host.loop.now)
+            hour.record(at: $0, now: host.loop.now)
         }
     }
 
@@ -103,7 +103,7 @@ final class Overview {
         let hosts = certificates.filter { !$0.isOfPort }
         fields.append(("certificates", .list(ports)))
         fields.append(("host_certificates", .number(UInt64(hosts.count))))
-        fields.append(("next_host_certificates", .list(hosts.prefix(Self.mostHosts).map(Self.row))))
+        fields.append(("next_host_certificates", .list(hosts.prefix(Self.maxHosts).map(Self.row))))
         fields.append(("warnings", .list(host.log.recentWarnings.map { .literal($0) })))
         fields.append(("orders", node.revocationVersion.map { .number($0) } ?? .null))
         return fields

@@ -27,7 +27,7 @@ final class ProblemMonitor {
 
     private let host: any ServerHost
     private let node: NodeProbe
-    private let problems: KnownProblems
+    private let problems: ProblemStore
     private let loop: EventLoop
     private let check: LinkCheck
     private let notifier: Notifier
@@ -39,7 +39,7 @@ final class ProblemMonitor {
     /// The wall clock and the loop's at the last poll.
     private var last: (time: Double, at: Deadline)
     private var history = ProblemHistory()
-    private var tokens: EndingTokens
+    private var tokens: ExpiringTokens
     private var requests = RequestWindow()
     private var agents = AgentLedger()
     private var crashes = CrashTracker()
@@ -51,21 +51,21 @@ final class ProblemMonitor {
     private var sealed: (secrets: SecretFingerprints, text: String?)?
     private var differing: [String: Double] = [:]
 
-    init(_ problems: KnownProblems, host: any ServerHost, node: NodeProbe) {
+    init(_ problems: ProblemStore, host: any ServerHost, node: NodeProbe) {
         (self.problems, self.host, self.node, loop) = (problems, host, node, host.loop)
         log = host.log.named("problems")
         check = LinkCheck(node.peerTLS, on: loop)
         notifier = Notifier(host: host, node: node)
-        tokens = EndingTokens(node, on: loop)
+        tokens = ExpiringTokens(node, on: loop)
         last = (started, loop.now)
         timer = Timer(on: loop) { [unowned self] in poll() }
         timer?.arm(Self.interval)
     }
 
-    func end() {
+    func stop() {
         timer = nil
-        check.end()
-        notifier.end()
+        check.stop()
+        notifier.stop()
     }
 
     private var ownAddress: String { node.cluster.node(node.id)?.proxyAddress ?? "" }
@@ -136,7 +136,7 @@ final class ProblemMonitor {
     private func addMachine(to own: inout NodeFacts) {
         let configuration = host.configuration
         own.isAway = host.isServing ? nil : true
-        own.certificates = node.endingCertificates(own.time)
+        own.certificates = node.expiringCertificates(own.time)
         own.reports = host.reports.current
         if configuration.hasOpenUpstreamPort { own.reports.append(.init(.openUpstreamPort, "", "", since: started)) }
         own.notifies = !configuration.notify.url.isEmpty
@@ -187,7 +187,7 @@ final class ProblemMonitor {
     ) {
         for peer in peers { agents.adopt(from: peer, owners: owners, isServed: isServed) }
         agents.publish(to: &own, owners: owners, isServed: isServed) { [node] in node.isOffboarded($0) }
-        own.tokens = tokens.ending
+        own.tokens = tokens.expiring
         own.lost = node.lostEndpoints.mapValues(\.unixSeconds).smallest(Self.maxFacts.elements) {
             ($1.value, $0.key) < ($0.value, $1.key)
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The list of what is wrong for programs: as JSON on the admin port, and as metrics. Pure.
+// The list of problems for programs: as JSON on the admin port, and as metrics. Pure.
 
 import PikoCore
 import PikoRuntime

@@ -35,8 +35,8 @@ struct ReachedLimits {
                 refusals.connections["connections_per_ip"]
             ), ("proxy.limits.requests_per_second_per_ip", "clients with too many requests", refusals.requests[]),
         ]
-        note(limits, as: .limitReached, at: node)
-        note(quotas, as: .quotaReached, at: node)
+        report(limits, as: .limitReached, at: node)
+        report(quotas, as: .quotaReached, at: node)
         let files = node.tls.refusals?[] ?? 0
         if files > counts.updateValue(files, forKey: "tls") ?? 0 {
             node.reports.add(.invalidCertificateFiles, "certificate", "", for: 15 * Self.duration)
@@ -52,7 +52,7 @@ struct ReachedLimits {
 }
 
 extension ReachedLimits {
-    private mutating func note(
+    private mutating func report(
         _ limits: [(name: String, refused: String, count: UInt64)], as cause: ProblemReport.Cause,
         at node: ServerNode
     ) {

@@ -18,8 +18,8 @@ extension Problems {
     /// Seconds within which the node that had an endpoint's agent reports which one it was.
     private static let attributionDelay = 3.0
 
-    static func agents(_ nodes: [NodeFacts], _ now: Double, areNodesApart: Bool) -> [Problem] {
-        var outages = outages(nodes, now, areNodesApart: areNodesApart)
+    static func agents(_ nodes: [NodeFacts], _ now: Double, isPartitioned: Bool) -> [Problem] {
+        var outages = outages(nodes, now, isPartitioned: isPartitioned)
         let isEmpty = !nodes.isEmpty && nodes.allSatisfy { $0.tunnels == 0 }
         var problems = refusals(nodes, &outages, isClusterEmpty: isEmpty)
         problems += loops(nodes, &outages, now)
@@ -39,7 +39,7 @@ extension Problems {
 
     // MARK: Offline
 
-    private static func outages(_ nodes: [NodeFacts], _ now: Double, areNodesApart: Bool) -> [Outage] {
+    private static func outages(_ nodes: [NodeFacts], _ now: Double, isPartitioned: Bool) -> [Outage] {
         let rows = nodes.flatMap { node in node.offline.map { (row: $0, since: $0.since - (node.lead ?? 0)) } }
         var taken = Set(rows.filter(\.row.isRevoked).flatMap(\.row.endpoints))
         var outages: [AgentLabel: Outage] = [:]
@@ -58,7 +58,7 @@ extension Problems {
             rows.contains { $0.row.more > 0 }
             || nodes.contains { $0.shortened.contains(Problem.Kind.agentGone.rawValue) }
         // Other endpoints belong to the agents above, or their agents are connected to a node that is unreachable.
-        guard !isPartial, !areNodesApart else { return Array(outages.values) }
+        guard !isPartial, !isPartitioned else { return Array(outages.values) }
         let losses = nodes.flatMap { node in node.lost.map { ($0.endpoint, $0.since - (node.lead ?? 0)) } }
         let unknown = Dictionary(losses, uniquingKeysWith: min)
             .filter { !taken.contains($0.key) && now - $0.value >= attributionDelay }

@@ -12,7 +12,7 @@ public struct Problems: Sendable {
 
     public internal(set) var all: [Problem]
     /// Whether nodes cannot reach each other, so that the agents behind them may be missing.
-    public let areNodesApart: Bool
+    public let isPartitioned: Bool
     /// The nodes that a peer reports as unreachable.
     public let silentNodes: Set<String>
     public let crashingNodes: Set<String>
@@ -36,11 +36,11 @@ public struct Problems: Sendable {
         let links = Self.links(nodes)
         // A new node may also have joined during a partition.
         let isReplacing = links.contains { $0.kind == .nodeSilent && now - ($0.since ?? now) < Self.removalTime }
-        let areNodesApart = isReplacing || links.contains { $0.level == .critical }
+        let isPartitioned = isReplacing || links.contains { $0.level == .critical }
         let crashes = Self.nodeRestarts(nodes, now)
         let covered = Set(crashes.problems.flatMap(\.covered))
         var causes = crashes.problems + Self.groupLinks(links.filter { !covered.contains($0.name) })
-        causes += Self.agents(nodes, now, areNodesApart: areNodesApart)
+        causes += Self.agents(nodes, now, isPartitioned: isPartitioned)
         causes += Self.reported(nodes) + Self.unhealthyServices(nodes) + Self.settings(nodes, now)
         causes += Self.certificates(nodes, now) + Self.clocks(nodes) + Self.versions(nodes, now)
         causes += Self.tokens(nodes, now)
@@ -56,7 +56,7 @@ public struct Problems: Sendable {
         // Several nodes may report the same.
         let all = Self.sorted(Array(Dictionary(causes.map { ($0.name, $0) }) { first, _ in first }.values))
         self.all = all
-        self.areNodesApart = areNodesApart
+        self.isPartitioned = isPartitioned
         self.explained = explained
         silentNodes = Set(links.filter { $0.kind == .nodeSilent }.map(\.subject))
         crashingNodes = crashes.ids

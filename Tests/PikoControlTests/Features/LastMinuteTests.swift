@@ -35,12 +35,12 @@ import Testing
         var (lastMinute, hour) = (LastMinute(), LastHour())
         for time in [Deadline.distantPast, Deadline(uptime: LastHour.step)] {
             lastMinute.add(["a": counters(5, errors: 5)])
-            hour.look(at: ["a": counters(5, errors: 5)], now: time)
+            hour.record(at: ["a": counters(5, errors: 5)], now: time)
         }
         lastMinute.forget(["a"])
         hour.forget(["a"])
         #expect(lastMinute.traffic(until: ["a": counters(8)])["a"]?.errors == 0)
-        hour.look(at: ["a": counters(8)], now: Deadline(uptime: LastHour.step * 2))
+        hour.record(at: ["a": counters(8)], now: Deadline(uptime: LastHour.step * 2))
         #expect(hour.json(of: "a").text == "[[5,8],[5,0]]")
     }
 

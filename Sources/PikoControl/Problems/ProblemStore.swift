@@ -17,7 +17,7 @@ enum ProblemEvent: Sendable {
 }
 
 /// What a node knows about problems.
-final class KnownProblems: Sendable {
+final class ProblemStore: Sendable {
     private struct Known {
         let facts: NodeFacts
         /// By how much the node's clock was ahead of `seconds`. Then it does not matter when somebody sets a clock.
@@ -39,7 +39,7 @@ final class KnownProblems: Sendable {
     }
 
     private let state = Mutex(State())
-    private let apart = Atomic(false)
+    private let partitioned = Atomic(false)
     private let events = Mutex<[ProblemEvent]>([])
 
     /// Maximum number of events between two polls: one for each tunnel of a full node.
@@ -64,10 +64,10 @@ final class KnownProblems: Sendable {
     var list: Problems { state.withLock { $0.list } }
 
     /// Whether the servers do not reach each other. Each failed request may ask.
-    var areNodesApart: Bool { apart.load(ordering: .relaxed) }
+    var isPartitioned: Bool { partitioned.load(ordering: .relaxed) }
 
     func use(_ list: Problems) {
-        apart.store(list.areNodesApart, ordering: .relaxed)
+        partitioned.store(list.isPartitioned, ordering: .relaxed)
         state.withLock { $0.list = list }
     }
 
