@@ -54,10 +54,6 @@ let package = Package(
             name: "PikoControl",
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
-            ],
-            resources: [
-                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"), .embedInCode("Web/elements.js"),
-                .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
         .target(
             name: "PikoACME",
@@ -70,6 +66,15 @@ let package = Package(
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
                 "PikoControl",
+            ]),
+        .target(
+            name: "PikoDiagnostics",
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy", "PikoControl",
+            ],
+            resources: [
+                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"), .embedInCode("Web/elements.js"),
+                .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
         .target(
             name: "PikoTenants",
@@ -113,7 +118,8 @@ let package = Package(
             name: "PikoApp",
             dependencies: [
                 "PikoCore", "PikoRuntime", "PikoTokens", "PikoAgent", "PikoControl", "PikoACME", "PikoLogin",
-                "PikoTenants", "PikoInspector", "PikoKubernetes", "PikoDevices", "PikoTools", "CYAML",
+                "PikoDiagnostics", "PikoTenants", "PikoInspector", "PikoKubernetes", "PikoDevices", "PikoTools",
+                "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]
         ),
@@ -141,6 +147,9 @@ let package = Package(
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoRuntime", "PikoCluster", "PikoControl", "PikoDevices", "TestSupport",
             ]),
+        .testTarget(
+            name: "PikoDiagnosticsTests",
+            dependencies: ["PikoCore", "PikoRuntime", "PikoCluster", "PikoProxy", "PikoDiagnostics", "TestSupport"]),
         .testTarget(name: "PikoEngineTests", dependencies: ["PikoCore", "PikoEngine", "TestSupport"]),
         .testTarget(
             name: "PikoInspectorTests",

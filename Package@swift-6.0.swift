@@ -37,10 +37,6 @@ let package = Package(
             name: "PikoControl",
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
-            ],
-            resources: [
-                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"), .embedInCode("Web/elements.js"),
-                .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
         .target(
             name: "PikoACME",
@@ -53,6 +49,15 @@ let package = Package(
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
                 "PikoControl",
+            ]),
+        .target(
+            name: "PikoDiagnostics",
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy", "PikoControl",
+            ],
+            resources: [
+                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.js"), .embedInCode("Web/elements.js"),
+                .embedInCode("Web/fleet.js"), .embedInCode("Web/warnings.js"),
             ]),
         .target(
             name: "PikoTenants",
@@ -86,7 +91,8 @@ let package = Package(
             name: "PikoApp",
             dependencies: [
                 "PikoCore", "PikoRuntime", "PikoTokens", "PikoAgent", "PikoControl", "PikoACME", "PikoLogin",
-                "PikoTenants", "PikoInspector", "PikoKubernetes", "PikoDevices", "PikoTools", "CYAML",
+                "PikoDiagnostics", "PikoTenants", "PikoInspector", "PikoKubernetes", "PikoDevices", "PikoTools",
+                "CYAML",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
     ],

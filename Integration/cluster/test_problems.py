@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # What is wrong in a cluster of three nodes: each fault is made in whole processes, and the list names it within 10 s.
-# Tests/PikoCoreTests/Problems has the other faults, and everything that is no fault.
+# Tests/PikoDiagnosticsTests has the other faults, and everything that is no fault.
 
 import json
 import os

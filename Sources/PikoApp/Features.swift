@@ -5,6 +5,7 @@ import PikoACME
 import PikoAgent
 import PikoControl
 import PikoDevices
+import PikoDiagnostics
 import PikoInspector
 import PikoKubernetes
 import PikoLogin

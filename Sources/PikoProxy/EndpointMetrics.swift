@@ -166,11 +166,11 @@ package struct EndpointSnapshot: Equatable, Sendable {
     var open = 0
     var receivedBytes: UInt64 = 0
     var sentBytes: UInt64 = 0
-    var requests = [UInt64](repeating: 0, count: 6)
-    var passedOn = [UInt64](repeating: 0, count: 6)
+    package var requests = [UInt64](repeating: 0, count: 6)
+    package var passedOn = [UInt64](repeating: 0, count: 6)
     var countedByPeer = [UInt64](repeating: 0, count: 6)
-    var broken: UInt64 = 0
-    var duration = Histogram(.latency)
+    package var broken: UInt64 = 0
+    package var duration = Histogram(.latency)
 
     mutating func add(_ more: EndpointSnapshot) {
         open += more.open

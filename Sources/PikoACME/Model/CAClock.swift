@@ -10,11 +10,6 @@ struct Moment: Equatable, Sendable {
     var date: WallTime
     /// A clock that only goes forward.
     var clock: Deadline
-
-    init(date: WallTime, clock: Deadline) {
-        self.date = date
-        self.clock = clock
-    }
 }
 
 struct CAClock: Sendable {

@@ -14,13 +14,6 @@ struct RenewalPlanner: Sendable {
         var namesPerWeek: Int
         /// Whether this member may order. If not, it uses the certificates that others have ordered.
         var mayOrder: Bool
-
-        init(directory: String, names: CertificateNames, namesPerWeek: Int, mayOrder: Bool) {
-            self.directory = directory
-            self.names = names
-            self.namesPerWeek = namesPerWeek
-            self.mayOrder = mayOrder
-        }
     }
 
     /// What is known about one name.

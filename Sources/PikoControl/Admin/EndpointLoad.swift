@@ -5,9 +5,9 @@ import PikoCore
 
 /// The protocols and the traffic of an endpoint's tunnels on one loop. A forwarded connection counts once, at the node
 /// of its tunnel.
-struct EndpointLoad: Sendable {
-    private(set) var protocols: Set<String> = []
-    private(set) var load = TunnelLoad()
+package struct EndpointLoad: Sendable {
+    package private(set) var protocols: Set<String> = []
+    package private(set) var load = TunnelLoad()
 
     init(_ tunnels: [ServerTunnel]) {
         protocols = Set(tunnels.compactMap { $0.service.speaks?.rawValue })

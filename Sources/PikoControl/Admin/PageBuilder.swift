@@ -7,14 +7,16 @@ import PikoEngine
 import PikoRuntime
 
 /// Runs one job at a time. Use it on its loop.
-struct PageBuilder {
+package struct PageBuilder {
     private let queue = DispatchQueue(label: "piko.pages")
     private let loop: EventLoop
 
     init(on loop: EventLoop) { self.loop = loop }
 
     /// Calls `completion` on the loop, in a later turn.
-    func run<Output: Sendable>(_ job: @escaping @Sendable () -> Output, then completion: @escaping (Output) -> Void) {
+    package func run<Output: Sendable>(
+        _ job: @escaping @Sendable () -> Output, then completion: @escaping (Output) -> Void
+    ) {
         let waiting = LoopBound<(Output) -> Void>(on: loop)
         waiting.value = completion
         queue.async {

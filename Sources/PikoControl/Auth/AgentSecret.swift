@@ -84,7 +84,7 @@ public enum AgentSecret {
 
 extension ServerConfiguration {
     /// The folder for what survives a restart. nil if there is none.
-    var stateFolder: String? {
+    package var stateFolder: String? {
         let given = ProcessInfo.processInfo.environment["STATE_DIRECTORY"]?.split(separator: ":").first
         return stateDir.isEmpty ? given.map(String.init) : stateDir
     }

@@ -2,8 +2,12 @@
 // What a feature can observe of a node, for the list of problems and the dashboard. It changes nothing that routing or
 // access control reads. Control loop only; completions run there, in a later turn.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
+import PikoProxy
+import PikoRuntime
+import PikoTokens
 
 package final class NodeProbe {
     private let node: ServerNode
@@ -23,8 +27,8 @@ package final class NodeProbe {
     package var tunnelCount: Int { node.registry.tunnelCount }
     package var clientCount: Int { node.places.count }
     package var hasPathRoutes: Bool { node.sites.hasParts }
-    /// The fingerprints of the keys for agents, and the seconds since they have changed.
-    package var signingKeys: (fingerprints: KeyFingerprints, age: Double) {
+    /// The fingerprints of the keys for agents, and the time since they have changed.
+    package var signingKeys: (fingerprints: KeyFingerprints, age: TimeAmount) {
         (node.tokens.signing.fingerprints, node.tokens.signing.age)
     }
     /// Changes with each revocation; nil if the admin port accepts none.
@@ -56,7 +60,7 @@ package final class NodeProbe {
 
     package var owners: [String: ShareOwner] { node.agents.owners.all }
     /// When endpoints lost their last agent.
-    package var lostEndpoints: [String: Double] { node.agents.lost }
+    package var lostEndpoints: [String: WallTime] { node.agents.lost }
 
     package func wasServed(_ endpoint: String) -> Bool { node.agents.wasServed(endpoint) }
     package func isOffboarded(_ names: [BearerName]) -> Bool { node.revocations.isOffboarded(names) }
@@ -86,7 +90,7 @@ package final class NodeProbe {
 
     /// Visits the token of each tunnel. `select` runs on the worker loops.
     package func tunnelTokens<Part: Sendable>(
-        _ select: @escaping @Sendable (_ expiry: Double, TokenBearer) -> Part?, completion: @escaping ([Part]) -> Void
+        _ select: @escaping @Sendable (_ expiry: WallTime, TokenBearer) -> Part?, completion: @escaping ([Part]) -> Void
     ) {
         let parts: @Sendable (ServerLoop) -> [Part] = { server in
             server.tunnels.values.compactMap { tunnel in tunnel.agent.bearer.flatMap { select(tunnel.expiry, $0) } }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What features add to the server. All hooks are fixed before the worker loops start.
 
+import PikoCluster
 import PikoCore
 
 /// The hooks that the control loop calls.

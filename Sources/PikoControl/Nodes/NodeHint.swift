@@ -7,7 +7,7 @@ extension EngineError {
     /// What to change in the configuration so that nodes reach each other. nil if the error already says it, or if the
     /// next attempt may succeed without a change.
     /// - Parameter port: "proxy" or "admin".
-    func nodeHint(_ port: String = "proxy") -> String? {
+    package func nodeHint(_ port: String = "proxy") -> String? {
         switch cause {
         case .refused, .unreachable: "check that node, its \(port).advertise_addr, and firewalls between the nodes"
         case .notTLS: "set \(port).tls on all nodes or on none"

@@ -2,8 +2,11 @@
 // Turns the counters of a node into problem reports: limits that refuse clients, and key sets that cannot be read.
 // Control loop only.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
+import PikoRuntime
+import PikoTokens
 import Synchronization
 
 /// Reports the limits that have refused clients or agents since the last poll.

@@ -2,8 +2,11 @@
 // The periodic work of a node: it samples the traffic of tunnels, and forgets endpoints and agents that have been
 // offline for long. Control loop only.
 
+import PikoCluster
 import PikoCore
 import PikoEngine
+import PikoProxy
+import PikoRuntime
 
 final class Housekeeping {
     private static let interval: TimeAmount = .seconds(10)

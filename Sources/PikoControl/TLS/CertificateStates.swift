@@ -20,5 +20,5 @@ extension ServerNode {
 extension CertificateState {
     /// The port that shows the certificate.
     var port: String { isOfPort ? name : "proxy" }
-    var isOfPort: Bool { key.hasSuffix(".tls.cert") }
+    package var isOfPort: Bool { key.hasSuffix(".tls.cert") }
 }

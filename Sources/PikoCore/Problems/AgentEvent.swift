@@ -19,17 +19,17 @@ public struct AgentLabel: Codable, Hashable, Sendable {
         self.address = address
     }
 
-    static func clipped(_ text: String) -> String {
+    public static func clipped(_ text: String) -> String {
         text.utf8.count <= maxLength ? text : String(String.UnicodeScalarView(text.unicodeScalars.prefix(maxLength)))
     }
 
     /// Those under which the agent can be revoked, as far as a label shows them.
-    var names: [BearerName] {
+    public var names: [BearerName] {
         ([name] + (tenant.isEmpty ? [] : [tenant, TokenBearer.name(ofTenant: tenant)])).map { BearerName($0) }
     }
 
     /// Follows "the agent".
-    var text: String {
+    public var text: String {
         let parts = [name, tenant.isEmpty ? "" : "of the tenant \(tenant)", address.isEmpty ? "" : "at \(address)"]
         return parts.filter { !$0.isEmpty }.joined(separator: " ")
     }

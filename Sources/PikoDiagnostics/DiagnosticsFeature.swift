@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: MIT
+// The list of problems, its alerts, and the dashboard. Control loop only.
+
+import PikoControl
+import PikoCore
+import PikoRuntime
+
+package final class DiagnosticsFeature: ServerFeature {
+    package static let name = FeatureName.diagnostics
+
+    private let host: any ServerHost
+    private let problems = ProblemStore()
+    private let monitor: ProblemMonitor
+    private let overview: Overview
+
+    package init(_ configuration: ServerConfiguration, host: any ServerHost) {
+        self.host = host
+        let node = host.makeProbe()
+        problems.configure(configuration)
+        monitor = ProblemMonitor(problems, host: host, node: node)
+        overview = Overview(problems, host: host, node: node)
+    }
+
+    package func register(in hooks: inout ServerHooks) {
+        let (problems, overview) = (problems, overview)
+        hooks.routes += DashboardFiles.routes
+        hooks.routes += [
+            FeatureRoute([.get, .head], ["status", "problems"], needs: .read) { $1(.json(JSONValue(problems.list))) },
+            FeatureRoute([.get, .head], ["status", "overview"], needs: .read) {
+                overview.respond(try ListQuery($0.query), $1)
+            },
+            FeatureRoute([.put, .delete], ["dismissed", "*"], needs: .order) { [self] in $1(dismiss($0.path[1], $0)) },
+        ]
+        hooks.onHousekeeping.append(overview.sample(forgetting:))
+        hooks.shared.metrics.append(MetricsHook(after: .cluster) { $0.add(problems.list) })
+        hooks.shared.onClusterChange.append { problems.clusterDidChange($0) }
+        hooks.shared.onAgentEvent = { problems.record(.agent($0)) }
+        hooks.shared.isPartitioned = { problems.isPartitioned }
+        hooks.shared.peerKeys = { problems.facts(of: [$0]).first?.peerKeys }
+        guard let file = CrashFile(in: host.configuration.stateFolder) else { return }
+        hooks.shared.onServingChange.append { isServing in
+            if isServing { problems.ownCrashes = file.recordStart() } else { file.recordShutdown() }
+        }
+    }
+
+    package func reload(_ configuration: ServerConfiguration) { problems.configure(configuration) }
+    package func stop() { monitor.stop() }
+
+    private func dismiss(_ id: String, _ request: AdminRequest) -> HTTPResponse {
+        guard let by = request.by, request.method == .put else { return .error(405, "method not allowed") }
+        guard problems.list.silentNodes.contains(id) else { return .error(404, "no unreachable node \(id)") }
+        problems.record(.dismissed(id))
+        host.audit.info("node dismissed") {
+            $0.add("node_id", id)
+            $0.add("by", by.bearer.name)
+            $0.add("peer", by.address)
+        }
+        return .json(.object([("dismissed", .flag(true))]))
+    }
+}

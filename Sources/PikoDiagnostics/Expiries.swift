@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: MIT
+// The certificates and tokens that expire soon, for the list of problems. Control loop only.
+
+import PikoCluster
+import PikoControl
+import PikoCore
+import PikoEngine
+import PikoRuntime
+import PikoTokens
+
+extension NodeProbe {
+    /// The certificates that end soon, and those that piko could not order.
+    func expiringCertificates(_ now: Double) -> [NodeFacts.Certificate] {
+        certificateStates.filter { $0.needsAttention(now: WallTime(unixSeconds: now)) }.map { state in
+            var certificate = NodeFacts.Certificate(
+                port: state.isOfPort ? state.name : nil, host: state.isOfPort ? nil : state.name,
+                ends: state.end?.unixSeconds, isAutomatic: state.key.isEmpty)
+            certificate.failure = state.reason.isEmpty ? nil : state.reason
+            return certificate
+        }
+    }
+}
+
+/// Finds agents whose tokens end within a week. Thousands of them may be connected, so it does not look every second.
+final class ExpiringTokens {
+    /// Time between two polls.
+    private static let interval: TimeAmount = .seconds(5)
+    /// Seconds before the end of a token that are worth an entry.
+    private static let warningPeriod = 7 * 86_400.0
+    /// Tokens that are valid for less than this are renewed by a program.
+    private static let minLifetime = 14 * 86_400.0
+
+    private let node: NodeProbe
+    private let loop: EventLoop
+    private var next: Deadline = .distantPast
+    private(set) var expiring: [NodeFacts.Token] = []
+
+    init(_ node: NodeProbe, on loop: EventLoop) {
+        self.node = node
+        self.loop = loop
+    }
+
+    func poll() {
+        guard loop.now >= next else { return }
+        next = loop.now + Self.interval
+        let now = WallTime.now.unixSeconds
+        node.tunnelTokens { expiry, bearer -> NodeFacts.Token? in
+            guard expiry.unixSeconds - now < Self.warningPeriod,
+                expiry.unixSeconds - (bearer.issuedAt?.unixSeconds ?? 0) > Self.minLifetime
+            else {
+                return nil
+            }
+            return NodeFacts.Token(name: bearer.name, ends: expiry.unixSeconds)
+        } completion: { [weak self] tokens in
+            let all = Dictionary(tokens.map { ($0.name, $0) }) { $0.ends < $1.ends ? $0 : $1 }
+            self?.expiring = Array(all.values.sorted { ($0.ends, $0.name) < ($1.ends, $1.name) }.prefix(50))
+        }
+    }
+}

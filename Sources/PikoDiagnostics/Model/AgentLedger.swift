@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: MIT
+// What a node remembers about agents for the list of problems: which one served an endpoint last, whose tunnels broke,
+// and which were refused. A plain value; times are in seconds since 1970.
+
+import PikoCore
+
+/// The recent events of agents on one node.
+struct AgentLedger: Sendable {
+    /// Seconds for which an endpoint without an agent is listed.
+    static let lossMemory = 3_600.0
+    /// Seconds within which the other tunnels of an agent end, too.
+    private static let settling = 10.0
+    /// Seconds for which a single break is published, because peers may have seen further ones.
+    private static let singleBreakMemory = 120.0
+    /// Seconds for which a refusal counts. Agents dial again within 15.
+    private static let refusalMemory = 40.0
+    private static let maxRecords = 10_000
+    /// Strangers can cause refusals.
+    private static let maxRefusals = 1_000
+    private static let maxEndpoints = 100
+    /// One more than the facts have room for, so that they are marked as shortened.
+    private static let maxRows = 101
+    private static let maxTraits = 200_000
+
+    private struct Loss {
+        var agent: AgentLabel
+        var process: String
+        var names: [BearerName]
+        var since: Double
+        var isRevoked: Bool
+    }
+
+    /// Agents can share a label. An agent is recognized by its process, and after a restart by its endpoints.
+    private enum Trait: Hashable {
+        case process(AgentLabel, String)
+        case endpoint(AgentLabel, String)
+    }
+
+    private var losses: [String: Loss] = [:]
+    private var lossSlots = ShareLedger<String>()
+    private var unstable: [Int: NodeFacts.UnstableAgent] = [:]
+    /// The keys of `unstable`.
+    private var rowIDs: [Trait: Int] = [:]
+    private var lastRowID = 0
+    private var unstableSlots = ShareLedger<Int>()
+    private var refusalSlots = ShareLedger<String>()
+    /// By process, or by address for Piko 0.9.
+    private var refusals: [String: (row: NodeFacts.RefusedAgent, last: Double)] = [:]
+
+    init() {}
+
+    mutating func record(_ event: AgentEvent) {
+        let dialer = event.process.isEmpty ? event.agent.address : event.process
+        switch event.kind {
+        case .connected:
+            refusals[dialer]?.row.endpoints.removeAll { $0 == event.endpoint }
+            if refusals[dialer]?.row.endpoints.isEmpty == true { refusals[dialer] = nil }
+        case .disconnected: recordLoss(event)
+        case .broke(let opened):
+            recordLoss(event)
+            recordBreak(event, opened: opened)
+        case .refused(let reason): recordRefusal(event, of: dialer, reason: reason)
+        }
+    }
+
+    private mutating func recordLoss(_ event: AgentEvent) {
+        guard admitLoss(of: event.endpoint, owner: event.owner) else { return }
+        losses[event.endpoint] = Loss(
+            agent: event.agent, process: event.process, names: event.names, since: event.time, isRevoked: false)
+    }
+
+    private mutating func admitLoss(of endpoint: String, owner: ShareOwner) -> Bool {
+        let slot = lossSlots.admit(endpoint, of: owner, limit: Self.maxRecords)
+        if case .displaced(let other) = slot { losses[other] = nil }
+        return slot != .refused
+    }
+
+    private mutating func recordBreak(_ event: AgentEvent, opened: Double) {
+        // Piko 0.9 names no process, but its tunnels break together.
+        let process = Trait.process(event.agent, event.process.isEmpty ? "\(event.time)" : event.process)
+        let endpoint = Trait.endpoint(event.agent, event.endpoint)
+        let id = rowIDs[process] ?? rowIDs[endpoint] ?? lastRowID + 1
+        let slot = unstableSlots.admit(id, of: event.owner, limit: Self.maxRecords)
+        guard slot != .refused else { return }
+        if case .displaced(let other) = slot { unstable[other] = nil }
+        if rowIDs.count >= Self.maxTraits { rowIDs = [:] }
+        (rowIDs[process], rowIDs[endpoint], lastRowID) = (id, id, max(id, lastRowID))
+        var row = unstable.removeValue(forKey: id) ?? .init(agent: event.agent, endpoints: [], breaks: [])
+        let new = NodeFacts.Break(process: event.process, opened: opened.rounded(), time: event.time.rounded())
+        if row.breaks.last.map(new.follows) ?? true {
+            row.breaks = (row.breaks + [new]).suffix(Recurrence.maxEvents)
+        }
+        Self.insert(event.endpoint, into: &row.endpoints)
+        unstable[id] = row
+    }
+
+    private mutating func recordRefusal(_ event: AgentEvent, of dialer: String, reason: String) {
+        let slot = refusalSlots.admit(dialer, of: event.owner, limit: Self.maxRefusals)
+        guard slot != .refused else { return }
+        if case .displaced(let other) = slot { refusals[other] = nil }
+        let new = NodeFacts.RefusedAgent(
+            agent: event.agent, process: event.process, reason: reason, endpoints: [], attempts: 1, since: event.time)
+        var (row, last) = refusals[dialer] ?? (row: new, last: event.time)
+        // The listeners of an agent dial at the same moment.
+        if event.time - last >= 1 { (row.attempts, last) = (NodeFacts.RefusedAgent.minAttempts, event.time) }
+        (row.agent, row.reason) = (event.agent, reason)
+        if !event.endpoint.isEmpty { Self.insert(AgentLabel.clipped(event.endpoint), into: &row.endpoints) }
+        refusals[dialer] = (row, last)
+    }
+
+    /// Keeps the first endpoints in sorted order, so that all nodes keep the same ones.
+    private static func insert(_ endpoint: String, into endpoints: inout [String]) {
+        guard endpoints.count < maxEndpoints || endpoint < endpoints[maxEndpoints - 1], !endpoints.contains(endpoint)
+        else { return }
+        if endpoints.count == maxEndpoints { endpoints.removeLast() }
+        endpoints.insert(endpoint, at: endpoints.firstIndex { $0 > endpoint } ?? endpoints.count)
+    }
+
+    /// Takes over the offline agents of a peer, so that they outlive a rolling restart.
+    mutating func adopt(from peer: NodeFacts, owners: [String: ShareOwner] = [:], isServed: (String) -> Bool) {
+        for row in peer.offline {
+            let since = row.since - (peer.lead ?? 0)
+            for endpoint in row.endpoints {
+                if row.isRevoked, since > (losses[endpoint]?.since ?? .infinity) - Self.settling {
+                    losses[endpoint]?.isRevoked = true
+                }
+                guard losses[endpoint] == nil, !isServed(endpoint),
+                    admitLoss(of: endpoint, owner: owners[endpoint] ?? .unknown)
+                else { continue }
+                losses[endpoint] = Loss(
+                    agent: row.agent, process: row.process, names: row.agent.names, since: since,
+                    isRevoked: row.isRevoked)
+            }
+        }
+    }
+
+    /// Removes what is over, and adds the rest to the facts.
+    mutating func publish(
+        to facts: inout NodeFacts, owners: [String: ShareOwner] = [:], isServed: (String) -> Bool,
+        isRevoked: ([BearerName]) -> Bool
+    ) {
+        let now = facts.time
+        /// The first rows of each owner.
+        func first<Row>(_ rows: [Row], endpoint: (Row) -> String, by precedes: (Row, Row) -> Bool) -> [Row] {
+            Dictionary(grouping: rows) { owners[endpoint($0)] }.values
+                .flatMap { $0.smallest(Self.maxRows, by: precedes) }.sorted(by: precedes)
+        }
+        facts.offline = first(offline(now: now, isServed: isServed, isRevoked: isRevoked)) {
+            $0.endpoints[0]
+        } by: {
+            ($1.since, $0.endpoints[0]) < ($0.since, $1.endpoints[0])
+        }
+        let before = unstable.count
+        unstable = unstable.filter {
+            now - $1.lastBreak < Recurrence.memory && !isRevoked($1.agent.names)
+        }
+        if unstable.count < before {
+            rowIDs = rowIDs.filter { unstable[$0.value] != nil }
+            for id in unstableSlots.all where unstable[id] == nil { unstableSlots.remove(id) }
+        }
+        let recent = unstable.values.filter { $0.breaks.count > 1 || now - $0.lastBreak < Self.singleBreakMemory }
+        facts.unstable = first(recent) {
+            $0.endpoints[0]
+        } by: {
+            ($1.breaks.count, $1.lastBreak, $0.endpoints[0]) < ($0.breaks.count, $0.lastBreak, $1.endpoints[0])
+        }
+        refusals = refusals.filter { abs(now - $0.value.last) < Self.refusalMemory }
+        for dialer in refusalSlots.all where refusals[dialer] == nil { refusalSlots.remove(dialer) }
+        facts.refused = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
+    }
+
+    private mutating func offline(
+        now: Double, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
+    ) -> [NodeFacts.OfflineAgent] {
+        struct Key: Hashable {
+            let agent: AgentLabel
+            let isRevoked: Bool
+        }
+        var rows: [Key: NodeFacts.OfflineAgent] = [:]
+        for (endpoint, loss) in losses {
+            let isBack = isServed(endpoint)
+            if now - loss.since >= (isBack ? Self.settling : Self.lossMemory) {
+                losses[endpoint] = nil
+                lossSlots.remove(endpoint)
+            }
+            guard !isBack, losses[endpoint] != nil else { continue }
+            let key = Key(agent: loss.agent, isRevoked: loss.isRevoked || isRevoked(loss.names))
+            var row =
+                rows.removeValue(forKey: key)
+                ?? NodeFacts.OfflineAgent(
+                    agent: loss.agent, process: loss.process, endpoints: [], since: loss.since, isRevoked: key.isRevoked
+                )
+            row.endpoints.append(endpoint)
+            if (loss.since, loss.process) > (row.since, row.process) {
+                (row.since, row.process) = (loss.since, loss.process)
+            }
+            rows[key] = row
+        }
+        return rows.values.map { all in
+            var row = all
+            row.endpoints = all.endpoints.smallest(Self.maxEndpoints, by: <)
+            row.more = all.endpoints.count - row.endpoints.count
+            return row
+        }
+    }
+}

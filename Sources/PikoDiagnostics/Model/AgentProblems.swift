@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: MIT
+// Problems of agents: refused, in a crash loop, losing their tunnels, or offline. An agent is in one entry, that of the
+// most specific cause, however many endpoints it has. Pure.
+
+import PikoCore
+
+extension Problems {
+    /// An agent, or agents that are unknown, whose endpoints are not served. Times are by this node's clock.
+    private struct Outage {
+        var agent: AgentLabel?
+        var process = ""
+        var endpoints: [String]
+        /// The number of further endpoints.
+        var more = 0
+        var since: Double
+    }
+
+    /// Agents that go offline within this many seconds of each other probably share a cause.
+    private static let burst = 60.0
+    /// Seconds within which the node that had an endpoint's agent reports which one it was.
+    private static let attributionDelay = 3.0
+
+    static func agents(_ nodes: [NodeFacts], _ now: Double, isPartitioned: Bool) -> [Problem] {
+        var outages = outages(nodes, now, isPartitioned: isPartitioned)
+        let isEmpty = !nodes.isEmpty && nodes.allSatisfy { $0.tunnels == 0 }
+        var problems = refusals(nodes, &outages, isClusterEmpty: isEmpty)
+        problems += loops(nodes, &outages, now)
+        problems += Dictionary(grouping: outages) { $0.agent?.tenant }.values.flatMap(bursts).flatMap { group in
+            group.count < groupSize ? group.map { offline([$0]) } : [offline(group)]
+        }
+        guard isEmpty else { return problems }
+        guard problems.isEmpty else {
+            for index in problems.indices { problems[index].covered.append(Problem.name(.noAgents, "")) }
+            return problems
+        }
+        var problem = Problem(.noAgents, "", .warning, "No agent is connected.")
+        problem.advice = "Start one next to a service:"
+        problem.command = "piko agent http my-app 3000"
+        return [problem]
+    }
+
+    // MARK: Offline
+
+    private static func outages(_ nodes: [NodeFacts], _ now: Double, isPartitioned: Bool) -> [Outage] {
+        let rows = nodes.flatMap { node in node.offline.map { (row: $0, since: $0.since - (node.lead ?? 0)) } }
+        var taken = Set(rows.filter(\.row.isRevoked).flatMap(\.row.endpoints))
+        var outages: [AgentLabel: Outage] = [:]
+        // An endpoint belongs to the agent that served it last.
+        for (row, since) in rows.sorted(by: { $0.since > $1.since }) where !row.isRevoked {
+            let endpoints = row.endpoints.filter { taken.insert($0).inserted }
+            guard !endpoints.isEmpty else { continue }
+            var outage =
+                outages[row.agent] ?? Outage(agent: row.agent, process: row.process, endpoints: [], since: since)
+            let total = max(outage.endpoints.count + outage.more, row.more > 0 ? row.endpoints.count + row.more : 0)
+            outage.endpoints = (outage.endpoints + endpoints).sorted()
+            outage.more = max(total - outage.endpoints.count, 0)
+            outages[row.agent] = outage
+        }
+        let isPartial =
+            rows.contains { $0.row.more > 0 }
+            || nodes.contains { $0.shortened.contains(Problem.Kind.agentGone.rawValue) }
+        // Other endpoints belong to the agents above, or their agents are connected to a node that is unreachable.
+        guard !isPartial, !isPartitioned else { return Array(outages.values) }
+        let losses = nodes.flatMap { node in node.lost.map { ($0.endpoint, $0.since - (node.lead ?? 0)) } }
+        let unknown = Dictionary(losses, uniquingKeysWith: min)
+            .filter { !taken.contains($0.key) && now - $0.value >= attributionDelay }
+            .map { Outage(endpoints: [$0.key], since: $0.value) }
+        let groups = bursts(unknown).map { Outage(endpoints: $0.flatMap(\.endpoints).sorted(), since: $0[0].since) }
+        return Array(outages.values) + groups
+    }
+
+    private static func bursts(_ outages: [Outage]) -> [[Outage]] {
+        var groups: [[Outage]] = []
+        for outage in outages.sorted(by: { $0.since < $1.since }) {
+            if let first = groups.last?.first, outage.since - first.since <= burst {
+                groups[groups.count - 1].append(outage)
+            } else {
+                groups.append([outage])
+            }
+        }
+        return groups
+    }
+
+    /// A fleet always has devices that are offline, so this is a warning until clients ask for them.
+    private static func offline(_ group: [Outage]) -> Problem {
+        let (endpoints, more) = (group.flatMap(\.endpoints).sorted(), group.reduce(0) { $0 + $1.more })
+        let agents = group.compactMap(\.agent)
+        let cause = agents.isEmpty ? "" : "\(subject(agents)) \(agents.count == 1 ? "is" : "are") offline: "
+        let verb = endpoints.count + more == 1 ? "has" : "have"
+        var problem = Problem(
+            .agentGone, endpoints[0], .warning, "\(cause)\(text(endpoints, more: more)) \(verb) no agent left.")
+        (problem.endpoints, problem.isPartial, problem.since) = (endpoints, more > 0, group.map(\.since).min())
+        if agents.count > 1 {
+            problem.why = "They disconnected within a minute, so they may share a network or a load balancer."
+            problem.advice = "Check their network path to the servers, or the log of one agent."
+        } else {
+            problem.why = "The agent has stopped, or has lost power or connectivity."
+            problem.advice = "Restart it, or check its log."
+        }
+        return problem
+    }
+
+    /// "The agent a at 10.0.0.1", or "The agents a, b, c and 4 others of the tenant t".
+    private static func subject(_ agents: [AgentLabel]) -> String {
+        let agents = Array(Set(agents))
+        guard agents.count > 1 else { return "The agent \(agents.first?.text ?? "")" }
+        let tenant = agents.allSatisfy { $0.tenant == agents[0].tenant } ? agents[0].tenant : ""
+        let names = agents.map { AgentLabel(name: $0.name, address: $0.address).text }.sorted()
+        return "The agents \(text(names))\(tenant.isEmpty ? "" : " of the tenant \(tenant)")"
+    }
+
+    /// Removes the outages that another cause explains, and returns their endpoints.
+    private static func take(from outages: inout [Outage], where isExplained: (Outage) -> Bool) -> [String] {
+        let endpoints = outages.filter(isExplained).flatMap(\.endpoints)
+        outages.removeAll(where: isExplained)
+        return endpoints
+    }
+
+    // MARK: Refused
+
+    private static func refusals(_ nodes: [NodeFacts], _ outages: inout [Outage], isClusterEmpty: Bool) -> [Problem] {
+        let all = nodes.flatMap { node in node.refused.map { (node: node.id, row: $0) } }
+        let repeated = Dictionary(grouping: all) { [$0.row.process, $0.row.agent.address] }.values.filter { rows in
+            rows.reduce(0) { $0 + min(max($1.row.attempts, 0), 9) } >= NodeFacts.RefusedAgent.minAttempts
+        }
+        let reasons = Dictionary(grouping: repeated.joined(), by: \.row.reason).sorted { $0.key < $1.key }
+        return reasons.map { reason, rows in
+            let endpoints = Set(rows.flatMap(\.row.endpoints))
+            let processes = Set(rows.map(\.row.process)).subtracting([""])
+            // The dial of a shared connection names no endpoint.
+            let addresses = Set(rows.filter(\.row.endpoints.isEmpty).map(\.row.agent.address))
+            let lost = take(from: &outages) { outage in
+                if processes.contains(outage.process) || !endpoints.isDisjoint(with: outage.endpoints) { return true }
+                return outage.agent.map { addresses.contains($0.address) } ?? false
+            }
+            let agents = Set(rows.map(\.row.agent))
+            // Strangers can be refused, too. It is critical if that costs endpoints which were served.
+            var problem = Problem(
+                .agentsRefused, reason, isClusterEmpty || !lost.isEmpty ? .critical : .warning,
+                "\(subject(Array(agents))) \(agents.count == 1 ? "is" : "are") refused: \(reason).")
+            problem.endpoints = endpoints.union(lost).sorted()
+            problem.since = rows.map(\.row.since).min()
+            let names = problem.endpoints.isEmpty ? "" : " for \(text(problem.endpoints))"
+            problem.why = "Connection attempts\(names) fail at \(text(Set(rows.map(\.node)).sorted()))."
+            problem.advice = advice(forRefusal: reason)
+            if TokenFault(text: reason) == .invalid, nodes.contains(where: { $0.differing?["upstream.auth"] != nil }) {
+                problem.advice = "The token may be valid: the nodes differ in upstream.auth. Give all the same keys."
+            }
+            return problem
+        }
+    }
+
+    private static func advice(forRefusal reason: String) -> String {
+        switch TokenFault(text: reason) {
+        case .invalid: "If upstream.auth has changed, add the old key again. Otherwise give the agent a valid token."
+        case .expired, .missing: "Create a token with 'piko token', and give it to the agent."
+        case .unknownTenant: "Run 'piko server tenant add', or check upstream.tenants and connect.tenant_id."
+        case .notPermitted: "Give the agent a token for these endpoints, or remove the listeners."
+        default: "The agent's log has the remedy."
+        }
+    }
+
+    // MARK: Loops
+
+    private struct Loop {
+        let agent: AgentLabel
+        let endpoints: [String]
+        let recurrence: Recurrence
+        let isCrash: Bool
+        /// Seconds for which the last tunnel was open.
+        let lifetime: Double
+    }
+
+    private typealias UnstableRow = (lead: Double, row: NodeFacts.UnstableAgent)
+
+    /// The rows of all nodes, by agent. Agents can share a label, so their rows must also share an endpoint.
+    private static func unstableAgents(_ nodes: [NodeFacts]) -> [[UnstableRow]] {
+        var groups: [[UnstableRow]] = []
+        var indices: [AgentLabel: [String: Int]] = [:]
+        for node in nodes {
+            for row in node.unstable {
+                let index = row.endpoints.compactMap { indices[row.agent]?[$0] }.min() ?? groups.count
+                if index == groups.count { groups.append([]) }
+                groups[index].append((node.lead ?? 0, row))
+                for endpoint in row.endpoints { indices[row.agent, default: [:]][endpoint] = index }
+            }
+        }
+        return groups
+    }
+
+    private static func loops(_ nodes: [NodeFacts], _ outages: inout [Outage], _ now: Double) -> [Problem] {
+        let loops = unstableAgents(nodes).compactMap { rows -> Loop? in
+            let (agent, endpoints) = (rows[0].row.agent, Set(rows.flatMap(\.row.endpoints)))
+            let breaks = rows.flatMap { lead, row in
+                row.breaks.map { NodeFacts.Break(process: $0.process, opened: $0.opened - lead, time: $0.time - lead) }
+            }
+            var chain: [NodeFacts.Break] = []
+            for next in breaks.sorted(by: { $0.time < $1.time }) where chain.last.map(next.follows) ?? true {
+                chain.append(next)
+            }
+            guard let recurrence = Recurrence(chain.map(\.time), now: now), let last = chain.last else { return nil }
+            let processes = Set(chain.suffix(Recurrence.minEvents).map(\.process))
+            let lost = take(from: &outages) { $0.agent == agent && !endpoints.isDisjoint(with: $0.endpoints) }
+            return Loop(
+                agent: agent, endpoints: endpoints.union(lost).sorted(), recurrence: recurrence,
+                isCrash: processes.count == Recurrence.minEvents, lifetime: last.time - last.opened)
+        }.sorted { ($0.agent.text, $0.endpoints.first ?? "") < ($1.agent.text, $1.endpoints.first ?? "") }
+        let (crashes, cuts) = (loops.filter(\.isCrash), loops.filter { !$0.isCrash })
+        let groups = crashes.count < groupSize ? crashes.map { [$0] } : [crashes]
+        return (groups + (cuts.isEmpty ? [] : [cuts])).map(loop)
+    }
+
+    private static func loop(_ group: [Loop]) -> Problem {
+        let endpoints = Set(group.flatMap(\.endpoints)).sorted()
+        let (agents, isOne) = (subject(group.map(\.agent)), Set(group.map(\.agent)).count == 1)
+        let interval = text(seconds: group.map(\.recurrence.interval).sorted()[group.count / 2])
+        var problem: Problem
+        if group[0].isCrash {
+            problem = Problem(
+                .agentRestarts, endpoints.first ?? "", .warning, "\(agents) \(isOne ? "is" : "are") in a crash loop.")
+            problem.why = "A new process connects about every \(interval), and serves \(text(endpoints))."
+            problem.advice = "Check the agent's log, exit status and memory limit."
+        } else {
+            problem = Problem(
+                .tunnelsCut, "", .warning, "\(agents) \(isOne ? "loses its" : "lose their") tunnels repeatedly.")
+            let lifetime = text(seconds: group.map(\.lifetime).sorted()[group.count / 2])
+            problem.why = "The tunnels are closed after about \(lifetime), although the agent keeps running."
+            problem.advice = "Check the timeouts of load balancers, proxies and firewalls in between, and the network."
+        }
+        (problem.endpoints, problem.since) = (endpoints, group.map(\.recurrence.first).min())
+        return problem
+    }
+}

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: MIT
+// Counts the crashes of peers: a new process has taken the id or the address of one that never left the cluster. A
+// plain value; times are in seconds since 1970.
+
+/// The runs of the other nodes.
+struct CrashTracker: Sendable {
+    private struct Run {
+        var crashes: NodeFacts.Crashes
+        var started: Double
+        var lastSeen: Double
+        var hasLeft = false
+        var isAway = false
+    }
+
+    private var runs: [Run] = []
+
+    init() {}
+
+    /// Records the facts of an active peer.
+    mutating func record(_ facts: NodeFacts, address: String, now: Double) {
+        let known =
+            runs.firstIndex { $0.crashes.ids.contains(facts.id) } ?? runs.firstIndex { $0.crashes.address == address }
+        guard let index = known else {
+            let crashes = NodeFacts.Crashes(ids: [facts.id], address: address, times: [])
+            return runs.append(Run(crashes: crashes, started: facts.started, lastSeen: now))
+        }
+        var run = runs[index]
+        // A crashed node counts as active for some seconds beside its successor.
+        guard facts.started >= run.started else { return }
+        if facts.started > run.started {
+            let times = run.hasLeft || run.isAway ? run.crashes.times : run.crashes.times + [now]
+            let ids = run.crashes.ids.filter { $0 != facts.id } + [facts.id]
+            run.crashes = NodeFacts.Crashes(
+                ids: ids.suffix(2 * Recurrence.maxEvents), address: address, times: times.suffix(Recurrence.maxEvents))
+            (run.started, run.hasLeft) = (facts.started, false)
+        }
+        (run.isAway, run.lastSeen) = (facts.isAway == true, now)
+        runs[index] = run
+    }
+
+    mutating func recordLeave(of id: String) {
+        for index in runs.indices where runs[index].crashes.ids.last == id { runs[index].hasLeft = true }
+    }
+
+    /// Returns the peers that are in a crash loop.
+    mutating func crashes(now: Double) -> [NodeFacts.Crashes] {
+        runs.removeAll { now - $0.lastSeen > Recurrence.memory }
+        return runs.map(\.crashes).filter { Recurrence($0.times, now: now) != nil }
+    }
+}
+
+extension NodeFacts.Crashes {
+    /// The crashes to keep after another one.
+    static func times(_ earlier: [Double], andAt now: Double) -> [Double] {
+        (earlier.filter { (0..<Recurrence.memory).contains(now - $0) } + [now]).suffix(Recurrence.maxEvents)
+    }
+}

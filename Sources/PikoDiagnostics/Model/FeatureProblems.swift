@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: MIT
+// The problem of a node that does not enforce what a feature has stored, as after a rollback. Pure.
+
+import PikoCore
+
+extension Problems {
+    /// The report's subject is that node, and its detail is the feature.
+    static func ofFeatures(_ report: ProblemReport) -> Problem? {
+        guard report.cause == .featureNotEnforced else { return nil }
+        let (node, feature) = (report.subject, report.detail)
+        var problem = Problem(.versionsDiffer, "\(node) \(feature)", .critical, "\(node) does not enforce \(feature).")
+        problem.why =
+            "It is too old, or has no gossip keys. It refuses their tokens, and lets any agent serve their endpoints "
+            + "to its own clients."
+        problem.advice = "Upgrade it, or take it out of the load balancer."
+        return problem
+    }
+}

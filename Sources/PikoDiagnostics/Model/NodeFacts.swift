@@ -1,0 +1,259 @@
+// SPDX-License-Identifier: MIT
+// What a node knows that could be a problem. Nodes gossip these facts as JSON, and Problems makes the list from them.
+// Plain values, any thread. Times are in seconds since 1970, by the clock of that node.
+
+import PikoCore
+
+/// The facts of one node.
+struct NodeFacts: Codable, Equatable, Sendable {
+    /// Requests of the last minute to one endpoint.
+    struct Requests: Codable, Equatable, Sendable {
+        var endpoint: String
+        var count: UInt64
+        /// Responses with a status of 500 or above.
+        var failed: UInt64
+        /// Why the newest of them has failed; nil: the service has sent the error.
+        var cause: String?
+        /// The endpoint's only agent on this node.
+        var agent: AgentLabel?
+        var lastAnswer: Double?
+        var lastSuccess: Double?
+        var lastFailure: Double?
+        /// When clients gave up since the last answer, and when the first of them began to wait.
+        var abandoned: [Double]?
+        var waitingSince: Double?
+
+        var isAffected: Bool { failed > 0 || abandoned != nil }
+
+        init(endpoint: String, count: UInt64, failed: UInt64, cause: String? = nil) {
+            (self.endpoint, self.count, self.failed, self.cause) = (endpoint, count, failed, cause)
+        }
+    }
+
+    /// Another node that this one does not reach.
+    struct Link: Codable, Equatable, Sendable {
+        var node: String
+        /// "proxy", "admin" or "gossip"; "udp": gossip arrives over TCP only. See Problems.
+        var port: String
+        var reason: String
+        var advice: String
+        var since: Double
+        /// A new node has joined since this one became unreachable.
+        var isReplaced: Bool?
+
+        init(to node: String, port: String, reason: String = "", advice: String = "", since: Double) {
+            (self.node, self.port, self.reason, self.advice, self.since) = (node, port, reason, advice, since)
+        }
+    }
+
+    /// A certificate that ends soon, or that piko could not order.
+    struct Certificate: Codable, Equatable, Sendable {
+        /// The port whose own certificate it is; nil: that of a host name.
+        var port: String?
+        var host: String?
+        /// nil: there is none yet.
+        var ends: Double?
+        /// Whether piko renews it.
+        var isAutomatic: Bool
+        /// Why the last order for it has failed.
+        var failure: String?
+
+        init(port: String? = nil, host: String? = nil, ends: Double?, isAutomatic: Bool = false) {
+            (self.port, self.host, self.ends, self.isAutomatic) = (port, host, ends, isAutomatic)
+        }
+    }
+
+    /// An endpoint that has lost its last agent.
+    struct Loss: Codable, Equatable, Sendable {
+        var endpoint: String
+        var since: Double
+
+        init(_ endpoint: String, since: Double) { (self.endpoint, self.since) = (endpoint, since) }
+    }
+
+    /// An agent whose endpoints are not served any more.
+    struct OfflineAgent: Codable, Equatable, Sendable {
+        var agent: AgentLabel
+        var process: String
+        var endpoints: [String]
+        /// The number of endpoints that had no room.
+        var more = 0
+        var since: Double
+        var isRevoked = false
+    }
+
+    /// A tunnel that ended, although neither end had announced that.
+    struct Break: Codable, Equatable, Sendable {
+        var process: String
+        var opened: Double
+        var time: Double
+
+        /// Whether the agent had reconnected in between. One outage breaks several tunnels, at different times.
+        func follows(_ earlier: Break) -> Bool { opened >= earlier.time - 1 && time >= earlier.time + 2 }
+    }
+
+    /// An agent whose tunnels have broken.
+    struct UnstableAgent: Codable, Equatable, Sendable {
+        var agent: AgentLabel
+        var endpoints: [String]
+        var breaks: [Break]
+
+        var lastBreak: Double { breaks.last?.time ?? 0 }
+    }
+
+    /// An agent whose dials this node refuses.
+    struct RefusedAgent: Codable, Equatable, Sendable {
+        /// A single refusal is normal, as before the renewal of a token.
+        static let minAttempts = 2
+
+        var agent: AgentLabel
+        var process: String
+        var reason: String
+        var endpoints: [String]
+        /// Counts up to `minAttempts`.
+        var attempts: Int
+        var since: Double
+    }
+
+    /// The restarts of a node after it had crashed.
+    struct Crashes: Codable, Equatable, Sendable {
+        /// Several if its id is random. The current one is last.
+        var ids: [String]
+        /// That of its proxy port.
+        var address: String
+        var times: [Double]
+
+        init(ids: [String], address: String, times: [Double]) {
+            (self.ids, self.address, self.times) = (ids, address, times)
+        }
+    }
+
+    /// An agent's token that ends within a week.
+    struct Token: Codable, Equatable, Sendable {
+        var name: String
+        var ends: Double
+
+        init(name: String, ends: Double) { (self.name, self.ends) = (name, ends) }
+    }
+
+    var id: String
+    var version: String
+    /// The node's clock when it wrote this.
+    var time: Double
+    /// When the node was started.
+    var started: Double
+    /// How many seconds the node's clock is ahead of that of the node that has received this; nil: not known.
+    var lead: Double?
+    /// The node starts or stops, so its ports may be closed.
+    var isAway: Bool?
+    /// The tunnels of agents to all nodes that this one reaches; nil: not known.
+    var tunnels: UInt64?
+    /// The requests of the last minute, without those for names that nobody serves.
+    var requests: UInt64 = 0
+    var failed: UInt64 = 0
+    /// The endpoints with failed or abandoned requests, and those that peers or unresolved problems name.
+    @Listed var failing: [Requests]
+    @Listed var links: [Link]
+    /// The nodes that let everybody in, although this one has rules.
+    @Listed var open: [String]
+    /// The nodes that do not know parts of endpoints, if there are any parts.
+    @Listed var older: [String]
+    @Listed var certificates: [Certificate]
+    @Listed var reports: [ProblemReport]
+    @Listed var tokens: [Token]
+    @Listed var lost: [Loss]
+    /// nil without gossip keys, and for older versions. It travels in `sealed`.
+    var agentKeys: KeyFingerprints?
+    /// `KeyFingerprints.layout`; nil for older versions.
+    var keyLayout: String?
+    /// Those keys are in `NodeAgreement.probation`.
+    var hasNewKeys: Bool?
+    /// `secretFingerprints`, encrypted with a gossip key.
+    var sealed: String?
+    @Listed var offline: [OfflineAgent]
+    @Listed var unstable: [UnstableAgent]
+    @Listed var refused: [RefusedAgent]
+    @Listed var crashes: [Crashes]
+    /// The unreachable nodes that an operator has dismissed.
+    @Listed var dismissed: [String]
+    /// nil for older versions.
+    var settings: SettingsFingerprints?
+    /// Since when the nodes differ in a section.
+    var differing: [String: Double]?
+    /// Whether the node has `notify.url`; nil for older versions.
+    var notifies: Bool?
+    /// The kinds of problems whose lists are incomplete.
+    @Listed var shortened: [String]
+
+    private enum CodingKeys: String, CodingKey {
+        case id, version, time, started, lead, isAway, tunnels, requests, failed, failing, links, open, older
+        case reports = "notices"
+        case certificates, tokens, lost, keyLayout, offline, unstable, refused, crashes, dismissed, settings, differing
+        case notifies, shortened, sealed, hasNewKeys
+    }
+
+    init(id: String, version: String, time: Double, started: Double? = nil) {
+        (self.id, self.version, self.time, self.started) = (id, version, time, started ?? time)
+    }
+
+    /// Whether to gossip the change at once. Numbers alone can wait.
+    func isNews(after last: NodeFacts) -> Bool {
+        var last = last
+        (last.time, last.lead, last.requests, last.failed) = (time, lead, requests, failed)
+        // The first and the last agent are news.
+        if last.tunnels != 0, tunnels != 0 { last.tunnels = tunnels }
+        return last != self || failed > 0
+    }
+
+    /// The facts with at most `limit` elements of each kind, so that they fit into gossip.
+    /// - Parameter owners: those of the endpoints. Each gets its share.
+    func limited(to limit: Int, owners: [String: ShareOwner] = [:]) -> NodeFacts {
+        func owner(_ endpoint: String?) -> ShareOwner? { endpoint.flatMap { owners[$0] } }
+        var kinds: Set<Problem.Kind> = []
+        func prefix<Element>(_ list: [Element], _ affected: Problem.Kind...) -> [Element] {
+            if list.count > limit { kinds.formUnion(affected) }
+            return Array(list.prefix(limit))
+        }
+        var facts = self
+        let rows = failing.interleaved { [$0.cause, $0.agent?.text] }.interleaved { owner($0.endpoint) }
+        facts.failing = prefix(rows, .requestsFail, .requestsUnanswered)
+        facts.links = prefix(links.interleaved(by: \.port), .nodeSilent, .portClosed)
+        facts.certificates = prefix(certificates.interleaved { $0.host == nil }, .certificateEnds)
+        facts.tokens = prefix(tokens)
+        facts.lost = prefix(lost)
+        facts.offline = prefix(offline.interleaved { owner($0.endpoints.first) }, .agentGone)
+        facts.unstable = prefix(unstable.interleaved { owner($0.endpoints.first) }, .agentRestarts, .tunnelsCut)
+        facts.refused = prefix(refused.interleaved(by: \.agent.tenant).interleaved(by: \.reason), .agentsRefused)
+        for index in facts.offline.indices {
+            facts.offline[index].more += max(facts.offline[index].endpoints.count - limit, 0)
+            facts.offline[index].endpoints = prefix(facts.offline[index].endpoints)
+        }
+        for index in facts.unstable.indices {
+            facts.unstable[index].endpoints = prefix(facts.unstable[index].endpoints)
+        }
+        for index in facts.refused.indices { facts.refused[index].endpoints = prefix(facts.refused[index].endpoints) }
+        facts.reports = []
+        for (_, group) in Dictionary(grouping: reports, by: \.cause.rawValue).sorted(by: { $0.key < $1.key }) {
+            if group.count > limit, let kind = Problems.kind(of: group[0]) { kinds.insert(kind) }
+            let byAgent = group.interleaved { $0.service?.process }
+            facts.reports += prefix(byAgent.interleaved { owner($0.service?.endpoint) })
+        }
+        facts.shortened = kinds.map(\.rawValue).sorted()
+        return facts
+    }
+}
+
+/// A list that nodes of other versions may not send. It is empty then.
+@propertyWrapper struct Listed<Element: Codable & Equatable & Sendable>: Codable, Equatable, Sendable {
+    var wrappedValue: [Element]
+
+    init(wrappedValue: [Element] = []) { self.wrappedValue = wrappedValue }
+    init(from decoder: any Decoder) throws { wrappedValue = try [Element](from: decoder) }
+    func encode(to encoder: any Encoder) throws { try wrappedValue.encode(to: encoder) }
+}
+
+extension KeyedDecodingContainer {
+    func decode<Element>(_ type: Listed<Element>.Type, forKey key: Key) throws -> Listed<Element> {
+        try decodeIfPresent(type, forKey: key) ?? Listed()
+    }
+}

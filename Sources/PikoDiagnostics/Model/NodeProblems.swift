@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: MIT
+// Problems of nodes that do not reach each other, or are in a crash loop. Pure.
+
+import PikoCore
+
+extension Problems {
+    /// Seconds after which an unreachable node may have been removed for good.
+    static let removalTime = 600.0
+
+    /// One entry for each node and port that others do not reach.
+    static func links(_ nodes: [NodeFacts]) -> [Problem] {
+        let dismissed = Set(nodes.flatMap(\.dismissed))
+        let links = nodes.flatMap { node in node.links.map { (from: node.id, link: $0) } }
+            .filter { $0.link.port != "gossip" || !dismissed.contains($0.link.node) }
+        let away = Set(nodes.filter { $0.isAway == true }.map(\.id))
+        let silent = Set(links.filter { $0.link.port == "gossip" }.map(\.link.node))
+        // Who does not answer at all has no closed ports.
+        let shown = links.filter {
+            $0.link.port == "gossip" || !silent.contains($0.link.node) && !away.contains($0.link.node)
+        }
+        // A node that receives no packets misses the replies of all peers, although their ports are open.
+        let udp = Dictionary(grouping: shown.filter { $0.link.port == "udp" }, by: \.link.node)
+        let blocked = Set(udp.filter { $0.value.count > 1 }.keys)
+        let causes = shown.filter {
+            $0.link.port != "udp" || !blocked.contains($0.from) || blocked.contains($0.link.node)
+        }
+        return Dictionary(grouping: causes) { [$0.link.node, $0.link.port] }.values.map { group in
+            let (link, others) = (group[0].link, group.map(\.from).sorted())
+            var problem = self.problem(link, text(others), isAlone: others.count == nodes.count)
+            problem.since = group.map(\.link.since).min()
+            let age = (nodes.map(\.time).max() ?? 0) - (problem.since ?? .infinity)
+            let isReplaced = group.contains { $0.link.isReplaced == true }
+            if link.port == "gossip", age > removalTime || isReplaced { problem.level = .warning }
+            if isReplaced { problem.why = "A new node has joined since, which may be its replacement." }
+            return problem
+        }
+    }
+
+    private static func problem(_ link: NodeFacts.Link, _ others: String, isAlone: Bool) -> Problem {
+        var problem: Problem
+        switch link.port {
+        case "gossip":
+            let what = isAlone ? "The node \(link.node) is unreachable." : "\(others) cannot reach \(link.node)."
+            problem = Problem(.nodeSilent, link.node, .critical, what)
+            problem.advice = """
+                Start this node if it has stopped. If it runs, open its gossip port between the nodes, by default \
+                8003 for TCP and UDP. If it was removed permanently, dismiss it. That needs admin.auth and a token:
+                """
+            problem.command = "piko server status problems --dismiss=\(UntrustedText.escaped(link.node, for: .command))"
+        case "udp":
+            problem = Problem(
+                .portClosed, "\(link.node) udp", .warning, "\(others) cannot send UDP packets to \(link.node).")
+            problem.why = "The gossip port responds over TCP only, so updates are delayed."
+            problem.advice = "Open the gossip port between the nodes, by default 8003, for UDP, too."
+        case "admin":
+            problem = Problem(
+                .portClosed, "\(link.node) admin", .warning, "\(others) cannot reach the admin port of \(link.node).")
+            problem.advice = "Open this port between the nodes, by default 8002, and check admin.advertise_addr."
+        default:
+            problem = Problem(
+                .portClosed, "\(link.node) \(link.port)", .critical,
+                "\(others) cannot forward requests to \(link.node).")
+            problem.advice = "Open the proxy port between the nodes, by default 8000."
+        }
+        if !link.reason.isEmpty { problem.why = sentence(link.reason) }
+        if !link.advice.isEmpty { problem.advice = sentence(link.advice) }
+        return problem
+    }
+
+    /// A partition or a firewall rule affects many nodes in the same way.
+    static func groupLinks(_ links: [Problem]) -> [Problem] {
+        let entries = links.map { problem in
+            let words = problem.subject.split(separator: " ")
+            let port = problem.kind == .nodeSilent ? "" : String(words.last ?? "")
+            let node = port.isEmpty ? problem.subject : words.dropLast().joined(separator: " ")
+            return (port: port, entry: (name: node, problem: problem))
+        }
+        return Dictionary(grouping: entries, by: \.port).values.flatMap { mergeMany($0.map(\.entry)) }
+    }
+
+    /// The nodes in a crash loop. Their entries stand for those about their unreachable ports.
+    static func nodeRestarts(_ nodes: [NodeFacts], _ now: Double) -> (problems: [Problem], ids: Set<String>) {
+        let reports = nodes.flatMap { node in
+            node.crashes.compactMap { crashes in
+                Recurrence(crashes.times.map { $0 - (node.lead ?? 0) }, now: now).map { (crashes: crashes, loop: $0) }
+            }
+        }
+        let entries = Dictionary(grouping: reports, by: \.crashes.address).map { address, group in
+            let (ids, loop) = (Set(group.flatMap(\.crashes.ids)).sorted(), group[0].loop)
+            // A random id changes with each start.
+            let name = ids.count == 1 ? ids[0] : address
+            var problem = Problem(
+                .nodeRestarts, name, .critical, "The node \(ids.count == 1 ? "" : "at ")\(name) is in a crash loop.")
+            problem.why = "It starts about every \(text(seconds: loop.interval)), without a clean shutdown."
+            problem.advice = "Check its log and exit status, its memory limit and its liveness probe."
+            problem.since = group.map(\.loop.first).min()
+            problem.covered = ids.flatMap { id in
+                [Problem.name(.nodeSilent, id)]
+                    + ["proxy", "admin", "udp"].map { Problem.name(.portClosed, "\(id) \($0)") }
+            }
+            // The node that sends may be this one, and never live for a minute.
+            if now - loop.first >= NotificationPlan.delay.found { problem.delivery = .atOnce }
+            return (name: name, problem: problem)
+        }
+        return (mergeMany(entries), Set(reports.flatMap(\.crashes.ids)))
+    }
+}

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: MIT
+// Decides what `notify.url` gets, and when: a problem that is a minute old, and its resolution. A plain value; times
+// are in seconds of a monotonic clock. The caller stores what was sent, because that must survive a restart.
+
+/// A message for `notify.url`.
+enum ProblemMessage: Equatable, Sendable {
+    case found(Problem)
+    /// The problem with this text is resolved.
+    case solved(String)
+    /// There are this many more messages.
+    case more(Int)
+}
+
+/// A message, and what to store when it has arrived. Then a restart loses none.
+struct PlannedMessage: Equatable, Sendable {
+    /// nil: a problem has only changed its name, so there is nothing to send.
+    let message: ProblemMessage?
+    /// The records by the names of the problems. An empty one is removed.
+    let records: [String: String]
+}
+
+/// The messages that are due.
+struct NotificationPlan: Sendable {
+    /// Seconds for which a problem must last before it is sent, and be absent before it is resolved.
+    static let delay = (found: 60.0, solved: 30.0)
+    /// Seconds after which a problem is sent again if it has spread, or has returned without ever being resolved.
+    static let repetition = 600.0
+    /// Maximum number of messages in a minute. One more counts the rest.
+    static let maxMessages = 10
+    /// Ends the record of a warning, which is sent again if it becomes critical.
+    private static let warningMark = "\nsoon"
+
+    private struct Tracked {
+        var scope: ProblemScope
+        var first: Double
+        var last: Double
+        var criticalSince: Double?
+        /// The endpoints that the receiver knows about, and since when.
+        var sent: (endpoints: Set<String>, at: Double)?
+        /// Since when the problem is more than the receiver knows.
+        var newsSince: Double?
+    }
+
+    private var tracked: [String: Tracked] = [:]
+    private var minute = 0.0
+    private var count = 0
+    /// The problems whose messages have not arrived yet.
+    private var waiting: Set<String> = []
+
+    init() {}
+
+    /// The endpoints whose requests must show that a problem is resolved.
+    var watchedEndpoints: [String] { tracked.values.flatMap(\.scope.watchedEndpoints) }
+
+    /// Records how long problems last. Every node does, because it may have to send the next message.
+    /// - Parameter sent: the stored records.
+    mutating func record(_ list: Problems, sent: [String: String], now: Double) {
+        for problem in list.all {
+            let scope = ProblemScope(problem)
+            var entry = tracked[problem.name] ?? Tracked(scope: scope, first: now, last: now)
+            if now - entry.last >= Self.repetition { entry.newsSince = now }
+            (entry.scope, entry.last) = (scope, now)
+            entry.criticalSince = problem.level == .critical ? entry.criticalSince ?? now : nil
+            if sent[problem.name] != nil {
+                let known = entry.sent ?? (endpoints: scope.endpoints, at: now)
+                entry.sent = known
+                // Strangers choose the endpoints of refused agents.
+                let hasSpread = problem.kind != .agentsRefused && !scope.endpoints.isSubset(of: known.endpoints)
+                if hasSpread, now - known.at >= Self.repetition { entry.newsSince = entry.newsSince ?? now }
+            }
+            tracked[problem.name] = entry
+        }
+        // After a restart, a problem that was sent has the same time to come back.
+        for name in sent.keys where tracked[name] == nil {
+            tracked[name] = Tracked(scope: ProblemScope(name: name), first: now, last: now)
+        }
+        tracked = tracked.filter { now - $0.value.last < Self.delay.solved || sent[$0.key] != nil }
+    }
+
+    /// Returns the messages to send. Call `record` before.
+    mutating func due(
+        _ list: Problems, sent: [String: String], now: Double, isServed: (String) -> Bool
+    ) -> [PlannedMessage] {
+        if now - minute >= 60 { (minute, count) = (now, 0) }
+        let absent = sent.sorted { $0.key < $1.key }.filter {
+            !waiting.contains($0.key) && (tracked[$0.key]?.last ?? now) < now
+        }
+        let candidates = list.all.filter { $0.delivery != .never && !waiting.contains($0.name) }
+        let renamed = renames(candidates.filter { sent[$0.name] == nil }, from: absent, now: now)
+        var due: [PlannedMessage] = []
+        if count <= Self.maxMessages {
+            let begun = candidates.filter { renamed[$0.name] == nil && isDue($0, sent[$0.name], now: now) }
+            due = begun.shared.map {
+                let record = $0.what + ($0.level == .warning ? Self.warningMark : "")
+                return PlannedMessage(message: .found($0), records: [$0.name: record])
+            }
+            for problem in begun {
+                tracked[problem.name]?.sent = nil
+                tracked[problem.name]?.newsSince = nil
+            }
+            for (name, record) in absent where renamed[name] == nil {
+                guard let entry = tracked[name], now - entry.last >= Self.delay.solved,
+                    list.isResolved(entry.scope, isServed: isServed)
+                else { continue }
+                let text = record.dropLast(record.hasSuffix(Self.warningMark) ? Self.warningMark.count : 0)
+                due.append(PlannedMessage(message: .solved(String(text)), records: [name: ""]))
+            }
+            due = limited(due)
+        }
+        if !renamed.isEmpty { due.append(PlannedMessage(message: nil, records: renamed)) }
+        waiting.formUnion(due.flatMap(\.records.keys))
+        return due
+    }
+
+    private func isDue(_ problem: Problem, _ record: String?, now: Double) -> Bool {
+        guard let entry = tracked[problem.name] else { return false }
+        func isOld(_ time: Double?) -> Bool { now - (time ?? now) >= Self.delay.found }
+        guard let record else { return problem.delivery == .atOnce || isOld(entry.first) }
+        return isOld(entry.newsSince) || record.hasSuffix(Self.warningMark) && isOld(entry.criticalSince)
+    }
+
+    /// A group is named after its first member. If that one recovers, the rest is still the problem that was sent.
+    private func renames(
+        _ problems: [Problem], from absent: [(key: String, value: String)], now: Double
+    ) -> [String: String] {
+        var records: [String: String] = [:]
+        for (name, record) in absent {
+            guard let old = tracked[name], now - old.last < Self.delay.solved else { continue }
+            for problem in problems where tracked[problem.name].map({ old.scope.contains($0.scope) }) == true {
+                records[name] = ""
+                records[problem.name] = record
+            }
+        }
+        return records
+    }
+
+    private mutating func limited(_ due: [PlannedMessage]) -> [PlannedMessage] {
+        var due = due
+        let rest = due.suffix(max(due.count - (Self.maxMessages - count), 0))
+        if !rest.isEmpty {
+            let records = rest.reduce(into: [String: String]()) { $0.merge($1.records) { $1 } }
+            due = due.dropLast(rest.count) + [PlannedMessage(message: .more(rest.count), records: records)]
+        }
+        count += due.count
+        return due
+    }
+
+    /// The message about this problem has left the queue.
+    mutating func finish(_ name: String) { waiting.remove(name) }
+
+    /// Another node sends from now on.
+    mutating func giveUp() { waiting = [] }
+}

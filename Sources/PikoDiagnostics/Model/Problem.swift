@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: MIT
+// One entry of the list of problems. The dashboard, `piko server status problems`, `notify.url`, the metrics and the
+// error page for clients read the same list. Plain values, any thread.
+
+import PikoCore
+
+/// One cause, described for the operator.
+struct Problem: Equatable, Sendable {
+    /// The label in the metrics. Within a level, the list has this order: causes before symptoms.
+    enum Kind: String, CaseIterable, Sendable {
+        case nodeRestarts = "node_restarts"
+        case nodeSilent = "node_silent"
+        case portClosed = "port_closed"
+        case gossipKeysDiffer = "gossip_keys_differ"
+        case accessOpen = "access_open"
+        case settingsDiffer = "settings_differ"
+        case certificateEnds = "certificate_ends"
+        case diskFull = "disk_full"
+        case limitReached = "limit_reached"
+        case tokenKeysMissing = "token_keys_missing"
+        case deviceRefused = "device_refused"
+        case agentsRefused = "agents_refused"
+        case agentRestarts = "agent_restarts"
+        case tunnelsCut = "tunnels_cut"
+        case requestsFail = "requests_fail"
+        case requestsUnanswered = "requests_unanswered"
+        case notifyFails = "notify_fails"
+        case filesRefused = "files_refused"
+        case tokenEnds = "token_ends"
+        case identityShared = "identity_shared"
+        case clockDiffers = "clock_differs"
+        case versionsDiffer = "versions_differ"
+        case noAgents = "no_agents"
+        case agentGone = "agent_gone"
+        case serviceUnhealthy = "service_ill"
+    }
+
+    enum Level: String, CaseIterable, Comparable, Sendable {
+        /// Clients are affected, or access is too wide.
+        case critical = "now"
+        case warning = "soon"
+
+        static func < (one: Self, other: Self) -> Bool { one == .critical && other == .warning }
+    }
+
+    /// When `notify.url` gets the problem.
+    enum Delivery: Sendable { case afterDelay, atOnce, never }
+
+    let kind: Kind
+    /// Tells the entries of a kind apart: a node, an endpoint or a host. For a group, that of its first member.
+    let subject: String
+    var level: Level
+    /// Whole sentences, which notifications show alone.
+    var what: String
+    /// The cause; empty if it is unknown.
+    var why = ""
+    /// The remedy, in whole sentences.
+    var advice = ""
+    /// A command or a line of the configuration, to be copied; may be empty.
+    var command = ""
+    /// Seconds since 1970; nil: when it was first listed.
+    var since: Double?
+    /// The affected endpoints, sorted.
+    var endpoints: [String] = []
+    /// Whether more endpoints are affected than the nodes have named.
+    var isPartial = false
+    /// The names of the entries that this one stands for.
+    var covered: [String] = []
+    var delivery = Delivery.afterDelay
+    /// Whose share of a full list it uses.
+    var owner = ShareOwner.unknown
+
+    init(_ kind: Kind, _ subject: String, _ level: Level, _ what: String) {
+        self.kind = kind
+        self.subject = subject
+        self.level = level
+        self.what = what
+    }
+
+    /// Identifies the problem while it lasts. The shared table stores it.
+    var name: String { Self.name(kind, subject) }
+
+    static func name(_ kind: Kind, _ subject: String) -> String { "\(kind.rawValue) \(subject)" }
+}
+
+/// What a problem is about. It outlives the entry, to decide whether the problem is resolved.
+struct ProblemScope: Sendable {
+    /// nil for a kind of a newer version.
+    let kind: Problem.Kind?
+    let subject: String
+    let names: Set<String>
+    let endpoints: Set<String>
+
+    init(_ problem: Problem) {
+        (kind, subject) = (problem.kind, problem.subject)
+        names = Set(problem.covered + [problem.name])
+        endpoints = Set(problem.endpoints)
+    }
+
+    /// After a restart, only the name is known.
+    init(name: String) {
+        let words = name.split(separator: " ", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
+        let subject = words.count == 2 ? words[1] : ""
+        let kind = Problem.Kind(rawValue: words[0])
+        (self.kind, self.subject) = (kind, subject)
+        names = [name]
+        switch kind {
+        case .agentGone, .agentRestarts, .requestsFail, .requestsUnanswered:
+            endpoints = subject.isEmpty ? [] : [subject]
+        case .serviceUnhealthy: endpoints = [String(subject[..<(subject.lastIndex(of: " ") ?? subject.endIndex)])]
+        default: endpoints = []
+        }
+    }
+
+    /// The endpoints of which only a successful request shows the recovery.
+    var watchedEndpoints: Set<String> { kind == .requestsFail || kind == .requestsUnanswered ? endpoints : [] }
+
+    /// Whether `other` is what remains of this problem.
+    func contains(_ other: ProblemScope) -> Bool {
+        guard kind == other.kind else { return false }
+        return other.endpoints.isEmpty ? other.names.isSubset(of: names) : other.endpoints.isSubset(of: endpoints)
+    }
+}

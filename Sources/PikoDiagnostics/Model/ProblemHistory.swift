@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: MIT
+// Remembers since when each problem lasts, and decides when the log reports its beginning and its end. A plain value;
+// times are in seconds since 1970.
+
+/// The problems that are not resolved yet.
+struct ProblemHistory: Sendable {
+    /// Seconds for which an entry may be absent without counting as over.
+    static let pause = 30.0
+    /// Seconds after which an entry is logged. By then, all nodes have published their facts.
+    private static let settling = 3.0
+    /// Seconds after which an absent entry is forgotten, although nothing shows that it is resolved.
+    private static let memory = 86_400.0
+
+    private struct Record {
+        var problem: Problem
+        let first: Double
+        var last: Double
+        var isLogged = false
+    }
+
+    private var records: [String: Record] = [:]
+
+    init() {}
+
+    /// The endpoints whose requests must show that a problem is resolved.
+    var watchedEndpoints: [String] { records.values.flatMap { ProblemScope($0.problem).watchedEndpoints } }
+
+    /// Sets `since` of each entry.
+    /// - Returns: the problems that are new, and those that are resolved.
+    mutating func update(
+        _ list: inout Problems, now: Double, isServed: (String) -> Bool
+    ) -> (begun: [Problem], resolved: [Problem]) {
+        var begun: [Problem] = []
+        for index in list.all.indices {
+            let name = list.all[index].name
+            let known = records[name].flatMap { now - $0.last < Self.pause ? $0 : nil }
+            list.all[index].since = list.all[index].since ?? known?.problem.since ?? now
+            var record = known ?? Record(problem: list.all[index], first: now, last: now)
+            (record.problem, record.last) = (list.all[index], now)
+            if !record.isLogged, now - record.first >= Self.settling {
+                record.isLogged = true
+                begun.append(record.problem)
+            }
+            records[name] = record
+        }
+        var resolved: [Problem] = []
+        for (name, record) in records where now - record.last >= Self.pause {
+            let isResolved = record.isLogged && list.isResolved(ProblemScope(record.problem), isServed: isServed)
+            if isResolved { resolved.append(record.problem) }
+            if isResolved || !record.isLogged || now - record.last >= Self.memory { records[name] = nil }
+        }
+        return (begun, resolved)
+    }
+}

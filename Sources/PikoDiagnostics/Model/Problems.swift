@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: MIT
+// The problems of a cluster, from the facts of its nodes. Pure: the same facts give the same list. Causes are found
+// first. Failed requests are then attributed to them, and only those without a known cause get entries of their own.
+// To add an entry, add its kind to Problem, its facts to NodeFacts, a function in a file beside this one, and a test.
+
+import PikoCore
+
+/// The list of problems, worst first.
+struct Problems: Sendable {
+    /// Maximum number of entries that are shown.
+    static let maxEntries = 100
+    /// From this number on, agents, nodes or hosts with the same symptom share one entry.
+    static let groupSize = 3
+
+    var all: [Problem]
+    /// Whether nodes cannot reach each other, so that the agents behind them may be missing.
+    let isPartitioned: Bool
+    /// The nodes that a peer reports as unreachable.
+    let silentNodes: Set<String>
+    let crashingNodes: Set<String>
+    /// The endpoints whose failed requests another entry explains.
+    let explained: Set<String>
+    /// The endpoints with a successful request in the last minute, or since their last failure.
+    private let recovered: Set<String>
+    /// The kinds of which a node has more than it could publish.
+    private let shortened: Set<String>
+    private let names: Set<String>
+    private let endpoints: Set<String>
+
+    /// - Parameters:
+    ///   - nodes: the facts of the active nodes, this one first.
+    ///   - now: seconds since 1970.
+    ///   - recovering: endpoints whose cause has just ended, so that their earlier failures no longer count.
+    init(
+        of nodes: [NodeFacts], now: Double, recovering: Set<String> = [], owners: [String: ShareOwner] = [:],
+        isServed: (String) -> Bool = { _ in false }
+    ) {
+        let links = Self.links(nodes)
+        // A new node may also have joined during a partition.
+        let isReplacing = links.contains { $0.kind == .nodeSilent && now - ($0.since ?? now) < Self.removalTime }
+        let isPartitioned = isReplacing || links.contains { $0.level == .critical }
+        let crashes = Self.nodeRestarts(nodes, now)
+        let covered = Set(crashes.problems.flatMap(\.covered))
+        var causes = crashes.problems + Self.groupLinks(links.filter { !covered.contains($0.name) })
+        causes += Self.agents(nodes, now, isPartitioned: isPartitioned)
+        causes += Self.reported(nodes) + Self.unhealthyServices(nodes) + Self.settings(nodes, now)
+        causes += Self.certificates(nodes, now) + Self.clocks(nodes) + Self.versions(nodes, now)
+        causes += Self.tokens(nodes, now)
+        let traffic = EndpointTraffic.sums(nodes)
+        let (explained, rest) = Self.attribute(traffic, to: &causes, isServed: isServed)
+        let ignored = recovering.union(nodes.flatMap(\.offline).filter(\.isRevoked).flatMap(\.endpoints))
+        let open = rest.filter { !ignored.contains($0.endpoint) }
+        causes += Self.requests(open, nodes, isAllTraffic: open.count == traffic.count, now)
+
+        for index in causes.indices {
+            if let owner = causes[index].endpoints.first.flatMap({ owners[$0] }) { causes[index].owner = owner }
+        }
+        // Several nodes may report the same.
+        let all = Self.sorted(Array(Dictionary(causes.map { ($0.name, $0) }) { first, _ in first }.values))
+        self.all = all
+        self.isPartitioned = isPartitioned
+        self.explained = explained
+        silentNodes = Set(links.filter { $0.kind == .nodeSilent }.map(\.subject))
+        crashingNodes = crashes.ids
+        recovered = Set(traffic.filter { $0.hasRecovered(at: now) }.map(\.endpoint))
+        shortened = Set(nodes.flatMap(\.shortened))
+        names = Set(all.flatMap { $0.covered + [$0.name] })
+        endpoints = Set(all.flatMap(\.endpoints))
+    }
+
+    /// The entries that are shown. If there are too many, each kind and owner gets its share.
+    var entries: [Problem] {
+        all.count <= Self.maxEntries ? all : Self.sorted(Array(all.shared.prefix(Self.maxEntries)))
+    }
+
+    /// The number of entries that are not shown.
+    var omitted: Int { max(all.count - Self.maxEntries, 0) }
+
+    func count(of kind: Problem.Kind, _ level: Problem.Level) -> Int {
+        all.count { $0.kind == kind && $0.level == level }
+    }
+
+    /// Whether a problem is known to be over. Its absence is no proof: it may be part of another entry, have no room
+    /// in the facts, or have lost the clients or the node that showed it.
+    func isResolved(_ scope: ProblemScope, isServed: (String) -> Bool) -> Bool {
+        guard scope.names.isDisjoint(with: names), scope.endpoints.isDisjoint(with: endpoints) else { return false }
+        guard let kind = scope.kind else { return true }
+        let isShortened = shortened.contains(kind.rawValue)
+        switch kind {
+        case .agentGone: return scope.endpoints.allSatisfy(isServed)
+        case .serviceUnhealthy, .agentsRefused: return !isShortened && scope.endpoints.allSatisfy(isServed)
+        case .requestsFail, .requestsUnanswered:
+            return scope.endpoints.isSubset(of: recovered)
+                || !isShortened && !scope.endpoints.isDisjoint(with: recovered)
+        case .settingsDiffer where all.contains(where: { $0.kind == .settingsDiffer }): return false
+        default: return !isShortened && !scope.subject.split(separator: " ").contains { silentNodes.contains("\($0)") }
+        }
+    }
+
+    private static func sorted(_ problems: [Problem]) -> [Problem] {
+        let order = Dictionary(uniqueKeysWithValues: zip(Problem.Kind.allCases, 0...))
+        return problems.sorted {
+            ($0.level, order[$0.kind] ?? 0, $0.subject) < ($1.level, order[$1.kind] ?? 0, $1.subject)
+        }
+    }
+
+    /// One entry for problems that differ only in their node or host.
+    static func merge(_ group: [(name: String, problem: Problem)], _ preposition: String = "on") -> Problem {
+        let group = group.sorted { ($0.problem.level, $0.name) < ($1.problem.level, $1.name) }
+        var problem = group[0].problem
+        guard group.count > 1 else { return problem }
+        problem.what += " The same \(preposition) \(text(group.dropFirst().map(\.name)))."
+        problem.covered = group.flatMap { $0.problem.covered + [$0.problem.name] }
+        problem.since = group.compactMap(\.problem.since).min()
+        return problem
+    }
+
+    /// As `merge`, but a few entries stay separate.
+    static func mergeMany(_ group: [(name: String, problem: Problem)], _ preposition: String = "for") -> [Problem] {
+        group.count < groupSize ? group.map(\.problem) : [merge(group, preposition)]
+    }
+}
+
+extension [Problem] {
+    /// A prefix is fair to all kinds, and within a kind to all owners.
+    var shared: [Problem] { interleaved(by: \.owner).interleaved(by: \.kind) }
+}
+
+extension Array {
+    /// The first element of each group, then the second of each, and so on. A prefix is then fair to all groups.
+    func interleaved<Key: Hashable>(by key: (Element) -> Key) -> [Element] {
+        var counts: [Key: Int] = [:]
+        let rounds = map { element in
+            counts[key(element), default: 0] += 1
+            return counts[key(element)] ?? 0
+        }
+        return indices.sorted { (rounds[$0], $0) < (rounds[$1], $1) }.map { self[$0] }
+    }
+}
+
+extension Problems {
+    /// Names in a sentence: "a, b, c and 4 others".
+    /// - Parameter more: the number of further ones, whose names are unknown.
+    static func text(_ names: [String], most: Int = 3, more: Int = 0) -> String {
+        var parts = Array(names.prefix(most))
+        let others = names.count - parts.count + more
+        if others > 0 { parts.append(others == 1 ? "1 other" : "\(others) others") }
+        guard let last = parts.popLast() else { return "" }
+        return parts.isEmpty ? last : "\(parts.joined(separator: ", ")) and \(last)"
+    }
+
+    /// A part of a log line as a sentence.
+    static func sentence(_ text: String) -> String { "\(text.prefix(1).uppercased())\(text.dropFirst())." }
+
+    /// A number with its word: "1 request", "2 requests".
+    static func text(_ count: UInt64, _ word: String) -> String { count == 1 ? "1 \(word)" : "\(count) \(word)s" }
+
+    /// A duration, such as "10 seconds".
+    static func text(seconds: Double) -> String {
+        let seconds = min(max(seconds, 1), 1e11).rounded()
+        return seconds < 120 ? text(UInt64(seconds), "second") : text(UInt64(seconds / 60), "minute")
+    }
+
+    /// A time from now, such as "in 6 days" or "2 hours ago".
+    static func text(_ moment: Double, from now: Double) -> String {
+        let seconds = min(abs(moment - now), 1e11)
+        let (length, unit) =
+            seconds < 7_200 ? (60.0, "minute") : seconds < 172_800 ? (3_600, "hour") : (86_400, "day")
+        let span = text(UInt64(seconds / length), unit)
+        return moment < now ? "\(span) ago" : "in \(span)"
+    }
+}

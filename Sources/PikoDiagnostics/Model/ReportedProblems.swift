@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: MIT
+// Problems that parts of a node report: a full disk, a reached limit, an unhealthy service. Pure.
+
+import PikoCore
+
+extension ProblemReport {
+    /// For an unhealthy service: its endpoint, the id of the agent's process, and the agent's name for people.
+    var service: (endpoint: String, process: String, agent: String)? {
+        let names = subject.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
+        return cause == .unhealthyService && names.count == 3 ? (names[0], names[1], names[2]) : nil
+    }
+}
+
+extension Problems {
+    /// The same report of several nodes is one entry.
+    static func reported(_ nodes: [NodeFacts]) -> [Problem] {
+        let all = nodes.sorted { $0.id < $1.id }.flatMap { node in
+            node.reports.compactMap { report in
+                problem(report, on: node.id, node.time).map {
+                    (cause: [report.cause.rawValue, report.subject], entry: (name: node.id, problem: $0))
+                }
+            }
+        }
+        return Dictionary(grouping: all, by: \.cause).values.map { group in
+            // Some entries are not about the node that reports them.
+            let isSame = group.allSatisfy { $0.entry.problem.name == group[0].entry.problem.name }
+            return isSame ? group[0].entry.problem : merge(group.map(\.entry))
+        }
+    }
+
+    static func kind(of report: ProblemReport) -> Problem.Kind? {
+        report.service == nil ? problem(report, on: "", 0)?.kind : .serviceUnhealthy
+    }
+
+    /// Returns nil for the reports of a newer version, and for unhealthy services.
+    private static func problem(_ report: ProblemReport, on node: String, _ now: Double) -> Problem? {
+        var problem = ofMachine(report, on: node) ?? ofKeys(report, on: node, now) ?? ofAgents(report)
+        problem = problem ?? ofTenant(report, on: node)
+        problem = problem ?? ofFeatures(report)
+        problem?.since = report.since
+        return problem
+    }
+
+    /// One entry for each agent. Many agents whose services fail for the same reason share one.
+    static func unhealthyServices(_ nodes: [NodeFacts]) -> [Problem] {
+        let all = nodes.flatMap(\.reports).compactMap { report in report.service.map { (service: $0, report: report) } }
+            .sorted { ($0.service.endpoint, $0.service.process) < ($1.service.endpoint, $1.service.process) }
+        let agents = Dictionary(grouping: all, by: \.service.process).values.sorted {
+            ($0[0].service.endpoint, $0[0].service.process) < ($1[0].service.endpoint, $1[0].service.process)
+        }
+        let byReason = Dictionary(grouping: agents) { $0[0].report.detail }
+        let groups = byReason.values.flatMap { agents in agents.count < groupSize ? agents : [Array(agents.joined())] }
+        let isPartial = nodes.contains { $0.shortened.contains(Problem.Kind.serviceUnhealthy.rawValue) }
+        return groups.map { group in
+            let (first, endpoints) = (group[0].service, Set(group.map(\.service.endpoint)).sorted())
+            let names = Dictionary(group.map { ($0.service.process, $0.service.agent) }) { name, _ in name }.values
+            let isOne = endpoints.count == 1 && names.count == 1
+            var problem = Problem(
+                .serviceUnhealthy, "\(first.endpoint) \(first.process)", .warning,
+                "The service\(isOne ? "" : "s") of \(text(endpoints)) behind the agent\(names.count == 1 ? "" : "s") "
+                    + "\(text(names.sorted())) \(isOne ? "is" : "are") unhealthy.")
+            let reason = group[0].report.detail
+            problem.why = isOne ? sentence(reason) : "The service of \(first.endpoint): \(reason)."
+            if isPartial, !isOne { problem.why += " More may be unhealthy than the nodes can list." }
+            problem.advice =
+                "Check the service and its log. Meanwhile, other agents of the endpoint get its requests."
+            (problem.endpoints, problem.since) = (endpoints, group.map(\.report.since).min())
+            return problem
+        }
+    }
+
+    /// What a node cannot do any more.
+    private static func ofMachine(_ report: ProblemReport, on node: String) -> Problem? {
+        switch report.cause {
+        case .diskFull:
+            var problem = Problem(.diskFull, node, .critical, "\(node) cannot write to its disk.")
+            problem.why = "\(report.subject): \(report.detail)."
+            problem.advice =
+                "Free disk space, or make this folder writable. Until then, a restart of all nodes loses revocations."
+            return problem
+        case .limitReached:
+            var problem = Problem(
+                .limitReached, "\(node) \(report.subject)", .critical, "\(node) refuses \(report.detail).")
+            problem.why = "It has reached \(report.subject)."
+            problem.advice = "\(report.subject.contains(".") ? "Raise this limit" : "See its log"), or add a node."
+            return problem
+        case .quotaReached:
+            var problem = Problem(
+                .limitReached, "\(node) \(report.subject)", .warning, "\(node) refuses \(report.detail).")
+            problem.why = "They have reached \(report.subject)."
+            problem.advice = "If many clients share one IP address, raise this limit."
+            return problem
+        case .amplificationLimit:
+            var problem = Problem(
+                .limitReached, "\(node) \(report.subject)", .warning,
+                "\(node) drops packets on the UDP port \(report.subject).")
+            problem.why = "They exceed an amplification limit."
+            problem.advice = "If a firewall keeps this port private, set \(report.detail) to false."
+            return problem
+        case .webhookFailed:
+            var problem = Problem(.notifyFails, node, .warning, "\(node) cannot deliver alerts to notify.url.")
+            problem.why = sentence(report.detail)
+            problem.advice = "Check this URL, and the network path to it. Until then, alerts do not arrive."
+            problem.delivery = .never
+            return problem
+        case .invalidCertificateFiles:
+            var problem = Problem(.filesRefused, node, .warning, "\(node) cannot use its new certificate files.")
+            problem.why = "They are damaged, or certificate and key do not match, so it still uses the old ones."
+            problem.advice = "See its log, and replace the files."
+            return problem
+        case .duplicateNodeID:
+            var problem = Problem(
+                .identityShared, report.subject, .critical, "Two nodes have the id \(report.subject).")
+            problem.why = "The other one is at \(report.detail)."
+            problem.advice = "Give each node a unique cluster.node_id, or remove this key."
+            return problem
+        default: return nil
+        }
+    }
+
+    /// Keys that an operator must replace or correct.
+    private static func ofKeys(_ report: ProblemReport, on node: String, _ now: Double) -> Problem? {
+        switch report.cause {
+        case .missingKeySet, .staleKeySet:
+            let hasOld = report.cause == .staleKeySet
+            var problem = Problem(
+                .tokenKeysMissing, "\(node) \(report.subject)", hasOld ? .warning : .critical,
+                "\(node) cannot read its JSON Web Key Set.")
+            problem.why =
+                "\(report.subject).auth.jwks.endpoint returns no key set, so "
+                + (hasOld ? "tokens with newer keys are refused." : "all tokens are refused.")
+            problem.advice = "Start the issuer, or correct this address. The log of \(node) has the reason."
+            return problem
+        case .gossipKeysDiffer:
+            // Strangers can cause it, too.
+            var problem = Problem(
+                .gossipKeysDiffer, report.subject, .warning,
+                "The node at \(report.subject) has other gossip keys than \(node).")
+            problem.why = "They cannot decrypt each other's gossip, so they form two clusters."
+            problem.advice = "Give all nodes the same cluster.gossip.keys. If no node is there, close the port to it."
+            return problem
+        case .cannotOrderCertificates:
+            var problem = Problem(.certificateEnds, "\(node) orders", .critical, "\(node) orders no certificates.")
+            problem.why = "It has no \(report.subject)."
+            problem.advice = "Set it, so that clients can use HTTPS."
+            return problem
+        case .deviceKeyExpires:
+            guard let end = Double(report.detail) else { return nil }
+            var problem = Problem(
+                .tokenEnds, report.subject, .warning,
+                "The device key \(report.subject) expires \(text(end, from: now)).")
+            problem.why = "New devices cannot enrol after that."
+            problem.advice = "Create a new key with 'piko token --device' for your image or installer."
+            return problem
+        default: return nil
+        }
+    }
+
+    private static func ofTenant(_ report: ProblemReport, on node: String) -> Problem? {
+        let words = report.subject.split(separator: " ", maxSplits: 1)
+        guard report.cause == .tenantLimitReached, words.count == 2 else { return nil }
+        var problem = Problem(
+            .limitReached, "\(node) \(report.subject)", .warning,
+            "\(node) refuses \(words[0]) of the tenant \(words[1]).")
+        problem.why = "The tenant has reached its limits.\(words[0])."
+        problem.advice = "Check its agents and services, or raise this limit."
+        problem.owner = ShareOwner(tenant: String(words[1]))
+        return problem
+    }
+
+    /// Agents and their tokens.
+    private static func ofAgents(_ report: ProblemReport) -> Problem? {
+        switch report.cause {
+        case .openUpstreamPort:
+            var problem = Problem(.accessOpen, "upstream.auth", .warning, "Agents need no token.")
+            problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
+            problem.advice = "Set a key in upstream.auth that differs from proxy.auth, and give each agent a token."
+            return problem
+        case .missingDeviceID:
+            var problem = Problem(.deviceRefused, "", .critical, "Devices without persistent storage are refused.")
+            problem.why = "They have no connect.device_id. The last one connected from \(report.detail)."
+            problem.advice =
+                "Set connect.device_id on each. If you cannot reach them, set upstream.allow_devices_without_id on all "
+                + "nodes. Any holder of the device key who knows their hardware can then take their names."
+            return problem
+        case .duplicateDevice:
+            var problem = Problem(
+                .identityShared, report.subject, .warning, "Two machines use the token of \(report.subject).")
+            problem.why = report.detail.isEmpty ? "" : "They connect from \(report.detail)."
+            problem.advice = "One of them is a clone. To revoke both:"
+            problem.command = UntrustedText.revokeCommand(report.subject)
+            return problem
+        default: return nil
+        }
+    }
+}

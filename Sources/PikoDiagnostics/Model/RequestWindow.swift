@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: MIT
+// What the clients of each endpoint got from this node in the last minute. A plain value; times are in seconds since
+// 1970.
+
+import PikoCore
+
+/// The recent requests of all endpoints.
+struct RequestWindow: Sendable {
+    static let length = 60.0
+    /// An endpoint hangs if it answers nothing for this many seconds, while this many requests are abandoned.
+    static let hang = (seconds: 30.0, requests: 10)
+    private static let bucketLength = 5.0
+    /// Seconds of silence after which peers are asked whether they get answers.
+    private static let suspicion = 10.0
+    /// Seconds for which an endpoint without requests is kept, and after which abandoned requests no longer count.
+    private static let memory = (endpoint: 3_600.0, abandoned: 600.0)
+
+    private struct Bucket {
+        let start: Double
+        var requests: UInt64 = 0
+        var failed: UInt64 = 0
+    }
+
+    private struct Endpoint {
+        var row: NodeFacts.Requests
+        var buckets: [Bucket] = []
+        var lastUse = 0.0
+    }
+
+    private var endpoints: [String: Endpoint] = [:]
+
+    init() {}
+
+    mutating func add(_ outcomes: RequestOutcomes, of name: String, now: Double) {
+        var endpoint = endpoints.removeValue(forKey: name) ?? Endpoint(row: .init(endpoint: name, count: 0, failed: 0))
+        if endpoint.buckets.last.map({ abs(now - $0.start) >= Self.bucketLength }) ?? true {
+            endpoint.buckets.append(Bucket(start: now))
+        }
+        endpoint.buckets[endpoint.buckets.count - 1].requests &+= outcomes.requests
+        endpoint.buckets[endpoint.buckets.count - 1].failed &+= outcomes.failed
+        endpoint.lastUse = now
+        // Whole seconds keep the facts short.
+        let time = now.rounded()
+        var row = endpoint.row
+        if outcomes.hasFailure { (row.lastFailure, row.cause) = (time, outcomes.cause.map { "\($0)" }) }
+        if outcomes.hasSuccess { row.lastSuccess = time }
+        if outcomes.hasAnswer { row.lastAnswer = time }
+        if outcomes.hasAnswer || now - (row.abandoned?.last ?? now) > Self.memory.abandoned {
+            (row.abandoned, row.waitingSince) = (nil, nil)
+        }
+        if outcomes.abandoned > 0, !outcomes.hasAnswer {
+            let new = [Double](repeating: time, count: min(Int(clamping: outcomes.abandoned), Self.hang.requests))
+            row.abandoned = Array(((row.abandoned ?? []) + new).suffix(Self.hang.requests))
+            row.waitingSince = row.waitingSince ?? (now - Double(outcomes.longestWait) / 1e9).rounded()
+        }
+        endpoint.row = row
+        endpoints[name] = endpoint
+    }
+
+    /// Discards the failures of an endpoint whose cause is over.
+    mutating func clearFailures(of name: String) {
+        guard var endpoint = endpoints[name] else { return }
+        for index in endpoint.buckets.indices { endpoint.buckets[index].failed = 0 }
+        (endpoint.row.abandoned, endpoint.row.waitingSince, endpoint.row.cause) = (nil, nil, nil)
+        endpoints[name] = endpoint
+    }
+
+    /// Returns the totals of the last minute, and the rows to publish, worst first.
+    /// - Parameter watched: endpoints that get a row even if they have no failures here.
+    mutating func summary(
+        watched: Set<String>, now: Double
+    ) -> (requests: UInt64, failed: UInt64, rows: [NodeFacts.Requests]) {
+        var (requests, failed) = (UInt64(0), UInt64(0))
+        var rows: [NodeFacts.Requests] = []
+        for name in Array(endpoints.keys) {
+            endpoints[name]?.buckets.removeAll { abs(now - $0.start) >= Self.length }
+            guard let endpoint = endpoints[name], abs(now - endpoint.lastUse) < Self.memory.endpoint else {
+                endpoints[name] = nil
+                continue
+            }
+            var row = endpoint.row
+            row.count = endpoint.buckets.reduce(0) { $0 &+ $1.requests }
+            row.failed = endpoint.buckets.reduce(0) { $0 &+ $1.failed }
+            (requests, failed) = (requests &+ row.count, failed &+ row.failed)
+            if now - (row.lastFailure ?? 0) >= Self.length { row.cause = nil }
+            let isSuspect =
+                now - (row.waitingSince ?? now) >= Self.suspicion && now - (row.abandoned?.last ?? 0) < Self.length
+            if !isSuspect { (row.abandoned, row.waitingSince) = (nil, nil) }
+            if row.isAffected || watched.contains(name) { rows.append(row) }
+        }
+        func rank(_ row: NodeFacts.Requests) -> UInt64 { row.isAffected ? row.failed + 1 : 0 }
+        rows.sort { (rank($1), $0.endpoint) < (rank($0), $1.endpoint) }
+        return (requests, failed, rows)
+    }
+}

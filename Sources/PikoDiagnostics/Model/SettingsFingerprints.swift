@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: MIT
+// The sections of the configuration that must be the same on all nodes, and their fingerprints. Pure. A section has a
+// public part and a secret one. Nodes of different versions compare them, so the text of a section must never change:
+// publish a new key as a section of its own.
+
+import PikoCore
+
+/// Digests of a node's configuration, by section. They are only compared, and never shown.
+struct SettingsFingerprints: Codable, Equatable, Sendable {
+    var sections: [String: String] = [:]
+    /// Empty without gossip keys. They travel in `SecretFingerprints`.
+    var secrets: [String: String] = [:]
+
+    private enum CodingKeys: String, CodingKey { case sections }
+
+    init() {}
+
+    /// - Parameter digest: a short hash of a text.
+    init(_ configuration: ServerConfiguration, digest: (String) -> String) {
+        sections = configuration.sharedSections.mapValues { digest(Self.text($0)) }
+        guard !configuration.cluster.gossip.keys.isEmpty else { return }
+        secrets = configuration.sharedSecrets.mapValues { digest(Self.text($0)) }
+    }
+
+    /// Unambiguous, whatever the parts contain.
+    fileprivate static func text(_ parts: [String]) -> String { parts.map { "\($0.utf8.count):\($0)" }.joined() }
+
+    /// For a list whose order has no effect.
+    fileprivate static func set(_ parts: [String]) -> String { text(Set(parts).sorted()) }
+}
+
+/// The part of a node's facts that is derived from secrets. It is encrypted on its own, because older nodes show the
+/// facts of their peers on a status page.
+struct SecretFingerprints: Codable, Equatable, Sendable {
+    let sections: [String: String]
+    let agentKeys: KeyFingerprints?
+}
+
+extension NodeFacts {
+    var peerKeys: PeerKeys {
+        var keys = PeerKeys()
+        (keys.agentKeys, keys.keyLayout, keys.hasNewKeys, keys.lead) = (agentKeys, keyLayout, hasNewKeys, lead)
+        return keys
+    }
+
+    var secretFingerprints: SecretFingerprints {
+        get { SecretFingerprints(sections: settings?.secrets ?? [:], agentKeys: agentKeys) }
+        set {
+            settings?.secrets = newValue.sections
+            agentKeys = newValue.agentKeys
+        }
+    }
+}
+
+extension ServerConfiguration {
+    private typealias Text = SettingsFingerprints
+
+    /// Addresses, paths, limits and timeouts may differ between nodes.
+    fileprivate var sharedSections: [String: [String]] {
+        [
+            "access": access.map(\.sharedText),
+            "serve": serve.map(\.sharedText),
+            "domain": [domain],
+            "hosts": [Text.set(hosts.map { Text.text([$0.host.lowercased(), $0.endpointID]) })],
+            "login": [login.issuer, login.clientID, "\(login.trustEmail)"],
+            "notify.url": ["\(notify.url.isEmpty)"],
+            "proxy.auth": proxy.auth.sharedParts,
+            "proxy.domains": [Text.set(proxy.domains.map { $0.lowercased() })],
+            "proxy.public_url": [proxy.publicURL?.description ?? ""],
+            "proxy.allowed_origins": [Text.set(proxy.allowedOrigins)],
+            "proxy.tcp_must_be_declared": ["\(proxy.tcpMustBeDeclared)"],
+            "upstream.auth": upstream.auth.sharedParts,
+            "upstream.tenants": [Text.set(upstream.tenants.map(\.sharedText))],
+            "upstream.allowed_origins": [Text.set(upstream.allowedOrigins)],
+            "upstream.allow_devices_without_id": ["\(upstream.allowDevicesWithoutID)"],
+            "admin.auth": admin.auth.sharedParts,
+            "admin.allow": [Text.set(admin.allow)],
+        ]
+    }
+
+    fileprivate var sharedSecrets: [String: [String]] {
+        [
+            "login": [login.clientSecret],
+            "notify.url": [notify.url.trimmed],
+            "proxy.auth": proxy.auth.secretParts,
+            "upstream.auth": upstream.auth.secretParts,
+            "upstream.tenants": [Text.set(upstream.tenants.map { Text.text([$0.id] + $0.auth.secretParts) })],
+            "admin.auth": admin.auth.secretParts,
+        ]
+    }
+}
+
+extension TenantConfiguration {
+    fileprivate var sharedText: String {
+        SettingsFingerprints.text([id, SettingsFingerprints.set(endpoints)] + auth.sharedParts)
+    }
+}
+
+extension AccessRule {
+    fileprivate var sharedText: String {
+        SettingsFingerprints.text([endpoints, allow, networks].map(SettingsFingerprints.set) + ["\(preflight)"])
+    }
+}
+
+extension AuthConfiguration {
+    fileprivate var sharedParts: [String] {
+        let keys = [rsaPublicKey, ecdsaPublicKey].map { String(decoding: $0.utf8.filter { $0 > 0x20 }, as: UTF8.self) }
+        let flags = [secrets.isEmpty, jwks.endpoint.isEmpty, requireEndpoints].map { String($0) }
+        return keys + [audience, issuer] + flags
+    }
+
+    /// The URL of a key set may contain a password. The path of a file may differ between nodes.
+    fileprivate var secretParts: [String] {
+        [SettingsFingerprints.set(secrets), jwks.endpoint.hasPrefix("file:") ? "" : jwks.endpoint]
+    }
+}

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: MIT
+// Writes messages for Slack, Mattermost, Discord and other programs, and interprets their responses. Pure. Agents
+// choose some of the names in a message, so no text can mention people, make a link or change the formatting.
+
+import PikoCore
+
+/// The address of `notify.url`.
+struct Webhook: Equatable, Sendable {
+    enum Service: Sendable { case slack, discord, other }
+
+    /// What to do with a message after a response.
+    enum Outcome: Equatable, Sendable {
+        case delivered
+        /// The receiver will never take it.
+        case rejected
+        /// With the seconds that the receiver has asked for.
+        case retry(after: Double?)
+    }
+
+    private static let maxRetryAfter = 86_400.0
+    /// Maximum number of characters of a word, which is far longer than any name.
+    private static let maxWord = 300
+
+    let server: ConfiguredURL
+    /// The path and the query. They contain the secret.
+    let target: String
+    let service: Service
+
+    /// Returns nil if the text is no http or https URL.
+    init?(_ text: String) {
+        guard let url = WebhookURL(text) else { return nil }
+        (server, target) = (url.server, url.target)
+        let host = ".\(server.host.lowercased())"
+        let isDiscord = host.hasSuffix(".discord.com") || host.hasSuffix(".discordapp.com")
+        service = host == ".hooks.slack.com" ? .slack : isDiscord ? .discord : .other
+    }
+
+    /// - Parameter now: seconds since 1970.
+    static func outcome(status: UInt16, retryAfter: String?, now: UInt64) -> Outcome {
+        if (200..<300).contains(status) { return .delivered }
+        if (400..<500).contains(status), status != 408, status != 429 { return .rejected }
+        // Discord sends fractions of a second.
+        let seconds = retryAfter.flatMap {
+            Double($0) ?? TimestampParser.wait($0, now: WallTime(unixSeconds: now))?.seconds
+        }
+        return .retry(after: seconds.flatMap { $0 >= 0 ? min(max($0, 1), maxRetryAfter) : nil })
+    }
+
+    /// The fields of the JSON object, in their order.
+    /// - Parameter node: the node that sends the message.
+    func fields(_ message: ProblemMessage, from node: String) -> [(name: String, value: String)] {
+        let text = text(of: message, from: node)
+        switch service {
+        case .slack: return [("text", text)]
+        case .discord: return [("content", text)]
+        case .other:
+            var fields = [("text", text), ("node", node)]
+            switch message {
+            case .found(let problem):
+                fields += [
+                    ("state", "found"), ("kind", problem.kind.rawValue), ("level", problem.level.rawValue),
+                    ("problem", problem.what), ("why", problem.why), ("advice", problem.advice),
+                    ("command", problem.command),
+                ]
+            case .solved(let text): fields += [("state", "solved"), ("problem", text)]
+            case .more: fields += [("state", "more")]
+            }
+            return fields.map { (name: $0.0, value: UntrustedText.escaped($0.1, for: .terminal)) }
+        }
+    }
+
+    /// Whether the message needs a field that keeps it from mentioning anybody.
+    var forbidsMentions: Bool { service == .discord }
+
+    /// In UTF-16 code units. Slack splits longer messages, and older versions of Mattermost refuse them.
+    var maxLength: Int { service == .discord ? 2_000 : 4_000 }
+
+    private func text(of message: ProblemMessage, from node: String) -> String {
+        let text =
+            switch message {
+            case .found(let problem):
+                [problem.what, problem.why, problem.advice, problem.command].joined(separator: " ")
+            case .solved(let text): "Solved: \(text)"
+            case .more(let count): "There are \(count) more messages. See them with: piko server status problems"
+            }
+        var words: [String] = []
+        var length = 1
+        for word in UntrustedText.escaped("piko (\(node)): \(text)", for: .terminal).unicodeScalars.split(
+            separator: " ")
+        {
+            let word = literal(Array(word.prefix(Self.maxWord)))
+            length += word.utf16.count + 1
+            guard length <= maxLength else { return (words + ["…"]).joined(separator: " ") }
+            words.append(word)
+        }
+        return words.joined(separator: " ")
+    }
+
+    /// A word that a chat could interpret becomes a code span, which it shows as it is.
+    private func literal(_ word: [Unicode.Scalar]) -> String {
+        let end = word.lastIndex { !".,:;".unicodeScalars.contains($0) }.map { $0 + 1 } ?? 0
+        let core: [Unicode.Scalar] = word[..<end].map { $0 == "`" ? "'" : $0 }
+        let isAddress = core.contains { $0 == "." || $0 == ":" } && core.contains { $0.properties.isAlphabetic }
+        guard isAddress || core.contains(where: { "*_~[]<>|\\#@&".unicodeScalars.contains($0) }) else {
+            return String(String.UnicodeScalarView(core + word[end...]))
+        }
+        let text = String(String.UnicodeScalarView(core))
+        return "`\(service == .slack ? Self.forSlack(text) : text)`\(String(String.UnicodeScalarView(word[end...])))"
+    }
+
+    /// Slack makes links even in code spans. A word joiner prevents that, but would spoil a key that users copy.
+    private static func forSlack(_ word: String) -> String {
+        guard !isKey(word) else { return word }
+        return word.unicodeScalars.map { scalar -> String in
+            switch scalar {
+            case "&": "&amp;"
+            case "<": "&lt;"
+            case ">": "&gt;"
+            case ".", ":", "@": "\(scalar)\u{2060}"
+            default: String(scalar)
+            }
+        }.joined()
+    }
+
+    private static let keys = ServerConfiguration.keys.map(\.path) + AgentConfiguration.keys.map(\.path)
+
+    private static func isKey(_ word: String) -> Bool { keys.contains { $0 == word || $0.hasPrefix("\(word).") } }
+}

@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: MIT
+// Sends problems to `notify.url`. One node does it, and all nodes remember in the shared table what was sent. Control
+// loop only. NotificationPlan decides what is due, Webhook writes the messages.
+
+import PikoCluster
+import PikoControl
+import PikoCore
+import PikoEngine
+import PikoRuntime
+
+/// Delivers messages to a chat or a program.
+final class Notifier {
+    /// The records of NotificationPlan in the shared table.
+    private static let kind = "told"
+    /// Time for one response.
+    private static let timeout: TimeAmount = .seconds(10)
+    /// Seconds until a failed message is sent again, and the limit of the exponential backoff.
+    private static let backoff = (first: 5.0, max: 600.0)
+    private static let maxQueued = 100
+    /// Seconds for which the table remembers a problem that is no longer listed.
+    private static let memory: UInt64 = 7 * 86_400
+    /// Seconds within which the sender's peers learn that a delivery has failed.
+    private static let confirmationTime = 15.0
+
+    private let host: any ServerHost
+    private let node: NodeProbe
+    private let loop: EventLoop
+    private let log: Log
+    private var hook: Webhook?
+    private var plan = NotificationPlan()
+    private var queue: [PlannedMessage] = []
+    /// The records of messages that were rejected, or that the sender may not have delivered. They hide those of the
+    /// table, but are not stored, so that a corrected URL gets the messages.
+    private var unconfirmed: [String: String] = [:]
+    private var unconfirmedAt = 0.0
+    private var exchange: HTTPClient?
+    private var nextTry = 0.0
+    private var pause = backoff.first
+
+    init(host: any ServerHost, node: NodeProbe) {
+        (self.host, self.node, loop) = (host, node, host.loop)
+        log = host.log.named("problems")
+    }
+
+    var watchedEndpoints: [String] { plan.watchedEndpoints }
+
+    private var now: Double { loop.now.uptime.seconds }
+
+    func stop() {
+        exchange?.cancel()
+        exchange = nil
+    }
+
+    func poll(_ list: Problems, peers: [NodeFacts], isServed: (String) -> Bool) {
+        let hook = Webhook(host.configuration.notify.url)
+        if hook != self.hook {
+            self.hook = hook
+            unconfirmed = [:]
+            stop()
+            resetFailure()
+        }
+        guard hook != nil else { return }
+        let entries = host.table.entries(of: Self.kind)
+        let stored = Dictionary(entries.map { ($0.name, $0.value) }) { first, _ in first }
+        unconfirmed = unconfirmed.filter { $0.value != stored[$0.key] ?? "" }
+        let sent = stored.merging(unconfirmed) { $1 }.filter { !$0.value.isEmpty }
+        let now = now
+        plan.record(list, sent: sent, now: now)
+        let isSender = isSender(peers, crashing: list.crashingNodes)
+        if !isSender {
+            queue = []
+            plan.giveUp()
+            resetFailure()
+            guard host.configuration.cluster.gossip.keys.isEmpty else {
+                unconfirmed = [:]
+                return
+            }
+            let hasFailed = list.count(of: .notifyFails, .warning) > 0
+            if !hasFailed, now - unconfirmedAt >= Self.confirmationTime { store(unconfirmed) }
+        }
+        let listed = Set(list.all.map(\.name))
+        let expiring = entries.filter {
+            $0.end < WallTime.now.wholeUnixSeconds + Self.memory / 2 && listed.contains($0.name)
+        }
+        store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.value) })
+        let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []
+        // Without keys, the nodes have no shared table, and each records what the sender must have sent.
+        for planned in due where !isSender || planned.message == nil {
+            let isConfirmed = planned.message == nil && planned.records.keys.allSatisfy { unconfirmed[$0] == nil }
+            if isConfirmed { store(planned.records) } else { keepUnconfirmed(planned.records) }
+        }
+        guard isSender else { return }
+        queue += due.filter { $0.message != nil }
+        dropOutdated(listed)
+        if now >= nextTry { send() }
+    }
+
+    /// The active node with the lowest id, of those that have a URL. One in a crash loop comes last.
+    private func isSender(_ peers: [NodeFacts], crashing: Set<String>) -> Bool {
+        func rank(_ id: String) -> (Int, String) { (crashing.contains(id) ? 1 : 0, id) }
+        let without = Set(peers.filter { $0.notifies == false }.map(\.id))
+        return node.otherNodes.allSatisfy { without.contains($0.id) || rank(node.id) < rank($0.id) }
+    }
+
+    /// A problem may return while its resolution waits in the queue.
+    private func dropOutdated(_ listed: Set<String>) {
+        queue.removeAll { planned in
+            guard case .solved = planned.message, let name = planned.records.keys.first, listed.contains(name),
+                exchange == nil
+            else { return false }
+            plan.finish(name)
+            return true
+        }
+    }
+
+    private func store(_ records: some Sequence<(key: String, value: String)>) {
+        let end = WallTime.now.wholeUnixSeconds + Self.memory
+        // If the table is full, the problem stays among the waiting ones, and is not sent again.
+        for (name, text) in records
+        where (try? host.table.write(Self.kind, name, value: text, end: WallTime(unixSeconds: end))) != nil {
+            unconfirmed[name] = nil
+            plan.finish(name)
+        }
+    }
+
+    private func keepUnconfirmed(_ records: [String: String]) {
+        unconfirmed.merge(records) { $1 }
+        unconfirmedAt = now
+        for name in records.keys { plan.finish(name) }
+    }
+
+    private func send() {
+        guard exchange == nil, let hook, let planned = queue.first, let message = planned.message else { return }
+        var fields = hook.fields(message, from: node.id).map { ($0.name, JSONValue.text($0.value)) }
+        if hook.forbidsMentions { fields.append(("allowed_mentions", .object([("parse", .list([]))]))) }
+        var request = HTTPClientRequest(url: hook.server, target: hook.target, timeout: Self.timeout)
+        request.content = ("application/json", JSONValue.object(fields).text)
+        request.proxy = (try? ProxyEnvironment.process.proxy(for: hook.server)) ?? nil
+        request.longest = 1 << 16
+        let exchange = HTTPClient(request, on: loop) { [weak self] in self?.didSend(planned, $0) }
+        self.exchange = exchange
+        exchange.start()
+    }
+
+    private func didSend(_ planned: PlannedMessage, _ result: Result<HTTPClientResponse, HTTPClientError>) {
+        exchange = nil
+        let reply: HTTPClientResponse
+        switch result {
+        case .success(let answer): reply = answer
+        case .failure(let error): return retry(after: nil, error.reason)
+        }
+        switch Webhook.outcome(
+            status: reply.status, retryAfter: reply.fields["retry-after"], now: WallTime.now.wholeUnixSeconds)
+        {
+        case .retry(let seconds): return retry(after: seconds, "status \(reply.status)")
+        case .delivered:
+            resetFailure()
+            store(planned.records)
+        case .rejected:
+            log.warn("notify.url has rejected a message") { $0.add("status", reply.status) }
+            reportFailure("a message was dropped after status \(reply.status)")
+            keepUnconfirmed(planned.records)
+        }
+        // Another node may send by now.
+        if queue.first == planned { queue.removeFirst() }
+        send()
+    }
+
+    /// - Parameter seconds: what the receiver has asked for.
+    private func retry(after seconds: Double?, _ failure: String) {
+        let wait = seconds ?? pause
+        nextTry = now + wait
+        pause = min(2 * pause, Self.backoff.max)
+        log.warn("notify.url was not reached") {
+            $0.add("error", failure)
+            $0.add("next_try_seconds", UInt64(wait))
+        }
+        reportFailure("the last attempt has failed: \(failure)")
+    }
+
+    /// The problem lasts until a message arrives.
+    private func reportFailure(_ text: String) { host.reports.add(.webhookFailed, "", text, for: .infinity) }
+
+    private func resetFailure() {
+        (nextTry, pause) = (0, Self.backoff.first)
+        host.reports.remove(.webhookFailed, "")
+    }
+}

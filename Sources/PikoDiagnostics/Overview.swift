@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: MIT
+// What the dashboard shows: the endpoints of the cluster, and of this node the traffic of the last minute, the
+// certificates and the newest warnings. The page asks every node and adds the traffic up. Lives on the control loop.
+
+import PikoCluster
+import PikoControl
+import PikoCore
+import PikoEngine
+import PikoProxy
+import PikoRuntime
+import PikoTokens
+
+/// Answers `/status/overview`.
+final class Overview {
+    private let host: any ServerHost
+    private let node: NodeProbe
+    private let problems: ProblemStore
+    private var lastMinute = LastMinute()
+    private var hour = LastHour()
+    private let startedAt = Deadline.now
+    private let builder: PageBuilder
+    /// The number of endpoints in an answer without `limit`.
+    private static let defaultRows = 50
+    /// Maximum number of host names whose certificates are in an answer.
+    private static let maxHosts = 20
+
+    init(_ problems: ProblemStore, host: any ServerHost, node: NodeProbe) {
+        (self.problems, self.host, self.node, builder) = (problems, host, node, host.pageBuilder)
+    }
+
+    /// - Parameter former: the endpoints whose counters begin at zero again.
+    func sample(forgetting former: Set<String>) {
+        if !former.isEmpty {
+            lastMinute.forget(former)
+            hour.forget(former)
+        }
+        counters { [self] in
+            lastMinute.add($0)
+            hour.record(at: $0, now: host.loop.now)
+        }
+    }
+
+    /// Adds up the counters of all loops.
+    private func counters(_ completion: @escaping ([String: Traffic]) -> Void) {
+        node.endpointCounters(Traffic.init(_:)) { parts in
+            completion(parts.reduce(into: [:]) { sum, part in sum.merge(part) { $0.adding($1) } })
+        }
+    }
+
+    // MARK: The answer
+
+    /// Calls `answer` in a later loop turn.
+    func respond(_ query: ListQuery, _ answer: @escaping (HTTPResponse) -> Void) {
+        counters { [self] counters in
+            let traffic = lastMinute.traffic(until: counters)
+            let facts = facts(traffic) + [("total", total(counters)), ("hour", hour.json(of: nil))]
+            let worst = Self.worst(traffic.filter { node.cluster.isServed($0.key) || node.wasServed($0.key) })
+            let table = EndpointTable(
+                nodes: node.cluster.nodes.filter { $0.status == .active }, offline: node.lostEndpoints,
+                failing: Set(problems.failingEndpoints), traffic: traffic, hour: hour)
+            builder.run({ table.select(query, defaultLimit: Self.defaultRows) }) { [self] page in
+                let failing = worst.map(\.key)
+                node.load(of: page.names + failing) { [builder] services in
+                    builder.run(
+                        {
+                            let lists: [(String, JSONValue)] = [
+                                ("found", .number(UInt64(page.total))),
+                                ("endpoints", table.rows(page.names, services)),
+                                ("failing", table.rows(failing, services)),
+                            ]
+                            return .json(.object(facts + lists))
+                        }, then: answer)
+                }
+            }
+        }
+    }
+
+    /// The endpoints with the most errors.
+    private static func worst(_ traffic: [String: Traffic]) -> [(key: String, value: Traffic)] {
+        Array(traffic.filter { $0.value.errors > 0 }.sorted { $0.value.errors > $1.value.errors }.prefix(10))
+    }
+
+    /// What the node has had since its start.
+    private func total(_ counters: [String: Traffic]) -> JSONValue {
+        let sum = counters.values.reduce(into: Traffic()) { $0 += $1 }
+        let seconds = (Deadline.now - startedAt).wholeSeconds
+        return .object([
+            ("seconds", .number(seconds)), ("requests", .number(sum.requests)), ("errors", .number(sum.errors)),
+        ])
+    }
+
+    private func facts(_ traffic: [String: Traffic]) -> [(String, JSONValue)] {
+        let clients = node.clientCount
+        var fields: [(String, JSONValue)] = [
+            ("id", .text(node.id)), ("version", .text(PikoVersion.text)),
+            ("tunnels", .number(UInt64(node.tunnelCount))), ("clients", .number(UInt64(max(clients, 0)))),
+        ]
+        fields += traffic.values.reduce(into: Traffic()) { $0 += $1 }.fields
+        fields.append(("late_errors", .number(traffic[""]?.errors ?? 0)))
+        let certificates = node.certificateStates.filter { $0.end != nil }
+        let ports = certificates.filter(\.isOfPort).map { port in
+            JSONValue.object([("port", .text(port.name)), ("ends", .number(port.end?.wholeUnixSeconds ?? 0))])
+        }
+        let hosts = certificates.filter { !$0.isOfPort }
+        fields.append(("certificates", .list(ports)))
+        fields.append(("host_certificates", .number(UInt64(hosts.count))))
+        fields.append(("next_host_certificates", .list(hosts.prefix(Self.maxHosts).map(Self.row))))
+        fields.append(("warnings", .list(host.log.recentWarnings.map { .literal($0) })))
+        fields.append(("orders", node.revocationVersion.map { .number($0) } ?? .null))
+        return fields
+    }
+
+    private static func row(_ host: CertificateState) -> JSONValue {
+        .object([
+            ("host", .text(host.name)), ("ends", .number(host.end?.wholeUnixSeconds ?? 0)),
+            ("automatic", .flag(host.key.isEmpty)),
+        ])
+    }
+}
+
+extension Traffic {
+    var fields: [(String, JSONValue)] {
+        let median = medianMilliseconds.map { ($0 * 10).rounded() / 10 }
+        return [
+            ("requests", .number(requests)), ("errors", .number(errors)),
+            ("median_ms", median.map { .decimal($0) } ?? .null),
+        ]
+    }
+
+    fileprivate func adding(_ other: Traffic) -> Traffic {
+        var sum = self
+        sum += other
+        return sum
+    }
+}

@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: MIT
+// One cause is one entry: agents with many endpoints, the requests that fail because of them, and nodes that differ.
+
+import FoundationEssentials
+import Testing
+
+@testable import PikoCore
+@testable import PikoDiagnostics
+
+@Suite struct CausesTests {
+    private static let now = ProblemsTests.now
+    private static let noAgent = "\(ProxyError.Cause.noAgent.text)"
+    private static let endpoints = (10..<30).map { "app-\($0)" }
+
+    private static func event(
+        _ kind: AgentEvent.Kind, _ endpoint: String = "shop", ago: Double = 20, name: String = "acme",
+        tenant: String = "", process: String = "1"
+    ) -> AgentEvent {
+        var event = AgentEvent(kind, endpoint: endpoint, time: now - ago)
+        (event.agent, event.process) = (AgentLabel(name: name, tenant: tenant), process)
+        event.names = [BearerName(name)]
+        return event
+    }
+
+    /// The first node has seen the events, and the second one the failed requests.
+    private static func list(
+        _ events: [AgentEvent], failing: [String] = [], cause: String? = noAgent, areServed: Bool = false,
+        isRevoked: Bool = false, limit: Int = 100
+    ) -> [Problem] {
+        var ledger = AgentLedger()
+        for event in events { ledger.record(event) }
+        var nodes = ["a", "b"].map { NodeFacts(id: $0, version: "1", time: now) }
+        ledger.publish(to: &nodes[0], isServed: { _ in areServed }, isRevoked: { _ in isRevoked })
+        nodes[1].failing = failing.map { .init(endpoint: $0, count: 5, failed: 5, cause: cause) }
+        nodes[1].lost = areServed ? [] : failing.map { .init($0, since: now - 20) }
+        (nodes[1].requests, nodes[1].failed) = (5 * UInt64(failing.count), 5 * UInt64(failing.count))
+        return Problems(of: [nodes[0].limited(to: limit), nodes[1]], now: now) { _ in areServed }.entries
+    }
+
+    @Test(arguments: [100, 5]) func aDeadAgentIsOneEntryThatClientsMakeCritical(limit: Int) {
+        let events = Self.endpoints.map { Self.event(.broke(opened: 0), $0) }
+        let text = "The agent acme is offline: app-10, app-11, app-12 and 17 others have no agent left."
+        #expect(Self.list(events, limit: limit).map(\.level) == [.warning])
+        let list = Self.list(events, failing: Self.endpoints, limit: limit)
+        #expect(list.map(\.what) == [text] && list.first?.level == .critical)
+    }
+
+    @Test func anAgentThatIsRevokedOrBackIsNoProblem() {
+        let events = Self.endpoints.map { Self.event(.broke(opened: 0), $0) }
+        #expect(Self.list(events, failing: Self.endpoints, isRevoked: true).isEmpty)
+        #expect(Self.list(events, failing: Self.endpoints, areServed: true).isEmpty)
+    }
+
+    @Test func agentsThatGoOfflineTogetherAreOneEntryForEachTenant() {
+        let events = Self.endpoints.map { Self.event(.disconnected, $0, name: $0, tenant: "t") }
+        let earlier = Self.event(.disconnected, "old", ago: 900, name: "old", tenant: "t")
+        let texts = Self.list(events + [earlier, Self.event(.disconnected)]).map(\.what)
+        #expect(texts.count == 3)
+        #expect(texts[0].hasPrefix("The agents app-10, app-11, app-12 and 17 others of the tenant t are offline"))
+    }
+
+    @Test func aRestartedNodeLearnsTheOfflineAgentsFromItsPeers() {
+        var (old, new) = (AgentLedger(), AgentLedger())
+        var (peer, own) = (
+            NodeFacts(id: "a", version: "1", time: Self.now), NodeFacts(id: "b", version: "1", time: Self.now)
+        )
+        old.record(Self.event(.disconnected))
+        old.publish(to: &peer, isServed: { _ in false }, isRevoked: { _ in false })
+        new.adopt(from: peer) { _ in false }
+        new.publish(to: &own, isServed: { _ in false }, isRevoked: { _ in false })
+        #expect(own.offline.count == 1 && own.offline == peer.offline)
+    }
+
+    @Test func aRefusalExplainsTheOutageOfItsAgent() {
+        let refusals = [5.0, 1].map { Self.event(.refused(reason: "expired token"), ago: $0) }
+        let list = Self.list([Self.event(.disconnected)] + refusals, failing: ["shop"])
+        #expect(list.map(\.what) == ["The agent acme is refused: expired token."] && list[0].level == .critical)
+        #expect(Self.list(refusals).map(\.level) == [.warning], "it may be a stranger")
+        #expect(Self.list([refusals[0]]).isEmpty && Self.list(refusals + [Self.event(.connected, ago: 0)]).isEmpty)
+    }
+
+    @Test func aRefusalNamesDifferentKeysAndIsResolvedWhenItsEndpointIsServed() throws {
+        var (ledger, facts) = (AgentLedger(), NodeFacts(id: "a", version: "1", time: Self.now))
+        for ago in [5.0, 1] { ledger.record(Self.event(.refused(reason: "\(TokenFault.invalid.text)"), ago: ago)) }
+        ledger.publish(to: &facts, isServed: { _ in false }, isRevoked: { _ in false })
+        facts.differing = ["upstream.auth": Self.now]
+        let refusal = try #require(Problems(of: [facts], now: Self.now).entries.first)
+        #expect(refusal.advice.contains("differ in upstream.auth"))
+        let later = Problems(of: [], now: Self.now)
+        #expect(!later.isResolved(ProblemScope(refusal)) { _ in false })
+        #expect(later.isResolved(ProblemScope(refusal)) { _ in true })
+    }
+
+    @Test func brokenTunnelsAreCrashesIfTheProcessChanges() {
+        func kinds(_ processes: [String], lifetime: Double = 9) -> [Problem.Kind] {
+            let events = zip(processes, [25.0, 15, 5]).map {
+                Self.event(.broke(opened: Self.now - $1 - lifetime), ago: $1, process: $0)
+            }
+            return Self.list(events, areServed: true).map(\.kind)
+        }
+        #expect(kinds(["1", "2", "3"]) == [.agentRestarts] && kinds(["1", "1", "1"]) == [.tunnelsCut])
+        #expect(kinds(["1", "2"]).isEmpty)
+        #expect(kinds(["1", "1", "1"], lifetime: 900).isEmpty, "the tunnels of one outage time out one by one")
+    }
+
+    @Test func differentAgentsAtOneAddressAreNoCrashLoop() {
+        let events = zip(["a", "b", "c"], [25.0, 15, 5]).map {
+            Self.event(.broke(opened: Self.now - $1 - 9), $0, ago: $1, name: "", process: $0)
+        }
+        #expect(Self.list(events, areServed: true).isEmpty)
+    }
+
+    @Test func theServiceIsNotBlamedForANode() {
+        let cause = "\(ProxyError.Cause.noNode.text)"
+        let rows = Self.endpoints.map { NodeFacts.Requests(endpoint: $0, count: 5, failed: 5, cause: cause) }
+        let alone = ProblemsTests.list { $0[0].failing = rows }
+        #expect(alone.map(\.advice) == ["Check the network between the nodes."])
+        let list = ProblemsTests.list {
+            $0[0].failing = rows
+            $0[0].links = [.init(to: "rome", port: "gossip", since: Self.now)]
+        }
+        #expect(list.map(\.kind) == [.nodeSilent] && list[0].why.hasPrefix("100 of 100 requests to app-10"))
+    }
+
+    @Test func failingServicesOfOneAgentAreOneEntry() {
+        let texts = ProblemsTests.texts {
+            $0[0].failing = ["a", "b"].map { .init(endpoint: $0, count: 5, failed: 5) }
+            for index in 0..<2 { $0[0].failing[index].agent = AgentLabel(name: "acme") }
+        }
+        #expect(texts == ["10 of 10 requests to a and b failed in the last minute. All are behind the agent acme."])
+    }
+
+    @Test func anEndpointHangsAfterThirtySecondsAndTenAbandonedRequestsOnAllNodes() {
+        func kinds(seconds: Double = 30, each: UInt64 = 4, isAnsweredElsewhere: Bool = false) -> [Problem.Kind] {
+            ProblemsTests.list { nodes in
+                for index in 0..<3 {
+                    var (window, outcomes) = (RequestWindow(), RequestOutcomes())
+                    (outcomes.requests, outcomes.abandoned, outcomes.longestWait) = (each, each, 5_000_000_000)
+                    window.add(outcomes, of: "shop", now: Self.now - seconds + 5)
+                    if index == 2, isAnsweredElsewhere {
+                        (outcomes.abandoned, outcomes.hasAnswer) = (0, true)
+                        window.add(outcomes, of: "shop", now: Self.now - 29)
+                    }
+                    nodes[index].failing = window.summary(watched: ["shop"], now: Self.now).rows
+                }
+            }.map(\.kind)
+        }
+        #expect(kinds() == [.requestsUnanswered])
+        #expect(kinds(seconds: 29).isEmpty && kinds(each: 3).isEmpty)
+        #expect(kinds(seconds: 50, each: 10, isAnsweredElsewhere: true).isEmpty)
+    }
+
+    // MARK: Settings
+
+    private static func fingerprints(_ change: (inout ServerConfiguration) -> Void) -> SettingsFingerprints {
+        var configuration = ServerConfiguration()
+        configuration.cluster.gossip.keys = [GossipSecret(String(repeating: "a5", count: 32))].compactMap(\.self)
+        configuration.proxy.auth.hmacSecretKeys = ["old", "new"]
+        change(&configuration)
+        return SettingsFingerprints(configuration) { $0 }
+    }
+
+    private static func differences(age: Double = 0, _ change: (inout ServerConfiguration) -> Void) -> [Problem] {
+        ProblemsTests.list { nodes in
+            for index in 0..<3 { nodes[index].settings = index == 1 ? fingerprints(change) : fingerprints { _ in } }
+            nodes[2].differing = Problems.differingSections(nodes, known: [:], now: now - age)
+        }
+    }
+
+    @Test func aDifferenceIsAWarningThatIsNotSentForTenMinutes() {
+        func list(age: Double) -> [Problem] {
+            Self.differences(age: age) { ($0.proxy.auth.hmacSecretKeys, $0.proxy.domains) = (["x"], ["a.test"]) }
+        }
+        #expect(list(age: 599).map(\.what) == ["oslo differs from berlin and paris in proxy.auth and proxy.domains."])
+        #expect(list(age: 599).allSatisfy { $0.level == .warning && $0.delivery == .never })
+        #expect(list(age: 600).map(\.level) == [.critical] && list(age: 600)[0].delivery != .never)
+    }
+
+    @Test func addressesLimitsAndTheOrderOfKeysMayDiffer() {
+        let list = Self.differences {
+            $0.proxy.auth.hmacSecretKeys.reverse()
+            ($0.proxy.bindAddr, $0.proxy.limits.connections, $0.stateDir) = (HostPort(port: 1), 5, "/srv")
+        }
+        #expect(list.isEmpty)
+    }
+
+    @Test func nothingOutsideTheSealedPartOfTheFactsDependsOnASecret() throws {
+        func published(_ secret: String) throws -> NodeFacts {
+            var facts = NodeFacts(id: "a", version: "1", time: 1)
+            facts.settings = Self.fingerprints {
+                ($0.proxy.auth.hmacSecretKeys, $0.login.clientSecret) = ([secret], secret)
+            }
+            facts.agentKeys = KeyFingerprints(signing: [secret], all: secret, layout: "")
+            return try JSONDecoder().decode(NodeFacts.self, from: JSONEncoder().encode(facts))
+        }
+        #expect(try published("x") == published("y"))
+    }
+
+    @Test func withoutGossipKeysNodesCompareTheNumberOfKeysAndRefuseDevicesAfterAnHour() {
+        func agreement(layout: String, age: UInt64, isPeerNew: Bool? = nil) -> NodeAgreement {
+            var peer = NodeFacts(id: "b", version: "1", time: 1)
+            (peer.keyLayout, peer.hasNewKeys) = (layout, isPeerNew)
+            return NodeAgreement(
+                own: .init(signing: ["new"], all: "all", layout: "two"), age: .seconds(age), peers: [peer.peerKeys])
+        }
+        let (same, other) = (agreement(layout: "two", age: 3_599), agreement(layout: "one", age: 3_600))
+        #expect(same.allSign(with: "new") && !same.isComplete && agreement(layout: "two", age: 3_600).isComplete)
+        #expect(!other.allSign(with: "new") && !other.isComplete && !other.hasOlderPeer)
+        #expect(!agreement(layout: "two", age: 3_600, isPeerNew: true).isComplete)
+    }
+}

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: MIT
+// Which nodes and ports count as unreachable, how the facts of a node travel, and since when a problem lasts.
+
+import Testing
+
+@testable import PikoCluster
+@testable import PikoCore
+@testable import PikoDiagnostics
+
+@Suite struct NodeLinksTests {
+    private func view(_ changes: ClusterChange...) -> [ClusterNode] {
+        var view = ClusterView(localID: "a")
+        for id in ["b", "c"] {
+            for change in [
+                ClusterChange.added(id: id), .proxyAddress(id: id, "\(id):8000"), .adminAddress(id: id, "\(id):8002"),
+            ] { view.apply(change) }
+        }
+        for change in changes { view.apply(change) }
+        return view.nodes
+    }
+
+    private func names(_ links: NodeLinks) -> [String] { links.broken.map { "\($0.node) \($0.port)" } }
+
+    @Test func aPortCountsAfterItsSecondFailure() {
+        var links = NodeLinks()
+        links.update(view(), silent: ["c"], now: 1)
+        links.tried("proxy", of: "b", ("refused", ""), now: 1)
+        #expect(names(links) == ["c udp"])
+        links.tried("proxy", of: "b", ("refused", ""), now: 4)
+        #expect(names(links) == ["b proxy", "c udp"] && links.broken.first?.since == 1)
+        links.tried("proxy", of: "b", nil, now: 7)
+        links.update(view(), silent: [], now: 7)
+        #expect(names(links).isEmpty)
+    }
+
+    @Test func aLostNodeIsRememberedUntilItIsBackOrAnotherHasItsPlace() {
+        var links = NodeLinks()
+        links.update(view(.status(id: "b", .unreachable)), silent: [], now: 1)
+        links.update(view(.removed(id: "b")), silent: [], now: 100)
+        #expect(names(links) == ["b gossip"])
+        var same = links
+        same.update(view(), silent: [], now: 101)
+        #expect(names(same).isEmpty, "it is back")
+        var replaced = links
+        replaced.update(view(.removed(id: "b"), .proxyAddress(id: "c", "b:8000")), silent: [], now: 101)
+        #expect(names(replaced).isEmpty, "it was started again under another name")
+        links.update(view(.removed(id: "b")), silent: [], now: 1 + NodeLinks.memory)
+        #expect(names(links).isEmpty, "it was removed for good")
+    }
+
+    @Test func aNodeIsNotMissingToItsOwnSuccessor() {
+        var links = NodeLinks()
+        links.update(view(.status(id: "b", .unreachable)), silent: [], ownAddress: "b:8000", now: 1)
+        #expect(names(links).isEmpty)
+        links.update(view(.status(id: "b", .unreachable)), silent: [], now: 2)
+        #expect(names(links).isEmpty, "even if the successor fails, too")
+    }
+
+    @Test func aNewNodeAtAnotherAddressMayBeTheReplacement() {
+        var links = NodeLinks()
+        links.update(view(), silent: [], now: 1)
+        let lost = ClusterChange.status(id: "b", .unreachable)
+        links.update(view(lost), silent: [], now: 100)
+        #expect(links.broken.map(\.isReplaced) == [nil])
+        let nodes = view(lost, .added(id: "d"), .proxyAddress(id: "d", "d:8000"), .adminAddress(id: "d", "d:8002"))
+        links.update(nodes, silent: [], now: 110)
+        #expect(links.broken.map(\.isReplaced) == [true])
+    }
+
+    @Test func aDismissalLastsUntilTheNodeReturns() {
+        var links = NodeLinks()
+        let lost = view(.status(id: "b", .unreachable))
+        links.update(lost, silent: [], now: 1)
+        links.dismiss("b", now: 1)
+        links.update(lost, silent: [], now: 2)
+        #expect(names(links).isEmpty && links.dismissed == ["b"])
+        links.update(view(), silent: [], now: 3)
+        links.update(lost, silent: [], now: 4)
+        #expect(names(links) == ["b gossip"])
+    }
+
+    @Test func aNodeThatJoinedAfterTheFailurePassesADismissalOn() {
+        var links = NodeLinks()
+        links.dismiss("gone", now: 1)
+        links.adoptDismissal(of: "other")
+        links.update(view(), silent: [], now: 2)
+        #expect(links.dismissed == ["gone"])
+        links.update(view(), silent: [], now: 62)
+        #expect(links.dismissed.isEmpty)
+    }
+
+    @Test func aNodeThatLeavesIsNoProblem() {
+        var links = NodeLinks()
+        links.update(view(.status(id: "b", .left)), silent: [], now: 1)
+        #expect(names(links).isEmpty)
+    }
+
+    @Test func onlyAnAdminPortForItsOwnMachineIsHidden() {
+        #expect(!view()[0].hidesAdminPort)
+        #expect(view(.adminAddress(id: "b", "127.0.0.1:8002"))[0].hidesAdminPort)
+        let local = view(.adminAddress(id: "b", "127.0.0.1:8002"), .proxyAddress(id: "b", "127.0.0.1:8000"))
+        #expect(!local[0].hidesAdminPort, "all nodes are on this machine")
+    }
+
+    @Test func longFactsTravelInParts() {
+        let text = String(repeating: "Zürich \u{301}🙂,", count: 200)
+        let parts = FactsText.parts(of: text, stamp: 7)
+        #expect(parts.count > 3 && parts.allSatisfy { $0.utf8.count <= FactsText.size + 10 })
+        var known = Dictionary(uniqueKeysWithValues: zip(0..., parts))
+        #expect(FactsText.text(of: known) == text)
+        known[1] = FactsText.parts(of: text, stamp: 8)[1]
+        #expect(FactsText.text(of: known) == nil, "parts of two texts")
+        #expect(FactsText.text(of: [0: "x"]) == nil && FactsText.text(of: [0: "1 0\n"]) == nil)
+        #expect(FactsText.parts(of: String(repeating: "x", count: 100_000), stamp: 1).isEmpty)
+    }
+
+    @Test func anEntryKeepsItsBeginningThroughAShortPause() {
+        var history = ProblemHistory()
+        func record(_ names: [String], _ now: Double) -> (begun: Int, ended: Int, since: Double?) {
+            var node = NodeFacts(id: "node", version: "1", time: now)
+            node.open = names
+            var list = Problems(of: [node], now: now)
+            let changes = history.update(&list, now: now) { _ in true }
+            return (changes.begun.count, changes.resolved.count, list.all.first?.since)
+        }
+        #expect(record(["a"], 10) == (0, 0, 10))
+        #expect(record([], 12) == (0, 0, nil))
+        #expect(record(["a"], 14) == (1, 0, 10))
+        #expect(record([], 14 + ProblemHistory.pause) == (0, 1, nil))
+        #expect(record(["a"], 90) == (0, 0, 90))
+    }
+}
