@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: MIT
 // Fuzzes what piko reads from a certificate authority and about it: times, notes of other members and host names.
 // Holds: notes survive being written, and a host name with a certificate belongs to its domain.
-// fuzz-sources: Sources/PikoACME/Model/OrderState.swift
+// fuzz-sources: Sources/PikoACME/Model/*.swift Sources/PikoCore/HTTP/TimestampParser.swift
 // fuzz-seeds: authority.hex
+
+@testable import PikoCore
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzz(_ data: UnsafePointer<UInt8>?, _ size: Int) -> CInt {

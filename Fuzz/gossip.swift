@@ -2,12 +2,10 @@
 // Fuzzes the gossip messages of other nodes: the parser, and a node that receives them. A parsed message must survive
 // encoding and parsing unchanged. A node must keep its packets and its list of nodes within their limits, ignore what
 // others say about itself, and count correctly. Each input gets a new node, so every finding can be repeated.
-// fuzz-sources: Sources/PikoCore/Gossip/*.swift Sources/PikoCore/Proxy/TokenBucket.swift
-// fuzz-sources: Sources/PikoCore/Cluster/AgentSearch.swift Sources/PikoCore/Table/SharedTable.swift
-// fuzz-sources: Sources/PikoCore/Table/OrderHistory.swift Sources/PikoCore/Net/HostPort.swift
-// fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/Net/NumericAddress.swift
-// fuzz-sources: Sources/PikoCore/Routing/ServiceProtocol.swift
+// fuzz-sources: Sources/PikoCluster/Model/*.swift
 // fuzz-seeds: gossip.hex
+
+@testable import PikoCore
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {

@@ -3,12 +3,10 @@
 // input, so the fuzzer also reaches the code behind the decryption. A packet must be accepted at most once, and only if
 // it echoes a stamp of this process. A connection's bytes must have the same meaning however they are split, and no
 // record may exceed its maximum size. Single-threaded.
-// fuzz-sources: Sources/PikoCore/Gossip/*.swift Sources/PikoCore/Proxy/TokenBucket.swift
-// fuzz-sources: Sources/PikoCore/Cluster/AgentSearch.swift Sources/PikoCore/Table/SharedTable.swift
-// fuzz-sources: Sources/PikoCore/Table/OrderHistory.swift Sources/PikoCore/Net/HostPort.swift
-// fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/Net/NumericAddress.swift
-// fuzz-sources: Sources/PikoCore/Routing/ServiceProtocol.swift
+// fuzz-sources: Sources/PikoCluster/Model/*.swift
 // fuzz-seeds: gossip_envelope.hex gossip.hex
+
+@testable import PikoCore
 
 private struct OpenKey: GossipSharedKey {
     let id: UInt32

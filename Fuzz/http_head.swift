@@ -7,6 +7,8 @@
 // fuzz-sources: Sources/PikoCore/HTTP/*.swift
 // fuzz-seeds: head_scan.hex http1
 
+@testable import PikoCore
+
 /// One of everything a connection owns.
 private final class Subject {
     let request = RequestHead(limits: HeadLimits(bytes: 4096, fields: 40))

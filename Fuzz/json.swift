@@ -3,6 +3,8 @@
 // fuzz-sources: Sources/PikoCore/HTTP/JSONReader.swift Sources/PikoCore/HTTP/JSONValue.swift
 // fuzz-seeds: json.hex
 
+@testable import PikoCore
+
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     guard let text = JSONValue(parsing: Array(UnsafeBufferPointer(start: start, count: size)))?.text else { return 0 }

@@ -5,6 +5,8 @@
 // fuzz-sources: Sources/PikoCore/Customer/ListenerSwitches.swift Sources/PikoCore/HTTP/*.swift
 // fuzz-seeds: targets.hex http1
 
+@testable import PikoCore
+
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     let bytes = UnsafeRawBufferPointer(start: start, count: size)

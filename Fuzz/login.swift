@@ -6,6 +6,8 @@
 // fuzz-sources: Sources/PikoCore/Auth/Identity.swift
 // fuzz-seeds: http1
 
+@testable import PikoCore
+
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
     let bytes = UnsafeRawBufferPointer(start: start, count: count)

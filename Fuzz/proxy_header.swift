@@ -2,9 +2,10 @@
 // Fuzzes the header of the PROXY protocol that a load balancer sends. Holds: a header is not longer than the input, its
 // beginnings are incomplete, and what follows changes nothing; a header that names a client survives writing and reading.
 // fuzz-sources: Sources/PikoCore/Proxy/ProxyHeader.swift Sources/PikoCore/Proxy/ProxyProtocol.swift
-// fuzz-sources: Sources/PikoCore/Net/NumericAddress.swift Sources/PikoCore/Net/HostPort.swift
-// fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/HTTP/ByteClass.swift
+// fuzz-sources: Sources/PikoCore/Net/*.swift
 // fuzz-seeds: proxy_header.hex
+
+@testable import PikoCore
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: MIT
 // Fuzzes what a node reads of the table that members share: files, and messages of other members. What is accepted must
 // survive encoding and parsing unchanged, and two tables that get the same entries in another order must be equal.
-// fuzz-sources: Sources/PikoCore/Table/*.swift Sources/PikoCore/Gossip/MessagePack.swift
+// fuzz-sources: Sources/PikoCluster/Model/*.swift
 // fuzz-seeds: table.hex
+
+@testable import PikoCore
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {

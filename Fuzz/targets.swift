@@ -7,6 +7,8 @@
 // fuzz-sources: Sources/PikoCore/Customer/PortLedger.swift
 // fuzz-seeds: targets.hex
 
+@testable import PikoCore
+
 private func check(_ target: NetworkTarget?) {
     guard let target else { return }
     guard NetworkTarget(target.description) == target else { fatalError("a target has two meanings") }

@@ -4,13 +4,11 @@
 // a token found is part of the head and within its bound; what claims grant is what they say, and only in their time; a
 // cache gives back what it
 // was given, only for the same bytes; a body is the same for every split. Signatures are OpenSSL's and not fuzzed here.
-// fuzz-sources: Sources/PikoCore/Access/BearerName.swift Sources/PikoCore/HTTP/*.swift
-// fuzz-sources: Sources/PikoCore/Routing/LoopList.swift Sources/PikoCore/Auth/*.swift
-// fuzz-sources: Sources/PikoCore/Routing/PercentEncoding.swift Sources/PikoCore/Config/SecurityConfiguration.swift
-// fuzz-sources: Sources/PikoCore/Net/ConfiguredURL.swift Sources/PikoCore/Net/HostPort.swift
-// fuzz-sources: Sources/PikoCore/Sites/ForeignName.swift Sources/PikoCore/Config/DurationText.swift
-// fuzz-sources: Sources/PikoCore/Config/TrimmedText.swift Sources/PikoControl/Auth/JOSEText.swift
+// fuzz-sources: Sources/PikoTokens/Model/*.swift Sources/PikoTokens/JOSEText.swift Sources/PikoCore/Auth/*.swift
+// fuzz-sources: Sources/PikoCore/HTTP/*.swift Sources/PikoCore/Net/*.swift
 // fuzz-seeds: token.hex http1
+
+@testable import PikoCore
 
 nonisolated(unsafe) private let head = RequestHead()
 
