@@ -1,9 +1,7 @@
 // swift-tools-version: 6.2
 // SPDX-License-Identifier: MIT
 //
-// The targets and who may import whom (docs/development/architecture.md; scripts/check-layers checks it):
-// PikoApp -> PikoTools -> PikoControl -> PikoEngine -> CUV -> CWire; PikoCore and CWire import nothing of ours.
-// PikoTenants is a feature of the server: PikoApp -> PikoTenants -> PikoControl.
+// The modules and who may import whom; docs/development/architecture.md has the picture.
 // Piko is the SDK. Only it uses swift-log.
 // No unsafeFlags here: a package that has them cannot be depended on.
 
@@ -41,12 +39,12 @@ let package = Package(
         .target(
             name: "PikoRuntime",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient"],
-            resources: [
-                .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
-            ]),
+            resources: [.embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css")]),
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(name: "PikoCluster", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
-        .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
+        .target(
+            name: "PikoProxy",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
             name: "PikoAgent",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy"]),
@@ -79,9 +77,7 @@ let package = Package(
         .target(
             name: "PikoTenants",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoControl"],
-            resources: [
-                .embedInCode("openapi.json"),
-            ]),
+            resources: [.embedInCode("openapi.json")]),
         .target(
             name: "PikoInspector",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoAgent"],

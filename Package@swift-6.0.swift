@@ -24,12 +24,12 @@ let package = Package(
         .target(
             name: "PikoRuntime",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient"],
-            resources: [
-                .embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css"),
-            ]),
+            resources: [.embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css")]),
         .target(name: "PikoTokens", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
         .target(name: "PikoCluster", dependencies: ["PikoCore", "PikoEngine", "PikoRuntime"]),
-        .target(name: "PikoProxy", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
+        .target(
+            name: "PikoProxy",
+            dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens"]),
         .target(
             name: "PikoAgent",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoTokens", "PikoProxy"]),
@@ -62,9 +62,7 @@ let package = Package(
         .target(
             name: "PikoTenants",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoControl"],
-            resources: [
-                .embedInCode("openapi.json"),
-            ]),
+            resources: [.embedInCode("openapi.json")]),
         .target(
             name: "PikoInspector",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoAgent"],

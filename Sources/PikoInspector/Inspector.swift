@@ -144,8 +144,7 @@ final class Inspector {
     // MARK: Sending again
 
     /// - Parameter edited: the request to send instead; empty: the recorded one.
-    private func replay(_ exchange: RecordedExchange, _ edited: [UInt8], _ answer: @escaping (HTTPResponse) -> Void)
-    {
+    private func replay(_ exchange: RecordedExchange, _ edited: [UInt8], _ answer: @escaping (HTTPResponse) -> Void) {
         let sent = edited.isEmpty ? inspection.recorder.bytes(of: exchange.record.id, .received) : edited
         let request: [UInt8]
         if edited.isEmpty, let reason = exchange.refusal(exchange.body(.received, in: inspection.recorder).state) {

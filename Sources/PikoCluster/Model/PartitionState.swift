@@ -11,11 +11,6 @@ package struct PartitionState: Sendable {
         /// Empty for a host of `cluster.join`, whose id is unknown.
         package let id: String
         package let adminAddress: String
-
-        init(id: String, adminAddress: String) {
-            self.id = id
-            self.adminAddress = adminAddress
-        }
     }
 
     /// Gossip forgets an unreachable node long before a partition may heal.

@@ -311,13 +311,6 @@ struct TablePart: Equatable, Sendable {
     var upTo: UInt64
     var isLast: Bool
     var entries: [TableEntry]
-
-    init(run: UInt64, upTo: UInt64, isLast: Bool, entries: [TableEntry]) {
-        self.run = run
-        self.upTo = upTo
-        self.isLast = isLast
-        self.entries = entries
-    }
 }
 
 /// Mixes texts and numbers into one number, the same in every process. Not for protection against intent: members

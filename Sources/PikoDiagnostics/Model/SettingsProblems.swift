@@ -32,8 +32,7 @@ extension Problems {
 
     /// The sections that differ, each with the time since when. Nodes publish it, so that a restart does not reset it.
     /// - Parameter known: the last result.
-    static func differingSections(_ nodes: [NodeFacts], known: [String: Double], now: Double) -> [String: Double]
-    {
+    static func differingSections(_ nodes: [NodeFacts], known: [String: Double], now: Double) -> [String: Double] {
         var sections: [String: Double] = [:]
         for section in differences(nodes).keys {
             sections[section] = known[section] ?? since([section], nodes) ?? now.rounded()

@@ -46,11 +46,6 @@ struct ServiceWatch: Sendable {
     struct Complaint: Sendable {
         let service: KubernetesService
         let text: String
-
-        init(service: KubernetesService, text: String) {
-            self.service = service
-            self.text = text
-        }
     }
 
     /// What follows from the Services.

@@ -11,7 +11,9 @@ import Testing
         var (reserve, count) = (TableReserve(), 0)
         let added = (0..<3).map { owner in
             let before = count
-            while reserve.admits(ShareOwner(tenant: "\(owner)"), to: "agents", fill: Double(count) / 100_000) { count += 1 }
+            while reserve.admits(ShareOwner(tenant: "\(owner)"), to: "agents", fill: Double(count) / 100_000) {
+                count += 1
+            }
             return (count - before + 50) / 100 * 100
         }
         #expect(added == [90_000, 5_000, 2_500])
