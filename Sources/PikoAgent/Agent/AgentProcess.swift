@@ -112,13 +112,13 @@ package final class AgentProcess {
         let (mainThread, connect) = (mainThread, configuration.connect)
         let isPublished = Atomic(false)
         loops.post { $0.onDial = { outcome in control.post { $0.credentials?.receive(outcome) } } }
-        control.post {
-            $0.credentials = make { credential in
+        control.post { @Sendable agent in
+            agent.credentials = make { credential in
                 loops.post { $0.use(credential) }
                 isPublished.store(true, ordering: .releasing)
                 mainThread.wake()
             }
-            $0.credentials?.start()
+            agent.credentials?.start()
         }
         let isEnding = { mainThread.signalCount > 0 || mainThread.hasFailed }
         let isOver = { isPublished.load(ordering: .acquiring) || isEnding() }
