@@ -2,6 +2,7 @@
 // piko's account at a certificate CA. All members of a cluster use the same one: it is an entry of the shared
 // table. Signs requests (RFC 8555 6.2) and proves names with the account's key (RFC 8555 8.1). A plain value.
 
+import PikoCluster
 import PikoControl
 import PikoCore
 import PikoEngine
@@ -9,7 +10,7 @@ import PikoTokens
 
 struct AcmeAccount: Sendable {
     /// The entries of the table, by the URL of the CA's directory.
-    static let kind = "acme-account"
+    static let kind = TableKind<AcmeAccount>("acme-account", encode: { $0.text }, decode: { AcmeAccount($0) })
 
     let key: CertificateKey
     /// The URL of the account; empty: not known.

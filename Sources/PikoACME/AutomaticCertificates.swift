@@ -76,9 +76,9 @@ final class AutomaticCertificates: CertificateSource {
                 settings, planner.withLock { $0 }, table, cache, log: log, counter: orders, on: loop
             ) { [weak self] in self?.update($0, hasRoomAt: $1) }
         }
-        for kind in [StoredCertificate.kind, CertificateIssuer.kind] {
-            table.watch(kind) { [weak self] _ in self?.post { $0.pollSoon() } }
-        }
+        let poll: @Sendable ([String]) -> Void = { [weak self] _ in self?.post { $0.pollSoon() } }
+        table.watch(CertificateIssuer.certificates, poll)
+        table.watch(CertificateIssuer.kind, poll)
         cache.onMissing = { [weak self] host, answer in
             if self?.post({ $0.want(host, answer) }) != true { answer(nil) }
         }
@@ -165,7 +165,7 @@ final class AutomaticCertificates: CertificateSource {
                 || byte == UInt8(ascii: "_")
         }
         guard isToken, (1...256).contains(token.utf8.count) else { return nil }
-        return Array("\(token).\(AcmeAccount.thumbprint(in: account.value))".utf8)
+        return Array("\(token).\(AcmeAccount.thumbprint(in: account.text))".utf8)
     }
 }
 

@@ -28,7 +28,9 @@ final class CertificateIssuer {
     typealias Answer = @Sendable (TLSContext?) -> Void
 
     /// The kind of the entries with OrderState.
-    static let kind = "acme-order"
+    static let kind = TableKind<OrderState>("acme-order", encode: { $0.text }, decode: { OrderState($0) })
+    static let certificates = TableKind<StoredCertificate>(
+        "certificate", encode: { $0.text }, decode: { StoredCertificate($0) })
     /// Time between two polls while something is going on, and while nothing is.
     private static let busyInterval: TimeAmount = .milliseconds(500)
     private static let idleInterval: TimeAmount = .seconds(30)
@@ -127,8 +129,8 @@ final class CertificateIssuer {
 
     // MARK: What there is
 
-    private func record(_ name: String, _ entry: TableEntry?) -> RenewalPlanner.Record {
-        var record = RenewalPlanner.Record(notes: OrderState(entry?.value ?? ""), version: entry?.version ?? 0)
+    private func record(_ name: String, _ entry: TableRecord<OrderState>?) -> RenewalPlanner.Record {
+        var record = RenewalPlanner.Record(notes: entry?.value ?? OrderState(""), version: entry?.version ?? 0)
         record.certificate = cached[name]
         return record
     }
@@ -157,10 +159,10 @@ final class CertificateIssuer {
 
     /// Puts new certificates in the cache, and removes those that the table has forgotten.
     private func updateCache() {
-        let entries = table.entries(of: StoredCertificate.kind)
+        let entries = table.entries(of: Self.certificates)
         for entry in entries where cached[entry.name]?.version != entry.version && !unsaved.contains(entry.name) {
             // If the new one cannot be used, the old one stays.
-            guard let new = StoredCertificate(entry.value) else { continue }
+            guard let new = entry.value else { continue }
             do throws(TLSFault) {
                 let context = try TLSContext.server(certificatePEM: new.pem, keyPEM: new.pem)
                 cache.set(context, ordered: entry.name)
@@ -219,9 +221,9 @@ final class CertificateIssuer {
     /// The account at the CA, which is made when it is needed first.
     private var account: AcmeAccount? {
         let directory = planner.settings.directory
-        if let entry = table[AcmeAccount.kind, directory] { return AcmeAccount(entry.value) }
+        if let entry = table[AcmeAccount.kind, directory] { return entry.value }
         let new = AcmeAccount(CertificateKey.random())
-        if let new { write(AcmeAccount.kind, directory, new.text) }
+        if let new { write(AcmeAccount.kind, directory, new) }
         return new
     }
 
@@ -256,7 +258,7 @@ final class CertificateIssuer {
     /// Nobody uses the certificate before it is on the disk. If it cannot be written, it is better than none.
     private func save(_ new: StoredCertificate, _ name: String) {
         unsaved.insert(name)
-        write(StoredCertificate.kind, name, new.text, end: new.forgotten) { [weak self] _ in
+        write(Self.certificates, name, new, end: new.forgotten) { [weak self] _ in
             guard let self else { return }
             unsaved.remove(name)
             ended(name, .success(new))
@@ -282,7 +284,7 @@ final class CertificateIssuer {
         guard url != account.url, self.account?.key == account.key else { return }
         var account = account
         account.url = url
-        write(AcmeAccount.kind, planner.settings.directory, account.text)
+        write(AcmeAccount.kind, planner.settings.directory, account)
     }
 
     /// Asks the CA when to renew.
@@ -307,12 +309,12 @@ final class CertificateIssuer {
     /// Notes stay a week longer than the certificate, because names are counted by the week.
     private func write(_ notes: OrderState, _ name: String, then: ((_ failure: String?) -> Void)? = nil) {
         let end = max(planner.now(at: moment), cached[name]?.value.forgotten ?? .epoch) + .days(7)
-        write(Self.kind, name, notes.text, end: end, then: then)
+        write(Self.kind, name, notes, end: end, then: then)
     }
 
     /// - Parameter then: runs in a later loop turn, when the entry is on the disk or could not be written.
-    private func write(
-        _ kind: String, _ name: String, _ value: String, end: WallTime = .distantFuture,
+    private func write<Value>(
+        _ kind: TableKind<Value>, _ name: String, _ value: Value, end: WallTime = .distantFuture,
         then: ((_ failure: String?) -> Void)? = nil
     ) {
         let reply = then.map { then in

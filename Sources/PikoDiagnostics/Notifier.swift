@@ -11,7 +11,7 @@ import PikoRuntime
 /// Delivers messages to a chat or a program.
 final class Notifier {
     /// The records of NotificationPlan in the shared table.
-    private static let kind = "told"
+    private static let kind = TableKind(text: "told")
     /// Time for one response.
     private static let timeout: TimeAmount = .seconds(10)
     /// Seconds until a failed message is sent again, and the limit of the exponential backoff.
@@ -61,7 +61,7 @@ final class Notifier {
         }
         guard hook != nil else { return }
         let entries = host.table.entries(of: Self.kind)
-        let stored = Dictionary(entries.map { ($0.name, $0.value) }) { first, _ in first }
+        let stored = Dictionary(entries.map { ($0.name, $0.text) }) { first, _ in first }
         unconfirmed = unconfirmed.filter { $0.value != stored[$0.key] ?? "" }
         let sent = stored.merging(unconfirmed) { $1 }.filter { !$0.value.isEmpty }
         let now = now
@@ -82,7 +82,7 @@ final class Notifier {
         let expiring = entries.filter {
             $0.end < WallTime.now.wholeUnixSeconds + Self.memory / 2 && listed.contains($0.name)
         }
-        store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.value) })
+        store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.text) })
         let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []
         // Without keys, the nodes have no shared table, and each records what the sender must have sent.
         for planned in due where !isSender || planned.message == nil {

@@ -137,12 +137,13 @@ final class TenantRoutes {
             record("tenant removed", id, request)
             let (table, suspension) = (host.table, TokenBearer.name(ofTenant: id))
             _ = try? table.write(
-                TenantEntry.tenant.rawValue, tenant.entryName, value: Tenant.entryValue(removedAt: now))
+                TenantEntry.tenant.kind, tenant.entryName, value: Tenant.entryValue(removedAt: now))
             // A suspension must not outlive its tenant, because the id may be added again.
-            for (kind, name) in [(TenantEntry.connected.rawValue, tenant.entryName), (TableEntry.lockouts, suspension)]
-            where table[kind, name] != nil {
-                _ = try? table.write(kind, name, value: "")
+            func remove<Value>(_ kind: TableKind<Value>, _ name: String) {
+                if table[kind, name] != nil { _ = try? table.write(kind, name, value: nil) }
             }
+            remove(TenantEntry.connected.kind, tenant.entryName)
+            remove(Revocations.kind, suspension)
             let warnings = warnings(outcome)
             answer(.json(.object([("id", .text(id)), ("warnings", .list(warnings.map { .text($0) }))])))
         }
@@ -151,10 +152,10 @@ final class TenantRoutes {
     // MARK: Both
 
     private func publish(
-        _ kind: TenantEntry, _ name: String, value: String, otherwise answer: @escaping Answer,
+        _ entry: TenantEntry, _ name: String, value: String, otherwise answer: @escaping Answer,
         then: @escaping (TableBroadcast.Outcome) -> Void
     ) {
-        host.publish(kind.rawValue, name, value: value) { [host] end in
+        host.publish(entry.kind, name, value: value) { [host] end in
             switch end {
             case .written(let outcome): then(outcome)
             case .failed: answer(.error(503, "the shared table is full"))

@@ -26,25 +26,25 @@ final class TenantStore: TenantSource {
         self.onNewTenants = onNewTenants
         self.recheckAccess = recheckAccess
         // Removals come first, so that no removed tenant exists for a moment.
-        for kind in [TenantEntry.removal, .tenant, .connected] {
-            table.watch(kind.rawValue) { [weak self] names in
-                if self?.read(kind, names) == true { self?.recheckAccess() }
+        for entry in [TenantEntry.removal, .tenant, .connected] {
+            table.watch(entry.kind) { [weak self] names in
+                if self?.read(entry, names) == true { self?.recheckAccess() }
             }
-            _ = read(kind, table.entries(of: kind.rawValue).map(\.name))
+            _ = read(entry, table.entries(of: entry.kind).map(\.name))
         }
     }
 
     func withLedger<Value: Sendable>(_ body: (TenantLedger) -> Value) -> Value { state.withLock { body($0) } }
 
     /// Returns whether a token or an endpoint may have changed its standing.
-    private func read(_ kind: TenantEntry, _ names: [String]) -> Bool {
+    private func read(_ entry: TenantEntry, _ names: [String]) -> Bool {
         state.withLock { ledger in
             var events: [ClusterEvent] = []
             var concernsAccess = false
             for name in names {
                 let id = TenantLedger.id(inEntry: name)
                 let old = ledger[id]
-                ledger.apply(kind, name: name, value: table[kind.rawValue, name]?.value)
+                ledger.apply(entry, name: name, value: table[entry.kind, name]?.value)
                 let new = ledger[id]
                 if old == nil, new?.generation == 0 {
                     onNewTenants()
@@ -66,6 +66,11 @@ final class TenantStore: TenantSource {
         guard let tenant = withLedger({ ledger in ledger[id].flatMap { ledger.hasConnected($0) ? nil : $0 } }) else {
             return
         }
-        _ = try? table.write(TenantEntry.connected.rawValue, tenant.entryName, value: "1")
+        _ = try? table.write(TenantEntry.connected.kind, tenant.entryName, value: "1")
     }
+}
+
+extension TenantEntry {
+    /// TenantLedger decodes the values, because their meaning depends on the name of the entry.
+    var kind: TableKind<String> { TableKind(text: rawValue) }
 }

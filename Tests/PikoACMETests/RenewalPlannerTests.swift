@@ -73,7 +73,7 @@ struct RenewalPlannerTests {
             world.run(seconds: Self.day / 2)
             // Somebody deletes the certificate.
             _ = try? world.members[0].table.write(
-                StoredCertificate.kind, Self.name, value: "", now: WallTime(unixMicroseconds: 1))
+                CertificateIssuer.certificates.name, Self.name, value: "", now: WallTime(unixMicroseconds: 1))
             (world.members[0].cache, world.members[0].notes, world.members[0].entries) = ([:], [:], [:])
         }
         #expect((3...5).contains(world.issued.count), "\(world.issued.count)")

@@ -194,7 +194,7 @@ struct SimulatedCluster {
         let changes = members[id].table.mark.changes
         guard members[id].shelfMark != changes else { return }
         members[id].shelfMark = changes
-        for entry in members[id].table.entries(of: StoredCertificate.kind)
+        for entry in members[id].table.entries(of: CertificateIssuer.certificates.name)
         where members[id].cache[entry.name]?.version != entry.version {
             members[id].cache[entry.name] = StoredCertificate(entry.value).map { (entry.version, $0) }
             members[id].notesMark = .max
@@ -254,7 +254,7 @@ struct SimulatedCluster {
         for (name, order) in members[id].orders where clock >= order.end {
             members[id].orders[name] = nil
             let result = answer(name, due: order.due)
-            if case .success(let new) = result { write(StoredCertificate.kind, name, new.text, id) }
+            if case .success(let new) = result { write(CertificateIssuer.certificates.name, name, new.text, id) }
             let record = records(id)[name] ?? .init()
             perform(members[id].planner.ended(name, record, result, at: moment(id)), id)
             updateCache(id)

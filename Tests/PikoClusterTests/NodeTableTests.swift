@@ -21,7 +21,9 @@ import Testing
         deinit { try? FileManager.default.removeItem(atPath: path) }
 
         func open() throws -> NodeTable {
-            let revoked = FailClosedKind(name: "revoked", message: "unreadable") { _ in ("substitute", .distantFuture) }
+            let revoked = FailClosedKind(TableKind(text: "revoked"), message: "unreadable") { _ in
+                ("substitute", .distantFuture)
+            }
             return try NodeTable(in: TableFolder(path: path), failClosed: [revoked], log: Self.log)
         }
         static var log: Log { Log(sink: LogSink(configuration: LogConfiguration()) { _ in true }) }
@@ -129,6 +131,17 @@ import Testing
             atPath: "\(place.path)/revoked", withDestinationPath: "\(place.path)/revoked")
         let error = #expect(throws: ConfigurationError.self) { try place.open() }
         #expect(error?.description.contains("revoked: Too many levels of symbolic links") == true)
+    }
+
+    @Test("a kind stores the text of its coding, nil removes an entry, and one that cannot be decoded still counts")
+    func kinds() throws {
+        let (table, kind) = (NodeTable(log: Place.log), TableKind(time: "seen"))
+        let time = WallTime(unixSeconds: 17)
+        try table.write(kind, "a", value: time)
+        #expect(table["seen", "a"]?.value == "17" && table[kind, "a"]?.value == time)
+        try table.write(kind, "a", value: nil)
+        try table.write("seen", "b", value: "of a newer version")
+        #expect(table.entries(of: kind).map(\.name) == ["b"] && table[kind, "b"]?.value == nil)
     }
 
     @Test("a folder has one server at a time")

@@ -37,7 +37,7 @@ private final class FakeHost: AdmissionHost {
     func tenant(owning endpoint: String) -> String? { nil }
     func duplicate(of agent: AgentIdentity, at endpoint: String) -> String? { otherMachine }
     func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool { false }
-    func recheckTunnels(whenChanged kind: String) {}
+    func recheckTunnels<Value>(whenChanged kind: TableKind<Value>) {}
 }
 
 private final class FakeProbe: ConflictProbing {

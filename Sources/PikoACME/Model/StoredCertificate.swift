@@ -5,9 +5,6 @@
 import PikoCore
 
 struct StoredCertificate: Equatable, Sendable {
-    /// The entries of the table, by the name of the certificate: a host name or "*.example.com".
-    static let kind = "certificate"
-
     let span: ValidityPeriod
     /// The URL of the CA's directory.
     let directory: String

@@ -67,10 +67,10 @@ package final class NodeTable: Sendable {
     package var hasUnread: Bool { !unread.isEmpty }
 
     /// The version of an entry that is in the table and was not taken back.
-    package func version(of kind: String, _ name: String) -> UInt64? { state.withLock { $0[kind, name]?.version } }
+    func version(of kind: String, _ name: String) -> UInt64? { state.withLock { $0[kind, name]?.version } }
 
     /// An entry that was not taken back.
-    package subscript(kind: String, name: String) -> TableEntry? {
+    subscript(kind: String, name: String) -> TableEntry? {
         if let entry = unread.entry(kind, name), state.withLock({ $0.stored(kind, name) }) == nil {
             log.warn("a file that cannot be read counts for this name") {
                 $0.add("kind", kind)
@@ -82,25 +82,25 @@ package final class NodeTable: Sendable {
     }
 
     /// The entries of a kind that were not taken back, sorted by name.
-    package func entries(of kind: String) -> [TableEntry] {
+    func entries(of kind: String) -> [TableEntry] {
         state.withLock { $0.entries(of: kind) }.sorted { $0.name < $1.name }
     }
 
     /// Those of them whose names pass a test, in any order. The test runs under the table's lock.
-    package func entries(of kind: String, named isWanted: (String) -> Bool) -> [TableEntry] {
+    func entries(of kind: String, named isWanted: (String) -> Bool) -> [TableEntry] {
         state.withLock { $0.entries(of: kind, named: isWanted) }
     }
 
     /// Calls `body` with their names, on any thread, after entries of a kind have changed. It must look up what it
     /// needs.
-    package func watch(_ kind: String, _ body: @escaping @Sendable (_ names: [String]) -> Void) {
+    func watch(_ kind: String, _ body: @escaping @Sendable (_ names: [String]) -> Void) {
         watchers.withLock { $0.append((kind, body)) }
     }
 
     /// Writes an entry for all members. `value`: empty to take it back.
     /// - Parameter onSaved: runs once on any thread when the entry is on the disk, or could not be written.
     @discardableResult
-    package func write(
+    func write(
         _ kind: String, _ name: String, value: String, end: WallTime = .distantFuture,
         onSaved: (@Sendable (String?) -> Void)? = nil
     ) throws(TableFault) -> TableEntry {
@@ -119,7 +119,7 @@ package final class NodeTable: Sendable {
     }
 
     /// Throws if the entry is new, and the room that is left is for other owners.
-    package func reserve(_ kind: String, _ name: String, for owner: ShareOwner) throws(TableFault) {
+    func reserve(_ kind: String, _ name: String, for owner: ShareOwner) throws(TableFault) {
         guard let fill = state.withLock({ $0[kind, name] == nil ? $0.fill(of: kind) : nil }),
             !reserves.withLock({ $0.admits(owner, to: kind, fill: fill) })
         else { return }

@@ -30,10 +30,11 @@ package final class TableBroadcast {
     private init(completion: @escaping (End) -> Void) { self.completion = completion }
 
     /// Call it on `loop`. `completion` runs there once, in a later turn.
-    package static func write(
-        _ kind: String, _ names: [String], value: String, to table: NodeTable, gossip: LoopBound<GossipShell>,
+    package static func write<Value>(
+        _ kind: TableKind<Value>, _ names: [String], value: Value?, to table: NodeTable, gossip: LoopBound<GossipShell>,
         from loop: EventLoop, _ completion: @escaping (End) -> Void
     ) {
+        let (kind, value) = (kind.name, kind.text(of: value))
         let waiting = LoopBound<(End) -> Void>(on: loop)
         waiting.value = completion
         // Once: it holds the client's connection, which must not end on gossip's loop.

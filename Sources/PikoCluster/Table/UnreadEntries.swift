@@ -7,18 +7,23 @@ import PikoRuntime
 
 /// A kind that denies access, and therefore fails closed. Without its folder, the table does not open.
 package struct FailClosedKind: Sendable {
-
-    package init(
-        name: String, message: StaticString,
-        substitute: @escaping @Sendable (_ start: WallTime) -> (value: String, end: WallTime)
-    ) {
-        (self.name, self.message, self.substitute) = (name, message, substitute)
-    }
     let name: String
-    /// The log message for each file that cannot be read.
     let message: StaticString
-    /// The value and the expiry of the entry that counts instead, given when the node started.
     let substitute: @Sendable (_ start: WallTime) -> (value: String, end: WallTime)
+
+    /// - Parameters:
+    ///   - message: is logged for each file that cannot be read.
+    ///   - substitute: the value and the expiry of the entry that counts instead, given when the node started.
+    package init<Value>(
+        _ kind: TableKind<Value>, message: StaticString,
+        substitute: @escaping @Sendable (_ start: WallTime) -> (value: Value, end: WallTime)
+    ) {
+        (name, self.message) = (kind.name, message)
+        self.substitute = {
+            let (value, end) = substitute($0)
+            return (kind.text(of: value), end)
+        }
+    }
 }
 
 package struct UnreadEntries: Sendable {

@@ -13,14 +13,14 @@ struct OfflineRoutes {
     /// How long a release outlives the entry of a node that has missed it.
     private static let releaseMemory: TimeAmount = .days(7)
 
-    var entries: [TableEntry] { table.entries(of: TableEntry.parts).filter { !cluster.isServed($0.name) } }
+    var entries: [TableRecord<WallTime>] { table.entries(of: .routes).filter { !cluster.isServed($0.name) } }
 
     /// Gives the paths of a route back to the rest of its endpoint, on all nodes that share the table.
     func release(_ route: String, by admin: AdminOperator) -> HTTPResponse {
         if cluster.isServed(route) { return .error(409, "an agent serves \(route): stop it first") }
-        guard table[TableEntry.parts, route] != nil else { return .error(404, "no route \(route)") }
+        guard table[.routes, route] != nil else { return .error(404, "no route \(route)") }
         do throws(TableFault) {
-            try table.write(TableEntry.parts, route, value: "", end: WallTime.now + Self.releaseMemory)
+            try table.write(.routes, route, value: nil, end: WallTime.now + Self.releaseMemory)
         } catch {
             return .error(503, "the shared table is full")
         }

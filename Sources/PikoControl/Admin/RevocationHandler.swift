@@ -96,7 +96,7 @@ final class RevocationHandler {
         _ order: Order, keys: [String], isKnown: Bool, _ answer: @escaping (HTTPResponse) -> Void
     ) {
         let wasRevoked = isRevoked(order.name)
-        let (names, value) = (entries(order, keys), order.revokes ? text(of: order) : "")
+        let (names, value) = (entries(order, keys), order.revokes ? record(of: order) : nil)
         TableBroadcast.write(Revocations.kind, names, value: value, to: node.table, gossip: gossip, from: loop) {
             [self] end in
             switch end {
@@ -116,11 +116,11 @@ final class RevocationHandler {
         "the other nodes would not know: set cluster.gossip.keys on all of them, which also encrypts gossip"
 
     /// The entry's value.
-    private func text(of order: Order) -> String {
+    private func record(of order: Order) -> JSONValue {
         JSONValue.object([
             ("since", .text(ISO8601.text(WallTime.now))), ("by", .text(order.by.bearer.name)),
             ("from", .text(order.by.address)),
-        ]).text
+        ])
     }
 
     private func record(_ order: Order, _ keys: [String]) {

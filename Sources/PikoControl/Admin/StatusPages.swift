@@ -48,18 +48,18 @@ struct StatusList: Sendable {
     }
 
     /// The path routes without an agent.
-    func routes(_ entries: [TableEntry]) -> HTTPResponse {
-        func row(_ route: TableEntry) -> JSONValue {
+    func routes(_ entries: [TableRecord<WallTime>]) -> HTTPResponse {
+        func row(_ route: TableRecord<WallTime>) -> JSONValue {
             .object([("route", .text(route.name)), ("reserved_until", .text(ISO8601.text(route.expiry)))])
         }
         return page(entries, by: \.name) { .list($0.map(row)) }
     }
 
     /// The revoked subjects, since when and by whom.
-    func revocations(_ entries: [TableEntry]) -> HTTPResponse {
+    func revocations(_ entries: [TableRecord<JSONValue>]) -> HTTPResponse {
         page(entries, by: \.name) {
             // The value is an object, too.
-            .list($0.map { .literal("{\"name\":\(JSONValue.text($0.name).text),\($0.value.dropFirst())") })
+            .list($0.map { .literal("{\"name\":\(JSONValue.text($0.name).text),\($0.text.dropFirst())") })
         }
     }
 }

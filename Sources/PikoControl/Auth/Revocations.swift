@@ -8,21 +8,22 @@ import PikoRuntime
 import Synchronization
 
 /// Those who are locked out, and those who have logged out.
-final class Revocations: Exclusions, Logouts {
-    static let kind = TableEntry.lockouts
-    /// The value is the time in milliseconds since 1970.
-    static let logouts = "logout"
+package final class Revocations: Exclusions, Logouts {
+    package static let kind = TableKind(json: TableEntry.lockouts)
+    static let logouts = TableKind<WallTime>(
+        "logout", encode: { String($0.unixMilliseconds) }, decode: { UInt64($0).map { WallTime(unixMilliseconds: $0) } }
+    )
     /// If its file is damaged, a revocation stays, and a logout ends the user's logins.
     static let failClosed = [
-        FailClosedKind(name: kind, message: "a lock-out cannot be read: whoever it names stays locked out") { start in
+        FailClosedKind(kind, message: "a lock-out cannot be read: whoever it names stays locked out") { start in
             let order: JSONValue = .object([
                 ("since", .text(ISO8601.text(start))), ("by", .text("a file that cannot be read")),
                 ("from", .text("")),
             ])
-            return (order.text, .distantFuture)
+            return (order, .distantFuture)
         },
-        FailClosedKind(name: logouts, message: "a logout cannot be read: this person has to log in again") { start in
-            (String(start.unixMilliseconds), start + LoginToken.lifetime)
+        FailClosedKind(logouts, message: "a logout cannot be read: this person has to log in again") { start in
+            (start, start + LoginToken.lifetime)
         },
     ]
 
@@ -60,7 +61,7 @@ final class Revocations: Exclusions, Logouts {
 
     // MARK: Locked out
 
-    func isRevoked(_ names: [BearerName]) -> Bool { revocation(of: names) != nil }
+    package func isRevoked(_ names: [BearerName]) -> Bool { revocation(of: names) != nil }
 
     /// The newest version of the entries that lock out whoever has these names; nil if there are none.
     func revocation(of names: [BearerName]) -> UInt64? {
@@ -79,7 +80,7 @@ final class Revocations: Exclusions, Logouts {
 
     // MARK: Tenants
 
-    func standing(ofTenant id: String) -> TenantStanding { tenants.standing(of: id) }
+    package func standing(ofTenant id: String) -> TenantStanding { tenants.standing(of: id) }
 
     /// Whether an operator has ended the access of an agent with these names, which is then not a problem.
     func isOffboarded(_ names: [BearerName]) -> Bool {
@@ -88,16 +89,14 @@ final class Revocations: Exclusions, Logouts {
 
     // MARK: Logged out
 
-    func hasLoggedOut(_ identity: Identity) -> Bool { identity.start <= lastLogout(of: identity.subject) }
+    package func hasLoggedOut(_ identity: Identity) -> Bool { identity.start <= lastLogout(of: identity.subject) }
 
     /// When a person has logged out last; `.epoch`: never.
-    func lastLogout(of subject: String) -> WallTime {
-        WallTime(unixMilliseconds: table[Self.logouts, subject].flatMap { UInt64($0.value) } ?? 0)
-    }
+    package func lastLogout(of subject: String) -> WallTime { table[Self.logouts, subject]?.value ?? .epoch }
 
     /// Ends all logins of a person that have begun until a time.
     /// - Parameter end: when the last of these logins has ended by itself.
-    func logOut(_ subject: String, at time: WallTime, until end: WallTime) throws(TableFault) {
-        try table.write(Self.logouts, subject, value: String(time.unixMilliseconds), end: end)
+    package func logOut(_ subject: String, at time: WallTime, until end: WallTime) throws(TableFault) {
+        try table.write(Self.logouts, subject, value: time, end: end)
     }
 }

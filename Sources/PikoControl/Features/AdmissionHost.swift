@@ -32,7 +32,7 @@ package protocol AdmissionHost: Sendable {
     /// Whether a peer has a tunnel of the endpoint.
     func isServedElsewhere(_ endpoint: String, excluding nodes: [String]) -> Bool
     /// Calls `TunnelGuard.keepsTunnel` for all tunnels whenever an entry of this kind changes.
-    func recheckTunnels(whenChanged kind: String)
+    func recheckTunnels<Value>(whenChanged kind: TableKind<Value>)
 }
 
 struct NodeAdmissionHost: AdmissionHost {
@@ -60,7 +60,7 @@ struct NodeAdmissionHost: AdmissionHost {
         node.cluster.remoteListeners(endpoint, excluding: nodes) > 0
     }
 
-    func recheckTunnels(whenChanged kind: String) {
+    func recheckTunnels<Value>(whenChanged kind: TableKind<Value>) {
         table.watch(kind) { [loops = node.loops] _ in loops.post { $0.recheckTunnels() } }
     }
 }

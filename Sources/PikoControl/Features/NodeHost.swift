@@ -36,7 +36,9 @@ struct NodeHost: ServerHost {
 
     func makeProbe() -> NodeProbe { NodeProbe(node, gossip: gossip, adminRefusals: adminRefusals, on: loop) }
 
-    func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void) {
+    func publish<Value>(
+        _ kind: TableKind<Value>, _ name: String, value: Value, _ completion: @escaping (TableBroadcast.End) -> Void
+    ) {
         TableBroadcast.write(kind, [name], value: value, to: node.table, gossip: gossip, from: loop, completion)
     }
 

@@ -26,7 +26,8 @@ package protocol ServerHost {
     /// Why peers would not get an entry; nil if they would.
     var tableObstacle: String? { get }
     /// Writes an entry, and waits for the disk and for the peers.
-    func publish(_ kind: String, _ name: String, value: String, _ completion: @escaping (TableBroadcast.End) -> Void)
+    func publish<Value>(
+        _ kind: TableKind<Value>, _ name: String, value: Value, _ completion: @escaping (TableBroadcast.End) -> Void)
     /// The peers that do not announce a feature, including unreachable ones.
     func peers(without feature: FeatureName) -> [String]
 

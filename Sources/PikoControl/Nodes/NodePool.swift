@@ -12,7 +12,7 @@ extension ServerNode {
     /// Passes a node's status change to all loops, for their connections to that node. Call after the cluster view was
     /// updated. Any thread.
     func clusterDidChange(_ change: ClusterChange) {
-        KnownOffers(cluster: cluster, table: table).record(change) { agents.hasRoom($0, $1, for: $1) }
+        KnownOffers(cluster: cluster, table: table).record(change) { agents.hasRoom(KnownOffers.kind, $0, for: $0) }
         for hook in hooks.onClusterChange { hook(change) }
         switch change {
         // Clients of a cluster node are better refused than kept waiting, also after a crash.

@@ -7,7 +7,9 @@ import PikoCore
 import PikoRuntime
 
 struct KnownOffers: Sendable {
-    private static let kind = "offers"
+    /// The offers stay text, so that those of newer versions are kept.
+    static let kind = TableKind<[String]>(
+        "offers", encode: { $0.joined(separator: " ") }, decode: { $0.split(separator: " ").map(String.init) })
     /// How long an entry lasts, and after which an unchanged one is written again.
     private static let lifetime: TimeAmount = .days(7)
     private static let renewal: TimeAmount = .days(1)
@@ -21,23 +23,22 @@ struct KnownOffers: Sendable {
 
     var offline: [String: [ServiceOffer]] {
         let entries = table.entries(of: Self.kind).filter { !cluster.isServed($0.name) }
-        let pairs = entries.map { ($0.name, $0.value.split(separator: " ").compactMap { ServiceOffer(text: $0) }) }
+        let pairs = entries.map { ($0.name, ($0.value ?? []).compactMap { ServiceOffer(text: $0) }) }
         return Dictionary(pairs) { first, _ in first }
     }
 
     /// Call it after the cluster's view has the change.
-    func record(_ change: ClusterChange, hasRoom: (_ kind: String, _ endpoint: String) -> Bool) {
+    func record(_ change: ClusterChange, hasRoom: (_ endpoint: String) -> Bool) {
         guard case .mark(let id, let endpoint, .offer(let changed), _) = change, !EndpointName.isRandom(endpoint),
             // Nodes without gossip keys share no table, so each writes what it sees.
             id == cluster.localID || cluster.proofs.secrets.isEmpty
         else { return }
         let current = cluster.nodes.filter { $0.status == .active }.flatMap { $0.offers(of: endpoint) }
         let (entry, now) = (table[Self.kind, endpoint], WallTime.now)
-        let value =
-            current.isEmpty ? entry?.value ?? changed.text : Set(current.map(\.text)).sorted().joined(separator: " ")
+        let value = current.isEmpty ? entry?.value ?? [changed.text] : Set(current.map(\.text)).sorted()
         if let entry, entry.value == value, entry.expiry > now + (Self.lifetime - Self.renewal) { return }
         // If the table is full, the endpoint is listed while it is online.
-        guard hasRoom(Self.kind, endpoint) else { return }
+        guard hasRoom(endpoint) else { return }
         _ = try? table.write(Self.kind, endpoint, value: value, end: now + Self.lifetime)
     }
 }

@@ -17,15 +17,15 @@ extension ServerNode {
         let read = { @Sendable [weak table, sites] (names: [String]) in
             // Under the lock of the sites, so that the later of two concurrent changes is applied last.
             for name in names {
-                sites.change { $0.set(name, hadAgent: table?.version(of: TableEntry.parts, name) != nil) }
+                sites.change { $0.set(name, hadAgent: table?.version(of: .routes, name) != nil) }
             }
         }
-        table.watch(TableEntry.parts) { [weak self] names in
+        table.watch(.routes) { [weak self] names in
             read(names)
             // An agent that stays for weeks changes nothing that would renew its entry.
-            for name in names where self?.table[TableEntry.parts, name] == nil { self?.notePart(name, isNews: false) }
+            for name in names where self?.table[.routes, name] == nil { self?.notePart(name, isNews: false) }
         }
-        read(table.entries(of: TableEntry.parts).map(\.name))
+        read(table.entries(of: .routes).map(\.name))
     }
 
     /// An agent, here or at another node, has opened or closed a tunnel. Nodes without gossip keys share no table, so
@@ -34,21 +34,24 @@ extension ServerNode {
     func notePart(_ endpoint: String, isNews: Bool = true) {
         guard !EndpointName.part(endpoint).isEmpty else { return }
         let (now, isServed) = (WallTime.now.rounded(.down), cluster.isServed(endpoint))
-        let entry = table[TableEntry.parts, endpoint]
+        let entry = table[.routes, endpoint]
         guard isServed || isNews && entry != nil else { return }
-        // The value is when its first agent came, as a Unix time.
-        let stored = entry.flatMap { UInt64($0.value) }.map { WallTime(unixSeconds: $0) }
-        let first = stored ?? (isNews ? now : now - Self.partMemory.upperBound)
+        let first = entry?.value ?? (isNews ? now : now - Self.partMemory.upperBound)
         let lived = now - first
         let memory =
             isServed
             ? Self.partMemory.upperBound : min(max(lived, Self.partMemory.lowerBound), Self.partMemory.upperBound)
         if isServed, let entry, entry.expiry > now + (memory - Self.renewal) { return }
-        guard agents.hasRoom(TableEntry.parts, endpoint, for: endpoint) else { return }
+        guard agents.hasRoom(.routes, endpoint, for: endpoint) else { return }
         do throws(TableFault) {
-            try table.write(TableEntry.parts, endpoint, value: String(first.wholeUnixSeconds), end: now + memory)
+            try table.write(.routes, endpoint, value: first, end: now + memory)
         } catch {
             log.error("the shared table has no room for an endpoint") { $0.add("endpoint_id", endpoint) }
         }
     }
+}
+
+extension TableKind<WallTime> {
+    /// The path routes that had an agent. The value is when the first one connected.
+    static var routes: Self { TableKind(time: TableEntry.parts) }
 }

@@ -86,9 +86,9 @@ final class ServerNode: Sendable {
         }
         sites.change { $0.configure(configuration) }
         tenants.configure(configuration.upstream.tenants)
-        for kind in [Revocations.kind, Revocations.logouts] {
-            self.table.watch(kind) { [loops] _ in loops.post { $0.endRefused() } }
-        }
+        let endRefused: @Sendable ([String]) -> Void = { [loops] _ in loops.post { $0.endRefused() } }
+        self.table.watch(Revocations.kind, endRefused)
+        self.table.watch(Revocations.logouts, endRefused)
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)
         watchPassed()
         watchParts()

@@ -36,7 +36,7 @@ extension ServerPhases {
 
 extension ServerNode {
     /// The kind of the table's entries that name an endpoint of `hosts` whose service keeps its certificate.
-    static let passedKind = "passed"
+    static let passedKind = TableKind(flag: "passed", text: "tls")
 
     /// Learns from the table whose services keep their certificates.
     func watchPassed() {
@@ -56,7 +56,7 @@ extension ServerNode {
         let passes = service == .tls || sites.passesTLS(to: endpoint)
         guard passes != (table[Self.passedKind, endpoint] != nil) else { return }
         do throws(TableFault) {
-            try table.write(Self.passedKind, endpoint, value: passes ? "tls" : "")
+            try table.write(Self.passedKind, endpoint, value: passes ? () : nil)
         } catch {
             log.error("the shared table has no room for an endpoint") { $0.add("endpoint_id", endpoint) }
         }

@@ -61,7 +61,7 @@ final class AgentMemory: Sendable {
     }
 
     /// Whether the owner of an endpoint may write this entry of the shared table.
-    func hasRoom(_ kind: String, _ name: String, for endpoint: String) -> Bool {
+    func hasRoom<Value>(_ kind: TableKind<Value>, _ name: String, for endpoint: String) -> Bool {
         !owners.areSeveral || (try? table.reserve(kind, name, for: owners.owner(of: endpoint))) != nil
     }
 
@@ -235,7 +235,7 @@ final class AgentMemory: Sendable {
         }
     }
 
-    private static let gone = "gone"
+    private static let gone = TableKind(flag: "gone")
     /// How long forwards may look for the agent.
     private static let timeToSearch: TimeAmount = .minutes(10)
 
@@ -243,20 +243,20 @@ final class AgentMemory: Sendable {
     func noteGone(_ listener: ListenerName) {
         let end = WallTime.now + Self.timeToSearch
         guard hasRoom(Self.gone, listener.text, for: listener.endpoint) else { return }
-        _ = try? table.write(Self.gone, listener.text, value: "1", end: end)
+        _ = try? table.write(Self.gone, listener.text, value: (), end: end)
     }
 
     /// Tells all nodes that no request need wait for the endpoint's agent, which was revoked.
     /// - Parameter timeout: how long they would wait. Later outages are those of other agents.
     func noteRevoked(_ endpoint: String, timeout: TimeAmount) {
         let end = WallTime.now + .seconds(timeout.wholeSeconds + 2)
-        _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: "1", end: end)
+        _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: (), end: end)
     }
 
     /// The agent was let in again, so its TCP connections can continue.
     func noteBack(_ listener: ListenerName) {
         if table[Self.gone, listener.text] != nil {
-            _ = try? table.write(Self.gone, listener.text, value: "", end: .epoch)
+            _ = try? table.write(Self.gone, listener.text, value: nil, end: .epoch)
         }
     }
 
@@ -344,7 +344,7 @@ final class AgentMemory: Sendable {
     /// The server has restarted, and does not know which agents will reconnect.
     func expectAll() { state.withLock { $0.restartedAt = WallTime.now } }
 
-    private static let kind = "agents"
+    static let kind = TableKind<AgentRow>("agents", encode: { $0.storedJSON.text }, decode: { AgentRow.read($0) })
     /// Time after which an agent that connects again is written again.
     private static let day: TimeAmount = .days(1)
     /// Time within which an agent that connects and disconnects is written once.
@@ -372,25 +372,25 @@ final class AgentMemory: Sendable {
         let expiry = isNamed ? longest : min(end, longest)
         guard hasRoom(Self.kind, row.identity, for: row.endpoint) else { return }
         // A full table forgets nobody who is in it.
-        _ = try? table.write(Self.kind, row.identity, value: row.storedJSON.text, end: expiry)
+        _ = try? table.write(Self.kind, row.identity, value: row, end: expiry)
     }
 
     /// The secret with which this agent has connected last. A device may have renewed its token since it opened the
     /// row's tunnel; its `key` stays the same.
     func renewedSigner(of row: AgentRow) -> String? {
-        guard row.key != row.name, let last = table[Self.kind, row.identity] else { return nil }
-        return AgentRow.read(last.value).first { $0.key == row.key }?.signedBy
+        guard row.key != row.name, let last = table[Self.kind, row.identity]?.value else { return nil }
+        return last.key == row.key ? last.signedBy : nil
     }
 
     /// The last row of each agent, except for those with these identities.
     func rows(excluding identities: Set<String>) -> [AgentRow] {
-        table.entries(of: Self.kind).filter { !identities.contains($0.name) }.flatMap { AgentRow.read($0.value) }
+        table.entries(of: Self.kind).filter { !identities.contains($0.name) }.compactMap(\.value)
     }
 
     /// The last rows of the agents of some endpoints. Reads no other rows.
     func rows(ofEndpoints isWanted: (String) -> Bool) -> [AgentRow] {
         table.entries(of: Self.kind, named: { isWanted(String($0.prefix { $0 != "\n" })) })
-            .flatMap { AgentRow.read($0.value) }
+            .compactMap(\.value)
     }
 
     /// The last rows of agents with this name. Does not read all the others, which can take seconds.
@@ -399,7 +399,7 @@ final class AgentMemory: Sendable {
         // Behind the endpoint and a line end.
         return table.entries(of: Self.kind).filter { entry in
             BearerName(entry.name[(entry.name.lastIndex(of: "\n") ?? entry.name.startIndex)...]) == name
-        }.flatMap { AgentRow.read($0.value) }
+        }.compactMap(\.value)
     }
 }
 

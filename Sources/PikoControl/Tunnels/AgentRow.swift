@@ -123,8 +123,8 @@ struct AgentRow: Decodable, Sendable {
     }
 
     /// Reads a stored row; none if the text is not one.
-    static func read(_ text: String) -> [AgentRow] {
-        (try? JSONDecoder().decode(AgentRow.self, from: Data(text.utf8))).map { [$0] } ?? []
+    static func read(_ text: String) -> AgentRow? {
+        try? JSONDecoder().decode(AgentRow.self, from: Data(text.utf8))
     }
 
     /// Reads the list of a peer.

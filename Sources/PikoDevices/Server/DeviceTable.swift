@@ -11,20 +11,29 @@ import PikoProxy
 import PikoRuntime
 
 struct DeviceTable: Sendable {
-    /// The machine that has a name (DeviceMachine).
-    static let machines = "machines"
-    /// The changes of a name (NameChange).
-    static let changes = "device-names"
+    /// The machine that has a name.
+    static let machines = TableKind<DeviceMachine>("machines", encode: { $0.text }, decode: { DeviceMachine(text: $0) })
+    /// The changes of a name.
+    static let changes = TableKind<[NameChange]>(
+        "device-names", encode: { $0.map(\.text).joined(separator: "\n") }, decode: { NameChange.read($0) })
     /// The newest token that each device has used, by the time when it was made, and its address.
-    private static let devices = "devices"
+    private static let devices = TableKind<(madeAt: WallTime, address: String)>("devices") {
+        "\($0.madeAt.wholeUnixSeconds) \($0.address)"
+    } decode: { text in
+        let parts = text.split(separator: " ", maxSplits: 1)
+        let madeAt = parts.first.flatMap { Double($0) }.map { UInt64(min(max($0, 0), 1e11)) } ?? 0
+        return (WallTime(unixSeconds: madeAt), parts.count > 1 ? String(parts[1]) : "")
+    }
     /// Tokens that a device still uses although it got newer ones, because it cannot write them.
-    private static let oldTokens = "old-tokens"
-    /// Devices without persistent storage (DeviceRecord). These entries never expire.
-    private static let records = "device-records"
+    private static let oldTokens = TableKind(flag: "old-tokens")
+    /// Devices without persistent storage. These entries never expire.
+    private static let records = TableKind<DeviceRecord>(
+        "device-records", encode: { $0.text }, decode: { DeviceRecord(text: $0) })
     /// Devices that have a token of a new secret, perhaps only in memory. The value is their machine ID.
-    private static let unproven = "device-unproven"
+    private static let unproven = TableKind(text: "device-unproven")
     /// The name of a device whose token has expired, by its machine ID, until it enrols again.
-    private static let returns = "device-returns"
+    private static let returns = TableKind<NameChange>(
+        "device-returns", encode: { $0.text }, decode: { NameChange.read($0).first })
     /// How long devices are remembered. One may be switched off for a year.
     private static let memory: TimeAmount = .days(400)
     /// Time within which a device with an expired token enrols again.
@@ -37,7 +46,7 @@ struct DeviceTable: Sendable {
     private func scoped(_ name: String) -> String { tenant.isEmpty ? name : "\(tenant)\n\(name)" }
 
     /// Earlier versions write entries without a tenant. They count until the tenant has a newer one.
-    private func entry(_ kind: String, _ name: String) -> TableEntry? {
+    private func entry<Value>(_ kind: TableKind<Value>, _ name: String) -> TableRecord<Value>? {
         let own = node.table[kind, scoped(name)]
         guard !tenant.isEmpty, let earlier = node.table[kind, name] else { return own }
         guard let own else { return earlier }
@@ -45,7 +54,9 @@ struct DeviceTable: Sendable {
         return earlier.version > own.version && !isFromFuture ? earlier : own
     }
 
-    private func write(_ kind: String, _ name: String, _ value: String, end: WallTime) throws(TableFault) {
+    private func write<Value>(_ kind: TableKind<Value>, _ name: String, _ value: Value, end: WallTime)
+        throws(TableFault)
+    {
         try reserve(kind, name)
         // During a rolling upgrade, an older node would take a rebooted device for a copy.
         if !tenant.isEmpty, node.agreement.hasOlderPeer {
@@ -54,12 +65,12 @@ struct DeviceTable: Sendable {
         try node.table.write(kind, scoped(name), value: value, end: end)
     }
 
-    private func reserve(_ kind: String, _ name: String) throws(TableFault) {
+    private func reserve<Value>(_ kind: TableKind<Value>, _ name: String) throws(TableFault) {
         if node.hasSeveralOwners { try node.table.reserve(kind, scoped(name), for: ShareOwner(tenant: tenant)) }
     }
 
     /// Time between the last change of an entry and now, in either direction: the writer's clock may be wrong.
-    private func age(of entry: TableEntry) -> TimeAmount {
+    private func age<Value>(of entry: TableRecord<Value>) -> TimeAmount {
         let (now, then) = (WallTime.now.rounded(.down), entry.writtenAt.rounded(.down))
         return max(now, then) - min(now, then)
     }
@@ -67,23 +78,23 @@ struct DeviceTable: Sendable {
     // MARK: Names and machines
 
     func machine(of name: String) -> DeviceMachine? {
-        entry(Self.machines, name).flatMap { DeviceMachine(text: $0.value) }
+        entry(Self.machines, name)?.value
     }
 
     func write(_ machine: DeviceMachine, of name: String) {
         // A full table keeps the entries that it has.
-        try? write(Self.machines, name, machine.text, end: WallTime.now + Self.memory)
+        try? write(Self.machines, name, machine, end: WallTime.now + Self.memory)
     }
 
-    func changes(of name: String) -> [NameChange] { entry(Self.changes, name).map { NameChange.read($0.value) } ?? [] }
+    func changes(of name: String) -> [NameChange] { entry(Self.changes, name)?.value ?? [] }
 
     func write(_ changes: [NameChange], of name: String) throws(TableFault) {
-        try write(Self.changes, name, changes.map(\.text).joined(separator: "\n"), end: .distantFuture)
+        try write(Self.changes, name, changes, end: .distantFuture)
     }
 
     /// Whether a device of this tenant has connected under the name. Entries of earlier versions do not count.
     func owns(_ name: String) -> Bool {
-        [Self.devices, Self.machines].contains { node.table[$0, scoped(name)] != nil }
+        node.table[Self.devices, scoped(name)] != nil || node.table[Self.machines, scoped(name)] != nil
     }
 
     // MARK: Tokens
@@ -94,22 +105,20 @@ struct DeviceTable: Sendable {
         else {
             return
         }
-        let value = "\(bearer.madeAt.wholeUnixSeconds) \(agent.address?.description ?? "")"
+        let value = (madeAt: bearer.madeAt, address: agent.address?.description ?? "")
         try? write(Self.devices, bearer.name, value, end: WallTime.now + Self.memory)
     }
 
     /// The newest token that was used under a device's name, from where, and how long ago it was first used.
     func newest(of name: String) -> (madeAt: WallTime, address: String, age: TimeAmount)? {
         guard let entry = entry(Self.devices, name) else { return nil }
-        let parts = entry.value.split(separator: " ", maxSplits: 1)
-        let madeAt = parts.first.flatMap { Double($0) }.map { UInt64(min(max($0, 0), 1e11)) } ?? 0
-        return (WallTime(unixSeconds: madeAt), parts.count > 1 ? String(parts[1]) : "", age(of: entry))
+        return entry.value.map { ($0.madeAt, $0.address, age(of: entry)) }
     }
 
     /// The device needs this token also after it expires.
     func recordUse(of bearer: TokenBearer) {
         // `isStillUsed` enforces the time limit. If the entry expired then, a wrong clock would delete it for good.
-        try? write(Self.oldTokens, bearer.tokenID, "1", end: WallTime.now + Self.memory * 25)
+        try? write(Self.oldTokens, bearer.tokenID, (), end: WallTime.now + Self.memory * 25)
     }
 
     /// Whether a device may renew this token after it expires: it has done so before, and cannot write a newer one.
@@ -144,19 +153,19 @@ struct DeviceTable: Sendable {
     }
 
     func record(_ key: RecordKey) -> DeviceRecord? {
-        node.table[Self.records, scoped(key.digest)].flatMap { DeviceRecord(text: $0.value) }
+        node.table[Self.records, scoped(key.digest)]?.value
     }
 
     func write(_ record: DeviceRecord, _ key: RecordKey) throws(TableFault) {
         guard record != self.record(key) else { return }
         try reserve(Self.records, key.digest)
-        try node.table.write(Self.records, scoped(key.digest), value: record.text)
+        try node.table.write(Self.records, scoped(key.digest), value: record)
     }
 
     /// The present names of the devices with a record, and whether each is known to have no storage.
     var recordedNames: [String: Bool] {
         let own = node.table.entries(of: Self.records).filter { $0.name == scoped(String($0.name.suffix(64))) }
-        let names = own.compactMap { DeviceRecord(text: $0.value) }.map {
+        let names = own.compactMap(\.value).map {
             (NameChange.last(of: $0.name.name, at: $0.name.time, changes).name, $0.isConfirmed)
         }
         return Dictionary(names) { $0 || $1 }
@@ -164,7 +173,7 @@ struct DeviceTable: Sendable {
 
     /// Where a device got a token that it may not have stored; nil if it is not in doubt.
     func unprovenMachine(of name: String) -> String? {
-        node.table[Self.unproven, scoped(name)].flatMap { $0.value.isEmpty ? nil : $0.value }
+        node.table[Self.unproven, scoped(name)]?.value
     }
 
     /// - Parameter machineID: nil when the device has shown that it has storage.
@@ -172,7 +181,7 @@ struct DeviceTable: Sendable {
         guard machineID != unprovenMachine(of: name) else { return }
         let end = machineID == nil ? WallTime.now + Self.memory : .distantFuture
         guard (try? reserve(Self.unproven, name)) != nil else { return }
-        _ = try? node.table.write(Self.unproven, scoped(name), value: machineID ?? "", end: end)
+        _ = try? node.table.write(Self.unproven, scoped(name), value: machineID, end: end)
     }
 
     // MARK: Devices whose token has expired
@@ -182,13 +191,13 @@ struct DeviceTable: Sendable {
         guard let entry = node.table[Self.returns, scoped(machineID)], age(of: entry) < Self.timeToReturn else {
             return nil
         }
-        return NameChange.read(entry.value).first.map { ($0, age(of: entry)) }
+        return entry.value.map { ($0, age(of: entry)) }
     }
 
     /// - Parameter name: nil when the device has returned.
     func expect(_ name: NameChange?, at machineID: String) throws(TableFault) {
         let end = WallTime.now + Self.timeToReturn
         try reserve(Self.returns, machineID)
-        try node.table.write(Self.returns, scoped(machineID), value: name?.text ?? "", end: end)
+        try node.table.write(Self.returns, scoped(machineID), value: name, end: end)
     }
 }

@@ -20,7 +20,8 @@ package final class DevicesFeature: ServerFeature {
         hooks.shared.credentialRecords = devices
         hooks.shared.upstreamRoutes.append(DeviceTokenRoute(node: node))
         hooks.routes.append(FeatureRoute([.put, .delete], ["names", "*"], needs: .order) { [self] in $1(swap($0)) })
-        for kind in [DeviceTable.machines, DeviceTable.changes] { node.recheckTunnels(whenChanged: kind) }
+        node.recheckTunnels(whenChanged: DeviceTable.machines)
+        node.recheckTunnels(whenChanged: DeviceTable.changes)
     }
 
     private func swap(_ request: AdminRequest) -> HTTPResponse {

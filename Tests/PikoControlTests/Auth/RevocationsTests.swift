@@ -21,17 +21,17 @@ struct RevocationsTests {
     @Test("a lock-out holds for every spelling of a name, until the last entry for it is taken back")
     func spellings() throws {
         let table = NodeTable(log: log)
-        try table.write(Revocations.kind, "Bob@Example.com", value: "{}")
+        try table.write(Revocations.kind, "Bob@Example.com", value: .object([]))
         let revocations = Revocations(table)
         let bob = [BearerName("bob@example.com ")]
         #expect(revocations.isRevoked(bob) && !revocations.isRevoked([BearerName("rob@example.com")]))
         let version = revocations.version
-        let newest = try table.write(Revocations.kind, "bob@example.com", value: "{}").version
+        let newest = try table.write(Revocations.kind, "bob@example.com", value: .object([])).version
         #expect(revocations.version != version && revocations.revocation(of: bob) ?? 0 >= newest)
         #expect(revocations.entries(of: "BOB@example.com") == ["Bob@Example.com", "bob@example.com"])
-        try table.write(Revocations.kind, "bob@example.com", value: "")
+        try table.write(Revocations.kind, "bob@example.com", value: nil)
         #expect(revocations.isRevoked(bob))
-        try table.write(Revocations.kind, "Bob@Example.com", value: "")
+        try table.write(Revocations.kind, "Bob@Example.com", value: nil)
         #expect(!revocations.isRevoked(bob) && revocations.entries(of: "bob@example.com").isEmpty)
     }
 

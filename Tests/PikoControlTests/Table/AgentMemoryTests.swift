@@ -19,7 +19,9 @@ import Testing
             (row.name, row.key) = ("\(isDevice)", "token-abc")
             memory.note(row, isDevice: isDevice, isOpen: false, end: .distantFuture)
         }
-        let days = memory.table.entries(of: "agents").map { ($0.end - $0.version / 1_000_000 + 3600) / 86_400 }
+        let days = memory.table.entries(of: AgentMemory.kind).map {
+            ($0.expiry.wholeUnixSeconds - $0.version / 1_000_000 + 3600) / 86_400
+        }
         #expect(days == [30, 400])
     }
 

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: MIT
+// The shared table as the owners of its kinds use it. Any thread.
+
+import PikoCore
+
+extension NodeTable {
+    package subscript<Value>(kind: TableKind<Value>, name: String) -> TableRecord<Value>? {
+        self[kind.name, name].map { TableRecord($0, of: kind) }
+    }
+
+    /// Unlike the subscript, it never substitutes an entry for a damaged file, so watchers may call it.
+    package func version<Value>(of kind: TableKind<Value>, _ name: String) -> UInt64? { version(of: kind.name, name) }
+
+    /// Sorted by name.
+    package func entries<Value>(of kind: TableKind<Value>) -> [TableRecord<Value>] {
+        entries(of: kind.name).map { TableRecord($0, of: kind) }
+    }
+
+    /// In any order. The test runs under the table's lock.
+    package func entries<Value>(of kind: TableKind<Value>, named isWanted: (String) -> Bool) -> [TableRecord<Value>] {
+        entries(of: kind.name, named: isWanted).map { TableRecord($0, of: kind) }
+    }
+
+    /// Calls `body` with the names of changed entries, on any thread.
+    package func watch<Value>(_ kind: TableKind<Value>, _ body: @escaping @Sendable (_ names: [String]) -> Void) {
+        watch(kind.name, body)
+    }
+
+    /// - Parameters:
+    ///   - value: nil removes the entry.
+    ///   - onSaved: runs once on any thread, when the entry is on the disk or with the reason why it is not.
+    @discardableResult
+    package func write<Value>(
+        _ kind: TableKind<Value>, _ name: String, value: Value?, end: WallTime = .distantFuture,
+        onSaved: (@Sendable (String?) -> Void)? = nil
+    ) throws(TableFault) -> TableRecord<Value> {
+        TableRecord(try write(kind.name, name, value: kind.text(of: value), end: end, onSaved: onSaved), of: kind)
+    }
+
+    /// Throws if the entry is new, and the remaining room is reserved for other owners.
+    package func reserve<Value>(_ kind: TableKind<Value>, _ name: String, for owner: ShareOwner) throws(TableFault) {
+        try reserve(kind.name, name, for: owner)
+    }
+}
