@@ -36,6 +36,6 @@ private func compare(_ entries: [TableEntry]) {
     for entry in other.part(after: 0).entries {
         precondition(!one.merge(entry, now: WallTime(unixSeconds: 10)), "an equal table has news")
     }
-    _ = one.removeEnded(now: .distantFuture)
+    _ = one.removeExpired(now: .distantFuture)
     precondition(one.count == 0 && one.mark.digest == 0, "entries without an end remain")
 }

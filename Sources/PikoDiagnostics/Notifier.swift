@@ -80,7 +80,7 @@ final class Notifier {
         }
         let listed = Set(list.all.map(\.name))
         let expiring = entries.filter {
-            $0.end < WallTime.now.wholeUnixSeconds + Self.memory / 2 && listed.contains($0.name)
+            $0.expiry.wholeUnixSeconds < WallTime.now.wholeUnixSeconds + Self.memory / 2 && listed.contains($0.name)
         }
         store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.text) })
         let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []

@@ -107,7 +107,7 @@ public struct ProgramLogin: Sendable {
         request.tls = try BlockingHTTPClient.identity(connect.tls, "connect.tls", towards: connect.url)
         request.proxy = connect.proxyURL
         if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }
-        return try BlockingHTTPClient.answer(to: request)
+        return try BlockingHTTPClient.response(to: request)
     }
 
     private static func failure(_ reply: HTTPClientResponse) -> HTTPClientError {

@@ -17,13 +17,13 @@ package final class TokenExpiry {
         guard end < .distantFuture else { return nil }
         self.end = end
         self.onExpiry = onExpiry
-        timer = Timer(on: loop) { [unowned self] in look() }
+        timer = Timer(on: loop) { [unowned self] in check() }
         timer?.arm(WallTime.now.wait(until: end) ?? .zero)
     }
 
     package func cancel() { timer = nil }
 
-    private func look() {
+    private func check() {
         if let wait = WallTime.now.wait(until: end) { timer?.arm(wait) } else { onExpiry() }
     }
 }

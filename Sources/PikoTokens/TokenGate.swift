@@ -206,7 +206,7 @@ package final class TokenGate {
 
     private func keep(_ unverified: UnverifiedToken, _ grant: TokenGrant) {
         if unverified.version != version { forget(unverified.version) }
-        tokens.visitors.note(grant.bearer)
+        tokens.visitors.record(grant.bearer)
         cache.keep(unverified.token, tenant: Array(unverified.tenant.utf8), grant)
     }
 

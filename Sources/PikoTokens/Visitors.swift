@@ -56,25 +56,25 @@ package final class Visitors: Sendable {
         var ended: [UInt64: Ended] = [:]
     }
 
-    private static let mostNames = 10_000
-    private static let mostLockOuts = 256
+    private static let maxNames = 10_000
+    private static let maxRevocations = 256
     /// By how many bytes a misspelt name can be longer or shorter.
     private static let lengthOfMistake = 2
 
     private let state = Mutex(State())
 
     /// The target with which a node asks another one.
-    package static func lookup(about name: String, _ lockOuts: [UInt64]) -> String {
-        let orders = lockOuts.map { String($0) }.joined(separator: ",")
+    package static func lookup(about name: String, _ revocations: [UInt64]) -> String {
+        let orders = revocations.map { String($0) }.joined(separator: ",")
         return "/status/visitors?name=\(PercentEncoding.pathSegment(name))&orders=\(orders)"
     }
 
     /// Somebody has sent a valid token or login. Call it when the token is seen for the first time.
-    package func note(_ bearer: TokenBearer) {
+    package func record(_ bearer: TokenBearer) {
         state.withLock { state in
             // Some clients have a new token for each connection.
             for name in [bearer.name] + [bearer.issuedID].compactMap({ $0 }) where !name.isEmpty {
-                if state.names.count >= Self.mostNames {
+                if state.names.count >= Self.maxNames {
                     state.hasForgotten = !state.olderNames.isEmpty
                     (state.olderNames, state.names) = (state.names, [:])
                 }
@@ -89,21 +89,21 @@ package final class Visitors: Sendable {
     }
 
     /// A lock-out has ended a connection.
-    package func noteEnd(by lockOut: UInt64, of kind: WritableKeyPath<Ended, Int>) {
+    package func recordEnd(by revocation: UInt64, of kind: WritableKeyPath<Ended, Int>) {
         state.withLock { state in
-            state.ended[lockOut, default: Ended()][keyPath: kind] += 1
-            if state.ended.count > Self.mostLockOuts { state.ended[state.ended.keys.min() ?? 0] = nil }
+            state.ended[revocation, default: Ended()][keyPath: kind] += 1
+            if state.ended.count > Self.maxRevocations { state.ended[state.ended.keys.min() ?? 0] = nil }
         }
     }
 
-    /// - Parameter lockOuts: the versions of an order's entries.
-    package func traces(of name: String, _ lockOuts: [UInt64]) -> Traces {
+    /// - Parameter revocations: the versions of an order's entries.
+    package func traces(of name: String, _ revocations: [UInt64]) -> Traces {
         let key = BearerName(name)
         var traces = Traces(known: spelling(of: name) != nil)
         let (names, hasForgotten, ended) = state.withLock { state in
             (
                 traces.known ? [:] : state.names.merging(state.olderNames) { one, _ in one }, state.hasForgotten,
-                lockOuts.compactMap { state.ended[$0] }
+                revocations.compactMap { state.ended[$0] }
             )
         }
         for part in ended {

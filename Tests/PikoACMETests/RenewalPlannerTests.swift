@@ -7,6 +7,7 @@ import TestSupport
 import Testing
 
 @testable import PikoACME
+@testable import PikoCluster
 @testable import PikoCore
 
 struct RenewalPlannerTests {

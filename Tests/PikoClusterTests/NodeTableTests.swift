@@ -37,7 +37,7 @@ import Testing
         try table.write("revoked", "gone", value: "x")
         try table.write("revoked", "gone", value: "")
         try table.write("agents", "ended", value: "x", end: 5)
-        table.removeEnded()
+        table.removeExpired()
         table.finish()
         let away = TableEntry(kind: "agents", name: "away", value: "x", version: 1, end: 5)
         try TableFolder(path: place.path).write(away)
@@ -204,7 +204,7 @@ import Testing
     }
 
     @Test("news that cannot wait reach all members at once, and members without a table are named")
-    func telling() throws {
+    func broadcast() throws {
         try GossipNest.run { nest in
             let tables = (0..<2).map { _ in NodeTable(log: Place.log) }
             let first = try nest.start("a", keys: Self.keys, table: tables[0])
@@ -214,8 +214,8 @@ import Testing
             let entry = try tables[0].write("revoked", "x", value: "1")
             #expect(
                 try comesTrue {
-                    try nest.ask(first) { $0.tell(entry) { told in reach.withLock { $0 = told } } }
-                    return reach.withLock { $0.told == ["b"] && $0.old == ["old"] }
+                    try nest.ask(first) { $0.broadcast(entry) { told in reach.withLock { $0 = told } } }
+                    return reach.withLock { $0.confirmed == ["b"] && $0.old == ["old"] }
                 })
             #expect(tables[1]["revoked", "x"] == entry)
         }

@@ -47,7 +47,7 @@ final class AgentControl: EndingControl {
         switchWatcher = nil
         listeners?.stop()
         credentials?.stop()
-        details.end()
+        details.stop()
         signals.end()
         for feature in features { feature.stop() }
         port.stop()

@@ -48,7 +48,7 @@ final class AgentLoop: EndingLoop {
     private(set) var switches = SwitchPositions.unset
     private let switchReport: SwitchReport
     private let status: StatusFile
-    private lazy var statusUpdate = Timer(on: loop) { [unowned self] in status.note(missingEndpoints, on: index) }
+    private lazy var statusUpdate = Timer(on: loop) { [unowned self] in status.record(missingEndpoints, on: index) }
 
     init(
         loop: EventLoop, index: Int, configuration: AgentConfiguration, heads: ByteBudget, tls: AgentTLS, log: Log,

@@ -134,7 +134,7 @@ package final class AgentProcess {
     ) {
         guard let (subject, make) = hooks.listeners else { return }
         let taken = Set(configuration.listeners.map(\.endpointID))
-        status.note([subject], on: -1)
+        status.record([subject], on: -1)
         loops.post {
             $0.onRefusal = { endpoint, reason in
                 control.post { $0.listeners?.endpoint(endpoint, isRefused: reason) }
@@ -143,7 +143,7 @@ package final class AgentProcess {
         control.post { [status] in
             $0.listeners = make(taken) {
                 placement.serve($0)
-                status.note([], on: -1)
+                status.record([], on: -1)
             }
             $0.listeners?.start()
         }

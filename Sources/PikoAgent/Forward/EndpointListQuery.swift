@@ -26,7 +26,7 @@ public enum EndpointListQuery {
         }
         let reply: HTTPClientResponse
         do throws(HTTPClientError) {
-            reply = try BlockingHTTPClient.answer(to: request)
+            reply = try BlockingHTTPClient.response(to: request)
         } catch {
             throw error.dial.map(failure) ?? error
         }

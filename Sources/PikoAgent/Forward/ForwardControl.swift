@@ -92,7 +92,7 @@ final class ForwardControl: EndingControl {
     }
 
     func end() {
-        details.end()
+        details.stop()
         signals?.end()
     }
 }

@@ -27,7 +27,7 @@ final class ForwardShared: Sendable {
     /// The endpoint has an agent, so the server is reached.
     func didReach(_ endpoint: String) {
         reached.withLock { _ = $0.insert(endpoint) }
-        status?.note([])
+        status?.record([])
     }
 
     func wasReached(_ endpoint: String) -> Bool { reached.withLock { $0.contains(endpoint) } }

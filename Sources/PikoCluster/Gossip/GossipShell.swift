@@ -175,7 +175,7 @@ package final class GossipShell {
         for (note, isSet) in notes(loop.now) { handle(.note(note, isSet: isSet)) }
         if loop.now >= nextCleaning {
             nextCleaning = loop.now + Self.cleaning
-            table?.removeEnded()
+            table?.removeExpired()
         }
         if let tables { handle(.table(tables.tick())) }
         if joining.onReady != nil { updateProgress() } else { checkTable() }
@@ -272,7 +272,7 @@ package final class GossipShell {
 
     private func apply(_ change: ClusterChange) {
         view.apply(change)
-        tables?.hear(change)
+        tables?.receive(change)
         for watcher in watchers { watcher(change) }
     }
 
@@ -371,9 +371,9 @@ package final class GossipShell {
     package var sharesTable: Bool { tables != nil || others.isEmpty }
 
     /// Tells all members about an entry of the table now. `completion` runs once, after at most 3 s.
-    func tell(_ entry: TableEntry, completion: @escaping (TableReach) -> Void) {
+    func broadcast(_ entry: TableEntry, completion: @escaping (TableReach) -> Void) {
         guard let tables else { return completion(TableReach()) }
-        tables.tell(entry, to: others, completion: completion)
+        tables.broadcast(entry, to: others, completion: completion)
     }
 
     private func leave(_ stream: GossipStream) {

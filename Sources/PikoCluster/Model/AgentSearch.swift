@@ -55,14 +55,14 @@ package enum AgentNote: Hashable, Sendable {
 /// wants the endpoint for itself.
 package struct AgentSearch: Sendable {
     /// How long nobody may hear of an agent until it counts as gone: 20 s, and a second for news from other nodes.
-    static let longestAbsence: TimeAmount = .seconds(21)
+    static let maxAbsence: TimeAmount = .seconds(21)
     /// The same if a node has seen the end of its process. An agent that lives dials again within 2 s.
     static let absenceOfEnded: TimeAmount = .milliseconds(2500)
     /// How long a node remembers such an end.
     private static let memoryOfEnds: TimeAmount = .seconds(30)
     /// A forward usually finds its agent at once through another node. Only then are the others asked.
     static let pause: TimeAmount = .seconds(1)
-    /// A search ends when no forward has asked for that long. They ask every 6 s. Shorter than `longestAbsence`: older
+    /// A search ends when no forward has asked for that long. They ask every 6 s. Shorter than `maxAbsence`: older
     /// nodes do not say that they have the agent.
     static let memory: TimeAmount = .seconds(15)
     /// The maximum number of searches. Forwards of further listeners wait until their own timeout.
@@ -113,11 +113,11 @@ package struct AgentSearch: Sendable {
     /// Whether the agent is gone for good.
     package func isGone(_ name: ListenerName, now: Deadline) -> Bool {
         guard let search = searches[name], let since = search.goneSince else { return false }
-        return now - since >= (search.witnesses.isEmpty ? Self.longestAbsence : Self.absenceOfEnded)
+        return now - since >= (search.witnesses.isEmpty ? Self.maxAbsence : Self.absenceOfEnded)
     }
 
     /// The process of a listener seems to have ended, or it was something else.
-    package mutating func noteEnd(of name: ListenerName, _ hasEnded: Bool = true, now: Deadline) {
+    package mutating func recordEnd(of name: ListenerName, _ hasEnded: Bool = true, now: Deadline) {
         ends[name] = hasEnded ? now + Self.memoryOfEnds : nil
         if hasEnded { heard[name] = nil }
     }
@@ -134,7 +134,7 @@ package struct AgentSearch: Sendable {
     }
 
     /// A node, perhaps this one, has published a note or taken it back.
-    package mutating func hear(_ note: AgentNote, isSet: Bool, from node: String, now: Deadline) {
+    package mutating func receive(_ note: AgentNote, isSet: Bool, from node: String, now: Deadline) {
         let name = note.name
         guard !name.id.isEmpty, searches[name] != nil || isSet && searches.count < Self.limit else { return }
         var search = searches[name] ?? Search(since: now)

@@ -36,7 +36,7 @@ package struct TableEntry: Equatable, Sendable {
     }
 
     /// The kind of which the newest version does not win, because a lock-out must not end by a wrong clock.
-    package static let lockouts = "revoked"
+    package static let revocations = "revoked"
     /// The kind whose newest version also says when it ends.
     package static let parts = "parts"
     static let maxKind = 32
@@ -65,7 +65,7 @@ package struct TableEntry: Equatable, Sendable {
         let (newer, older) = isNewer ? (self, old) : (old, self)
         var value = newer.value
         var orders: OrderHistory?
-        if kind == Self.lockouts, self.orders != nil || old.orders != nil {
+        if kind == Self.revocations, self.orders != nil || old.orders != nil {
             let history = OrderHistory(self).merged(with: OrderHistory(old))
             if value.isEmpty { value = older.value }
             if history.open.isEmpty { value = "" }
@@ -213,7 +213,7 @@ struct SharedTable: Sendable {
         let end = end.wholeUnixSeconds
         var version = max(now.unixMicroseconds, (old?.version ?? 0) + 1)
         var orders: OrderHistory?
-        if kind == TableEntry.lockouts {
+        if kind == TableEntry.revocations {
             // Nodes that are apart must not give two lock-outs the same version.
             var random = TableDigest()
             for number in [run, changes] { random.add(number) }
@@ -245,7 +245,7 @@ struct SharedTable: Sendable {
     }
 
     /// Removes the entries that have ended, and returns them.
-    mutating func removeEnded(now: WallTime) -> [TableEntry] {
+    mutating func removeExpired(now: WallTime) -> [TableEntry] {
         let ended = stored.values.filter { $0.entry.expiry <= now }.map(\.entry)
         for entry in ended {
             stored[Key(kind: entry.kind, name: entry.name)] = nil

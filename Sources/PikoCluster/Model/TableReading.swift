@@ -26,14 +26,14 @@ struct TableReading: Sendable {
         var pause = Deadline.distantPast
         var failures: UInt64 = 0
 
-        var hasNews: Bool { isThere && mark.changes > (run == mark.run ? after : 0) }
+        var hasChanges: Bool { isThere && mark.changes > (run == mark.run ? after : 0) }
     }
 
     /// The maximum number of queries at the same time.
     private static let maxQueries = 3
     /// The pause after a failure grows by this time.
     private static let pause: TimeAmount = .seconds(1)
-    private static let longestPause: TimeAmount = .seconds(15)
+    private static let maxPause: TimeAmount = .seconds(15)
 
     private var members: [String: Member] = [:]
 
@@ -43,7 +43,7 @@ struct TableReading: Sendable {
     func mark(of id: String) -> TableMark? { members[id]?.mark }
 
     /// A member says how far its table is; nil: it is gone.
-    mutating func hear(_ id: String, _ mark: TableMark?) {
+    mutating func receive(_ id: String, _ mark: TableMark?) {
         guard let mark else {
             members[id] = nil
             return
@@ -52,7 +52,7 @@ struct TableReading: Sendable {
     }
 
     /// A member became unreachable, or can be reached again.
-    mutating func hear(_ id: String, isThere: Bool) {
+    mutating func receive(_ id: String, isThere: Bool) {
         members[id]?.isThere = isThere
         members[id]?.pause = .distantPast
         members[id]?.failures = 0
@@ -61,13 +61,13 @@ struct TableReading: Sendable {
     /// Whether nobody who can be reached has anything new.
     /// - Parameter own: the state of this node's table.
     func isComplete(own: TableMark) -> Bool {
-        members.values.allSatisfy { !$0.hasNews || $0.mark.digest == own.digest }
+        members.values.allSatisfy { !$0.hasChanges || $0.mark.digest == own.digest }
     }
 
     /// Returns the queries that are due.
     /// - Parameter own: the state of this node's table.
     mutating func due(own: TableMark, now: Deadline, using random: inout some RandomNumberGenerator) -> [Query] {
-        let news = members.filter { $0.value.hasNews }
+        let news = members.filter { $0.value.hasChanges }
         if news.isEmpty { return [] }
         var queries: [Query] = []
         var room = Self.maxQueries - members.values.count { $0.isAsked }
@@ -95,7 +95,7 @@ struct TableReading: Sendable {
             members[id]?.failures = 0
         } else {
             members[id]?.failures = member.failures + 1
-            members[id]?.pause = now + min(Self.pause * (member.failures + 1), Self.longestPause)
+            members[id]?.pause = now + min(Self.pause * (member.failures + 1), Self.maxPause)
         }
     }
 }

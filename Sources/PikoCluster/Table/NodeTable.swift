@@ -141,7 +141,7 @@ package final class NodeTable: Sendable {
     }
 
     /// Removes what has ended. Called from time to time.
-    func removeEnded() { didChange(state.withLock { $0.removeEnded(now: WallTime.now) }) }
+    func removeExpired() { didChange(state.withLock { $0.removeExpired(now: WallTime.now) }) }
 
     private func didChange(_ entries: [TableEntry], onSaved: TableDisk.Completion? = nil) {
         guard !entries.isEmpty else { return }

@@ -59,7 +59,7 @@ package final class TableBroadcast {
                     }
                 }
                 outcome.versions.append(entry.version)
-                shell.tell(entry) { [self] in
+                shell.broadcast(entry) { [self] in
                     outcome.reach = $0
                     step()
                 }

@@ -64,11 +64,11 @@ package final class TableDisk: Sendable {
             defer { pending.isLooking = true }
             return (pending.fault, !pending.isLooking)
         }
-        if isIdle { queue.async { [self] in look() } }
+        if isIdle { queue.async { [self] in check() } }
         return fault
     }
 
-    private func look() {
+    private func check() {
         let shortage = folder.shortage
         pending.withLock { pending in
             pending.isLooking = false

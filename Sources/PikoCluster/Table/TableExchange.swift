@@ -8,7 +8,7 @@ import PikoEngine
 /// Which members know an entry that could not wait.
 package struct TableReach: Sendable {
     /// Ids of members that have the entry.
-    package var told: [String] = []
+    package var confirmed: [String] = []
     /// Those that did not answer. They read the entry when they are back.
     package var silent: [String] = []
     /// Those without a table: Piko 0.9, older versions, or nodes without gossip keys.
@@ -28,11 +28,11 @@ final class TableExchange {
     private let call: Call
     private var reading = TableReading()
     private var random: GossipRandom
-    private var tellings: [UInt64: Telling] = [:]
-    private var lastTelling: UInt64 = 0
+    private var broadcasts: [UInt64: Broadcast] = [:]
+    private var lastBroadcast: UInt64 = 0
 
-    /// News on their way to all members.
-    private struct Telling {
+    /// An entry on its way to all members.
+    private struct Broadcast {
         var reach: TableReach
         var waiting: Set<String>
         let timer: Timer
@@ -47,11 +47,11 @@ final class TableExchange {
         random = GossipRandom(seed: system.next())
     }
 
-    func hear(_ change: ClusterChange) {
+    func receive(_ change: ClusterChange) {
         switch change {
-        case .table(let id, let mark): reading.hear(id, mark)
-        case .removed(let id): reading.hear(id, nil)
-        case .status(let id, let status): reading.hear(id, isThere: status != .unreachable)
+        case .table(let id, let mark): reading.receive(id, mark)
+        case .removed(let id): reading.receive(id, nil)
+        case .status(let id, let status): reading.receive(id, isThere: status != .unreachable)
         default: break
         }
     }
@@ -80,31 +80,31 @@ final class TableExchange {
     /// Returns the answer to another member's query; nil if the message is not a query.
     func answer(_ message: [UInt8]) -> [UInt8]? { TableQuery(message[...]).map { table.answer($0).bytes } }
 
-    /// Tells all members about an entry now. `completion` runs once, in a later loop turn, after at most 3 s.
+    /// Sends an entry to all members now. `completion` runs once, in a later loop turn, after at most 3 s.
     /// - Parameter members: the ids of the other nodes.
-    func tell(_ entry: TableEntry, to members: [String], completion: @escaping (TableReach) -> Void) {
-        lastTelling += 1
-        let number = lastTelling
+    func broadcast(_ entry: TableEntry, to members: [String], completion: @escaping (TableReach) -> Void) {
+        lastBroadcast += 1
+        let number = lastBroadcast
         let reached = members.filter { reading.mark(of: $0) != nil }
         let reach = TableReach(old: members.filter { reading.mark(of: $0) == nil })
-        let timer = Timer(on: loop) { [unowned self] in end(number) }
-        tellings[number] = Telling(reach: reach, waiting: Set(reached), timer: timer, completion: completion)
+        let timer = Timer(on: loop) { [unowned self] in finish(number) }
+        broadcasts[number] = Broadcast(reach: reach, waiting: Set(reached), timer: timer, completion: completion)
         timer.arm(reached.isEmpty ? .zero : Self.timeout)
         for member in reached {
             // This query needs no entries in return.
             let query = TableQuery(run: reading.mark(of: member)?.run ?? 0, after: .max, entries: [entry])
             call(query.bytes, member) { [unowned self] answer in
-                guard answer != nil, tellings[number]?.waiting.remove(member) != nil else { return }
-                tellings[number]?.reach.told.append(member)
-                if tellings[number]?.waiting.isEmpty == true { end(number) }
+                guard answer != nil, broadcasts[number]?.waiting.remove(member) != nil else { return }
+                broadcasts[number]?.reach.confirmed.append(member)
+                if broadcasts[number]?.waiting.isEmpty == true { finish(number) }
             }
         }
     }
 
-    private func end(_ number: UInt64) {
-        guard var telling = tellings.removeValue(forKey: number) else { return }
-        telling.reach.silent = telling.waiting.sorted()
-        telling.reach.told.sort()
-        telling.completion(telling.reach)
+    private func finish(_ number: UInt64) {
+        guard var broadcast = broadcasts.removeValue(forKey: number) else { return }
+        broadcast.reach.silent = broadcast.waiting.sorted()
+        broadcast.reach.confirmed.sort()
+        broadcast.completion(broadcast.reach)
     }
 }

@@ -14,7 +14,7 @@ package struct TableFolder: Sendable {
     package init(path: String) {
         self.path = path
     }
-    private static let longest = 2 * TableEntry.maxValue
+    private static let maxSize = 2 * TableEntry.maxValue
 
     let path: String
 
@@ -58,7 +58,7 @@ package struct TableFolder: Sendable {
                 }
                 guard Self.isOwn(name) else { continue }
                 do throws(TableFileFault) {
-                    guard let data = FileStamp.read("\(path)/\(file)", atMost: Self.longest) else { throw .damaged }
+                    guard let data = FileStamp.read("\(path)/\(file)", atMost: Self.maxSize) else { throw .damaged }
                     let entry = try TableEntry(file: Array(data))
                     guard Self.file(of: entry.kind, entry.name) == file else { throw .damaged }
                     entries.append(entry)

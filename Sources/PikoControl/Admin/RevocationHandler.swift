@@ -154,11 +154,11 @@ final class RevocationHandler {
 
     /// What this node knows about a name, after its loops have obeyed the last order.
     func traces(_ lookup: AdminRequest, _ completion: @escaping (Visitors.Traces) -> Void) {
-        let lockOuts = (lookup.query["orders"] ?? "").split(separator: ",").compactMap { UInt64($0) }
+        let revocations = (lookup.query["orders"] ?? "").split(separator: ",").compactMap { UInt64($0) }
         LoopQuery.start(from: node.loops, to: loop) { _ in
             true
         } completion: { [visitors = node.visitors] _ in
-            completion(visitors.traces(of: lookup.query["name"] ?? "", lockOuts))
+            completion(visitors.traces(of: lookup.query["name"] ?? "", revocations))
         }
     }
 
@@ -177,7 +177,7 @@ final class RevocationHandler {
                 // False: a restart of all nodes forgets the order.
                 ("kept", .flag(node.table.isKept && outcome.failure == nil)),
                 ("failure", outcome.failure.map { .text($0) } ?? .null),
-                ("told", list(outcome.reach.told)), ("silent", list(outcome.reach.silent)),
+                ("told", list(outcome.reach.confirmed)), ("silent", list(outcome.reach.silent)),
                 ("too_old", list(outcome.reach.old)),
             ]))
     }

@@ -9,7 +9,7 @@ import Synchronization
 
 /// Those who are locked out, and those who have logged out.
 package final class Revocations: Exclusions, Logouts {
-    package static let kind = TableKind(json: TableEntry.lockouts)
+    package static let kind = TableKind(json: TableEntry.revocations)
     static let logouts = TableKind<WallTime>(
         "logout", encode: { String($0.unixMilliseconds) }, decode: { UInt64($0).map { WallTime(unixMilliseconds: $0) } }
     )

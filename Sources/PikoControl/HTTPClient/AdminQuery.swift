@@ -31,7 +31,7 @@ public enum AdminQuery {
         request.tls = try BlockingHTTPClient.identity(server.tls, "server.tls", towards: server.url)
         let token = try token(server)
         if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }
-        let reply = try BlockingHTTPClient.answer(to: request)
+        let reply = try BlockingHTTPClient.response(to: request)
         guard reply.status == 200 else {
             let text = ErrorText.read(reply.body.prefix(1000))
             let remedy =

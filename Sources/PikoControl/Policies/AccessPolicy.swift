@@ -164,7 +164,7 @@ final class AccessPolicy: Policy {
         if grant == nil, let identity = authenticator.identity(ofCookie: cookie, at: place) {
             let new = TokenGrant(identity)
             cache.keep(Array(cookie), tenant: Array(place.utf8), new)
-            gate.tokens.visitors.note(new.bearer)
+            gate.tokens.visitors.record(new.bearer)
             grant = new
         }
         return grant.map {
@@ -187,7 +187,7 @@ final class AccessPolicy: Policy {
         if grant == nil, let identity = authenticator.identity(ofProgram: presented.token) {
             let new = TokenGrant(identity)
             cache.keep(Array(presented.token), tenant: [], new)
-            gate.tokens.visitors.note(new.bearer)
+            gate.tokens.visitors.record(new.bearer)
             grant = new
         }
         return grant.map { CheckedToken(presented.field, Array(presented.value), grant: $0, version: version) }

@@ -73,7 +73,7 @@ package final class EmbeddedNode: Sendable {
     private func searchAgents() {
         let now = searchTimer.loop.now
         for (note, isSet) in node.agents.updateSearch(now: now) {
-            node.agents.search { $0.hear(note, isSet: isSet, from: node.id, now: now) }
+            node.agents.search { $0.receive(note, isSet: isSet, from: node.id, now: now) }
         }
         searchTimer.value?.arm(Self.searchInterval)
     }

@@ -59,7 +59,7 @@ extension ServerLoop {
         _ denial: DenialReason, of grant: TokenGrant?, _ kind: WritableKeyPath<Visitors.Ended, Int>
     ) {
         guard denial == .revoked, let names = grant?.names else { return }
-        if let revocation = node.revocations.revocation(of: names) { node.visitors.noteEnd(by: revocation, of: kind) }
+        if let revocation = node.revocations.revocation(of: names) { node.visitors.recordEnd(by: revocation, of: kind) }
     }
 
     /// Notes that an agent has opened or closed a tunnel.

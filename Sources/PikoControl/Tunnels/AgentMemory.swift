@@ -231,7 +231,7 @@ final class AgentMemory: Sendable {
         let host = agent.address?.host
         state.withLock { state in
             let (hasEnded, listeners) = state.cuts.note(listener, of: agent.process, at: host, now: now)
-            for one in listeners { state.search.noteEnd(of: one, hasEnded, now: now) }
+            for one in listeners { state.search.recordEnd(of: one, hasEnded, now: now) }
         }
     }
 

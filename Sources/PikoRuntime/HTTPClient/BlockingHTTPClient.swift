@@ -8,9 +8,9 @@ import PikoEngine
 import Synchronization
 
 package enum BlockingHTTPClient {
-    package static func answer(to request: HTTPClientRequest) throws(HTTPClientError) -> HTTPClientResponse {
+    package static func response(to request: HTTPClientRequest) throws(HTTPClientError) -> HTTPClientResponse {
         let loop = try startedLoop()
-        let answer = AnswerSlot()
+        let answer = ResponseSlot()
         loop.post { HTTPClient(request, on: loop) { answer.fill($0) }.start() }
         let result = answer.wait()
         loop.stop()
@@ -44,7 +44,7 @@ package enum BlockingHTTPClient {
 }
 
 /// Passes the answer from the loop to the waiting thread.
-private final class AnswerSlot: Sendable {
+private final class ResponseSlot: Sendable {
     private let ready = DispatchSemaphore(value: 0)
     private let answer = Mutex<Result<HTTPClientResponse, HTTPClientError>?>(nil)
 

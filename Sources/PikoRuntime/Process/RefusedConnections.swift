@@ -11,12 +11,12 @@ package final class RefusedConnections: ConnectionHandler {
 
     package init() {}
     /// Maximum number of rejected connections that are still open; further ones are reset without a response.
-    private static let most = 256
+    private static let maxOpen = 256
     private var leaving = 0
 
     /// Answers with this status and closes the connection, which must not have a handler yet.
     package func refuse(_ connection: Connection, _ status: UInt16, _ text: StaticString) {
-        guard leaving < Self.most else { return connection.abort() }
+        guard leaving < Self.maxOpen else { return connection.abort() }
         leaving += 1
         connection.handler = self
         var response = ErrorResponse(status, text)

@@ -27,7 +27,7 @@ public final class StatusDetails {
         }
     }
 
-    package func end() {
+    package func stop() {
         watch = nil
         if descriptor >= 0 { close(descriptor) }
         descriptor = -1

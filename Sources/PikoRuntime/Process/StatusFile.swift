@@ -13,7 +13,7 @@ public final class StatusFile: Sendable {
     public enum Kind: String, Sendable { case agent, forward }
 
     /// Maximum length in bytes.
-    private static let longest = 4096
+    private static let maxSize = 4096
 
     private let descriptor: Int32
     /// What each loop lacks.
@@ -29,7 +29,7 @@ public final class StatusFile: Sendable {
     private static func name(_ kind: Kind) -> String { "piko-\(kind.rawValue)" }
 
     /// - Parameter names: the endpoints that are not connected, or why the server is not reached.
-    package func note(_ names: [String], on loop: Int = 0) {
+    package func record(_ names: [String], on loop: Int = 0) {
         missing.withLock { missing in
             guard missing[loop] != names else { return }
             missing[loop] = names
@@ -41,7 +41,7 @@ public final class StatusFile: Sendable {
 
     private func write(_ text: String) {
         guard descriptor >= 0 else { return }
-        var text = String(text.prefix(Self.longest / 4))
+        var text = String(text.prefix(Self.maxSize / 4))
         text.withUTF8 { _ = pwrite(descriptor, $0.baseAddress, $0.count, 0) }
         ftruncate(descriptor, off_t(text.utf8.count))
     }
@@ -86,8 +86,8 @@ public final class StatusFile: Sendable {
         let descriptor = open(path, O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { return nil }
         defer { close(descriptor) }
-        var (bytes, part) = ([UInt8](), [UInt8](repeating: 0, count: longest))
-        while case let count = read(descriptor, &part, longest), count > 0 { bytes += part[..<count] }
+        var (bytes, part) = ([UInt8](), [UInt8](repeating: 0, count: maxSize))
+        while case let count = read(descriptor, &part, maxSize), count > 0 { bytes += part[..<count] }
         return bytes.isEmpty ? nil : String(decoding: bytes, as: UTF8.self)
     }
 }

@@ -19,8 +19,8 @@ package final class TLSStore {
         /// The host name whose clients get the certificate; nil for the identity of a port or a client.
         var host: String?
 
-        func lend(on shelf: CertificateCache) {
-            if let host { shelf.put(identity.context, for: [host]) }
+        func lend(on cache: CertificateCache) {
+            if let host { cache.put(identity.context, for: [host]) }
         }
 
         /// The configuration keys for a log line, at most the first few.
@@ -45,7 +45,7 @@ package final class TLSStore {
     /// While `renew` runs: the identities of the old configuration, which the new one can use again.
     private var previous: [End] = []
     /// Where the certificates of host names are.
-    private var shelf: CertificateCache?
+    private var cache: CertificateCache?
     private var warnings = ExpiryWarnings()
     /// When to look for certificates that end.
     private var nextLook: WallTime = .epoch
@@ -63,7 +63,7 @@ package final class TLSStore {
     /// The identity of a port; nil if the port does not use TLS.
     /// - Parameters:
     ///   - sharesTickets: whether clients can resume their sessions with other nodes of the cluster.
-    ///   - lacksOwn: the port speaks TLS without a certificate of its own; all are on the shelf.
+    ///   - lacksOwn: the port speaks TLS without a certificate of its own; all are on the cache.
     package func server(
         _ configuration: ServerTLSConfiguration, _ section: String, sharesTickets: Bool = false, lacksOwn: Bool = false
     ) throws(ConfigurationError) -> TLSIdentity? {
@@ -78,7 +78,7 @@ package final class TLSStore {
 
     /// Lends the certificates of host names to the clients that want these, also when the files change. If one cannot
     /// be used, nothing changes.
-    package func lend(_ hosts: [HostConfiguration], on shelf: CertificateCache) throws(ConfigurationError) {
+    package func lend(_ hosts: [HostConfiguration], on cache: CertificateCache) throws(ConfigurationError) {
         let old = Dictionary(ends.compactMap { end in end.host.map { ($0, end.identity) } }) { first, _ in first }
         var new: [End] = []
         for (index, host) in hosts.enumerated() where !host.tls.cert.isEmpty {
@@ -89,11 +89,11 @@ package final class TLSStore {
             if identity?.files != files { identity = try TLSIdentity(section: section, files: files) }
             if let identity { new.append(End(identity: identity, sections: [section], host: host.host)) }
         }
-        self.shelf = shelf
+        self.cache = cache
         ends = ends.filter { $0.host == nil } + new
-        for end in new { end.lend(on: shelf) }
+        for end in new { end.lend(on: cache) }
         let kept = Set(new.compactMap { $0.host?.lowercased() })
-        shelf.remove(old.keys.filter { !kept.contains($0.lowercased()) })
+        cache.remove(old.keys.filter { !kept.contains($0.lowercased()) })
     }
 
     /// The identity of a client that dials https URLs.
@@ -194,7 +194,7 @@ package final class TLSStore {
             switch end.identity.refresh(isForced: isForced) {
             case .unchanged: break
             case .read:
-                if let shelf { end.lend(on: shelf) }
+                if let cache { end.lend(on: cache) }
                 log.info("certificates read again") { $0.add("key", end.keys()) }
                 nextLook = .epoch
             case .refused(let reason):

@@ -35,19 +35,19 @@ private struct Nodes {
         let due = news.filter { $0.at <= now }
         news.removeAll { $0.at <= now }
         for item in due {
-            for node in searches.indices where node != item.from { hear(item.note, item.isSet, item.from, at: node) }
+            for node in searches.indices where node != item.from { receive(item.note, item.isSet, item.from, at: node) }
         }
         for node in searches.indices {
             let isHere = holders.contains(node)
             for (note, isSet) in searches[node].update(now: .at(now), isHere: { _ in isHere }) {
-                hear(note, isSet, node, at: node)
+                receive(note, isSet, node, at: node)
                 news.append((now + 1000, note, isSet, node))
             }
         }
     }
 
-    private mutating func hear(_ note: AgentNote, _ isSet: Bool, _ from: Int, at node: Int) {
-        searches[node].hear(note, isSet: isSet, from: ["a", "b", "c"][from], now: .at(now))
+    private mutating func receive(_ note: AgentNote, _ isSet: Bool, _ from: Int, at node: Int) {
+        searches[node].receive(note, isSet: isSet, from: ["a", "b", "c"][from], now: .at(now))
     }
 }
 

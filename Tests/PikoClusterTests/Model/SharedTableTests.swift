@@ -43,7 +43,7 @@ import Testing
         mutating func exchange(_ index: Int, loss: Double) -> Bool {
             now += 20_000
             for other in members.indices where other != index {
-                members[index].reading.hear("\(other)", members[other].table.mark)
+                members[index].reading.receive("\(other)", members[other].table.mark)
             }
             let queries = members[index].reading.due(own: members[index].table.mark, now: now, using: &random)
             for query in queries {
@@ -110,7 +110,7 @@ import Testing
         cluster.members = (1...2).map { Member(table: SharedTable(run: $0)) }
         for _ in 0..<9 { try cluster.write(0) }
         #expect(cluster.members[1].isComplete)
-        cluster.members[1].reading.hear("0", cluster.members[0].table.mark)
+        cluster.members[1].reading.receive("0", cluster.members[0].table.mark)
         #expect(!cluster.members[1].isComplete)
         while cluster.exchange(1, loss: 0) {}
         #expect(cluster.members[1].isComplete)
@@ -194,10 +194,10 @@ import Testing
         let old = try table.write("revoked", "n", value: "a", end: 100, now: WallTime(unixMicroseconds: 1))
         let new = try table.write("revoked", "n", value: "", end: 50, now: WallTime(unixMicroseconds: 2))
         #expect(new.end == 100)
-        let early = table.removeEnded(now: 99)
+        let early = table.removeExpired(now: 99)
         let wasMissed = table.merge(old, now: 99)
         #expect(early.isEmpty && !wasMissed)
-        let ended = table.removeEnded(now: 100)
+        let ended = table.removeExpired(now: 100)
         let isLate = !table.merge(old, now: 100)
         #expect(ended == [new] && isLate && table.mark.digest == 0 && table.count == 0)
     }

@@ -16,7 +16,7 @@ import Testing
 @Suite struct CertificateCacheTests {
     /// Certificate and key as PEM text, and the path of the certificate.
     private struct Made {
-        let path = NSTemporaryDirectory() + "shelf-\(UUID().uuidString).pem"
+        let path = NSTemporaryDirectory() + "cache-\(UUID().uuidString).pem"
         let context: TLSContext
 
         init(_ name: String) throws {
@@ -37,7 +37,7 @@ import Testing
     }
 
     private func withLoop<Result: Sendable>(_ body: (EventLoop) throws -> Result) throws -> Result {
-        let loop = try EventLoop(name: "shelf")
+        let loop = try EventLoop(name: "cache")
         try loop.start()
         defer {
             loop.stop()
@@ -50,36 +50,36 @@ import Testing
     func fitting() throws {
         let (shop, all) = (try Made("shop.example.com"), try Made("*.example.com"))
         defer { for made in [shop, all] { made.remove() } }
-        let shelf = CertificateCache()
-        shelf.put(shop.context, for: ["Shop.example.com"])
-        shelf.put(all.context, for: ["*.example.com", "example.com"])
-        #expect(shelf.context(for: "shop.EXAMPLE.com") === shop.context)
-        #expect(shelf.context(for: "other.example.com") === all.context)
-        #expect(shelf.context(for: "example.com") === all.context)
-        for other in ["a.b.example.com", "com", "", ".example.org"] { #expect(shelf.context(for: other) == nil) }
-        shelf.remove(["shop.example.com", "*.example.com"])
-        #expect(shelf.context(for: "shop.example.com") == nil)
+        let cache = CertificateCache()
+        cache.put(shop.context, for: ["Shop.example.com"])
+        cache.put(all.context, for: ["*.example.com", "example.com"])
+        #expect(cache.context(for: "shop.EXAMPLE.com") === shop.context)
+        #expect(cache.context(for: "other.example.com") === all.context)
+        #expect(cache.context(for: "example.com") === all.context)
+        for other in ["a.b.example.com", "com", "", ".example.org"] { #expect(cache.context(for: other) == nil) }
+        cache.remove(["shop.example.com", "*.example.com"])
+        #expect(cache.context(for: "shop.example.com") == nil)
     }
 
     @Test("certificates: the operator's own come before those of an authority, and outlive them")
     func precedence() throws {
         let (own, made) = (try Made("shop.example.com"), try Made("*.example.com"))
         defer { for one in [own, made] { one.remove() } }
-        let shelf = CertificateCache()
-        shelf.put(own.context, for: ["shop.example.com"])
-        for name in ["shop.example.com", "*.example.com"] { shelf.set(made.context, ordered: name) }
-        #expect(shelf.context(for: "shop.example.com") === own.context)
-        #expect(shelf.context(for: "example.com") === made.context)
-        shelf.set(nil, ordered: "shop.example.com")
-        #expect(shelf.context(for: "shop.example.com") === own.context)
+        let cache = CertificateCache()
+        cache.put(own.context, for: ["shop.example.com"])
+        for name in ["shop.example.com", "*.example.com"] { cache.set(made.context, ordered: name) }
+        #expect(cache.context(for: "shop.example.com") === own.context)
+        #expect(cache.context(for: "example.com") === made.context)
+        cache.set(nil, ordered: "shop.example.com")
+        #expect(cache.context(for: "shop.example.com") === own.context)
     }
 
     @Test("certificates: a client waits for a certificate that is made for it")
     func ordered() throws {
         let made = try Made("new.example.com")
         defer { made.remove() }
-        let shelf = CertificateCache()
-        shelf.onMissing = { name, answer in
+        let cache = CertificateCache()
+        cache.onMissing = { name, answer in
             #expect(name == "new.example.com")
             DispatchQueue.global().async { answer(made.context) }
         }
@@ -87,7 +87,7 @@ import Testing
         let log = Log(sink: LogSink(configuration: LogConfiguration()) { _ in true })
         let identity = try TLSIdentity(section: "proxy.tls", files: .init(isServer: true))
         let port = try #require(
-            TLSPort(identity, name: "proxy", failures: PikoControl.Counter("failures", "", by: ["port"]), log: log))
+            TLSPort(identity, name: "proxy", failures: PikoRuntime.Counter("failures", "", by: ["port"]), log: log))
         let opened = DispatchSemaphore(value: 0)
         let outcome = Outcome()
         try withLoop { loop in
@@ -95,7 +95,7 @@ import Testing
                 let listener = try! Listener.listen(
                     at: SocketAddress(host: "127.0.0.1", port: 0)!, tls: port.source, on: loop
                 ) {
-                    port.watch($0, shelf)
+                    port.watch($0, cache)
                     $0.write("sent after the handshake")
                     $0.close()
                 }
@@ -118,15 +118,15 @@ import Testing
 
     @Test("certificates: a name is asked for once, however many clients want it")
     func once() throws {
-        let shelf = CertificateCache()
+        let cache = CertificateCache()
         let asked = Mutex<[String]>([])
-        shelf.onMissing = { name, _ in asked.withLock { $0.append(name) } }
+        cache.onMissing = { name, _ in asked.withLock { $0.append(name) } }
         try withLoop { loop in
             loop.sync {
                 let (one, other) = try! Connection.pair(on: loop)
-                for connection in [one, other] { shelf.present(to: connection, "a.example.com") }
-                shelf.present(to: one, "b.example.com")
-                shelf.present(to: one, nil)
+                for connection in [one, other] { cache.present(to: connection, "a.example.com") }
+                cache.present(to: one, "b.example.com")
+                cache.present(to: one, nil)
                 for connection in [one, other] { connection.close() }
             }
         }
