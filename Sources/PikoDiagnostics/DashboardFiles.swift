@@ -5,15 +5,15 @@ import PikoControl
 import PikoRuntime
 
 enum DashboardFiles {
-    static var routes: [FeatureRoute] {
+    static var routes: [AdminRoute] {
         [
-            FeatureRoute(file: []) { WebFile.response("text/html", PackageResources.dashboard_html) },
-            FeatureRoute(file: ["pages.css"]) { WebFile.styles },
-            FeatureRoute(file: ["icon.svg"]) { WebFile.icon },
-            FeatureRoute(file: ["dashboard.js"]) { script(PackageResources.dashboard_js) },
-            FeatureRoute(file: ["elements.js"]) { script(PackageResources.elements_js) },
-            FeatureRoute(file: ["fleet.js"]) { script(PackageResources.fleet_js) },
-            FeatureRoute(file: ["warnings.js"]) { script(PackageResources.warnings_js) },
+            AdminRoute(file: []) { WebFile.response("text/html", PackageResources.dashboard_html) },
+            AdminRoute(file: ["pages.css"]) { WebFile.styles },
+            AdminRoute(file: ["icon.svg"]) { WebFile.icon },
+            AdminRoute(file: ["dashboard.js"]) { script(PackageResources.dashboard_js) },
+            AdminRoute(file: ["elements.js"]) { script(PackageResources.elements_js) },
+            AdminRoute(file: ["fleet.js"]) { script(PackageResources.fleet_js) },
+            AdminRoute(file: ["warnings.js"]) { script(PackageResources.warnings_js) },
         ]
     }
 

@@ -25,11 +25,11 @@ package final class DiagnosticsFeature: ServerFeature {
         let (problems, overview) = (problems, overview)
         hooks.routes += DashboardFiles.routes
         hooks.routes += [
-            FeatureRoute([.get, .head], ["status", "problems"], needs: .read) { $1(.json(JSONValue(problems.list))) },
-            FeatureRoute([.get, .head], ["status", "overview"], needs: .read) {
+            AdminRoute([.get, .head], ["status", "problems"], needs: .read) { $1(.json(JSONValue(problems.list))) },
+            AdminRoute([.get, .head], ["status", "overview"], needs: .read) {
                 overview.respond(try ListQuery($0.query), $1)
             },
-            FeatureRoute([.put, .delete], ["dismissed", "*"], needs: .order) { [self] in $1(dismiss($0.path[1], $0)) },
+            AdminRoute([.put, .delete], ["dismissed", "*"], needs: .order) { [self] in $1(dismiss($0.path[1], $0)) },
         ]
         hooks.onHousekeeping.append(overview.sample(forgetting:))
         hooks.shared.metrics.append(MetricsHook(after: .cluster) { $0.add(problems.list) })

@@ -36,12 +36,12 @@ package final class TenantsFeature: ServerFeature {
         hooks.tenants = store
         let description = HTTPResponse(contentType: "application/json", body: PackageResources.openapi_json)
         hooks.routes += [
-            FeatureRoute(.get, ["tenants"], needs: .read, .page(list.list)),
-            FeatureRoute(.get, ["tenants", "*"], needs: .read, .page(list.get)),
-            FeatureRoute(.put, ["tenants", "*"], needs: .changeTenants, .page(routes.put)),
-            FeatureRoute(.delete, ["tenants", "*"], needs: .changeTenants, .page(routes.delete)),
-            FeatureRoute(.get, ["events"], needs: .read, .events(hub.accept)),
-            FeatureRoute(.get, ["openapi.json"], needs: nil, .page { _, answer in answer(description) }),
+            AdminRoute(.get, ["tenants"], needs: .read, .page(list.list)),
+            AdminRoute(.get, ["tenants", "*"], needs: .read, .page(list.get)),
+            AdminRoute(.put, ["tenants", "*"], needs: .changeTenants, .page(routes.put)),
+            AdminRoute(.delete, ["tenants", "*"], needs: .changeTenants, .page(routes.delete)),
+            AdminRoute(.get, ["events"], needs: .read, .events(hub.accept)),
+            AdminRoute(.get, ["openapi.json"], needs: nil, .page { _, answer in answer(description) }),
         ]
     }
 

@@ -41,14 +41,14 @@ final class AdminPages {
     /// Cancels the requests to other nodes; clients waiting for them receive no answer.
     func end() { forwards.end() }
 
-    var routes: [FeatureRoute] {
-        var routes: [FeatureRoute] = []
-        func page(_ path: String, needs action: AdminAction? = .read, _ page: @escaping FeatureRoute.Page) {
+    var routes: [AdminRoute] {
+        var routes: [AdminRoute] = []
+        func page(_ path: String, needs action: AdminAction? = .read, _ page: @escaping AdminRoute.Page) {
             routes.append(
-                FeatureRoute([.get, .head], path.split(separator: "/").map(String.init), needs: action, page: page))
+                AdminRoute([.get, .head], path.split(separator: "/").map(String.init), needs: action, page: page))
         }
-        func order(_ root: String, _ page: @escaping FeatureRoute.Page) {
-            routes.append(FeatureRoute([.put, .delete], [root, "*"], needs: .order, page: page))
+        func order(_ root: String, _ page: @escaping AdminRoute.Page) {
+            routes.append(AdminRoute([.put, .delete], [root, "*"], needs: .order, page: page))
         }
         page("health", needs: nil) { $1(.text(200)) }
         page("ready", needs: nil) { [self] in $1(ready($0)) }

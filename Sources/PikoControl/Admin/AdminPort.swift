@@ -25,9 +25,9 @@ final class AdminPort {
         configure(node.configuration)
     }
 
-    func serve(_ routes: [FeatureRoute]) {
+    func serve(_ routes: [AdminRoute]) {
         // Only operators learn which paths exist.
-        let unknown = FeatureRoute(.get, [], needs: .read, .page { _, answer in answer(.error(404, "not found")) })
+        let unknown = AdminRoute(.get, [], needs: .read, .page { _, answer in answer(.error(404, "not found")) })
         server.table = RouteTable(routes.map { ($0.pattern, handler(of: $0)) }, fallback: handler(of: unknown))
         // An order has one argument.
         for root in AdminRequest.orderRoots { server.add(RoutePattern([], [root, "*", "*", "**"])) { _, _ in } }
@@ -55,7 +55,7 @@ final class AdminPort {
         server.table = RouteTable { _, _ in }  // the handlers hold this port
     }
 
-    private func handler(of route: FeatureRoute) -> HTTPServer.Handler {
+    private func handler(of route: AdminRoute) -> HTTPServer.Handler {
         { [self] http, client in
             let isForwarded = client.head.fields.value(of: .xPikoForward) != nil
             let request = AdminRequest(http: http, isForwarded: isForwarded, action: route.action(for: http))
@@ -95,7 +95,7 @@ final class AdminPort {
     }
 
     private func authorize(
-        _ request: AdminRequest, by grant: TokenGrant?, _ route: FeatureRoute, _ client: HTTPServerConnection
+        _ request: AdminRequest, by grant: TokenGrant?, _ route: AdminRoute, _ client: HTTPServerConnection
     ) {
         if let grant, let refusal = operators.refusal(of: request, by: grant) {
             return refuse(request, refusal, client)
@@ -114,7 +114,7 @@ final class AdminPort {
     }
 
     private func respond(
-        to request: AdminRequest, by grant: TokenGrant?, _ handler: FeatureRoute.Handler, _ client: HTTPServerConnection
+        to request: AdminRequest, by grant: TokenGrant?, _ handler: AdminRoute.Handler, _ client: HTTPServerConnection
     ) {
         switch handler {
         case .page(let page):

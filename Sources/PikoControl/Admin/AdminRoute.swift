@@ -5,7 +5,7 @@ import PikoCore
 import PikoProxy
 import PikoRuntime
 
-package struct FeatureRoute {
+package struct AdminRoute {
     /// Calls `answer` once. An `InvalidParameter` becomes a 400.
     package typealias Page = (_ request: AdminRequest, _ answer: @escaping (HTTPResponse) -> Void) throws -> Void
 

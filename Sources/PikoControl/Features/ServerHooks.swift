@@ -6,7 +6,7 @@ import PikoCore
 
 /// The hooks that the control loop calls.
 package struct ServerHooks {
-    package var routes: [FeatureRoute] = []
+    package var routes: [AdminRoute] = []
     /// Asked at the admission of each tunnel and client with a tenant, and again after `recheckAccess`.
     package var tenants: (any TenantSource)?
     /// Called every ten seconds, with the endpoints that have just lost their counters.

@@ -19,7 +19,7 @@ package final class DevicesFeature: ServerFeature {
         hooks.shared.tunnelGuards.append(devices)
         hooks.shared.credentialRecords = devices
         hooks.shared.upstreamRoutes.append(DeviceTokenRoute(node: node))
-        hooks.routes.append(FeatureRoute([.put, .delete], ["names", "*"], needs: .order) { [self] in $1(swap($0)) })
+        hooks.routes.append(AdminRoute([.put, .delete], ["names", "*"], needs: .order) { [self] in $1(swap($0)) })
         node.recheckTunnels(whenChanged: DeviceTable.machines)
         node.recheckTunnels(whenChanged: DeviceTable.changes)
     }

@@ -10,9 +10,9 @@ import Testing
 @testable import PikoRuntime
 
 @Suite struct AdminRouteTests {
-    private let page = FeatureRoute([.get], ["ready"], needs: nil) { _, _ in }
+    private let page = AdminRoute([.get], ["ready"], needs: nil) { _, _ in }
 
-    private func route(_ target: String, isForwarded: Bool = false) -> FeatureRoute.Destination {
+    private func route(_ target: String, isForwarded: Bool = false) -> AdminRoute.Destination {
         page.destination(of: AdminRequest(http: HTTPRequest(target), isForwarded: isForwarded), localID: "me")
     }
 
