@@ -16,7 +16,7 @@ from peer.agent import FakeAgent
 from peer.balancer import FakeBalancer
 from peer.client import Client, fetch
 from peer.service import reply
-from peer.yamux import GO_AWAY
+from peer.yamux import DATA, GO_AWAY
 
 OURS = [("User-Agent", "piko")]
 ORIGINAL = [("User-Agent", "Go-http-client/1.1")]
@@ -96,6 +96,28 @@ def test_no_request_through_another_node_fails_when_the_node_with_the_tunnel_lea
                 assert load.answers[-1] == b"new"
                 load.end()
     assert listed(other, leaver)["status"] == "left"
+
+
+def test_peers_avoid_a_leaving_node_before_its_agent_has_moved(piko):
+    """A request that begins late in the grace period would be aborted at its end."""
+    leaver, other = piko.servers(2)
+    entrance = piko.server("--cluster.join", other.gossip)
+
+    def answers():
+        return {fetch(entrance.proxy, "web").body for _ in range(30)}
+
+    with FakeAgent(other.upstream, "web", reply(200, b"other"), headers=OURS):
+        with FakeAgent(leaver.upstream, "web", reply(200, b"leaver"), headers=OURS) as old:
+            eventually(lambda: answers() == {b"leaver", b"other"})
+            # An open request keeps the node from leaving the cluster.
+            with FakeAgent(leaver.upstream, "slow", headers=OURS) as slow, Client(leaver.proxy) as client:
+                client.request("slow")
+                slow.session.wait(lambda: any(frame.type == DATA for frame in slow.session.frames))
+                leaver.signal(signal.SIGTERM)
+                eventually(lambda: answers() == {b"other"}, 20)
+                assert listed(entrance, leaver)["status"] == "active" and leaver.listeners("web") == 1
+            old.session.go_away()
+        assert leaver.wait(30) == 0
 
 
 def test_requests_to_a_leaving_node_are_served_through_another_node(piko):

@@ -235,6 +235,9 @@ package final class GossipShell {
     /// Tells the other nodes whether this one checks each client with its rules.
     package func setChecksAccess(_ isChecked: Bool) { handle(.access(isChecked)) }
 
+    /// Makes the other nodes prefer tunnels elsewhere.
+    package func announceDrain() { handle(.drain) }
+
     /// Without gossip keys, this node gets no entries of the table that it could enforce.
     package func announce(features: [String]) { if tables != nil, !features.isEmpty { handle(.features(features)) } }
 

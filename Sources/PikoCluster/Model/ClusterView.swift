@@ -17,6 +17,8 @@ package enum ClusterChange: Equatable, Sendable {
     case memberProof(id: String, String)
     /// Whether the node checks each client with its rules.
     case access(id: String, isChecked: Bool)
+    /// Whether the node is shutting down. It still serves its tunnels.
+    case draining(id: String, Bool)
     /// The features whose entries of the shared table the node enforces.
     case features(id: String, [String])
     /// The number of listeners that a node has for an endpoint; 0 if it no longer has any.
@@ -67,6 +69,8 @@ package struct ClusterView: Sendable {
     private var holders: [String: [String]] = [:]
     /// How many nodes have only ill services of an endpoint.
     private var illCount = 0
+    /// The IDs of the nodes that are shutting down.
+    private var draining: Set<String> = []
 
     init(localID: String) { self.localID = localID }
 
@@ -86,6 +90,8 @@ package struct ClusterView: Sendable {
         case .adminAddress(let id, let address): known[id]?.adminAddress = address
         case .memberProof(let id, let proof): known[id]?.memberProof = proof
         case .access(let id, let isChecked): known[id]?.checksAccess = isChecked
+        case .draining(let id, true): if known[id] != nil { draining.insert(id) }
+        case .draining(let id, false): draining.remove(id)
         case .features(let id, let names): known[id]?.features = names
         case .endpoint(let id, let endpoint, let listeners): set(id, endpoint, listeners)
         case .mark(let id, let endpoint, let mark, let isSet): set(id, endpoint, mark, isSet)
@@ -95,6 +101,7 @@ package struct ClusterView: Sendable {
 
     private mutating func remove(_ id: String) {
         guard let node = known.removeValue(forKey: id) else { return }
+        draining.remove(id)
         for endpoint in node.endpoints.keys { release(endpoint, id) }
         for mark in node.marks.values.joined() { count(mark, -1) }
     }
@@ -183,10 +190,11 @@ package struct ClusterView: Sendable {
             .map { rank($0, endpoint, agents) }.min()
     }
 
-    /// The rank of a node's best tunnel.
+    /// The rank of a node's best tunnel. A draining node may stop before a new request has finished.
     private func rank(_ id: String, _ endpoint: String, _ agents: [AgentMark]) -> UpstreamRank {
-        guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(.healthy) }
-        let fitness: Fitness = !marks.contains(.ill) ? .healthy : marks.contains(.draining) ? .stopping : .unhealthy
+        let own: Fitness = draining.contains(id) ? .stopping : .healthy
+        guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(own) }
+        let fitness: Fitness = !marks.contains(.ill) ? own : marks.contains(.draining) ? .stopping : .unhealthy
         var best = UpstreamRank(fitness)
         for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
         return best
@@ -200,7 +208,7 @@ package struct ClusterView: Sendable {
         using random: inout some RandomNumberGenerator
     ) -> NodeChoice? {
         guard var ids = holders[endpoint] else { return nil }
-        if illCount > 0 || !agents.isEmpty {
+        if illCount > 0 || !draining.isEmpty || !agents.isEmpty {
             let best = rank(of: endpoint, preferring: agents, excluding: tried)
             ids.removeAll { rank($0, endpoint, agents) != best }
         }

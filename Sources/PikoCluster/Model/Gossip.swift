@@ -135,6 +135,7 @@ struct Gossip: Sendable {
         case .note(let note, let isSet): publish(note, isSet)
         case .table(let mark): own.set(GossipKey.table, mark.text, isInternal: true)
         case .access(let isChecked): _ = own.mark(GossipKey.access, isChecked)
+        case .drain: _ = own.mark(GossipKey.draining, true)
         case .features(let names): own.set(GossipKey.features, names.joined(separator: " "), isInternal: true)
         case .facts(let parts): publish(parts)
         case .leave: leave()

@@ -61,6 +61,8 @@ enum GossipEvent: Sendable {
     case table(TableMark)
     /// Whether this node checks each client with its rules.
     case access(Bool)
+    /// This node begins to shut down.
+    case drain
     /// The features whose entries of the shared table this node enforces.
     case features([String])
     /// What this node knows that could be wrong, in parts that fit into packets (FactsText).

@@ -118,6 +118,7 @@ struct Member: Sendable {
         case GossipKey.adminAddress: return .adminAddress(id: id, entry.isDeleted ? "" : entry.value)
         case GossipKey.member: return .memberProof(id: id, entry.isDeleted ? "" : entry.value)
         case GossipKey.access: return .access(id: id, isChecked: !entry.isDeleted)
+        case GossipKey.draining: return .draining(id: id, !entry.isDeleted)
         case GossipKey.features:
             return .features(id: id, entry.isDeleted ? [] : entry.value.split(separator: " ").map(String.init))
         case GossipKey.table: return .table(id: id, entry.isDeleted ? nil : TableMark(entry.value))

@@ -27,6 +27,8 @@ enum GossipKey {
     static let table = "_internal:table"
     /// The node checks each client with its rules (`access`).
     static let access = "_internal:access"
+    /// The node is shutting down.
+    static let draining = "_internal:shutdown"
     /// The features whose entries of the shared table the node enforces, separated by spaces.
     static let features = "_internal:features"
     /// A part of what the node knows that could be wrong (FactsText), followed by the number of the part.

@@ -106,4 +106,6 @@ extension ControlLoop {
             shell.leave(completion: completion)
         }
     }
+
+    func announceDrain() { gossip.loop.post { [gossip] in gossip.value?.announceDrain() } }
 }

@@ -78,6 +78,7 @@ struct ServerDrain {
             node.readiness.isServing.store(false, ordering: .sequentiallyConsistent)
             node.loops.post { $0.drain() }
             for hook in node.hooks.onServingChange { hook(false) }
+            control.post { $0.announceDrain() }
         case .retireOriginals: node.loops.post { $0.retireOriginals() }
         case .stopListening:
             // The clients of a single server wait for its next process. Those of a cluster must find another node.

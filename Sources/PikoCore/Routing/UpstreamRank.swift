@@ -4,7 +4,7 @@
 /// How suitable a service is for a new client, the best first.
 public enum Fitness: Comparable, Sendable {
     case healthy
-    /// It is healthy, but its agent waits to stop.
+    /// It is healthy, but its agent or its node waits to stop.
     case stopping
     /// It fails, or has not passed its first health check.
     case unhealthy

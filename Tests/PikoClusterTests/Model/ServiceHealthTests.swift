@@ -110,6 +110,9 @@ import Testing
         }
         view.apply(.mark(id: "two", endpoint: "shop", .agent(mark), isSet: true))
         #expect(selected([mark]) == ["two"])
+        view.apply(.draining(id: "one", true))
+        #expect(selected() == ["two"])
+        view.apply(.draining(id: "one", false))
         #expect(selected() == ["one", "two"])
         view.apply(.mark(id: "two", endpoint: "shop", .ill, isSet: true))
         #expect(selected([mark]) == ["one"])
