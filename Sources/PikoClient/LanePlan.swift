@@ -30,7 +30,7 @@ struct LanePlan {
     private var misses = 0
     private var backoff = Backoff()
     private var pausedUntil: Deadline = .distantPast
-    /// A middlebox that cuts lanes would reset streams again and again, so this pause grows even if dials succeed.
+    /// A middlebox that cuts lanes would stall streams again and again, so this pause grows even if dials succeed.
     private var breakBackoff = Backoff()
     private var brokenUntil: Deadline = .distantPast
 

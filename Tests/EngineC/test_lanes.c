@@ -11,7 +11,7 @@ static const uint8_t zeroes[FIRST];
 typedef struct written {
     size_t payload;
     uint32_t notes[CW_LANE_CLOSED_ACK + 1];   // the last value of each kind, plus 1
-    uint32_t lost, resets;                    // the last stream
+    uint32_t resets;                          // the last stream
 } written;
 
 static void pass(fixture *f, int milliseconds) {
@@ -29,7 +29,6 @@ static written take(fixture *f) {
         const uint8_t *bytes = f->t->out + at;
         CHECK(cw_yamux_header_read(&h, bytes, 12) > 0 || cw_lane_note_read(&h, bytes, 12) > 0);
         if (h.type == CW_YAMUX_LANE_NOTE) w.notes[h.flags] = h.length + 1;
-        if (h.type == CW_YAMUX_LANE_NOTE && h.flags == CW_LANE_LOST) w.lost = h.stream;
         if (h.type == WINDOW && (h.flags & RST)) w.resets = h.stream;
         if (h.type == DATA) w.payload += h.length, at += h.length;
     }
@@ -132,20 +131,56 @@ static void a_stream_ends_when_its_lane_has_delivered(void) {
     end(f);
 }
 
-static void a_silent_lane_times_out_and_resets_only_its_stream(void) {
+static void a_silent_lane_times_out_and_its_lost_bytes_take_the_tunnel(void) {
     fixture *f = begin_with_two_waiting();
     tap *silent = add_lane(f, 1), *sound = add_lane(f, 2);
-    uint32_t victim = ((const yamux_lane *)silent->base.owner_ctx)->uses[0].stream;
-    feed_lane(sound, (cw_lane_header){CW_LANE_ACK, 0, sent_on(sound), 0}, "");
-    for (int seconds = 0; seconds < 9; seconds++) {
+    uint32_t sent = sent_on(silent);
+    for (int seconds = 0; seconds < 5; seconds++) {
         CHECK(!take(f).notes[CW_LANE_CLOSED]);
-        pass(f, 1000);
         feed_lane(sound, (cw_lane_header){CW_LANE_ACK, 0, sent_on(sound), 0}, "");
+        pass(f, 1000);
     }
     CHECK(take(f).notes[CW_LANE_CLOSED]);
     feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED_ACK, 1, 1000);
-    CHECK_EQUAL(take(f).lost, victim);
-    CHECK(f->h[victim / 2 - 1]->status == CUV_E_RESET && f->h[2 - victim / 2]->closed == 0);
+    written w = take(f);
+    CHECK(w.payload == sent - 1000 && !w.resets && !f->h[0]->closed && !f->h[1]->closed);
+    CHECK_EQUAL(f->loop->copied_bytes, 0);
+    end(f);
+}
+
+static void a_retired_lane_closes_even_if_the_peer_keeps_sending(void) {
+    fixture *f = begin_at(50);
+    upload(f, 1);
+    tap *lane = add_lane(f, 1);
+    feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_OFFSET, 2, 0);
+    cuv_lanes_retire(f->session);
+    for (uint32_t seconds = 0; seconds < 5; seconds++) {
+        feed_lane(lane, (cw_lane_header){CW_LANE_DATA, 2, seconds, 1}, "x");
+        pass(f, 1000);
+    }
+    CHECK(f->session->lanes->open_count == 0 && take(f).notes[CW_LANE_CLOSED] == 5 + 1);
+    end(f);
+}
+
+static void a_lane_that_was_reported_closed_before_its_hello_delivers_nothing(void) {
+    fixture *f = begin_at(50);
+    CHECK(cuv_lanes_add(f->session, &tap_new(f->loop)->base));
+    feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED, 1, 0);
+    CHECK(f->session->lanes->open_count == 0 && take(f).notes[CW_LANE_CLOSED_ACK] == 0 + 1);
+    end(f);
+}
+
+static void copies_get_only_a_part_of_the_memory(void) {
+    fixture *f = begin_with_two_waiting();
+    f->loop->buffer_limit = 4 * FIRST;
+    add_lane(f, 1);
+    add_lane(f, 2);
+    for (uint32_t i = 0; i < 20; i++) {
+        feed(f, WINDOW, 0, 2 + i % 2 * 2, FIRST);
+        CHECK_EQUAL(cuv_stream_write(f->h[i % 2]->stream, zeroes, FIRST, false), 0);
+        pass(f, 20);
+    }
+    CHECK(f->loop->copied_bytes <= FIRST + 2 * CW_LANE_PAYLOAD_MAX && take(f).payload >= 20 * FIRST);
     end(f);
 }
 
@@ -245,7 +280,10 @@ int main(void) {
     streams_wait_only_while_a_lane_is_expected(true);
     streams_wait_only_while_a_lane_is_expected(false);
     a_stream_ends_when_its_lane_has_delivered();
-    a_silent_lane_times_out_and_resets_only_its_stream();
+    a_silent_lane_times_out_and_its_lost_bytes_take_the_tunnel();
+    a_retired_lane_closes_even_if_the_peer_keeps_sending();
+    a_lane_that_was_reported_closed_before_its_hello_delivers_nothing();
+    copies_get_only_a_part_of_the_memory();
     a_lane_without_heartbeats_gets_no_stream();
     early_bytes_get_only_a_part_of_the_memory();
     an_idle_lane_is_retired();

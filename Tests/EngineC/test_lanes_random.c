@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Two sessions whose lanes are delayed, overtake each other, and are retired or cut, all by seed. Every byte arrives
-// once and in order, within the granted window, or its stream is reset. Only streams of a cut lane are reset.
+// once and in order, within the granted window.
 #include "tunnel_support.h"
 
 #include "yamux/yamux_lanes.h"
@@ -20,7 +20,7 @@ typedef struct side {
     cuv_stream *stream;
     uint64_t seed;
     size_t size, written, read;
-    bool is_started, has_ended, is_closed, breaks_off, was_on_cut_lane;
+    bool is_started, has_ended, is_closed, breaks_off;
     int status;
     struct side *peer;
 } side;
@@ -35,7 +35,7 @@ static struct {
     bool cuts;
 } game;
 
-static struct { uint64_t lane_bytes, early, resets, complete, retired; } seen;
+static struct { uint64_t lane_bytes, early, lossy_cuts, complete, retired; } seen;
 
 static uint32_t roll(uint32_t limit) { return (uint32_t)(next_random(&game.dice) % limit); }
 
@@ -151,20 +151,13 @@ static void step_wire(wire *w) {
     }
 }
 
-// Marks the streams that have bytes on a lane that is cut, at both ends.
-static void mark_victims(const wire *w, int end) {
-    const yamux_lanes *lanes = game.sessions[end]->lanes;
-    if (!lanes || !is_up(w, end)) return;
-    const yamux_lane *lane = w->ends[end]->base.owner_ctx;
-    for (uint32_t i = 0; i < lane->use_count; i++) game.sides[lane->uses[i].stream / 2 - 1][0].was_on_cut_lane = true;
-}
-
-// One end notices it. The other one sends into the void until it gets the note.
+// One end notices it. The other one sends into the void until it gets the note, and may still receive bytes.
 static void cut(wire *w) {
     int end = (int)roll(2);
-    if (w->is_cut || !is_up(w, end) || !((yamux_lane *)w->ends[end]->base.owner_ctx)->id) return;
-    w->is_cut = true;
-    mark_victims(w, end);
+    if (w->is_cut || !is_up(w, end)) return;
+    w->is_cut = roll(2);
+    const yamux_lane *lane = w->ends[end]->base.owner_ctx;
+    seen.lossy_cuts += w->is_cut && lane->sent != lane->acked;
     cuv_stream_abort(&w->ends[end]->base);
 }
 
@@ -187,6 +180,7 @@ static void on_lanes_missing(void *ctx, cuv_yamux *session, uint32_t count) {
 static void on_lane_closed(void *ctx, cuv_yamux *session, int status) {
     (void)ctx;
     if (session->over) return;
+    game.cuts |= status == CUV_E_TIMEOUT;   // a retired lane on a slow wire
     CHECK(status == 0 || game.cuts);
     seen.retired += status == 0;
 }
@@ -225,15 +219,11 @@ static void step(void) {
     if (game.cuts && game.wire_count > 1 && roll(20) == 0) cut(&game.wires[1 + roll((uint32_t)game.wire_count - 1)]);
     advance_time(5);
     turn(game.loop);
-    for (int i = 1; i < game.wire_count; i++)
-        for (int end = 0; end < 2 && game.wires[i].is_cut; end++) mark_victims(&game.wires[i], end);
 }
 
 static void check_outcome(const side *pair) {
     bool is_reset = pair[0].status || pair[1].status;
-    seen.resets += is_reset && !pair[0].breaks_off;
     seen.complete += !is_reset;
-    if (pair[0].was_on_cut_lane && is_reset) return;
     // All bytes arrive before a reset that follows them.
     CHECK_EQUAL(pair[1].read, pair[0].size);
     if (!pair[0].breaks_off) CHECK(!is_reset && pair[0].has_ended && pair[1].has_ended);
@@ -271,6 +261,6 @@ int main(int argc, char **argv) {
         if (argc > 2) fprintf(stderr, "seed %llu\n", (unsigned long long)seed);
         play(seed);
     }
-    CHECK(seen.lane_bytes > count * 1000000 && seen.early && seen.resets && seen.complete && seen.retired);
+    CHECK(seen.lane_bytes > count * 1000000 && seen.early && seen.lossy_cuts && seen.complete && seen.retired);
     return 0;
 }

@@ -48,6 +48,7 @@ struct cuv_loop {
     cuv_hook shrink;            // aborts slow streams
     int64_t buffer_limit;       // maximum of counts.buffer_bytes before slow streams are aborted
     int64_t early_bytes;        // bytes that lanes have delivered before earlier ones
+    int64_t copied_bytes;       // bytes that lanes keep until they are acknowledged
     cuv_counts counts;
     uint32_t turn;              // number of the current iteration
     int64_t signals;            // signal watchers, which `counts` does not include

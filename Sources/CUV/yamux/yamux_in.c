@@ -190,7 +190,7 @@ static void take_frame(cuv_yamux *session, const cw_yamux_header *header) {
 }
 
 static void take_lane_note(cuv_yamux *session, const cw_yamux_header *note) {
-    if (note->flags > CW_LANE_LOST) return lanes_take_note(session, note);
+    if (note->flags > CW_LANE_KNOWN) return lanes_take_note(session, note);
     yamux_stream *stream = find_or_accept(session, &(cw_yamux_header){CW_YAMUX_WINDOW, 0, note->stream, 0});
     if (!stream) return;
     // An offset stands for data.

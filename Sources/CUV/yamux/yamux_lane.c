@@ -1,20 +1,16 @@
 // SPDX-License-Identifier: MIT
 // One lane: sends and parses its frames, and ends it. Both ends count the payload. When a lane has closed, each reports
-// in the tunnel how much has arrived, so exactly the streams that lost bytes are reset. Loop thread only.
-#include <stdlib.h>
+// in the tunnel how much has arrived, so exactly the lost bytes are resent. Loop thread only.
 #include <string.h>
 
-#include "cuv_tcp.h"
 #include "yamux_lanes.h"
 
 enum {
     SPANS = 20,
     SHARED_FRAME = 16 * 1024,   // payload of a frame while streams take turns
-    USES_MAX = 4096,            // with more, the peer does not acknowledge
     HEARTBEAT_MS = 500,         // the next tick after this time repeats the last ACK, so at least one comes a second
     STALL_MS = 1500,            // without a byte from the peer, plus four round trips
-    TIMEOUT_MS = 8000,          // the same, plus eight round trips
-    TUNNEL_SILENT_MS = 3000,    // it has a ping each second while a lane is stalled
+    TIMEOUT_MS = 4000,          // the same, plus eight round trips
 };
 
 static bool is_waiting(const yamux_lane *lane) { return lane->sent != lane->acked || lane->fin_sent; }
@@ -28,7 +24,7 @@ bool lane_is_stalled(const yamux_lane *lane) {
 
 // Returns whether the end of the lane is no fault: it is unused, or the peer is closing the session.
 static bool is_dispensable(const yamux_lane *lane) {
-    if (lane->use_count > 0 || lane_is_stalled(lane)) return false;
+    if (lane->sent != lane->acked || lane_is_stalled(lane)) return false;
     return lane->session->no_more_opens || lane_now(lane->session) - lane->used_ms > LANE_PAUSE_MS;
 }
 
@@ -59,7 +55,7 @@ void lane_drop_carrier(yamux_lane *lane, int error) {
     if (session->events->on_lane_closed) session->events->on_lane_closed(session->ctx, session, error);
 }
 
-static void end(yamux_lane *lane, int error) {
+void lane_end(yamux_lane *lane, int error) {
     if (!lane->carrier) return;
     lane_drop_carrier(lane, lane->fin_received || is_dispensable(lane) ? 0 : error);
     if (lane->id) yamux_put(lane->session, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED, lane->id, lane->received);
@@ -67,49 +63,7 @@ static void end(yamux_lane *lane, int error) {
 }
 
 static void end_if_done(yamux_lane *lane) {
-    if (lane->fin_received && lane->sent == lane->acked) end(lane, 0);
-}
-
-// Acknowledgements.
-
-// Returns false at the limit, or when out of memory.
-static bool record_use(yamux_lane *lane, lane_route *route, uint32_t end) {
-    for (uint32_t i = lane->use_count; i-- > 0;) {
-        if (lane->uses[i].stream != route->stream->id) continue;
-        lane->uses[i].end = end;
-        return true;
-    }
-    if (lane->use_count == lane->use_capacity) {
-        uint32_t capacity = lane->use_capacity ? 2 * lane->use_capacity : 4;
-        lane_use *uses = capacity <= USES_MAX ? realloc(lane->uses, capacity * sizeof *uses) : NULL;
-        if (!uses) return false;
-        lane->uses = uses;
-        lane->use_capacity = capacity;
-    }
-    lane->uses[lane->use_count++] = (lane_use){route->stream->id, end};
-    route->unacked += 1;
-    return true;
-}
-
-static void use_has_arrived(cuv_yamux *session, uint32_t id) {
-    yamux_stream *stream = yamux_table_find(&session->table, id);
-    if (!stream || !stream->route || stream->route->unacked == 0 || --stream->route->unacked > 0) return;
-    if (!stream->turn.next) lane_leave(stream->route);
-    yamux_settle(stream);
-}
-
-// Returns false if the peer acknowledges bytes that were not sent, or takes an acknowledgement back.
-static bool take_ack(yamux_lane *lane, uint32_t count) {
-    if (count - lane->acked > lane->sent - lane->acked) return false;
-    uint32_t kept = 0;
-    for (uint32_t i = 0; i < lane->use_count; i++) {
-        lane_use use = lane->uses[i];
-        if (use.end - lane->acked > count - lane->acked) lane->uses[kept++] = use;
-        else use_has_arrived(lane->session, use.stream);
-    }
-    lane->use_count = kept;
-    lane->acked = count;
-    return true;
+    if (lane->fin_received && lane->sent == lane->acked) lane_end(lane, 0);
 }
 
 void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note) {
@@ -117,16 +71,11 @@ void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note) {
     bool has_reported = !lane->carrier;
     lane_drop_carrier(lane, lane->fin_sent || is_dispensable(lane) ? 0 : CUV_E_RESET);
     lane->is_settled = true;
-    // A peer that does not know the lane reports 0, which confirms nothing.
-    take_ack(lane, note->length);
+    if (!lane_take_ack(lane, note->length)) return yamux_break_rules(session);
     if (!has_reported) yamux_put(session, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED_ACK, lane->id, lane->received);
-    while (lane->use_count > 0 && !session->over) {
-        uint32_t id = lane->uses[--lane->use_count].stream;
-        // Even if the stream was reset here: at the peer, its RST waits for the lost bytes.
-        yamux_put(session, CW_YAMUX_LANE_NOTE, CW_LANE_LOST, id, 0);
-        yamux_stream *stream = session->over ? NULL : yamux_table_find(&session->table, id);
-        if (stream) yamux_reset(stream, CUV_E_RESET);
-    }
+    if (lane->acked == lane->sent || session->over) return;
+    cuv_list_add(&session->lanes->resends, &lane->resend);
+    yamux_leave_soon(session);
 }
 
 // Sending.
@@ -134,7 +83,7 @@ void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note) {
 static void write_spans(yamux_lane *lane, const cuv_span *spans, int count) {
     lane->wrote_ms = lane_now(lane->session);
     int error = lane->carrier ? cuv_stream_write_spans(lane->carrier, spans, count, false) : 0;
-    if (error) end(lane, error);
+    if (error) lane_end(lane, error);
 }
 
 static void send_control(yamux_lane *lane, cw_lane_kind kind, uint32_t value) {
@@ -147,6 +96,7 @@ void lane_retire(yamux_lane *lane) {
     if (!lane->carrier || lane->fin_sent) return;
     lanes_wake(lane->session->lanes);
     lane->fin_sent = true;
+    lane->retired_ms = lane_now(lane->session);
     evict(lane);
     send_control(lane, CW_LANE_FIN, 0);
 }
@@ -162,8 +112,9 @@ static void take_turn(yamux_lane *lane, yamux_stream *stream) {
     size_t count = cuv_smaller(stream->queue.count, stream->send_window);
     count = cuv_smaller(count, lane->load > 1 ? SHARED_FRAME : CW_LANE_PAYLOAD_MAX);
     int used = 1 + cuv_queue_spans(&stream->queue, 0, &count, spans + 1, SPANS);
-    if (!record_use(lane, route, lane->sent + (uint32_t)count)) return lane_retire(lane);
     cw_lane_header_write(head, &(cw_lane_header){CW_LANE_DATA, stream->id, route->sent, (uint32_t)count});
+    if (!lane_keep_copy(lane, spans, used)) return lane_retire(lane);
+    route->unacked += 1;
     cuv_link_remove(&stream->turn);
     lanes_wake(session->lanes);
     lane->sent += (uint32_t)count;
@@ -187,19 +138,10 @@ void lane_pump(yamux_lane *lane) {
 
 // Receiving.
 
-// A frame for a stream that is not in the table may have been sent before our RST arrived.
-static bool begin_data(yamux_lane *lane) {
-    yamux_stream *stream = yamux_table_find(&lane->session->table, lane->frame.stream);
-    if (!lane->id || lane->fin_received) return false;
-    if (!stream) return true;
-    if (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) return false;
-    return yamux_window_receive(&stream->window, lane->frame.length);
-}
-
 // Returns false if the frame violates the protocol.
 static bool take_frame(yamux_lane *lane) {
     switch (lane->frame.kind) {
-        case CW_LANE_DATA: return begin_data(lane);
+        case CW_LANE_DATA: return lane->id && !lane->fin_received;
         case CW_LANE_HELLO:
             if (lane->id || !lane->frame.value) return false;
             lane->id = lane->frame.value;
@@ -207,7 +149,7 @@ static bool take_frame(yamux_lane *lane) {
             cuv_loop_soon(lane->session->loop, &lane->session->lanes->review);
             return true;
         case CW_LANE_ACK:
-            if (!take_ack(lane, lane->frame.value)) return false;
+            if (!lane_take_ack(lane, lane->frame.value)) return false;
             break;
         case CW_LANE_FIN:
             lane->fin_received = true;
@@ -238,8 +180,13 @@ static size_t take_payload(yamux_lane *lane, const uint8_t *bytes, size_t count)
     lane->used_ms = lane->heard_ms;
     session->carrier->bytes_read += part;
     lanes_wake(session->lanes);
+    // A frame for a stream that is not in the table may have been sent before our RST arrived.
     yamux_stream *stream = yamux_table_find(&session->table, lane->frame.stream);
-    if (stream) lane_take_payload(stream, offset, bytes, part);
+    if (!stream) return part;
+    // Only what has arrived counts against the window: the rest of the frame may come in the tunnel.
+    bool is_allowed = !(stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) && yamux_window_receive(&stream->window, part);
+    if (is_allowed) lane_take_payload(stream, offset, bytes, part);
+    else yamux_break_rules(session);
     return part;
 }
 
@@ -255,17 +202,10 @@ static size_t on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size
 
 // Time.
 
-static uint64_t later(uint64_t one, uint64_t other) { return one > other ? one : other; }
-
-// A stalled lane is given up soon if the tunnel works. After an outage of the whole path, TCP can need as long again to
-// retransmit.
-static bool has_timed_out(yamux_lane *lane, uint64_t now) {
-    const cuv_yamux *session = lane->session;
-    uint64_t before = lane->delivered, limit = TIMEOUT_MS + 8 * session->round_trip_ns / 1000000;
-    if (cuv_tcp_acknowledged(lane->carrier, &lane->delivered) && lane->delivered > before) lane->sending_ms = now;
-    if (now > later(session->heard_ms, lane->heard_ms + STALL_MS) + TUNNEL_SILENT_MS) lane->outage_ms = now;
-    if (lane->outage_ms > lane->heard_ms) return now - lane->outage_ms > later(session->lost_timeout_ms, limit);
-    return now - later(lane->heard_ms, lane->sending_ms) > limit;
+// Giving a lane up loses nothing, so the timeout is short. It also limits how long a peer can keep a retired lane open.
+static bool has_timed_out(const yamux_lane *lane, uint64_t now) {
+    uint64_t since = lane->fin_sent ? cuv_smaller(lane->retired_ms, lane->heard_ms) : lane->heard_ms;
+    return now - since > TIMEOUT_MS + 8 * lane->session->round_trip_ns / 1000000;
 }
 
 bool lane_tick(yamux_lane *lane) {
@@ -278,7 +218,7 @@ bool lane_tick(yamux_lane *lane) {
         send_control(lane, CW_LANE_ACK, lane->received);
     }
     bool is_stalled = lane->carrier && lane_is_stalled(lane);
-    if (is_stalled && has_timed_out(lane, now)) end(lane, CUV_E_TIMEOUT);
+    if (has_timed_out(lane, now)) lane_end(lane, CUV_E_TIMEOUT);
     else if (now - lane->used_ms >= LANE_IDLE_MS && !is_waiting(lane)) lane_retire(lane);
     return is_stalled || is_waiting(lane) || now - lane->used_ms < LANE_PAUSE_MS;
 }
@@ -287,12 +227,12 @@ bool lane_tick(yamux_lane *lane) {
 
 static void on_end(void *ctx, cuv_stream *carrier) {
     (void)carrier;
-    end(ctx, CUV_E_TRUNCATED);
+    lane_end(ctx, CUV_E_TRUNCATED);
 }
 
 static void on_broken(void *ctx, cuv_stream *carrier, int error) {
     (void)carrier;
-    end(ctx, error ? error : CUV_E_CLOSED);
+    lane_end(ctx, error ? error : CUV_E_CLOSED);
 }
 
 static void on_drain(void *ctx, cuv_stream *carrier) {
@@ -323,6 +263,6 @@ yamux_lane *lane_new(yamux_lanes *lanes, cuv_stream *carrier, uint32_t id) {
 void lane_free(yamux_lane *lane) {
     cuv_link_remove(&lane->link);
     lane->session->lanes->count -= 1;
-    free(lane->uses);
+    lane_drop_copies(lane);
     cuv_object_give(lane->session->loop, lane, sizeof *lane);
 }

@@ -32,7 +32,7 @@ static void observe(yamux_lanes *lanes, uint64_t now) {
 }
 
 static bool lanes_help(const yamux_lanes *lanes, uint64_t now) {
-    return lanes->is_blind || (lanes->lossy_ms && now - lanes->lossy_ms < LANE_IDLE_MS);
+    return (lanes->is_blind || (lanes->lossy_ms && now - lanes->lossy_ms < LANE_IDLE_MS)) && lanes_can_copy(lanes);
 }
 
 // The streams.

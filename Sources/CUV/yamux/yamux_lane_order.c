@@ -22,11 +22,15 @@ static void count_early(const lane_route *route, int64_t change) {
     route->stream->session->loop->early_bytes += change;
 }
 
-// At its limit, a loop aborts slow streams, but it does not see early bytes. So these get only a part of the limit,
-// and sessions with few of them still get some when others have taken theirs.
+// At its limit, a loop aborts slow streams, but it sees neither early bytes nor copies. So each of these gets only a
+// part of the limit, and sessions with few of them still get some when others have taken theirs.
+bool lane_fits_budget(const cuv_loop *loop, int64_t own, int64_t all) {
+    int64_t limit = loop->buffer_limit;
+    return own < INT32_MAX && all <= (own <= limit / 64 ? limit / 3 : limit / 4);
+}
+
 static bool has_room(const cuv_yamux *session) {
-    int64_t limit = session->loop->buffer_limit, all = session->loop->early_bytes;
-    return session->early_bytes < INT32_MAX && all <= (session->early_bytes <= limit / 64 ? limit / 3 : limit / 4);
+    return lane_fits_budget(session->loop, session->early_bytes, session->loop->early_bytes);
 }
 
 static void drop_first_run(lane_route *route) {
@@ -88,9 +92,9 @@ static void catch_up(lane_route *route) {
         cuv_buf_give(stream->base.loop, buf);
     }
     if (stream->state & YAMUX_GONE) return;
-    // Bytes were sent twice.
+    // Bytes have arrived twice.
     if (route->runs && !is_in_window(route, route->runs->offset, 0)) return yamux_break_rules(stream->session);
-    if (route->next != route->tunnel_offset) return;
+    if (route->next != route->end_offset) return;
     uint16_t flags = route->end_flags;
     route->end_flags = 0;
     if (flags & CW_YAMUX_FIN) yamux_take_fin(stream);
@@ -140,6 +144,7 @@ void lane_take_tunnel_payload(lane_route *route, const uint8_t *bytes, size_t co
 bool lane_defers_end(lane_route *route, uint16_t flags) {
     if (route->next == route->tunnel_offset || is_over(route->stream)) return false;
     route->end_flags |= flags;
+    route->end_offset = route->tunnel_offset;
     return true;
 }
 
@@ -159,6 +164,5 @@ static void take_offset(yamux_stream *stream, uint32_t offset) {
 
 void lane_take_stream_note(yamux_stream *stream, const cw_yamux_header *note) {
     if (note->flags == CW_LANE_OFFSET) take_offset(stream, note->length);
-    else if (note->flags == CW_LANE_LOST) yamux_take_reset(stream);
     else if (stream->route) stream->route->is_known = true;
 }

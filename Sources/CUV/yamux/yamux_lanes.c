@@ -127,7 +127,7 @@ static void tick(void *ctx) {
         next = at->next;
         yamux_lane *lane = CUV_CONTAINER(at, yamux_lane, link);
         is_active |= lane_tick(lane);
-        if (lane->is_settled) lane_free(lane);
+        if (lane->is_settled && !lane->resend.next) lane_free(lane);
     }
     review(&lanes->review);
     // The tunnel may carry nothing else. And one late answer must not make a near peer look far for long.
@@ -158,6 +158,7 @@ yamux_lanes *lanes_of(cuv_yamux *session) {
     cuv_list_init(&lanes->all);
     cuv_list_init(&lanes->busy);
     cuv_list_init(&lanes->held);
+    cuv_list_init(&lanes->resends);
     lanes_wake(lanes);
     return session->lanes = lanes;
 }
@@ -185,8 +186,12 @@ static void take_closed(cuv_yamux *session, const cw_yamux_header *note) {
         EACH_LANE(lane, session->lanes)
             if (lane->id == note->stream && !lane->is_settled) return lane_take_closed(lane, note);
     }
-    // The lane broke before its HELLO arrived.
-    if (note->flags == CW_LANE_CLOSED) put_note(session, CW_LANE_CLOSED_ACK, note->stream, 0);
+    if (note->flags != CW_LANE_CLOSED) return;
+    // The note has overtaken the lane's HELLO. All its data will be resent, so it must not arrive on the lane too.
+    if (session->lanes) {
+        EACH_LANE(lane, session->lanes) if (!lane->id) lane_end(lane, CUV_E_RESET);
+    }
+    put_note(session, CW_LANE_CLOSED_ACK, note->stream, 0);
 }
 
 void lanes_take_note(cuv_yamux *session, const cw_yamux_header *note) {

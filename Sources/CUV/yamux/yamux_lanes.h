@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The lanes of a yamux session, as the yamux_*.c files use them. Loop thread only.
 // Only data takes a lane. Each frame there has its offset in the stream, and a note in the tunnel gives the offset of
-// the frames that follow there. So a stream can change its connection at any byte, and nothing is sent twice.
+// the frames that follow there. So a stream can change its connection at any byte, and no byte arrives twice.
 // Functions run no callbacks of the user, except those for counters, unless a comment says so. Each that sends can end
 // the session; lanes and routes stay valid until the current callback of the loop returns.
 #ifndef YAMUX_LANES_H
@@ -20,12 +20,6 @@ enum {
     LANE_IDLE_MS = 30000,    // an unused lane closes
 };
 
-/// A stream with bytes on a lane that the peer has not acknowledged.
-typedef struct lane_use {
-    uint32_t stream;
-    uint32_t end;   // the lane's `sent` after the stream's last frame
-} lane_use;
-
 typedef struct yamux_lane {
     cuv_link link;            // in lanes->all
     cuv_yamux *session;
@@ -41,15 +35,13 @@ typedef struct yamux_lane {
     uint32_t acked;
     uint32_t received;
     uint32_t reported;        // `received` in our last ACK
-    lane_use *uses;
-    uint32_t use_count;
-    uint32_t use_capacity;
+    cuv_queue copies;         // the data frames that are not acknowledged, ...
+    cw_lane_header oldest;    // ... and the header for the rest of the first one, once it is taken from there
+    cuv_link resend;          // in lanes->resends
     uint64_t used_ms;         // when data was last sent or received
     uint64_t wrote_ms;
     uint64_t heard_ms;
-    uint64_t sending_ms;      // when the peer's system last acknowledged bytes while the lane was stalled
-    uint64_t delivered;       // cuv_tcp_acknowledged at that time
-    uint64_t outage_ms;       // when the tunnel was last silent too
+    uint64_t retired_ms;      // when its FIN was sent
     cw_lane_header frame;     // the rest of the data frame that is being received
     uint8_t head[CW_LANE_HEADER_SIZE];
     uint8_t head_count;
@@ -73,7 +65,7 @@ typedef struct lane_route {
     bool is_known;            // the peer has answered it
     uint32_t sent;            // offset of the next byte
     uint32_t announced;       // offset that the peer expects next in the tunnel
-    uint32_t unacked;         // number of lanes with a lane_use of the stream
+    uint32_t unacked;         // number of its frames that lanes keep a copy of
     uint32_t moved;           // bytes since the last pause, counted up to LANE_LONG
     uint32_t allowance;       // maximum payload of its next frame in the tunnel; 0: no limit
     uint64_t active_ms;       // when it last sent more than a short burst
@@ -83,6 +75,7 @@ typedef struct lane_route {
     // Receiving
     bool has_peer_origin;     // the first OFFSET has arrived
     uint16_t end_flags;       // FIN and RST that wait for earlier bytes
+    uint32_t end_offset;      // their offset
     uint32_t next;            // offset of the next byte for the reader
     uint32_t tunnel_offset;   // offset of the next byte in the tunnel
     uint32_t run_count;
@@ -98,6 +91,8 @@ typedef struct yamux_lanes {
     cuv_link all;
     cuv_link busy;            // routes
     cuv_link held;            // streams that wait for a lane
+    cuv_link resends;         // settled lanes with bytes that have not arrived
+    int64_t copied_bytes;     // in the `copies` of all lanes
     uint32_t busy_count;
     uint32_t open_count;      // lanes with a carrier
     uint32_t count;           // also the closed ones in `all`
@@ -151,8 +146,21 @@ void lane_retire(yamux_lane *lane);
 bool lane_tick(yamux_lane *lane);
 /// Closes the carrier, and sends nothing. `error`: 0 if nothing can be lost.
 void lane_drop_carrier(yamux_lane *lane, int error);
-/// Handles the peer's CLOSED or CLOSED_ACK: resets the streams whose bytes have not arrived.
+/// Handles the peer's CLOSED or CLOSED_ACK: schedules the bytes that have not arrived for the tunnel.
 void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note);
+/// Closes the carrier, and reports that to the peer.
+void lane_end(yamux_lane *lane, int error);
+
+// yamux_lane_resend.c: the bytes that the peer has not acknowledged.
+/// Returns whether there is memory for more copies.
+bool lanes_can_copy(const yamux_lanes *lanes);
+/// Copies a data frame before it is sent. After false, the lane must send no more data.
+bool lane_keep_copy(yamux_lane *lane, const cuv_span *frame, int count);
+void lane_drop_copies(yamux_lane *lane);
+/// Returns false if the peer acknowledges bytes that were not sent, or takes an acknowledgement back.
+bool lane_take_ack(yamux_lane *lane, uint32_t count);
+/// Writes up to `max` bytes of the first lane in `resends` to the tunnel.
+void lanes_resend(yamux_lanes *lanes, size_t max);
 
 // yamux_lane_choice.c: which connection a stream sends on.
 /// Returns whether a write of `count` bytes must go through the stream's queue.
@@ -169,6 +177,8 @@ void lane_rest(lane_route *route);
 bool lane_is_needed(const lane_route *route);
 
 // yamux_lane_order.c: the offsets of a stream.
+/// Returns whether a session with `own` early bytes, or copies, may keep more. `all`: those of the loop.
+bool lane_fits_budget(const cuv_loop *loop, int64_t own, int64_t all);
 /// Returns stream->route, and creates it if needed. Returns NULL only when out of memory.
 lane_route *lane_route_of(yamux_stream *stream);
 /// Discards what the route holds, because its stream has left the table.
@@ -177,7 +187,7 @@ void lane_route_detach(lane_route *route);
 void lane_set_origin(lane_route *route);
 /// Call it before data, FIN or RST of the stream enters the tunnel.
 void lane_announce(lane_route *route);
-/// Handles OFFSET, KNOWN or LOST. Runs callbacks of the user.
+/// Handles OFFSET or KNOWN. Runs callbacks of the user.
 void lane_take_stream_note(yamux_stream *stream, const cw_yamux_header *note);
 /// Pass on or keep payload of a lane, and of the tunnel. They run callbacks of the user.
 void lane_take_payload(yamux_stream *stream, uint32_t offset, const uint8_t *bytes, size_t count);

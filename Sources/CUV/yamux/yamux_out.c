@@ -33,8 +33,16 @@ static void pace(cuv_yamux *session) {
     session->frame = session->below ? session->below->frame : cuv_tcp_pace(session->carrier);
 }
 
+static bool has_resends(const cuv_yamux *session) {
+    return session->lanes && !cuv_list_is_empty(&session->lanes->resends);
+}
+
+static bool has_long_turns(const cuv_yamux *session) {
+    return !cuv_list_is_empty(&session->ready) || has_resends(session);
+}
+
 static bool has_turns(const cuv_yamux *session) {
-    return !cuv_list_is_empty(&session->fresh) || !cuv_list_is_empty(&session->ready);
+    return !cuv_list_is_empty(&session->fresh) || has_long_turns(session);
 }
 
 bool yamux_has_room(const cuv_yamux *session) {
@@ -139,6 +147,14 @@ void yamux_put_lazily(cuv_yamux *session, uint8_t type, uint16_t flags, uint32_t
     if (session->lazy_at_ms) return;
     session->lazy_at_ms = cuv_loop_now_ms(session->loop) + YAMUX_LAZY_MS;
     yamux_need_timer(session, session->lazy_at_ms);
+}
+
+uint8_t *yamux_put_data(cuv_yamux *session, uint32_t id, uint32_t count) {
+    uint8_t *room = batch_room(session, CW_YAMUX_HEADER_SIZE + count);
+    if (!room) return NULL;
+    cw_yamux_header_write(room, &(cw_yamux_header){CW_YAMUX_DATA, 0, id, count});
+    session->tail_header = NO_TAIL;
+    return room + CW_YAMUX_HEADER_SIZE;
 }
 
 static uint16_t take_flags(yamux_stream *stream) {
@@ -302,15 +318,19 @@ static void take_turn(yamux_stream *stream) {
     cuv_stream_left(&stream->base, count);
 }
 
-static yamux_stream *next_in_turn(cuv_yamux *session) {
-    bool is_fair = session->fresh_turns < FRESH_TURNS || cuv_list_is_empty(&session->ready);
+// The readers of long streams may wait for the bytes of a closed lane, so these go before their other data.
+static void take_next_turn(cuv_yamux *session) {
+    bool is_fair = session->fresh_turns < FRESH_TURNS || !has_long_turns(session);
     bool is_fresh = is_fair && !cuv_list_is_empty(&session->fresh);
     session->fresh_turns = is_fresh ? (uint8_t)cuv_smaller(session->fresh_turns + 1u, FRESH_TURNS) : 0;
-    return CUV_CONTAINER((is_fresh ? &session->fresh : &session->ready)->next, yamux_stream, turn);
+    if (is_fresh || !has_resends(session))
+        return take_turn(CUV_CONTAINER((is_fresh ? &session->fresh : &session->ready)->next, yamux_stream, turn));
+    pace(session);
+    lanes_resend(session->lanes, session->frame ? session->frame : YAMUX_COPY_MAX);
 }
 
 void yamux_pump(cuv_yamux *session) {
-    while (!session->over && !session->congested && has_turns(session)) take_turn(next_in_turn(session));
+    while (!session->over && !session->congested && has_turns(session)) take_next_turn(session);
 }
 
 static void open_waiting(cuv_yamux *session) {

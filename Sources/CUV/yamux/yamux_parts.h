@@ -17,6 +17,8 @@ void yamux_put_lazily(cuv_yamux *session, uint8_t type, uint16_t flags, uint32_t
 /// Sends up to `wanted` bytes of the spans in data frames, until the carrier is full. The first frame carries SYN if it
 /// was not sent yet. The send window must allow `wanted` bytes. Returns how many bytes were sent.
 size_t yamux_send(yamux_stream *stream, const cuv_span *spans, int spans_count, size_t wanted);
+/// Appends a data frame to the batch, outside of any window. Returns room for its payload, or NULL.
+uint8_t *yamux_put_data(cuv_yamux *session, uint32_t id, uint32_t count);
 /// Returns whether the carrier has queued so little that data may follow.
 bool yamux_has_room(const cuv_yamux *session);
 /// Writes the batch to the carrier.

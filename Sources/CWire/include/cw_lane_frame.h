@@ -32,7 +32,6 @@ enum { CW_YAMUX_LANE_NOTE = 4 };
 enum {
     CW_LANE_OFFSET = 1,    ///< the next frames of `stream` in the tunnel are at offset `length`; the first is 0
     CW_LANE_KNOWN,         ///< answers the first OFFSET of a `stream` that is not acknowledged yet
-    CW_LANE_LOST,          ///< bytes of `stream` were lost with a lane
     CW_LANE_WANT,          ///< the node wants `length` lanes
     CW_LANE_UNAVAILABLE,   ///< the agent cannot open more lanes now
     CW_LANE_CLOSED,        ///< the lane with the id `stream` has closed, after `length` payload bytes had arrived

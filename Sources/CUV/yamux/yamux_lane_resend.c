@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: MIT
+// A lane keeps a copy of each data frame until the peer acknowledges it. When a lane has closed, the peer reports how
+// much has arrived, and the rest is resent in the tunnel. So a broken lane resets no stream. Loop thread only.
+#include <uv.h>
+
+#include "core/loop_uv.h"
+#include "yamux_lanes.h"
+
+static void count_copies(const yamux_lane *lane, size_t before) {
+    int64_t change = (int64_t)lane->copies.count - (int64_t)before;
+    lane->session->lanes->copied_bytes += change;
+    lane->session->loop->copied_bytes += change;
+}
+
+bool lanes_can_copy(const yamux_lanes *lanes) {
+    return lane_fits_budget(lanes->session->loop, lanes->copied_bytes, lanes->session->loop->copied_bytes);
+}
+
+bool lane_keep_copy(yamux_lane *lane, const cuv_span *frame, int count) {
+    if (!lanes_can_copy(lane->session->lanes)) return false;
+    size_t before = lane->copies.count;
+    int error = cuv_queue_append_spans(lane->session->loop, &lane->copies, frame, count, 0);
+    count_copies(lane, before);
+    return error == 0;
+}
+
+void lane_drop_copies(yamux_lane *lane) {
+    size_t before = lane->copies.count;
+    cuv_queue_clear(lane->session->loop, &lane->copies);
+    count_copies(lane, before);
+    cuv_link_remove(&lane->resend);
+}
+
+// Returns the unacknowledged rest of the oldest frame. There must be one.
+static cw_lane_header *oldest(yamux_lane *lane) {
+    if (lane->oldest.length > 0) return &lane->oldest;
+    uint8_t head[CW_LANE_HEADER_SIZE];
+    size_t before = lane->copies.count;
+    cw_lane_header_read(&lane->oldest, head, cuv_queue_read(lane->session->loop, &lane->copies, head, sizeof head));
+    count_copies(lane, before);
+    return &lane->oldest;
+}
+
+// Releases the next `count` bytes of the oldest frame, and moves them to `out` unless it is NULL.
+static void release(yamux_lane *lane, uint32_t count, uint8_t *out) {
+    size_t before = lane->copies.count;
+    if (out) cuv_queue_read(lane->session->loop, &lane->copies, out, count);
+    else cuv_queue_drop(lane->session->loop, &lane->copies, count);
+    count_copies(lane, before);
+    lane->acked += count;
+    lane->oldest.value += count;
+    lane->oldest.length -= count;
+    if (lane->oldest.length > 0) return;
+    yamux_stream *stream = yamux_table_find(&lane->session->table, lane->oldest.stream);
+    if (!stream || --stream->route->unacked > 0) return;
+    if (!stream->turn.next) lane_leave(stream->route);
+    yamux_settle(stream);
+}
+
+bool lane_take_ack(yamux_lane *lane, uint32_t count) {
+    if (count - lane->acked > lane->sent - lane->acked) return false;
+    while (lane->acked != count) release(lane, (uint32_t)cuv_smaller(oldest(lane)->length, count - lane->acked), NULL);
+    return true;
+}
+
+void lanes_resend(yamux_lanes *lanes, size_t max) {
+    cuv_yamux *session = lanes->session;
+    yamux_lane *lane = CUV_CONTAINER(lanes->resends.next, yamux_lane, resend);
+    cw_lane_header frame = *oldest(lane);
+    uint32_t count = (uint32_t)cuv_smaller(frame.length, max);
+    // The stream may have been reset here. At the peer, its RST waits for these bytes.
+    yamux_stream *stream = yamux_table_find(&session->table, frame.stream);
+    if (stream) stream->route->announced = frame.value + count;
+    yamux_put(session, CW_YAMUX_LANE_NOTE, CW_LANE_OFFSET, frame.stream, frame.value);
+    uint8_t *payload = yamux_put_data(session, frame.stream, count);
+    if (!payload) return;
+    release(lane, count, payload);
+    cuv_link_remove(&lane->resend);
+    if (lane->acked != lane->sent) cuv_list_add(&lanes->resends, &lane->resend);
+    yamux_write_batch(session);
+}
