@@ -438,7 +438,6 @@ final class ServerLoop: EndingLoop {
         memberSessions.goAway()
         for connection in sharedConnections.values { connection.goAway() }
         for tunnel in tunnels.values { tunnel.askToMove(.nodeLeaves) }
-        retireLanes()
     }
 
     /// A session of packets has no end. Its next packet finds another node.
@@ -457,6 +456,8 @@ final class ServerLoop: EndingLoop {
         listeners = []
         for tunnel in tunnels.values { tunnel.resumables.abortAll() }
         proxy.moveResumables()
+        // Not earlier: the tunnel has a small congestion window, so transfers could miss the end of the grace period.
+        retireLanes()
     }
 
     /// Closes each tunnel of a Piko 0.9 agent when its last stream has ended, because these agents cannot be told to
