@@ -168,7 +168,7 @@ def start_piko(net: Network, row: Row) -> int:
     def connect(port: int) -> list[str]:
         return ["--connect.url", f"https://{NODE}:{port}", "--connect.tls.root-cas", cert]
 
-    piko(net.stage, "agent", "agent", row.protocol, ENDPOINT, f"{HOME}:{SERVICE}", "--connect.lanes", "16", *row.flags,
+    piko(net.stage, "agent", "agent", row.protocol, ENDPOINT, f"{HOME}:{SERVICE}", *row.flags,
          *connect(INGRESS if row.has_ingress else UPSTREAM), prefix=within(net.node if row.has_forward else net.site))
     if not row.has_forward:
         return PUBLIC if row.protocol == "tcp" else PROXY

@@ -118,6 +118,7 @@ def test_event(deployment, result, name):
     workload = Workload(deployment)
     faults = []
     for _ in range(2):
+        eventually(deployment.lanes, 60, "a lane for the download")
         faults.append(row.event(deployment))
         deployment.settle()
         time.sleep(3)

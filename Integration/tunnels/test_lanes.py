@@ -4,6 +4,7 @@
 
 import concurrent.futures
 import contextlib
+import hashlib
 import itertools
 import os
 import queue
@@ -14,7 +15,7 @@ import time
 
 import pytest
 from harness.process import PikoProcess
-from harness.tokens import SECRET, endpoints, token
+from harness.tokens import SECRET, bearer, endpoints, soon, token
 from harness.usage import eventually
 from peer import http1
 from peer.agent import FakeAgent, dial_tunnel
@@ -22,6 +23,7 @@ from peer.client import fetch
 from peer.service import Service, echo
 from peer.websocket import Refused
 from peer.wire import Wire, connect
+from support.revoke import GUARDS, revoke
 
 pytestmark = [pytest.mark.plain("the proxy reads the requests"), pytest.mark.tokenless("it has tokens of its own")]
 LANES, OPENED, BROKEN = (f"piko_upstreams_lanes{end}" for end in ("", "_opened_total", "_broken_total"))
@@ -93,6 +95,21 @@ def test_a_lane_without_a_subject_needs_a_token_for_the_endpoint(piko):
         dial_lane(node, secret_of(agent), own).close()
 
 
+@pytest.mark.parametrize("cause", ["revocation", "expiry"])
+def test_lanes_close_with_a_tunnel_whose_token_is_no_longer_valid(piko, cause):
+    node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", *QUICK)
+    own, lasting = bearer(token(sub="till", exp=soon(5 if cause == "expiry" else 600))), bearer(token(sub="till"))
+    with FakeAgent(node.upstream, "web", echo, headers=[OFFER, own]) as agent:
+        secret = secret_of(agent)
+        with dial_lane(node, secret, own) as first, dial_lane(node, secret, lasting) as second:
+            first.send(HELLO)
+            if cause == "revocation":
+                revoke(piko, node, "till")
+            assert (next_frame(first), next_frame(second)) == (None, None)
+        assert refusal(node, secret, own) == 401
+        assert refusal(node, secret, lasting) in ((409, 503) if cause == "expiry" else (401,))
+
+
 def test_an_agent_that_offers_no_lanes_gets_no_secret(piko):
     with FakeAgent(piko.server(*QUICK).upstream, "web", echo) as agent:
         assert agent.ws.head.get("x-piko-lanes") is None
@@ -114,6 +131,8 @@ class FarProxy(Service):
     def __init__(self, node, *others):
         self.node, self.turns = node, itertools.cycle([*others, node])
         self.heads, self.lanes, self.refuses_lanes = [], [], False
+        # Without its header, a lane's request means to a node what it means to an older version.
+        self.hides_lanes, self.finished = False, []
         # The size of each read from the node on a lane. While `drops` is set, these bytes are lost.
         self.carried, self.dropped, self.drops = [], [], False
         super().__init__(self.relay, raw=True, record=False)
@@ -129,9 +148,10 @@ class FarProxy(Service):
                 return
             self.lanes.append(near)
         with Wire(connect((next(self.turns) if is_lane else self.node).upstream, None), keep=False) as far:
-            far.send(head)
+            far.send(head.replace(b"x-piko-lane:", b"x-unknown:") if self.hides_lanes else head)
             threading.Thread(target=self.copy, args=(far, near, is_lane), daemon=True).start()
             self.copy(near, far, False)
+        self.finished.append(near)
 
     def copy(self, source, sink, is_counted):
         is_lost = False
@@ -158,7 +178,6 @@ def echo_bytes(conn):
 
 def far_agent(piko, proxy, node, kind, service, *flags):
     flags = ["--connect.proxy-url", f"http://{proxy.addr}", "--connect.tunnels", "1", *QUICK, *flags]
-    flags += [] if "--connect.lanes" in flags else ["--connect.lanes", "16"]
     return piko.agent(kind, node, "far", service.addr, *flags)
 
 
@@ -187,6 +206,22 @@ def transfers(addr, count=3):
             done.set()
         for job in jobs:
             job.result()
+
+
+def digest(conn, head):
+    conn.reply(body=hashlib.sha256(conn.read_body(head).body).digest())
+
+
+def post_until(node, block, release):
+    """Uploads `block` again and again, until `release` is set. Returns whether `digest` has received it all."""
+    count = 0
+    with Wire(connect(node.proxy, PATIENCE), keep=False) as wire:
+        wire.send(b"POST / HTTP/1.1\r\nhost: x\r\nx-piko-endpoint: far\r\ntransfer-encoding: chunked\r\n\r\n")
+        while not release.wait(0.02):
+            wire.send(b"%x\r\n%s\r\n" % (len(block), block))
+            count += 1
+        wire.send(b"0\r\n\r\n")
+        return http1.read_response(wire).body == hashlib.sha256(block * count).digest()
 
 
 @pytest.mark.parametrize("flags", [[], ["--connect.share"]], ids=["alone", "shared"])
@@ -221,6 +256,36 @@ def test_resumable_connections_continue_when_their_lanes_break(piko):
         assert "lane failed" in node.log + agent.log
 
 
+@pytest.mark.parametrize("is_silent", [False, True], ids=["closed", "silent"])
+def test_http_transfers_continue_when_their_lanes_break(piko, is_silent):
+    """As when an ingress replica that carries only lanes stops, or loses its power."""
+    node, release, block = piko.server(*QUICK), threading.Event(), os.urandom(50_000)
+    with Service(digest) as service, FarProxy(node) as proxy, concurrent.futures.ThreadPoolExecutor(2) as threads:
+        far_agent(piko, proxy, node, "http", service, "--timeout", "2m")
+        posts = [threads.submit(post_until, node, block, release) for _ in range(2)]
+        try:
+            eventually(lambda: sum(proxy.carried) > 100_000, PATIENCE)
+            proxy.drops = True
+            eventually(lambda: sum(proxy.dropped) > 10_000, PATIENCE)
+            proxy.drops = False
+            if not is_silent:
+                proxy.cut_lanes()
+        finally:
+            release.set()
+        assert [each.result() for each in posts] == [True] * 2
+
+
+def test_a_dial_that_reaches_a_node_without_lanes_is_closed(piko):
+    node = piko.server(*QUICK)
+    with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
+        proxy.hides_lanes = True
+        far_agent(piko, proxy, node, "tcp", service)
+        with transfers(piko.forward(node, "far", *QUICK).addr) as proceed:
+            eventually(lambda: proxy.lanes and proxy.lanes[0] in proxy.finished, PATIENCE)
+            proceed()
+        assert (node.metric(OPENED), node.listeners("far"), service.count) == (0, 1, 3)
+
+
 def test_streams_stay_in_the_tunnel_if_no_lane_can_be_dialled(piko):
     node = piko.server(*QUICK)
     with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
@@ -232,36 +297,21 @@ def test_streams_stay_in_the_tunnel_if_no_lane_can_be_dialled(piko):
 
 
 def test_a_node_that_stops_moves_its_streams_back_and_finishes_them(piko):
-    (node, _), release = piko.servers(2, ["--grace-period", "1m"]), threading.Event()
+    (node, other), release = piko.servers(2, ["--grace-period", "1m"]), threading.Event()
     block = os.urandom(50_000)
 
-    def upload():
-        while not release.wait(0.02):
-            yield block
-        yield b"end"
-
-    def verify(conn, head):
-        body = conn.read_body(head).body
-        conn.reply(body=b"whole" if body == block * (len(body) // len(block)) + b"end" else b"damaged")
-
-    def post():
-        with Wire(connect(node.proxy, PATIENCE), keep=False) as wire:
-            wire.send(b"POST / HTTP/1.1\r\nhost: x\r\nx-piko-endpoint: far\r\ntransfer-encoding: chunked\r\n\r\n")
-            for part in itertools.chain(upload(), [b""]):
-                wire.send(b"%x\r\n%s\r\n" % (len(part), part))
-            return http1.read_response(wire).body
-
-    with Service(verify) as service, FarProxy(node) as proxy, concurrent.futures.ThreadPoolExecutor(2) as threads:
+    with Service(digest) as service, FarProxy(node) as proxy, concurrent.futures.ThreadPoolExecutor(2) as threads:
         far_agent(piko, proxy, node, "http", service, "--timeout", "2m")
-        posts = [threads.submit(post) for _ in range(2)]
+        posts = [threads.submit(post_until, node, block, release) for _ in range(2)]
         try:
             eventually(lambda: node.metric(LANES) >= 2, PATIENCE)
+            proxy.node = other
             node.signal(signal.SIGTERM)
-            node.counts(LANES, 0)
+            eventually(lambda: node.metric(LANES) == 0, PATIENCE)
             assert node.metric(BROKEN) == 0
         finally:
             release.set()
-        assert [each.result() for each in posts] == [b"whole"] * 2
+        assert [each.result() for each in posts] == [True] * 2
 
 
 def test_a_reload_turns_lanes_off(piko, tmp_path):
@@ -269,7 +319,7 @@ def test_a_reload_turns_lanes_off(piko, tmp_path):
     with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
         text = f"listeners: [{{endpoint_id: far, addr: '{service.addr}', protocol: tcp}}]\ngrace_period: 1s\n"
         text += f"connect:\n  url: {node.upstream_url}\n  proxy_url: http://{proxy.addr}\n"
-        config.write_text(text + "  lanes: 16\n")
+        config.write_text(text)
         agent = piko.start(PikoProcess, "agent", ["agent", "start", "--config.path", config])
         piko.until(agent, lambda: node.listeners("far"))
         with transfers(piko.forward(node, "far", *QUICK).addr) as proceed:
@@ -282,7 +332,7 @@ def test_a_reload_turns_lanes_off(piko, tmp_path):
 
 def test_an_agent_offers_no_lanes_on_loopback_or_when_they_are_off(piko):
     with Service(lambda conn, head: conn.service.requests.put(head)) as server, FarProxy(piko.server(*QUICK)) as proxy:
-        piko.agent("http", f"http://{server.addr}", "near", "127.0.0.1:1", "--connect.lanes", "16", *QUICK)
+        piko.agent("http", f"http://{server.addr}", "near", "127.0.0.1:1", *QUICK)
         assert server.request(PATIENCE).get("x-piko-lanes") is None
         far_agent(piko, proxy, proxy.node, "http", server, "--connect.lanes", "0")
         assert b"x-piko-lanes" not in proxy.heads[0]

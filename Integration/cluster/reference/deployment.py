@@ -223,6 +223,10 @@ class Deployment:
         known = [node.endpoints() for node in self.cluster.living]
         return {name: sum(tunnels.get(name, 0) for tunnels in known) for name in self.endpoints}
 
+    def lanes(self):
+        """The number of lanes on all running nodes."""
+        return sum(node.process.metric("piko_upstreams_lanes") for node in self.cluster.living)
+
     def settle(self, timeout=60.0):
         """Waits until the ingress uses every running node, and each endpoint has its two tunnels, known to all."""
         self.ingress.wait_up(self.cluster.living, timeout)

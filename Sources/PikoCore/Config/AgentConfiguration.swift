@@ -178,7 +178,7 @@ public struct AgentConnectConfiguration: ServerConnection, Equatable, Sendable {
     /// Number of tunnels per listener, each to a different node if the cluster has enough nodes.
     public var tunnels = 2
     /// Maximum number of further connections of each tunnel, for its long streams.
-    public var lanes = 0
+    public var lanes = 16
     /// Whether all listeners use the same connection to a node.
     public var share = false
     /// The proxy to reach the server through; nil: none. If it is not configured, `takeProxy` sets it from the
