@@ -164,9 +164,16 @@ static void a_retired_lane_closes_even_if_the_peer_keeps_sending(void) {
 
 static void a_lane_that_was_reported_closed_before_its_hello_delivers_nothing(void) {
     fixture *f = begin_at(50);
-    CHECK(cuv_lanes_add(f->session, &tap_new(f->loop)->base));
-    feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED, 1, 0);
-    CHECK(f->session->lanes->open_count == 0 && take(f).notes[CW_LANE_CLOSED_ACK] == 0 + 1);
+    tap *lanes[] = {tap_new(f->loop), tap_new(f->loop)};
+    for (int i = 0; i < 2; i++) CHECK(cuv_lanes_add(f->session, &lanes[i]->base));
+    feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED, 2, 0);
+    CHECK_EQUAL(take(f).notes[CW_LANE_CLOSED_ACK], 0 + 1);
+    feed_lane(lanes[0], (cw_lane_header){.kind = CW_LANE_HELLO, .value = 1}, "");
+    CHECK_EQUAL(f->session->lanes->open_count, 2);
+    uint8_t hello[CW_LANE_HEADER_SIZE];
+    cw_lane_header_write(hello, &(cw_lane_header){.kind = CW_LANE_HELLO, .value = 2});
+    tap_feed(lanes[1], hello, sizeof hello, sizeof hello);
+    CHECK_EQUAL(f->session->lanes->open_count, 1);
     end(f);
 }
 

@@ -180,7 +180,6 @@ static void on_lanes_missing(void *ctx, cuv_yamux *session, uint32_t count) {
 static void on_lane_closed(void *ctx, cuv_yamux *session, int status) {
     (void)ctx;
     if (session->over) return;
-    game.cuts |= status == CUV_E_TIMEOUT;   // a retired lane on a slow wire
     CHECK(status == 0 || game.cuts);
     seen.retired += status == 0;
 }

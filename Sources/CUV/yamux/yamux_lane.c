@@ -55,7 +55,7 @@ void lane_drop_carrier(yamux_lane *lane, int error) {
     if (session->events->on_lane_closed) session->events->on_lane_closed(session->ctx, session, error);
 }
 
-void lane_end(yamux_lane *lane, int error) {
+static void end(yamux_lane *lane, int error) {
     if (!lane->carrier) return;
     lane_drop_carrier(lane, lane->fin_received || is_dispensable(lane) ? 0 : error);
     if (lane->id) yamux_put(lane->session, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED, lane->id, lane->received);
@@ -63,7 +63,7 @@ void lane_end(yamux_lane *lane, int error) {
 }
 
 static void end_if_done(yamux_lane *lane) {
-    if (lane->fin_received && lane->sent == lane->acked) lane_end(lane, 0);
+    if (lane->fin_received && lane->sent == lane->acked) end(lane, 0);
 }
 
 void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note) {
@@ -83,7 +83,7 @@ void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note) {
 static void write_spans(yamux_lane *lane, const cuv_span *spans, int count) {
     lane->wrote_ms = lane_now(lane->session);
     int error = lane->carrier ? cuv_stream_write_spans(lane->carrier, spans, count, false) : 0;
-    if (error) lane_end(lane, error);
+    if (error) end(lane, error);
 }
 
 static void send_control(yamux_lane *lane, cw_lane_kind kind, uint32_t value) {
@@ -144,6 +144,10 @@ static bool take_frame(yamux_lane *lane) {
         case CW_LANE_DATA: return lane->id && !lane->fin_received;
         case CW_LANE_HELLO:
             if (lane->id || !lane->frame.value) return false;
+            if (lane->closed_ids >> (lane->frame.value % 64) & 1) {
+                end(lane, lane->fin_sent ? 0 : CUV_E_RESET);
+                return true;
+            }
             lane->id = lane->frame.value;
             lane->session->lanes->is_unavailable = false;
             cuv_loop_soon(lane->session->loop, &lane->session->lanes->review);
@@ -218,7 +222,7 @@ bool lane_tick(yamux_lane *lane) {
         send_control(lane, CW_LANE_ACK, lane->received);
     }
     bool is_stalled = lane->carrier && lane_is_stalled(lane);
-    if (has_timed_out(lane, now)) lane_end(lane, CUV_E_TIMEOUT);
+    if (has_timed_out(lane, now)) end(lane, CUV_E_TIMEOUT);
     else if (now - lane->used_ms >= LANE_IDLE_MS && !is_waiting(lane)) lane_retire(lane);
     return is_stalled || is_waiting(lane) || now - lane->used_ms < LANE_PAUSE_MS;
 }
@@ -227,12 +231,12 @@ bool lane_tick(yamux_lane *lane) {
 
 static void on_end(void *ctx, cuv_stream *carrier) {
     (void)carrier;
-    lane_end(ctx, CUV_E_TRUNCATED);
+    end(ctx, CUV_E_TRUNCATED);
 }
 
 static void on_broken(void *ctx, cuv_stream *carrier, int error) {
     (void)carrier;
-    lane_end(ctx, error ? error : CUV_E_CLOSED);
+    end(ctx, error ? error : CUV_E_CLOSED);
 }
 
 static void on_drain(void *ctx, cuv_stream *carrier) {

@@ -189,7 +189,7 @@ static void take_closed(cuv_yamux *session, const cw_yamux_header *note) {
     if (note->flags != CW_LANE_CLOSED) return;
     // The note has overtaken the lane's HELLO. All its data will be resent, so it must not arrive on the lane too.
     if (session->lanes) {
-        EACH_LANE(lane, session->lanes) if (!lane->id) lane_end(lane, CUV_E_RESET);
+        EACH_LANE(lane, session->lanes) lane->closed_ids |= 1ull << (note->stream % 64);
     }
     put_note(session, CW_LANE_CLOSED_ACK, note->stream, 0);
 }

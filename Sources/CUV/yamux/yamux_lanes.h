@@ -25,6 +25,7 @@ typedef struct yamux_lane {
     cuv_yamux *session;
     cuv_stream *carrier;      // NULL: closed
     uint32_t id;              // chosen by the side that dialled; 0 until its HELLO
+    uint64_t closed_ids;      // a bit for each id, modulo 64, that was reported closed before its HELLO
     bool fin_sent;
     bool fin_received;
     bool is_settled;          // closed, and the peer has reported what arrived
@@ -148,8 +149,6 @@ bool lane_tick(yamux_lane *lane);
 void lane_drop_carrier(yamux_lane *lane, int error);
 /// Handles the peer's CLOSED or CLOSED_ACK: schedules the bytes that have not arrived for the tunnel.
 void lane_take_closed(yamux_lane *lane, const cw_yamux_header *note);
-/// Closes the carrier, and reports that to the peer.
-void lane_end(yamux_lane *lane, int error);
 
 // yamux_lane_resend.c: the bytes that the peer has not acknowledged.
 /// Returns whether there is memory for more copies.
