@@ -6,11 +6,12 @@
 import Glibc
 import PikoCore
 import PikoEngine
-import TestSupport
 import Testing
 
 @testable import PikoControl
+@testable import PikoProxy
 @testable import PikoRuntime
+@testable import TestSupport
 
 @Suite(.serialized) struct HeadMemoryTests {
     private static let total = 4 << 20

@@ -4,7 +4,6 @@
 
 import PikoCore
 import PikoEngine
-import TestSupport
 import Testing
 
 @testable import PikoProxy

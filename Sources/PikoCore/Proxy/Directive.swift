@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The directives that an `HTTPExchange` returns, and the short list that holds them. Plain values without heap
-// allocation; usable on any thread. PikoControl/Proxy carries them out in order and makes no decisions of its own.
+// allocation; usable on any thread. PikoProxy carries them out in order and makes no decisions of its own.
 
 /// One action for the proxy to carry out.
 public enum Directive: Equatable, Sendable {

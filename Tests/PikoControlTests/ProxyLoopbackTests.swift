@@ -5,9 +5,9 @@
 import Glibc
 import PikoCore
 import PikoEngine
-import TestSupport
 import Testing
 
+@testable import PikoControl
 @testable import PikoProxy
 @testable import TestSupport
 

@@ -5,11 +5,12 @@
 import PikoCore
 import PikoEngine
 import Synchronization
-import TestSupport
 import Testing
 
+@testable import PikoControl
 @testable import PikoProxy
 @testable import PikoRuntime
+@testable import TestSupport
 
 /// A proxy under test. Made, used and ended on the test's thread.
 final class Stage {

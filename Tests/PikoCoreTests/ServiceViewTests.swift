@@ -4,7 +4,6 @@
 import Testing
 
 @testable import PikoCore
-@testable import PikoProxy
 @testable import TestSupport
 
 @Suite struct ServiceViewTests {

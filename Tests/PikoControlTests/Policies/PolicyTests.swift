@@ -3,10 +3,11 @@
 
 import PikoCore
 import PikoEngine
-import TestSupport
 import Testing
 
+@testable import PikoControl
 @testable import PikoProxy
+@testable import TestSupport
 
 /// Lets in what has the right `x-country`.
 private struct SamplePolicy: Policy {
