@@ -50,7 +50,7 @@ struct Revoke: KeyedCommand {
             let method = configuration.undo ? "DELETE" : "PUT"
             let answer = try StatusAnswer.read(try AdminQuery.send(method, path, to: configuration.server))
             if let format = configuration.server.output { throw CommandExit.text(answer.printed(as: format)) }
-            try Self.tell(answer, name, configuration)
+            try Self.report(answer, name, configuration)
         } catch let error as HTTPClientError {
             throw StatusQuery.failure(error, configuration.server)
         }
@@ -70,7 +70,7 @@ struct Revoke: KeyedCommand {
     }
 
     /// Prints what has happened, and what the operator should know or do.
-    private static func tell(_ answer: YAMLNode, _ name: String, _ configuration: RevokeConfiguration) throws {
+    private static func report(_ answer: YAMLNode, _ name: String, _ configuration: RevokeConfiguration) throws {
         func names(_ key: String) -> [String] {
             if case .sequence(let nodes)? = answer[key]?.content { nodes.compactMap(\.text) } else { [] }
         }

@@ -48,7 +48,7 @@ public final class ChannelLanes {
     private func settle() {
         guard !channel.takesDatagrams else { return channel.closeLanes() }
         onWay(false)
-        guard dial == nil, channel.laneCount < PacketChannel.mostLanes else { return }
+        guard dial == nil, channel.laneCount < PacketChannel.maxLanes else { return }
         guard channel.number != 0, var request = request(channel.number) else { return pause() }
         request.last = others
         dial = WebSocketDial.dial(request, on: loop) { [unowned self] in

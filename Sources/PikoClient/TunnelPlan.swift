@@ -23,7 +23,7 @@ struct TunnelPlan: Sendable {
         /// The server does not answer pings on the tunnel. It may recover.
         case fellSilent(UInt32)
         /// The server answers again.
-        case wasHeard(UInt32)
+        case recordSighting(UInt32)
         /// The tunnel has closed, for any reason.
         case ended(UInt32)
         /// Another listener of the agent has a new connection that this one can use, too.
@@ -125,7 +125,7 @@ struct TunnelPlan: Sendable {
         case .failed: isDialling = false
         case .toldToGo(let number, let nodeLeaves): toldToGo(number, nodeLeaves, now)
         case .fellSilent(let number): fellSilent(number, now)
-        case .wasHeard(let number): wasHeard(number)
+        case .recordSighting(let number): recordSighting(number)
         case .ended(let number): ended(number, now)
         }
         var directives = releases(now)
@@ -180,7 +180,7 @@ struct TunnelPlan: Sendable {
     }
 
     /// The tunnel returns to service, unless a replacement is being dialled or already exists.
-    private mutating func wasHeard(_ number: UInt32) {
+    private mutating func recordSighting(_ number: UInt32) {
         guard let index = tunnels.firstIndex(where: { $0.number == number }), tunnels[index].wasSilent,
             tunnels[index].state == .leaving, !tunnels[index].isObsolete, servingCount < goal
         else { return }

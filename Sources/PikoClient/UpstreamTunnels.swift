@@ -49,7 +49,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         }
     }
     /// Whether the service can answer. The nodes send its requests to others until then.
-    public var health = ServiceHealth.well {
+    public var health = ServiceHealth.healthy {
         didSet { if health != oldValue { tunnels.forEach(tellHealth) } }
     }
     private let loop: EventLoop
@@ -268,7 +268,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             return failLater(error)
         }
         // A report in the tunnel would come too late for the first requests.
-        let isUnchecked = health != .well
+        let isUnchecked = health != .healthy
         request.handshake.isUnchecked = isUnchecked
         request.last = tunnels.compactMap(\.address) + occupied
         let completion: WebSocketDial.Completion = { [self, lanes = request.handshake.lanes] result in
@@ -327,7 +327,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
                     takesReasons: node.takesReasons, namesCallers: settings.wantsCallers && node.namesCallers,
                     address: node.address, nodes: node.nodes, laneSecret: node.laneSecret))
-            if wasUnchecked || health != .well || isStopAnnounced { tunnels.last.map(tellHealth) }
+            if wasUnchecked || health != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
         } catch {
             socket.abort()
             return didFail(.transport(error), node)
@@ -450,7 +450,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func session(_ session: TunnelSession, isSilent: Bool) {
         guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
         let number = tunnels[index].number
-        guard isSilent else { return _ = take(.wasHeard(number)) }
+        guard isSilent else { return _ = take(.recordSighting(number)) }
         tunnels[index].wasSilent = true
         recordFailure("no response from the server", .fellSilent(number))
     }

@@ -38,7 +38,7 @@ extension PacketChannelHandler {
 
 /// The UDP clients of a tunnel. Loop-confined.
 public final class PacketChannel {
-    public static let mostLanes = Int(CUV_CHANNEL_LANES)
+    public static let maxLanes = Int(CUV_CHANNEL_LANES)
 
     fileprivate let loop: EventLoop
     fileprivate var handler: (any PacketChannelHandler)?

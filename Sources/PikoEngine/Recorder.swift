@@ -69,10 +69,10 @@ public final class Recorder: @unchecked Sendable {
     /// Returns records that have changed after `since`, at most `count`, the one that has changed last first. Records
     /// with smaller ids than `first` were cleared.
     public func records(changedAfter since: UInt64, atMost count: Int = .max) -> (records: [Record], first: UInt64) {
-        let most = min(count, Int(CUV_RECORDS))
-        return withUnsafeTemporaryAllocation(of: cuv_record.self, capacity: most) { memory in
+        let maxCount = min(count, Int(CUV_RECORDS))
+        return withUnsafeTemporaryAllocation(of: cuv_record.self, capacity: maxCount) { memory in
             var first: UInt64 = 0
-            let count = cuv_recorder_list(raw, since, memory.baseAddress, most, &first)
+            let count = cuv_recorder_list(raw, since, memory.baseAddress, maxCount, &first)
             return (memory[..<count].map(Record.init), first)
         }
     }

@@ -13,14 +13,14 @@ final class ServiceEvents {
     /// Time after which a complaint is told again. Kubernetes forgets Events after an hour.
     private static let interval: TimeAmount = .minutes(61)
     /// Maximum number of Events that wait.
-    private static let most = FixedLimit.kubernetesEvents.value
+    private static let maxEvents = FixedLimit.kubernetesEvents.value
 
     private let account: PodAccount
     private let tls: TLSIdentity?
     private let log: Log
     private let loop: EventLoop
     /// When each complaint was told, by the loop's clock.
-    private var told: [String: Deadline] = [:]
+    private var published: [String: Deadline] = [:]
     private var waiting: [ServiceWatch.Complaint] = []
     private var exchange: HTTPClient?
     /// The account of the pod may not write Events.
@@ -41,15 +41,15 @@ final class ServiceEvents {
     /// - Parameter complaints: all that there are now.
     func publish(_ complaints: [ServiceWatch.Complaint]) {
         let current = Set(complaints.map(\.id))
-        told = told.filter { current.contains($0.key) && loop.now - $0.value < Self.interval }
-        for complaint in complaints where told[complaint.id] == nil {
-            told[complaint.id] = loop.now
+        published = published.filter { current.contains($0.key) && loop.now - $0.value < Self.interval }
+        for complaint in complaints where published[complaint.id] == nil {
+            published[complaint.id] = loop.now
             log.warn("service has no endpoint") {
                 $0.add("service", complaint.service.metadata.name)
                 $0.add("error", complaint.text)
             }
             guard !isForbidden else { continue }
-            if waiting.count < Self.most { waiting.append(complaint) } else { log.reached(.kubernetesEvents) }
+            if waiting.count < Self.maxEvents { waiting.append(complaint) } else { log.reached(.kubernetesEvents) }
         }
         send()
     }

@@ -160,7 +160,7 @@ extension ClientConnection {
     private func changes(for head: RequestHead) -> HeaderChanges? {
         guard let view = head.traits.hasAddress ? proxy.settings.addressView : proxy.settings.view else { return nil }
         var client = ClientOrigin(head)
-        client.isToldAsSecure = proxy.serviceDemandsTLS && client.isSecure
+        client.isReportedAsSecure = proxy.serviceDemandsTLS && client.isSecure
         let stripped = proxy.settings.strippedPath
         client.usesPart = stripped.isEmpty || head.length(ofPathTo: stripped) > 0
         request.clientOrigin = client

@@ -144,7 +144,7 @@ import Testing
         #expect(script.plan.servingCount == 0 && script.plan.connectedNodes.isEmpty)
         #expect(script.take(.due, after: Backoff.floor) == [.dial])
         #expect(script.connect(2, "a", of: 1) == [.wait(TunnelPlan.settledAfter)])
-        #expect(script.take(.wasHeard(1)) == [])
+        #expect(script.take(.recordSighting(1)) == [])
         #expect(script.take(.due, after: TunnelPlan.settledAfter) == [.release(1)])
     }
 
@@ -154,7 +154,7 @@ import Testing
         script.start()
         _ = script.connect(1, "a", of: 1)
         _ = script.take(.fellSilent(1), after: 60_000)
-        #expect(script.take(.wasHeard(1)) == [.rest])
+        #expect(script.take(.recordSighting(1)) == [.rest])
         #expect(script.plan.servingCount == 1 && script.plan.connectedNodes == ["a"])
     }
 
@@ -166,7 +166,7 @@ import Testing
         _ = script.take(.fellSilent(1), after: 60_000)
         #expect(script.take(.due, after: Backoff.floor) == [.dial])
         _ = script.take(.failed, after: 10_000)
-        _ = script.take(.wasHeard(1))
+        _ = script.take(.recordSighting(1))
         #expect(script.plan.servingCount == 0)
     }
 

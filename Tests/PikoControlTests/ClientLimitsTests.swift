@@ -21,7 +21,7 @@ import Testing
     func slots() {
         var limits = ProxyLimits()
         limits.connectionsPerIP = 3
-        let slots = ClientPlaces(limits)
+        let slots = ConnectionLimiter(limits)
         var held = (0..<3).map { _ in slots.take(for: 1) }
         #expect(held.allSatisfy { $0 != nil })
         #expect(slots.take(for: 1) == nil)

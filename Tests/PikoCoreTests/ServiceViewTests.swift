@@ -91,7 +91,7 @@ import Testing
         #expect(!asks("http://localhost:3000/a", client) && !asks("https://other/a", client) && !asks("/a", client))
         #expect(!asks("https://localhost:3000/a", plain))
         var told = client
-        told.isToldAsSecure = true
+        told.isReportedAsSecure = true
         let sent = "X-Forwarded-Host: app.example.com\r\nX-Forwarded-Proto: https\r\nOrigin: https://app.example.com\r\n"
         #expect(
             request(view, sent, from: told) == "X-Forwarded-Proto: https\r\nOrigin: https://localhost:3000\r\n")

@@ -100,7 +100,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     private func checkHealth(from known: ServiceHealth) {
         health?.stop()
         health = nil
-        tunnels?.health = !configuration.enabled ? .disabled : configuration.health.isEmpty ? .well : known
+        tunnels?.health = !configuration.enabled ? .disabled : configuration.health.isEmpty ? .healthy : known
         guard configuration.enabled, !isLeaving, let target = configuration.healthTarget else { return }
         let listener = configuration.forHealthChecks
         var requests: HTTPService?
@@ -116,13 +116,13 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     private func healthDidChange(_ health: ServiceHealth) {
-        let isIll = health != .well && health != .unchecked
-        if isIll || health == .well && tunnels?.health != .unchecked {
-            log.write(isIll ? .warn : .info, isIll ? "the service is ill" : "the service is well again") {
+        let isUnhealthy = health != .healthy && health != .unchecked
+        if isUnhealthy || health == .healthy && tunnels?.health != .unchecked {
+            log.write(isUnhealthy ? .warn : .info, isUnhealthy ? "the service is ill" : "the service is well again") {
                 $0.add("endpoint_id", configuration.endpointID)
                 $0.add("addr", configuration.shownService)
                 $0.add("health", configuration.health)
-                if isIll { $0.add("error", health.text) }
+                if isUnhealthy { $0.add("error", health.text) }
             }
         }
         tunnels?.health = health
@@ -285,7 +285,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     /// The other nodes hear of the new tunnel within a second.
     private func replaceOld() {
-        guard replaced != nil, replacement == nil, health == nil || tunnels?.health == .well else { return }
+        guard replaced != nil, replacement == nil, health == nil || tunnels?.health == .healthy else { return }
         replacement = Timer(on: owner.loop) { [unowned self] in
             replaced?.leave()
             (replaced, replacement) = (nil, nil)

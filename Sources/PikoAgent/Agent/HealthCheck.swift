@@ -90,7 +90,7 @@ final class HealthCheck {
             switch $0 {
             case .success(let connection):
                 connection.close()
-                finish(.well)
+                finish(.healthy)
             case .failure(let error): finish(ServiceHealth(status: 502, cause: ProxyError.Cause(error) ?? .refused))
             }
         }
@@ -106,7 +106,7 @@ final class HealthCheck {
         let request = HealthRequest(probe, on: near) { [unowned self] result in
             cancel = nil
             guard result.isRejected else {
-                if result.health == .well { accepted = probe }
+                if result.health == .healthy { accepted = probe }
                 return finish(result.health)
             }
             // The response to a public host is the one that clients get. gRPC was only a guess.

@@ -11,7 +11,7 @@ enum InputFile {
     struct Failure: Error { let reason: String }
 
     /// Maximum size in bytes.
-    private static let longest = 16 << 20
+    private static let maxBytes = 16 << 20
 
     /// What pipes and terminals contained, by their paths.
     private static let kept = Mutex<[String: [UInt8]]>([:])
@@ -43,7 +43,7 @@ enum InputFile {
             guard count >= 0 else { throw failure() }
             if count == 0 { return content }
             content += part[..<count]
-            guard content.count <= longest else { throw Failure(reason: "it has more than \(longest >> 20) MiB") }
+            guard content.count <= maxBytes else { throw Failure(reason: "it has more than \(maxBytes >> 20) MiB") }
         }
     }
 

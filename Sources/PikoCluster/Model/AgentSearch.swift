@@ -90,7 +90,7 @@ package struct AgentSearch: Sendable {
     private let localID: String
     private var searches: [ListenerName: Search] = [:]
     /// Listeners without a tunnel here that may be there, with the time until which they count as present.
-    private var heard: [ListenerName: Deadline] = [:]
+    private var sightings: [ListenerName: Deadline] = [:]
     /// Listeners whose processes have ended, as far as this node has seen, with the time until which it remembers them.
     private var ends: [ListenerName: Deadline] = [:]
     /// Endpoints about which the other nodes are asked: until when, and whether they know.
@@ -119,13 +119,13 @@ package struct AgentSearch: Sendable {
     /// The process of a listener seems to have ended, or it was something else.
     package mutating func recordEnd(of name: ListenerName, _ hasEnded: Bool = true, now: Deadline) {
         ends[name] = hasEnded ? now + Self.memoryOfEnds : nil
-        if hasEnded { heard[name] = nil }
+        if hasEnded { sightings[name] = nil }
     }
 
     /// The agent has dialled this node, but got no tunnel.
     /// - Parameter hadTunnel: instead, its tunnel has ended in a way that does not show that the agent has ended.
-    package mutating func wasHeard(_ name: ListenerName, hadTunnel: Bool = false, now: Deadline) {
-        heard[name] = max(heard[name] ?? .distantPast, now + (hadTunnel ? Self.timeToReturn : Self.sign))
+    package mutating func recordSighting(_ name: ListenerName, hadTunnel: Bool = false, now: Deadline) {
+        sightings[name] = max(sightings[name] ?? .distantPast, now + (hadTunnel ? Self.timeToReturn : Self.sign))
     }
 
     /// Lets the other nodes ask the endpoint's agents whether they are still there.
@@ -167,10 +167,10 @@ package struct AgentSearch: Sendable {
             if isOpen != lookup.isPublished { notes.append((.misses(ListenerName(endpoint: endpoint)), isOpen)) }
             lookups[endpoint] = isOpen ? (lookup.end, true) : nil
         }
-        if !heard.isEmpty { heard = heard.filter { $0.value > now } }
+        if !sightings.isEmpty { sightings = sightings.filter { $0.value > now } }
         if !ends.isEmpty { ends = ends.filter { $0.value > now } }
         for (name, search) in searches {
-            let isHere = heard[name] != nil || isHere(name)
+            let isHere = sightings[name] != nil || isHere(name)
             let isMissed = search.missedAt.map { now - $0 < Self.memory } ?? false
             let misses = isMissed && !isHere && now - search.since >= Self.pause
             let has = isHere && !search.seekers.subtracting([localID]).isEmpty

@@ -107,7 +107,7 @@ package struct ClusterView: Sendable {
     }
 
     private mutating func count(_ mark: EndpointMark, _ change: Int) {
-        if mark == .ill { illCount += change }
+        if mark == .unhealthy { illCount += change }
     }
 
     private mutating func set(_ id: String, _ endpoint: String, _ mark: EndpointMark, _ isSet: Bool) {
@@ -194,7 +194,7 @@ package struct ClusterView: Sendable {
     private func rank(_ id: String, _ endpoint: String, _ agents: [AgentMark]) -> UpstreamRank {
         let own: Fitness = draining.contains(id) ? .stopping : .healthy
         guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(own) }
-        let fitness: Fitness = !marks.contains(.ill) ? own : marks.contains(.draining) ? .stopping : .unhealthy
+        let fitness: Fitness = !marks.contains(.unhealthy) ? own : marks.contains(.draining) ? .stopping : .unhealthy
         var best = UpstreamRank(fitness)
         for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
         return best

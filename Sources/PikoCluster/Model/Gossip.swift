@@ -55,10 +55,10 @@ struct Gossip: Sendable {
 
     /// What this node still does for others in this second.
     struct Budgets {
-        var pulls = TokenBucket(perSecond: Limit.pullsPerSecond, most: 20)
-        var answers = TokenBucket(perSecond: Limit.answersPerSecond, most: 200)
-        var strangers = TokenBucket(perSecond: Limit.strangersPerSecond, most: 500)
-        var proofs = TokenBucket(perSecond: Limit.proofsPerSecond, most: 20)
+        var pulls = TokenBucket(perSecond: Limit.pullsPerSecond, capacity: 20)
+        var answers = TokenBucket(perSecond: Limit.answersPerSecond, capacity: 200)
+        var strangers = TokenBucket(perSecond: Limit.strangersPerSecond, capacity: 500)
+        var proofs = TokenBucket(perSecond: Limit.proofsPerSecond, capacity: 20)
     }
 
     /// When each kind of warning may be logged again.

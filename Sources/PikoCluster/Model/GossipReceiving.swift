@@ -20,11 +20,11 @@ extension Gossip {
         counters.packetBytesInbound += UInt64(size + settings.envelope)
         switch message {
         case .digest(let peer, let isRequest, let entries):
-            guard isAnother(peer, source), isHeard(peer, source) else { return }
-            hear(digest: entries, from: peer, isRequest: isRequest, limit: isSealed ? .max : answerLimit(peer, size))
+            guard isAnother(peer, source), isAccepted(peer, source) else { return }
+            receive(digest: entries, from: peer, isRequest: isRequest, limit: isSealed ? .max : answerLimit(peer, size))
         case .delta(let peer, let nodes):
-            guard isAnother(peer, source), isHeard(peer, source) else { return }
-            hear(delta: nodes, from: peer, isLarge: size > settings.maxPacketSize / 2)
+            guard isAnother(peer, source), isAccepted(peer, source) else { return }
+            receive(delta: nodes, from: peer, isLarge: size > settings.maxPacketSize / 2)
         case .join, .leave:
             reject(.malformed, source)
         }
@@ -42,7 +42,7 @@ extension Gossip {
     }
 
     /// Counts packets from unknown nodes and limits how many are handled per second, because anybody can forge them.
-    private mutating func isHeard(_ peer: GossipPeer, _ source: String) -> Bool {
+    private mutating func isAccepted(_ peer: GossipPeer, _ source: String) -> Bool {
         guard members[peer.id] == nil else { return true }
         counters.unknownNodePackets += 1
         guard budgets.strangers.take(now) else {
@@ -70,12 +70,12 @@ extension Gossip {
         members[peer.id]?.provenAddress == peer.address ? .max : size
     }
 
-    private mutating func hear(digest: [DigestEntry], from peer: GossipPeer, isRequest: Bool, limit: Int) {
+    private mutating func receive(digest: [DigestEntry], from peer: GossipPeer, isRequest: Bool, limit: Int) {
         counters.digestEntriesInbound += UInt64(digest.count)
         let claims = digest.first { $0.peer.id == peer.id }?.version
         guard accept(peer, claims: claims, isCertain: false) else { return }
         recordPull(by: peer.id)
-        for entry in digest { hear(entry) }
+        for entry in digest { receive(entry) }
         if limit < .max { askForProof(peer) }
         if let claims, members[peer.id]?.misses(claims) == true, budgets.proofs.take(now) { join(peer.address) }
         guard budgets.answers.take(now) else {
@@ -103,17 +103,17 @@ extension Gossip {
         join(peer.address)
     }
 
-    private mutating func hear(_ entry: DigestEntry) {
+    private mutating func receive(_ entry: DigestEntry) {
         let id = entry.peer.id
         if id == settings.peer.id { return refute(entry.version) }
         guard members[id] == nil, !entry.left else { return }
-        if tombstones[id] != nil { return hearOfForgotten(entry.peer) }
+        if tombstones[id] != nil { return receiveFromForgotten(entry.peer) }
         add(entry.peer)
     }
 
     /// Other nodes still report a node that was removed here. The report is not trusted, but the node itself is
     /// contacted.
-    private mutating func hearOfForgotten(_ peer: GossipPeer) {
+    private mutating func receiveFromForgotten(_ peer: GossipPeer) {
         guard var tombstone = tombstones[peer.id] else { return }
         tombstone.expiry = now + Limit.remembered
         let isDue = now >= tombstone.nextProbe
@@ -159,13 +159,13 @@ extension Gossip {
 
     // MARK: Deltas
 
-    private mutating func hear(delta: [NodeDelta], from peer: GossipPeer, isLarge: Bool) {
+    private mutating func receive(delta: [NodeDelta], from peer: GossipPeer, isLarge: Bool) {
         let claims = delta.first { $0.peer.id == peer.id }?.entries.last?.version
         guard accept(peer, claims: nil, isCertain: false) else { return }
         adoptAddress(peer, claims: claims)
         heartbeat(peer.id, isPacket: true)
         var advanced: [String] = []
-        for node in delta where hear(node, from: peer, isWhole: false) { advanced.append(node.peer.id) }
+        for node in delta where receive(node, from: peer, isWhole: false) { advanced.append(node.peer.id) }
         guard isLarge, !advanced.isEmpty, budgets.pulls.take(now) else { return }
         send(.digest(from: settings.peer, isRequest: false, shortDigest(advanced)), to: peer.address)
     }
@@ -174,7 +174,7 @@ extension Gossip {
     /// - Parameter isWhole: the delta contains all entries after the known version. If false, an unknown node is
     ///   accepted only from its first key on: a late reply to a request of this node's previous run would otherwise
     ///   leave a gap that is never filled.
-    private mutating func hear(_ node: NodeDelta, from teller: GossipPeer, isWhole: Bool) -> Bool {
+    private mutating func receive(_ node: NodeDelta, from sender: GossipPeer, isWhole: Bool) -> Bool {
         counters.deltaEntriesInbound += UInt64(node.entries.count)
         let id = node.peer.id
         guard let first = node.entries.first, let last = node.entries.last else { return false }
@@ -182,16 +182,16 @@ extension Gossip {
             refute(last.version)
             return false
         }
-        if let member = members[id], teller.id != id, now < member.speaksForItselfUntil { return false }
+        if let member = members[id], sender.id != id, now < member.speaksForItselfUntil { return false }
         if members[id] == nil {
-            if tombstones[id] != nil { hearOfForgotten(node.peer) }
+            if tombstones[id] != nil { receiveFromForgotten(node.peer) }
             guard tombstones[id] == nil, !node.entries.contains(where: { $0.key == GossipKey.left }) else {
                 return false
             }
             guard add(node.peer) else { return false }
         }
         guard isWhole || members[id]?.version != 0 || first.key == GossipKey.proxyAddress else {
-            join(teller.address)
+            join(sender.address)
             return false
         }
         return apply(node)
@@ -236,9 +236,9 @@ extension Gossip {
             let claims = digest.first { $0.peer.id == peer.id }?.version
             guard accept(peer, claims: claims, isCertain: true) else { return [] }
             heartbeat(peer.id, isPacket: false)
-            for node in nodes { _ = hear(node, from: peer, isWhole: node.peer.id == peer.id) }
+            for node in nodes { _ = receive(node, from: peer, isWhole: node.peer.id == peer.id) }
             counters.digestEntriesInbound += UInt64(digest.count)
-            for entry in digest { hear(entry) }
+            for entry in digest { receive(entry) }
             recordPull(by: peer.id)
             // A join without the peer's state only announces it, and UDP may be blocked.
             if nodes.isEmpty, claims ?? 0 > version(of: peer.id), budgets.proofs.take(now) { join(peer.address) }
@@ -248,7 +248,7 @@ extension Gossip {
         case .leave(let peer, let nodes):
             guard isAnother(peer, peer.address) else { return [] }
             for node in nodes where node.peer.id == peer.id && members[peer.id] != nil {
-                _ = hear(node, from: peer, isWhole: true)
+                _ = receive(node, from: peer, isWhole: true)
             }
             return GossipReply(from: settings.peer, nodes: []).bytes(toJoin: false)
         default:
@@ -292,7 +292,7 @@ extension Gossip {
         heartbeat(reply.from.id, isPacket: false)
         members[reply.from.id]?.lastPull.joinsSince += 1
         if reply.from.address == address { members[reply.from.id]?.provenAddress = address }
-        for node in reply.nodes { _ = hear(node, from: reply.from, isWhole: true) }
+        for node in reply.nodes { _ = receive(node, from: reply.from, isWhole: true) }
         if !isJoined { out.append(.log(.joined(by: reply.from.id))) }
         isJoined = true
     }

@@ -87,7 +87,7 @@ struct SealedPackets {
         self.epoch = epoch >> 1 | 1 << 32
         latest = self.epoch &+ now.uptime.milliseconds &* 1000
         own = keys[0].cipher(salt: life, purpose: Self.purpose)
-        greetingAnswers = TokenBucket(perSecond: Limit.answers, most: 200)
+        greetingAnswers = TokenBucket(perSecond: Limit.answers, capacity: 200)
         otherAnswers = greetingAnswers
     }
 

@@ -12,7 +12,7 @@ struct Repetitions {
     /// Time between two lines about the same.
     static let pause: TimeAmount = .hours(1)
     /// Maximum number of things that are remembered.
-    private static let most = FixedLimit.auditSubjects.value
+    private static let maxSubjects = FixedLimit.auditSubjects.value
 
     private var last: [String: (time: WallTime, count: Int)] = [:]
     private var nextSweep: WallTime = .epoch
@@ -23,11 +23,11 @@ struct Repetitions {
     /// Returns how often it has happened since the last line about it, with this time; nil: it gets no line now.
     mutating func count(_ what: String, now: WallTime) -> Int? {
         guard let before = last[what] else {
-            if last.count >= Self.most, now >= nextSweep {
+            if last.count >= Self.maxSubjects, now >= nextSweep {
                 nextSweep = now + .minutes(1)
                 last = last.filter { now < $0.value.time + Self.pause }
             }
-            guard last.count < Self.most else { return nil }
+            guard last.count < Self.maxSubjects else { return nil }
             last[what] = (now, 0)
             return 1
         }

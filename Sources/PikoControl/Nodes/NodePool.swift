@@ -20,7 +20,7 @@ extension ServerNode {
         case .status(let id, let status):
             loops.post { $0.nodeDidChange(id, status) }
             let endpoints = cluster.nodes.first { $0.id == id }?.endpoints.keys.map(\.self) ?? []
-            for endpoint in endpoints { agents.noteTunnels(of: endpoint, on: self) }
+            for endpoint in endpoints { agents.recordTunnels(of: endpoint, on: self) }
         case .removed(let id):
             agents.search { $0.forget(id) }
             loops.post { $0.nodeDidChange(id, nil) }
@@ -30,8 +30,8 @@ extension ServerNode {
             loops.post { $0.askAgents(of: name.endpoint) }
         case .mark(_, let endpoint, .owner(let owner), isSet: true): agents.owners.record(owner, of: endpoint)
         case .endpoint(_, let endpoint, _):
-            notePart(endpoint)
-            agents.noteTunnels(of: endpoint, on: self)
+            recordRoute(endpoint)
+            agents.recordTunnels(of: endpoint, on: self)
         default: break
         }
     }

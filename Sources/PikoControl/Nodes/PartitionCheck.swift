@@ -43,9 +43,10 @@ final class PartitionCheck {
 
     /// The header lines of `/ready`. Only a peer that asks for this node gets the size of its group.
     static func fields(for query: QueryFields, on node: ServerNode) -> String {
-        guard let asker = query["from"], asker != node.id, let wanted = query["to"], wanted.isEmpty || wanted == node.id
+        guard let sender = query["from"], sender != node.id, let wanted = query["to"],
+            wanted.isEmpty || wanted == node.id
         else { return "" }
-        return "\(sizeField): \(1 + node.otherNodes.count { $0.id != asker })\r\n"
+        return "\(sizeField): \(1 + node.otherNodes.count { $0.id != sender })\r\n"
     }
 
     private func cancelRequests() {

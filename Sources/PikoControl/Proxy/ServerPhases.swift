@@ -15,7 +15,7 @@ final class ServerPhases: RequestPhases {
     unowned let server: ServerLoop?
     /// A strong reference, because each use of an unowned one would cost two atomic operations.
     private let node: ServerNode?
-    let places: ClientPlaces?
+    let places: ConnectionLimiter?
     /// The last sites of this loop, because streams of HTTP/2 and requests of nodes often have one that another
     /// connection has asked for.
     private var recent: [Site] = []

@@ -26,12 +26,12 @@ final class ClosingTunnels {
     }
 
     private func arm(_ delay: TimeAmount) {
-        let timer = timer ?? Timer(on: loop) { [unowned self] in look() }
+        let timer = timer ?? Timer(on: loop) { [unowned self] in poll() }
         self.timer = timer
         timer.arm(delay)
     }
 
-    private func look() {
+    private func poll() {
         let now = loop.now
         leaving.removeAll { tunnel, until in
             guard tunnel.streamCount == 0 || until <= now else { return false }

@@ -23,7 +23,7 @@ extension ServerNode {
         table.watch(.routes) { [weak self] names in
             read(names)
             // An agent that stays for weeks changes nothing that would renew its entry.
-            for name in names where self?.table[.routes, name] == nil { self?.notePart(name, isNews: false) }
+            for name in names where self?.table[.routes, name] == nil { self?.recordRoute(name, isNews: false) }
         }
         read(table.entries(of: .routes).map(\.name))
     }
@@ -31,7 +31,7 @@ extension ServerNode {
     /// An agent, here or at another node, has opened or closed a tunnel. Nodes without gossip keys share no table, so
     /// each writes down what it sees.
     /// - Parameter isNews: otherwise its entry has ended, which only matters while there is an agent.
-    func notePart(_ endpoint: String, isNews: Bool = true) {
+    func recordRoute(_ endpoint: String, isNews: Bool = true) {
         guard !EndpointName.part(endpoint).isEmpty else { return }
         let (now, isServed) = (WallTime.now.rounded(.down), cluster.isServed(endpoint))
         let entry = table[.routes, endpoint]

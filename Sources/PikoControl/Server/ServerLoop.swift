@@ -346,14 +346,14 @@ final class ServerLoop: EndingLoop {
         tunnel.usage = tunnel.permit.tenant.flatMap(usage.counters(of:))
         tunnel.usage?.tunnels += 1
         tunnel.condition.onChange = { [unowned self, unowned tunnel] in
-            node.registry.set(tunnel.id, isIll: tunnel.condition.isIll)
+            node.registry.set(tunnel.id, isUnhealthy: tunnel.condition.isUnhealthy)
             if tunnel.condition.isStopping { agentWillStop(tunnel) }
             noteHealth(of: tunnel)
         }
         tunnel.condition.onOutage = { [unowned self, unowned tunnel] in
             tunnel.condition.expectRestart(within: $0.wait(timeout: upstreams.queueTimeout), on: loop)
         }
-        node.agents.noteBack(ListenerName(endpoint: tunnel.endpoint))
+        node.agents.recordOnline(ListenerName(endpoint: tunnel.endpoint))
         tunnel.onSilence = { [unowned self, unowned tunnel, id = tunnel.id] isSilent in
             if isSilent {
                 node.problems.recordLoss(of: tunnel, isClosed: false)
@@ -367,14 +367,14 @@ final class ServerLoop: EndingLoop {
             node.audit.note("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.client.text)
         }
         if let listener = tunnel.resumes {
-            node.agents.noteBack(listener)
+            node.agents.recordOnline(listener)
             node.loops.post { [agent = tunnel.agent, endpoint = tunnel.endpoint] in
                 $0.endPredecessors(of: agent, at: endpoint)
             }
         }
         node.note(tunnel.service.speaks, of: tunnel.endpoint)
         if tunnel.service.speaks == .tls,
-            let reason = node.configuration.objectionToStrangers(at: tunnel.endpoint, by: access.permissions.access)
+            let reason = node.configuration.denialOfAnonymousClients(at: tunnel.endpoint, by: access.permissions.access)
         {
             upstreamLog.peer(.warn, "nobody can open this endpoint") {
                 $0.add("endpoint_id", tunnel.endpoint)
@@ -410,10 +410,10 @@ final class ServerLoop: EndingLoop {
         let mayReturn = !service.returnsSoon || service.isBehindProxy || isLost
         if let listener = tunnel.resumes {
             if mayReturn, !tunnel.hasSuccessor {
-                node.agents.search { $0.wasHeard(listener, hadTunnel: true, now: loop.now) }
+                node.agents.search { $0.recordSighting(listener, hadTunnel: true, now: loop.now) }
             } else {
-                node.agents.noteCut(listener, of: tunnel.agent, now: loop.now)
-                if tunnel.hasSuccessor { node.agents.noteGone(listener) }
+                node.agents.recordAbort(listener, of: tunnel.agent, now: loop.now)
+                if tunnel.hasSuccessor { node.agents.recordOffline(listener) }
             }
         }
         if tunnels.isEmpty { node.mainThread.wake() }

@@ -14,7 +14,7 @@ import Synchronization
 final class ServerNode: Sendable {
     let id: String
     private let live: Mutex<(configuration: ServerConfiguration, errorPage: ErrorPage)>
-    let places: ClientPlaces
+    let places: ConnectionLimiter
     let share: ConnectionShare
     let tenantLoads = TenantLoads()
     let rates = ClientRates()
@@ -77,7 +77,7 @@ final class ServerNode: Sendable {
         loops = try LoopGroup(count: configuration.engine.loops, name: "piko")
         endpointNames = EndpointNames(limit: configuration.metrics.endpoints, owners: agents.owners)
         let budget = DescriptorBudget(descriptors: Int(min(SystemLimits.descriptors, 1 << 30)), loops: loops.count)
-        places = ClientPlaces(configuration.proxy.limits, budget: budget, owners: agents.owners)
+        places = ConnectionLimiter(configuration.proxy.limits, budget: budget, owners: agents.owners)
         share = ConnectionShare(places, owners: agents.owners) { [loops] in
             loops.members[0].post { (server: ServerLoop) in server.shedder.start() }
         }

@@ -13,7 +13,7 @@ final class ConnectionShare: Sendable {
     /// How long a census names the largest owners.
     private static let censusLifetime: TimeAmount = .seconds(1)
 
-    let places: ClientPlaces
+    let places: ConnectionLimiter
     let owners: EndpointOwners
     /// Starts the shedder. Any thread.
     private let wake: @Sendable () -> Void
@@ -23,7 +23,7 @@ final class ConnectionShare: Sendable {
     private let debt = Atomic(0)
     private let largest = Mutex<(owners: Set<ShareOwner>, end: Deadline)>(([], .distantPast))
 
-    init(_ places: ClientPlaces, owners: EndpointOwners, wake: @escaping @Sendable () -> Void) {
+    init(_ places: ConnectionLimiter, owners: EndpointOwners, wake: @escaping @Sendable () -> Void) {
         (self.places, self.owners, self.wake) = (places, owners, wake)
     }
 

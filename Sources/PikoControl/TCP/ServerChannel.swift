@@ -39,8 +39,8 @@ final class ServerChannel: PacketChannelHandler {
         -> Connection
     {
         if let channel, channel.isOpen {
-            let most = server.node.tunnelSettings.maxStreams
-            guard most == 0 || channel.clientCount < most else { throw .limit }
+            let maxStreams = server.node.tunnelSettings.maxStreams
+            guard maxStreams == 0 || channel.clientCount < maxStreams else { throw .limit }
             return try channel.open(with: first, handler: handler)
         }
         let stream = try session.open(handler: handler)
@@ -122,7 +122,7 @@ final class ServerChannel: PacketChannelHandler {
             return lane.close()
         }
         // After an outage, this node may not know yet that the agent has closed some lanes.
-        guard channel.isOpen, channel.laneCount < PacketChannel.mostLanes else {
+        guard channel.isOpen, channel.laneCount < PacketChannel.maxLanes else {
             lane.write(ErrorResponse(503, "enough lanes"))
             return lane.close()
         }

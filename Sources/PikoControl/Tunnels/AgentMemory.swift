@@ -227,7 +227,7 @@ final class AgentMemory: Sendable {
 
     /// The connection of an agent has ended. So has its process, unless other agents behind the same address lose
     /// theirs in the same moment: then there is a load balancer between them.
-    func noteCut(_ listener: ListenerName, of agent: AgentIdentity, now: Deadline) {
+    func recordAbort(_ listener: ListenerName, of agent: AgentIdentity, now: Deadline) {
         let host = agent.address?.host
         state.withLock { state in
             let (hasEnded, listeners) = state.cuts.note(listener, of: agent.process, at: host, now: now)
@@ -240,7 +240,7 @@ final class AgentMemory: Sendable {
     private static let timeToSearch: TimeAmount = .minutes(10)
 
     /// Tells all nodes that the agent's TCP connections cannot continue, so that their clients need not wait.
-    func noteGone(_ listener: ListenerName) {
+    func recordOffline(_ listener: ListenerName) {
         let end = WallTime.now + Self.timeToSearch
         guard hasRoom(Self.gone, listener.text, for: listener.endpoint) else { return }
         _ = try? table.write(Self.gone, listener.text, value: (), end: end)
@@ -248,13 +248,13 @@ final class AgentMemory: Sendable {
 
     /// Tells all nodes that no request need wait for the endpoint's agent, which was revoked.
     /// - Parameter timeout: how long they would wait. Later outages are those of other agents.
-    func noteRevoked(_ endpoint: String, timeout: TimeAmount) {
+    func recordRevoked(_ endpoint: String, timeout: TimeAmount) {
         let end = WallTime.now + .seconds(timeout.wholeSeconds + 2)
         _ = try? table.write(Self.gone, ListenerName(endpoint: endpoint).text, value: (), end: end)
     }
 
     /// The agent was let in again, so its TCP connections can continue.
-    func noteBack(_ listener: ListenerName) {
+    func recordOnline(_ listener: ListenerName) {
         if table[Self.gone, listener.text] != nil {
             _ = try? table.write(Self.gone, listener.text, value: nil, end: .epoch)
         }
@@ -275,7 +275,7 @@ final class AgentMemory: Sendable {
 
     /// How long an endpoint without an agent is remembered, and the maximum number of them.
     private static let endpointMemory = TimeAmount.hours(1)
-    private static let mostEndpoints = FixedLimit.offlineEndpoints.value
+    private static let maxEndpoints = FixedLimit.offlineEndpoints.value
 
     /// Since when endpoints have no agent.
     var lost: [String: WallTime] { state.withLock { $0.gone } }
@@ -296,7 +296,7 @@ final class AgentMemory: Sendable {
     }
 
     /// A node says how many tunnels an endpoint has there.
-    func noteTunnels(of endpoint: String, on node: ServerNode) {
+    func recordTunnels(of endpoint: String, on node: ServerNode) {
         record(endpoint, isServed: node.cluster.isServed(endpoint), now: WallTime.now)
     }
 
@@ -310,7 +310,7 @@ final class AgentMemory: Sendable {
                 state.goneSlots.remove(endpoint)
                 state.served.insert(endpoint)
             } else if state.served.remove(endpoint) != nil {
-                let slot = state.goneSlots.admit(endpoint, of: owners.owner(of: endpoint), limit: Self.mostEndpoints)
+                let slot = state.goneSlots.admit(endpoint, of: owners.owner(of: endpoint), limit: Self.maxEndpoints)
                 if case .displaced(let other) = slot { state.gone[other] = nil }
                 if slot != .refused { state.gone[endpoint] = now }
                 return slot == .added
@@ -337,7 +337,7 @@ final class AgentMemory: Sendable {
         let (goneAt, wasServed) = state.withLock { ($0.gone[endpoint], $0.served.contains(endpoint)) }
         if let goneAt { return WallTime.now < goneAt + timeout }
         if let restartedAt = state.withLock({ $0.restartedAt }), WallTime.now < restartedAt + timeout { return true }
-        // The agent may have left just now, before gossip or `noteTunnels` has recorded that.
+        // The agent may have left just now, before gossip or `recordTunnels` has recorded that.
         return wasServed || node.cluster.isServed(endpoint)
     }
 

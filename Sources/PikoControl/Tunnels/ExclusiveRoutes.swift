@@ -30,10 +30,10 @@ extension ServerNode {
         if agents.refuseToShare(endpoint, with: agent, on: self) { return endpoint }
         // Host names have no case, so an agent with another spelling would get the same requests.
         let spellings = sites.spellings(of: endpoint)
-        let twins = spellings.filter { $0 != endpoint }
+        let duplicates = spellings.filter { $0 != endpoint }
         let above = spellings.flatMap { name in name.indices.filter { name[$0] == "/" }.map { String(name[..<$0]) } }
         let below = agent.isExclusive ? spellings.flatMap { sites.routes(of: $0) } : []
-        let related = above + twins + below
+        let related = above + duplicates + below
         if related.isEmpty { return nil }
         let own = agent.owner
         return related.first { name in

@@ -229,7 +229,7 @@ final class ServerTunnel: TunnelSessionHandler {
         registry.open(
             id, endpoint: endpoint, service: service.speaks, agent: service.mark, claim: agent.claim(to: endpoint),
             offers: ServiceOffer.all(of: service.speaks, allowed: permit.allowed), owner: owner,
-            isIll: condition.isIll)
+            isUnhealthy: condition.isUnhealthy)
         if condition.isStopping { registry.setStopping(id) }
     }
 

@@ -6,7 +6,7 @@ import PikoEngine
 
 final class ServiceCondition {
     /// What the agent says.
-    private var health = ServiceHealth.well
+    private var health = ServiceHealth.healthy
     private var failures = FailedClients()
     /// Runs while the service comes last, because it has refused or broken off connections of several clients.
     private var avoidance: Timer?
@@ -17,7 +17,7 @@ final class ServiceCondition {
     /// Called when the service becomes ill or well.
     var onChange: () -> Void = {}
 
-    var isIll: Bool { health != .well || avoidance != nil || isRestarting }
+    var isUnhealthy: Bool { health != .healthy || avoidance != nil || isRestarting }
     var isRestarting: Bool { restart != nil }
     /// Whether the agent waits to stop. Its service may be healthy or not.
     private(set) var isStopping = false
@@ -26,7 +26,7 @@ final class ServiceCondition {
     /// What is wrong with the service; nil: nothing. A start is no fault.
     var illness: String? {
         if isDisabled { return nil }
-        if health != .well, health != .unchecked { return health.text }
+        if health != .healthy, health != .unchecked { return health.text }
         return avoidance == nil ? nil : "it has refused or aborted connections of several clients"
     }
 
@@ -62,7 +62,7 @@ final class ServiceCondition {
     func end() {
         avoidance = nil
         restart = nil
-        health = .well
+        health = .healthy
         isStopping = false
         onChange()
     }

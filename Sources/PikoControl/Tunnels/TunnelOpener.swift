@@ -125,15 +125,15 @@ extension ServerNode {
 
 extension TunnelSettings {
     /// Maximum time for which an agent can keep a dead tunnel.
-    private static let longestLostTimeout = TimeAmount.seconds(UInt64(FixedLimit.lostTimeout.value))
+    private static let maxLostTimeout = TimeAmount.seconds(UInt64(FixedLimit.lostTimeout.value))
     /// The timeout for agents of Piko 0.9. Its own server waits 10 s for the answer to a ping.
     fileprivate static let originalLostTimeout: TimeAmount = .seconds(15)
 
     /// Waits for a silent agent as long as the agent waits for this node. Piko 0.9 agents do not announce that timeout.
     fileprivate mutating func wait(for timeout: TimeAmount?, log: Log) {
         guard let timeout else { return }
-        if timeout > Self.longestLostTimeout { log.reached(.lostTimeout) }
-        lostTimeout = min(timeout, Self.longestLostTimeout)
+        if timeout > Self.maxLostTimeout { log.reached(.lostTimeout) }
+        lostTimeout = min(timeout, Self.maxLostTimeout)
         // The agent sends the pings of an idle tunnel. This node only pings to detect an agent that has stopped.
         idlePingInterval = max(lostTimeout - min(lostTimeout / 2, .seconds(5)), .milliseconds(2400))
     }

@@ -120,19 +120,19 @@ public final class TunnelRegistry: Sendable {
     /// Lists the tunnel, so that it can be selected.
     public func open(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: AgentMark? = nil,
-        claim: EndpointMark? = nil, offers: [ServiceOffer] = [], owner: ShareOwner = .unknown, isIll: Bool = false
+        claim: EndpointMark? = nil, offers: [ServiceOffer] = [], owner: ShareOwner = .unknown, isUnhealthy: Bool = false
     ) {
         change { state in
             state.table.add(
                 id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers, owner: owner)
-            if isIll { _ = state.table.set(id, isIll: true) }
+            if isUnhealthy { _ = state.table.set(id, isUnhealthy: true) }
             return endpoint
         }
     }
 
     /// Notes whether the service behind a tunnel can answer now.
-    func set(_ id: TunnelID, isIll: Bool) {
-        change { $0.table.set(id, isIll: isIll) }
+    func set(_ id: TunnelID, isUnhealthy: Bool) {
+        change { $0.table.set(id, isUnhealthy: isUnhealthy) }
     }
 
     /// Whether a service of any endpoint is unhealthy, or an agent waits to stop.

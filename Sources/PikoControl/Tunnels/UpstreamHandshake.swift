@@ -346,7 +346,7 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private func sendElsewhere(_ connection: Connection) -> Progress {
         server.node.refusals.upstreams.add("409")
-        wasHeard()
+        recordSighting()
         var response = ErrorResponse(409, "already connected")
         response.lines = server.node.handshakeResponse.lines
         return send(response, on: connection)
@@ -357,7 +357,7 @@ final class UpstreamHandshake: ConnectionHandler {
         let (status, text) = (refusal.status, refusal.text)
         if let fault = refusal.fault { server.upstreamGate.tokens.count(fault) }
         server.node.refusals.upstreams.add(String(status))
-        wasHeard()
+        recordSighting()
         let agent = agent
         let isAudited = status == 401 || status == 403
         server.upstreamLog.peer(server.isDraining || isAudited ? server.upstreamLog.detail : .info, .upstreamRefused) {
@@ -382,11 +382,11 @@ final class UpstreamHandshake: ConnectionHandler {
     }
 
     /// The agent gets no tunnel here, but it is not gone.
-    private func wasHeard() {
+    private func recordSighting() {
         let agents = server.node.agents
         let endpoint = AgentRequest.endpoint(head.pathAndQuery)
         guard agents.isSearching, let name = listener(endpoint)?.publicName else { return }
-        agents.search { $0.wasHeard(name, now: server.loop.now) }
+        agents.search { $0.recordSighting(name, now: server.loop.now) }
     }
 
     private func send(_ response: ErrorResponse, on connection: Connection) -> Progress {

@@ -21,9 +21,9 @@ public struct Identity: Equatable, Sendable {
     public let end: WallTime
 
     /// Maximum length of `subject` in bytes (OpenID Connect Core 2), and of `account`.
-    private static let longestName = 255
+    private static let maxNameBytes = 255
     /// Maximum bytes of the text, so that a cookie with it stays below 1 KiB.
-    private static let longestText = 660
+    private static let maxTextBytes = 660
 
     /// Returns nil if the subject is empty or too long, or if a text contains control characters. Groups for which
     /// there is no room are left out.
@@ -31,10 +31,10 @@ public struct Identity: Equatable, Sendable {
         subject: String, account: String, hasAddress: Bool, groups: [String], lacksGroups: Bool = false, mark: UInt32,
         start: WallTime, end: WallTime
     ) {
-        let isShort = !account.isEmpty && account.utf8.count <= Self.longestName
+        let isShort = !account.isEmpty && account.utf8.count <= Self.maxNameBytes
         let account = isShort ? account : subject
         let isPlain = ([subject, account] + groups).allSatisfy { $0.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7F } }
-        guard !subject.isEmpty, subject.utf8.count <= Self.longestName, isPlain else { return nil }
+        guard !subject.isEmpty, subject.utf8.count <= Self.maxNameBytes, isPlain else { return nil }
         self.subject = subject
         self.account = account
         self.hasAddress = hasAddress && isShort
@@ -42,7 +42,7 @@ public struct Identity: Equatable, Sendable {
         self.mark = mark
         self.start = start
         self.end = end
-        var room = Self.longestText - subject.utf8.count - account.utf8.count - 50
+        var room = Self.maxTextBytes - subject.utf8.count - account.utf8.count - 50
         self.groups = groups.filter { group in
             room -= group.utf8.count + 1
             return room >= 0

@@ -68,7 +68,7 @@ extension ServerConfiguration {
         }
         let rules = AccessRules(access)
         let closed = ports.enumerated().compactMap { index, port in
-            let objection = objectionToStrangers(at: port.endpointID, by: rules)
+            let objection = denialOfAnonymousClients(at: port.endpointID, by: rules)
             return objection.map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
         }
         return warnings + warningsOfAgents + warningsOfAccess + closed + warningsOfDomains + warningsOfHosts

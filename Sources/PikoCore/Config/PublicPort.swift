@@ -66,11 +66,11 @@ public struct PublicPort: Equatable, Sendable {
 
 extension ServerConfiguration {
     /// Why nobody can use a public port; nil if somebody can.
-    public func objection(to port: PublicPort) -> String? { objectionToStrangers(at: port.endpointID) }
+    public func objection(to port: PublicPort) -> String? { denialOfAnonymousClients(at: port.endpointID) }
 
     /// Why nobody can use an endpoint whose clients have no way to log in or to send a token; nil if somebody can.
     /// - Parameter rules: those of `access`, if the caller has them already.
-    public func objectionToStrangers(at endpoint: String, by rules: AccessRules? = nil) -> String? {
+    public func denialOfAnonymousClients(at endpoint: String, by rules: AccessRules? = nil) -> String? {
         let advice = "add a rule in access that allows everyone to use \(endpoint), optionally with an IP allowlist"
         guard !access.isEmpty else {
             return proxy.auth.isEnabled ? "clients cannot send the token that proxy.auth requires; \(advice)" : nil

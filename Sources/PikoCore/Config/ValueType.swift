@@ -210,7 +210,7 @@ extension ValueType<String> {
         Self(
             "DOMAIN", "a domain such as piko.example.com",
             read: { text in
-                let text = ForeignName.ascii(text).lowercased()
+                let text = IDNA.ascii(text).lowercased()
                 let labels = text.split(separator: ".", omittingEmptySubsequences: false)
                 let isName = labels.allSatisfy { label in
                     (1...63).contains(label.utf8.count) && label.utf8.allSatisfy(ByteClass.isHostName)
@@ -225,7 +225,7 @@ extension ValueType<String> {
     /// A host name that `isName` accepts.
     static func name(_ placeholder: String, _ expected: String, _ isName: @escaping (String) -> Bool) -> Self {
         let read: (String) -> String? = { text in
-            let name = ForeignName.ascii(text)
+            let name = IDNA.ascii(text)
             return isName(name) ? name : nil
         }
         return Self(placeholder, expected, read: read, write: { $0 })
@@ -255,7 +255,7 @@ extension ValueType<[String]> {
             let rest = URLParts(text).afterScheme.prefix { $0 != "/" }
             // An IPv6 address has more than one colon.
             let host = rest.count { $0 == ":" } == 1 ? rest.prefix { $0 != ":" } : rest
-            return ForeignName.ascii(host.last == "." ? host.dropLast() : host)
+            return IDNA.ascii(host.last == "." ? host.dropLast() : host)
         }
         let read: ([String]) -> [String]? = { texts in
             let names = texts.flatMap { $0.split(whereSeparator: \.isWhitespace) }.map(name)
@@ -266,7 +266,7 @@ extension ValueType<[String]> {
 
     /// Host names, or URLs with them.
     static func hosts(_ expected: String) -> Self {
-        Self.list("LIST", expected, read: { $0.map(ForeignName.ascii) }, write: { $0.joined(separator: ",") })
+        Self.list("LIST", expected, read: { $0.map(IDNA.ascii) }, write: { $0.joined(separator: ",") })
             .neverEmpty()
     }
 

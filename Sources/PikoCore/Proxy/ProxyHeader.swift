@@ -13,8 +13,8 @@ extension ProxyProtocol {
     }
 
     /// Maximum bytes of a header. Load balancers add a few hundred bytes to the addresses at most.
-    private static let longest = 4096
-    private static let longestLine = 107
+    private static let maxBytes = 4096
+    private static let maxLineBytes = 107
     private static let word = Array("PROXY ".utf8)
 
     public static func read(_ bytes: UnsafeRawBufferPointer) -> Reading {
@@ -24,9 +24,9 @@ extension ProxyProtocol {
     }
 
     private static func readLine(_ bytes: UnsafeRawBufferPointer) -> Reading {
-        let start = bytes.prefix(longestLine)
+        let start = bytes.prefix(maxLineBytes)
         guard let end = start.firstIndex(of: ByteClass.lineFeed) else {
-            return start.count < longestLine ? .incomplete : .malformed
+            return start.count < maxLineBytes ? .incomplete : .malformed
         }
         guard start[end - 1] == ByteClass.carriageReturn else { return .malformed }
         let words = String(decoding: start[..<(end - 1)], as: UTF8.self)
@@ -48,7 +48,7 @@ extension ProxyProtocol {
         let isDefined = bytes[13] >> 4 <= 3 && bytes[13] & 0xF <= 2
         let size: Int? = isDefined ? [0x11: 4, 0x21: 16][bytes[13], default: 0] : nil
         let isNamed = size.map { $0 == 0 || 2 * $0 + 4 <= length } ?? false
-        guard isLocal || isOfClient && isNamed, fixed + length <= longest else { return .malformed }
+        guard isLocal || isOfClient && isNamed, fixed + length <= maxBytes else { return .malformed }
         guard bytes.count >= fixed + length else { return .incomplete }
         guard isOfClient, let size, size > 0 else { return .header(count: fixed + length, client: nil) }
         return .header(count: fixed + length, client: NumericAddress(bytes: bytes[fixed..<(fixed + size)]))

@@ -42,7 +42,7 @@ public struct RequestRate: Sendable {
         if buckets.isEmpty { buckets = Array(repeating: Bucket(), count: setCount * Self.ways) }
         let slot = slot(of: client)
         var bucket = TokenBucket(
-            interval: Self.second / UInt64(rate), most: UInt64(rate),
+            interval: Self.second / UInt64(rate), capacity: UInt64(rate),
             fullAt: buckets[slot].client == client ? buckets[slot].fullAt : now)
         guard bucket.take(now) else { return false }
         buckets[slot] = Bucket(client: client, fullAt: bucket.fullAt)

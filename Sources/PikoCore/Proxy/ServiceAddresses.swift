@@ -30,7 +30,7 @@ struct ServiceAddresses: Equatable, Sendable {
         guard !host.isEmpty, let (authority, rest) = Self.split(url), Self.areSame(authority, client.host) else {
             return nil
         }
-        let scheme = client.isToldAsSecure ? "https" : service.scheme.rawValue
+        let scheme = client.isReportedAsSecure ? "https" : service.scheme.rawValue
         return Array("\(scheme)://".utf8) + host + (rest.isEmpty ? [] : servicePath(rest))
     }
 

@@ -58,7 +58,7 @@ public final class ServiceView: Sendable {
     /// What changes in a request for the service.
     public func request(from client: ClientOrigin) -> HeaderChanges {
         let edits = client.usesPart ? requestEdits : unprefixedEdits
-        return HeaderChanges(edits: client.isToldAsSecure ? edits.withScheme : edits.usual) { [self] name, value in
+        return HeaderChanges(edits: client.isReportedAsSecure ? edits.withScheme : edits.usual) { [self] name, value in
             switch name {
             case "host": addresses.host.isEmpty ? nil : addresses.host
             case "origin", "referer", "hx-current-url": addresses.page(value, client)

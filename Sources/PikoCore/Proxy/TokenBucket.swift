@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: MIT
 // Limits how often something may happen. A plain value; the caller passes the time in, in any unit.
 
-/// A token bucket: lets `most` through at once, and then one after each `interval`. It is stored as the time at which
+/// A token bucket: lets `capacity` through at once, and then one after each `interval`. It is stored as the time at which
 /// it is full again, so a full bucket carries no information.
 package struct TokenBucket: Sendable {
     private let interval: UInt64
-    private let most: UInt64
+    private let capacity: UInt64
     private(set) var fullAt: UInt64
 
-    init(interval: UInt64, most: UInt64, fullAt: UInt64 = 0) {
+    init(interval: UInt64, capacity: UInt64, fullAt: UInt64 = 0) {
         self.interval = interval
-        self.most = most
+        self.capacity = capacity
         self.fullAt = fullAt
     }
 
     /// A bucket for the loop's clock.
     /// - Parameter perSecond: at most 1,000.
-    package init(perSecond: UInt64, most: UInt64) { self.init(interval: 1000 / perSecond, most: most) }
+    package init(perSecond: UInt64, capacity: UInt64) { self.init(interval: 1000 / perSecond, capacity: capacity) }
 
     package mutating func take(_ now: Deadline) -> Bool { take(now.uptime.milliseconds) }
 
     mutating func take(_ now: UInt64) -> Bool {
         let full = max(fullAt, now)
-        guard full - now <= (most - 1) * interval else { return false }
+        guard full - now <= (capacity - 1) * interval else { return false }
         fullAt = full + interval
         return true
     }

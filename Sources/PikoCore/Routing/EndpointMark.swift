@@ -6,10 +6,10 @@ public enum EndpointMark: Hashable, Sendable {
     /// A service speaks a protocol that other nodes must know, or they would serve its clients wrongly.
     case speaks(ServiceProtocol)
     /// None of its services can answer now.
-    case ill
+    case unhealthy
     /// All of its agents wait to stop.
     case stopping
-    /// Besides `ill`: an agent that waits to stop has a healthy service.
+    /// Besides `unhealthy`: an agent that waits to stop has a healthy service.
     case draining
     /// An agent to which clients return is connected here (`sticky`), and its service is healthy.
     case agent(AgentMark)
@@ -25,7 +25,7 @@ public enum EndpointMark: Hashable, Sendable {
     /// - Parameter text: as in gossip.
     public init?(text: some StringProtocol) {
         if text == "ill" {
-            self = .ill
+            self = .unhealthy
         } else if text == "stopping" {
             self = .stopping
         } else if text == "draining" {
@@ -50,7 +50,7 @@ public enum EndpointMark: Hashable, Sendable {
     public var text: String {
         switch self {
         case .speaks(let service): service.rawValue
-        case .ill: "ill"
+        case .unhealthy: "ill"
         case .stopping: "stopping"
         case .draining: "draining"
         case .agent(let agent): "agent-\(agent)"

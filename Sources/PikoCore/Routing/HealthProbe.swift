@@ -89,7 +89,7 @@ public struct HealthProbe: Equatable, Sendable {
             return head.fields.value(named: "grpc-status").map { Self.result(grpcStatus: $0, body: []) }
         }
         // Neither a web page nor the 200 of a gRPC error is the answer to the check.
-        if health == .well, isGRPC || speaksGRPC { return HealthResult(.failsGRPC(12), isRejected: true) }
+        if health == .healthy, isGRPC || speaksGRPC { return HealthResult(.failsGRPC(12), isRejected: true) }
         let isRejected = (400..<500).contains(status) || health == .breaksOff || health == .notHTTP
         return HealthResult(health, isRejected: isRejected || isGRPC && cause == nil)
     }
@@ -108,7 +108,7 @@ public struct HealthProbe: Equatable, Sendable {
         let status = UInt8(String(decoding: text.filter(ByteClass.isDigit), as: UTF8.self)) ?? 2
         guard status == 0 else { return HealthResult(.failsGRPC(status)) }
         // Behind the prefix of the message, field 1 of a HealthCheckResponse is 1 for SERVING.
-        return HealthResult(body.dropFirst(5).starts(with: [0x08, 1]) ? .well : .notServing)
+        return HealthResult(body.dropFirst(5).starts(with: [0x08, 1]) ? .healthy : .notServing)
     }
 }
 

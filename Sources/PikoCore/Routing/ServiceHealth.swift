@@ -4,7 +4,7 @@
 
 /// The health of a service. It travels as the code of a go away frame that is only a note.
 public enum ServiceHealth: Equatable, Sendable {
-    case well
+    case healthy
     /// It accepts no connections.
     case refuses
     /// It does not answer in time.
@@ -36,7 +36,7 @@ public enum ServiceHealth: Equatable, Sendable {
     /// nil if the code says something else.
     public init?(code: UInt32) {
         switch code {
-        case 32: self = .well
+        case 32: self = .healthy
         case 33: self = .refuses
         case 34: self = .isSilent
         case 35: self = .breaksOff
@@ -52,7 +52,7 @@ public enum ServiceHealth: Equatable, Sendable {
 
     public var code: UInt32 {
         switch self {
-        case .well: 32
+        case .healthy: 32
         case .refuses: 33
         case .isSilent: 34
         case .breaksOff: 35
@@ -68,7 +68,7 @@ public enum ServiceHealth: Equatable, Sendable {
     /// The nearest state for nodes with `x-piko-health` below 3, which retire a tunnel for an unknown code.
     public var forOlderNodes: Self {
         switch self {
-        case .well, .refuses, .isSilent, .breaksOff, .fails, .stopping: self
+        case .healthy, .refuses, .isSilent, .breaksOff, .fails, .stopping: self
         case .disabled, .unresolved, .noRoute, .untrusted, .failsTLS: .refuses
         case .speaksTLS, .notHTTP: .breaksOff
         case .unchecked, .notServing, .failsGRPC: .fails(503)
@@ -80,7 +80,7 @@ public enum ServiceHealth: Equatable, Sendable {
     ///   - cause: why the agent answered itself.
     public init(status: UInt16, cause: ProxyError.Cause?) {
         switch cause {
-        case nil: self = (200..<400).contains(status) ? .well : .fails(status)
+        case nil: self = (200..<400).contains(status) ? .healthy : .fails(status)
         case .dialTimeout: self = .isSilent
         case .closed: self = .breaksOff
         case .notHTTP: self = .notHTTP
@@ -96,7 +96,7 @@ public enum ServiceHealth: Equatable, Sendable {
     /// What the service does, for a log line and the list of what is wrong.
     public var text: String {
         switch self {
-        case .well: "it responds"
+        case .healthy: "it responds"
         case .refuses: "it accepts no connections"
         case .isSilent: "it does not respond"
         case .breaksOff: "it closes connections without a response"
@@ -134,12 +134,12 @@ public struct HealthPlan: Sendable {
     /// - Parameter health: what is known of the service so far.
     public init(_ health: ServiceHealth = .unchecked) {
         self.health = health
-        failures = health == .well || health == .unchecked ? 0 : Self.maxFailures
+        failures = health == .healthy || health == .unchecked ? 0 : Self.maxFailures
     }
 
     /// Takes the result of a check. Returns the time until the next one.
     public mutating func take(_ result: ServiceHealth) -> TimeAmount {
-        guard result == .well else {
+        guard result == .healthy else {
             (failures, passes) = (min(failures + 1, Self.maxFailures), 0)
             if failures == Self.maxFailures { health = result }
             // A service that hangs has taken its time already.
@@ -147,13 +147,13 @@ public struct HealthPlan: Sendable {
         }
         if failures > 0 { passes += 1 }
         guard failures == 0 || passes == Self.passesToRecover else { return Self.shortInterval }
-        (health, failures, passes) = (.well, 0, 0)
+        (health, failures, passes) = (.healthy, 0, 0)
         return Self.interval
     }
 
     /// The service has stopped. When it accepts connections again, it may still be starting.
     public mutating func serviceDidStop() {
-        if health == .well { health = .unchecked }
+        if health == .healthy { health = .unchecked }
         (failures, passes) = (max(failures, 1), 0)
     }
 }

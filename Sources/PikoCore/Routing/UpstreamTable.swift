@@ -29,12 +29,12 @@ public struct UpstreamTable: Sendable {
         var claim: EndpointMark?
         let offers: [ServiceOffer]
         let owner: ShareOwner
-        var isIll = false
+        var isUnhealthy = false
         var isStopping = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
 
-        var fitness: Fitness { isIll ? .unhealthy : isStopping ? .stopping : .healthy }
+        var fitness: Fitness { isUnhealthy ? .unhealthy : isStopping ? .stopping : .healthy }
 
         func rank(for agents: [AgentMark]) -> UpstreamRank { UpstreamRank(fitness, agent: agent, preferred: agents) }
     }
@@ -65,13 +65,15 @@ public struct UpstreamTable: Sendable {
 
     /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
     /// - Returns: the endpoint, if that changes anything.
-    public mutating func set(_ id: TunnelID, isIll: Bool) -> String? {
-        guard let endpoint = owners[id], endpoints[endpoint]?.first(where: { $0.id == id })?.isIll != isIll else {
+    public mutating func set(_ id: TunnelID, isUnhealthy: Bool) -> String? {
+        guard let endpoint = owners[id],
+            endpoints[endpoint]?.first(where: { $0.id == id })?.isUnhealthy != isUnhealthy
+        else {
             return nil
         }
         // A service that recovers would otherwise get all requests until it had caught up with the others.
-        let level = endpoints[endpoint]?.filter { $0.id != id && !$0.isIll }.map(\.served).min() ?? 0
-        return change(id) { ($0.isIll, $0.served) = (isIll, max($0.served, level)) }
+        let level = endpoints[endpoint]?.filter { $0.id != id && !$0.isUnhealthy }.map(\.served).min() ?? 0
+        return change(id) { ($0.isUnhealthy, $0.served) = (isUnhealthy, max($0.served, level)) }
     }
 
     /// Records that a tunnel's agent waits to stop. It gives up its claim, so that a replacement can connect.
@@ -98,7 +100,7 @@ public struct UpstreamTable: Sendable {
     /// Removes a tunnel. Returns false if it is not in the table.
     @discardableResult
     public mutating func remove(_ id: TunnelID) -> Bool {
-        _ = change(id) { ($0.isIll, $0.isStopping) = (false, false) }
+        _ = change(id) { ($0.isUnhealthy, $0.isStopping) = (false, false) }
         guard let endpoint = owners.removeValue(forKey: id) else { return false }
         endpoints[endpoint]?.removeAll { $0.id == id }
         if endpoints[endpoint]?.isEmpty == true { endpoints[endpoint] = nil }
@@ -187,10 +189,10 @@ public struct UpstreamTable: Sendable {
     public func marks(of endpoint: String) -> Set<EndpointMark> {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let spoken = tunnels.compactMap(\.service).filter(ServiceProtocol.announced.contains)
-        let agents = tunnels.filter { !$0.isIll }.compactMap(\.agent)
+        let agents = tunnels.filter { !$0.isUnhealthy }.compactMap(\.agent)
         let best = tunnels.map(\.fitness).min()
         return Set(spoken.map(EndpointMark.speaks) + agents.map(EndpointMark.agent) + tunnels.compactMap(\.claim))
-            .union(best == .healthy ? [] : best == .stopping ? [.ill, .draining] : [.ill])
+            .union(best == .healthy ? [] : best == .stopping ? [.unhealthy, .draining] : [.unhealthy])
             .union(tunnels.flatMap(\.offers).map(EndpointMark.offer))
             .union(tunnels.map(\.owner).filter { $0 != .unknown }.map(EndpointMark.owner))
             .union(tunnels.allSatisfy(\.isStopping) ? [.stopping] : [])

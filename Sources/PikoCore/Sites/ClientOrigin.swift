@@ -8,7 +8,7 @@ public struct ClientOrigin: Equatable, Sendable {
     let host: [UInt8]
     /// Whether the service is told that the client uses TLS. Only those that ask for it are: others compare the
     /// scheme of Origin with that of their own port.
-    public var isToldAsSecure = false
+    public var isReportedAsSecure = false
     /// Whether the client knows the service below the part that the listener strips.
     public var usesPart = true
     public var isSecure: Bool { scheme.elementsEqual("https".utf8) }

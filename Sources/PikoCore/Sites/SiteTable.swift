@@ -5,7 +5,7 @@
 /// The sites of a node.
 public struct SiteTable: Sendable {
     /// Maximum bytes of an endpoint name. Agents cannot register a longer one, and longer ones are not stored.
-    private static let longestName = 256
+    private static let maxNameBytes = 256
 
     /// The endpoints of this node and of the others, to find them by host name.
     private var here = FoldedNames()
@@ -105,7 +105,7 @@ public struct SiteTable: Sendable {
             if names.endpoint == nil, !hosts.permitsLabel(of: value) { return (site(""), nil) }
         }
         guard let name = names.endpoint ?? value?.endpoint else { return (site(nil), nil) }
-        guard name.count <= Self.longestName else { return (site(""), nil) }
+        guard name.count <= Self.maxNameBytes else { return (site(""), nil) }
         let text = String(decoding: name, as: UTF8.self)
         if names.endpoint != nil { return (site(text), nil) }
         let lower = text.lowercased()

@@ -14,8 +14,12 @@ import Testing
         var plan = HealthPlan()
         return String(
             results.map { result -> Character in
-                if result == "!" { plan.serviceDidStop() } else { _ = plan.take(result == "+" ? .well : .fails(503)) }
-                return plan.health == .well ? "+" : plan.health == .unchecked ? "?" : "-"
+                if result == "!" {
+                    plan.serviceDidStop()
+                } else {
+                    _ = plan.take(result == "+" ? .healthy : .fails(503))
+                }
+                return plan.health == .healthy ? "+" : plan.health == .unchecked ? "?" : "-"
             })
     }
 
@@ -29,7 +33,7 @@ import Testing
         #expect(states("+--+++--") == "++++++++")
         #expect(states("+!+++") == "+???+")
         var plan = HealthPlan()
-        let waits = [ServiceHealth.well, .refuses, .isSilent, .well, .well, .well].map { plan.take($0) }
+        let waits = [ServiceHealth.healthy, .refuses, .isSilent, .healthy, .healthy, .healthy].map { plan.take($0) }
         #expect(waits == [10_000, 1_000, 1, 1_000, 1_000, 10_000])
     }
 
@@ -47,7 +51,8 @@ import Testing
 
     @Test("an agent and a node mean the same by each code")
     func codes() {
-        #expect([ServiceHealth.well, .refuses, .isSilent, .breaksOff, .stopping].map(\.code) == [32, 33, 34, 35, 36])
+        #expect(
+            [ServiceHealth.healthy, .refuses, .isSilent, .breaksOff, .stopping].map(\.code) == [32, 33, 34, 35, 36])
         for code in UInt32(0)..<3000 {
             guard let health = ServiceHealth(code: code) else { continue }
             #expect(health.code == code && ServiceOutage(code: code) == nil)
@@ -55,7 +60,7 @@ import Testing
         }
         // Codes with another meaning (GoAwayCode).
         for code: UInt32 in [0, 1, 2, 16, 17, 18, 19] { #expect(ServiceHealth(code: code) == nil) }
-        #expect(ServiceHealth(status: 302, cause: nil) == .well)
+        #expect(ServiceHealth(status: 302, cause: nil) == .healthy)
         #expect(ServiceHealth(status: 502, cause: .refused) == .refuses)
         #expect(ServiceHealth(status: 502, cause: nil) == .fails(502), "the service itself has answered")
     }
@@ -84,12 +89,12 @@ import Testing
         }
         #expect(selected([marks[1]]) == [ids[1]])
         #expect(selected([marks[1]], excluding: [ids[1]]) == [ids[0], ids[2]])
-        _ = table.set(ids[1], isIll: true)
+        _ = table.set(ids[1], isUnhealthy: true)
         #expect(selected([marks[1]]) == [ids[0], ids[2]])
-        #expect(!table.marks(of: "shop").contains(.ill))
-        for id in ids { _ = table.set(id, isIll: true) }
+        #expect(!table.marks(of: "shop").contains(.unhealthy))
+        for id in ids { _ = table.set(id, isUnhealthy: true) }
         #expect(selected() == Set(ids))
-        #expect(table.marks(of: "shop").contains(.ill))
+        #expect(table.marks(of: "shop").contains(.unhealthy))
         table.remove(ids[0])
         #expect(table.unfitCount == 2)
     }
@@ -114,9 +119,9 @@ import Testing
         #expect(selected() == ["two"])
         view.apply(.draining(id: "one", false))
         #expect(selected() == ["one", "two"])
-        view.apply(.mark(id: "two", endpoint: "shop", .ill, isSet: true))
+        view.apply(.mark(id: "two", endpoint: "shop", .unhealthy, isSet: true))
         #expect(selected([mark]) == ["one"])
-        view.apply(.mark(id: "one", endpoint: "shop", .ill, isSet: true))
+        view.apply(.mark(id: "one", endpoint: "shop", .unhealthy, isSet: true))
         #expect(selected() == ["one", "two"])
         view.apply(.mark(id: "one", endpoint: "shop", .draining, isSet: true))
         #expect(selected() == ["one"], "an agent that stops comes before an unhealthy service")
@@ -127,9 +132,9 @@ import Testing
         var table = UpstreamTable()
         let ids = (1...2).map { TunnelID(loop: 0, session: $0) }
         for id in ids { table.add(id, endpoint: "shop") }
-        _ = table.set(ids[1], isIll: true)
+        _ = table.set(ids[1], isUnhealthy: true)
         for _ in 0..<100 { _ = table.select(endpoint: "shop", preferredLoop: nil, excluding: []) }
-        _ = table.set(ids[1], isIll: false)
+        _ = table.set(ids[1], isUnhealthy: false)
         let next = (0..<10).map { _ in table.select(endpoint: "shop", preferredLoop: nil, excluding: []) }
         #expect(next.filter { $0 == ids[1] }.count == 5)
     }
@@ -158,9 +163,9 @@ import Testing
         table.remove(ids[1])
         #expect(selected([old]) == [ids[0]])
         #expect(selected([]) == [ids[2]])
-        _ = table.set(ids[2], isIll: true)
+        _ = table.set(ids[2], isUnhealthy: true)
         #expect(selected([]) == [ids[0]])
-        #expect(table.marks(of: "a") == [.ill, .draining, .agent(old)])
+        #expect(table.marks(of: "a") == [.unhealthy, .draining, .agent(old)])
     }
 
     @Test("a browser remembers one agent for each route")

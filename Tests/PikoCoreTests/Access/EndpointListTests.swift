@@ -70,7 +70,7 @@ struct EndpointListTests {
     @Test("sticky: a forward keeps its agent, and forwards without one are spread over all")
     func affinity() {
         let agents = ["agent001", "agent002", "agent003"].compactMap { AgentMark($0) }
-        let marks = agents.map(EndpointMark.agent) + [.ill]
+        let marks = agents.map(EndpointMark.agent) + [.unhealthy]
         var counts: [AgentMark?: Int] = [:]
         for seed in UInt64(0)..<300 {
             let choice = AgentPreference(seed: seed, last: nil).choice(among: marks)

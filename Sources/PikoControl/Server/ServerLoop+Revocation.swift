@@ -50,8 +50,8 @@ extension ServerLoop {
         }
         node.audit.log.info("disconnected") { tunnel.agent.add(to: &$0, tunnel.endpoint) }
         recordEnd(denial, of: tunnel.agent.grant, \.agents)
-        if let listener = tunnel.resumes, tunnel.resumables.count > 0 { node.agents.noteGone(listener) }
-        node.agents.noteRevoked(tunnel.endpoint, timeout: upstreams.queueTimeout)
+        if let listener = tunnel.resumes, tunnel.resumables.count > 0 { node.agents.recordOffline(listener) }
+        node.agents.recordRevoked(tunnel.endpoint, timeout: upstreams.queueTimeout)
         tunnel.abort()
     }
 

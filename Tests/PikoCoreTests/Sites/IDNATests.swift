@@ -5,7 +5,7 @@ import Testing
 
 @testable import PikoCore
 
-struct ForeignNameTests {
+struct IDNATests {
     @Test(
         "names: letters of other alphabets are written as in DNS",
         arguments: [
@@ -16,7 +16,7 @@ struct ForeignNameTests {
             ("他们为什么不说中文", "xn--ihqwcrb4cv8a8dqg056pqjye"), ("3年B組金八先生", "xn--3b-ww4c5e180e575a65lsy2b"),
             ("a.example", "a.example"), ("a\u{A0}b", "a\u{A0}b"), ("/ü", "/ü"), ("", ""),
         ])
-    func ascii(text: String, expected: String) { #expect(ForeignName.ascii(text) == expected) }
+    func ascii(text: String, expected: String) { #expect(IDNA.ascii(text) == expected) }
 
     @Test("names: every key with a name takes both spellings")
     func keys() throws {

@@ -7,7 +7,7 @@ import PikoProxy
 import Synchronization
 
 /// The connections of clients.
-final class ClientPlaces: Sendable {
+final class ConnectionLimiter: Sendable {
     /// By client (SocketAddress.network).
     private let counts = Mutex<[UInt64: Int]>([:])
     private let total = Atomic<Int>(0)
@@ -114,12 +114,12 @@ final class ClientPlaces: Sendable {
 
 /// Marks a connection that came beyond the limit. Its first request shows whether it stays. The connection retains it.
 final class Overdraft: Sendable {
-    private let places: ClientPlaces
+    private let places: ConnectionLimiter
     private let isSettled = Atomic(false)
     /// A connection has room for one attachment.
     let slot = Mutex<ClientSlot?>(nil)
 
-    fileprivate init(of places: ClientPlaces) { self.places = places }
+    fileprivate init(of places: ConnectionLimiter) { self.places = places }
 
     var isOpen: Bool { !isSettled.load(ordering: .relaxed) }
 
@@ -132,9 +132,9 @@ final class Overdraft: Sendable {
 /// The slot of one connection. The connection retains it.
 final class ClientSlot: Sendable {
     private let client: UInt64
-    private let slots: ClientPlaces
+    private let slots: ConnectionLimiter
 
-    fileprivate init(_ client: UInt64, of slots: ClientPlaces) {
+    fileprivate init(_ client: UInt64, of slots: ConnectionLimiter) {
         self.client = client
         self.slots = slots
     }
