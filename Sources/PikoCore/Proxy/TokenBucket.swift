@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Limits how often something may happen. A plain value; the caller passes the time in, in any unit.
 
-/// A token bucket: lets `capacity` through at once, and then one after each `interval`. It is stored as the time at which
-/// it is full again, so a full bucket carries no information.
+/// A token bucket: lets `capacity` through at once, and then one after each `interval`. It is stored as the time at
+/// which it is full again, so a full bucket carries no information.
 package struct TokenBucket: Sendable {
     private let interval: UInt64
     private let capacity: UInt64
