@@ -16,14 +16,14 @@ struct CrashFile {
         path = "\(folder)/running"
     }
 
-    /// Returns the times of the recent crashes, in seconds since 1970.
-    func recordStart() -> [Double] {
+    /// Returns the times of the recent crashes.
+    func recordStart() -> [WallTime] {
         let times = FileStamp.read(path, atMost: 1_024).map { data in
             let earlier = String(decoding: data, as: UTF8.self).split(separator: " ").compactMap { Double($0) }
-            return NodeFacts.Crashes.times(earlier, andAt: WallTime.now.unixSeconds.rounded())
+            return NodeFacts.Crashes.times(earlier.map { WallTime(unixSeconds: $0) }, andAt: WallTime.now.rounded())
         }
         // The table reports a disk that cannot be written.
-        try? DurableFile.write(Array((times ?? []).map { "\($0)" }.joined(separator: " ").utf8), to: path)
+        try? DurableFile.write(Array((times ?? []).map { "\($0.unixSeconds)" }.joined(separator: " ").utf8), to: path)
         return times ?? []
     }
 

@@ -10,11 +10,11 @@ import PikoTokens
 
 extension NodeProbe {
     /// The certificates that end soon, and those that piko could not order.
-    func expiringCertificates(_ now: Double) -> [NodeFacts.Certificate] {
-        certificateStates.filter { $0.needsAttention(now: WallTime(unixSeconds: now)) }.map { state in
+    func expiringCertificates(_ now: WallTime) -> [NodeFacts.Certificate] {
+        certificateStates.filter { $0.needsAttention(now: now) }.map { state in
             var certificate = NodeFacts.Certificate(
                 port: state.isOfPort ? state.name : nil, host: state.isOfPort ? nil : state.name,
-                ends: state.end?.unixSeconds, isAutomatic: state.key.isEmpty)
+                ends: state.end, isAutomatic: state.key.isEmpty)
             certificate.failure = state.reason.isEmpty ? nil : state.reason
             return certificate
         }
@@ -25,10 +25,10 @@ extension NodeProbe {
 final class ExpiringTokens {
     /// Time between two polls.
     private static let interval: TimeAmount = .seconds(5)
-    /// Seconds before the end of a token that are worth an entry.
-    private static let warningPeriod = 7 * 86_400.0
+    /// Time before the end of a token that is worth an entry.
+    private static let warningPeriod: TimeAmount = .days(7)
     /// Tokens that are valid for less than this are renewed by a program.
-    private static let minLifetime = 14 * 86_400.0
+    private static let minLifetime: TimeAmount = .days(14)
 
     private let node: NodeProbe
     private let loop: EventLoop
@@ -43,14 +43,14 @@ final class ExpiringTokens {
     func poll() {
         guard loop.now >= next else { return }
         next = loop.now + Self.interval
-        let now = WallTime.now.unixSeconds
+        let now = WallTime.now
         node.tunnelTokens { expiry, bearer -> NodeFacts.Token? in
-            guard expiry.unixSeconds - now < Self.warningPeriod,
-                expiry.unixSeconds - (bearer.issuedAt?.unixSeconds ?? 0) > Self.minLifetime
+            guard expiry - now < Self.warningPeriod,
+                expiry - (bearer.issuedAt ?? .epoch) > Self.minLifetime
             else {
                 return nil
             }
-            return NodeFacts.Token(name: bearer.name, ends: expiry.unixSeconds)
+            return NodeFacts.Token(name: bearer.name, ends: expiry)
         } completion: { [weak self] tokens in
             let all = Dictionary(tokens.map { ($0.name, $0) }) { $0.ends < $1.ends ? $0 : $1 }
             self?.expiring = Array(all.values.sorted { ($0.ends, $0.name) < ($1.ends, $1.name) }.prefix(50))

@@ -50,10 +50,10 @@ final class LinkCheck {
             switch result {
             case .success(let connection):
                 connection.close()
-                self?.links.tried(port, of: node, nil, now: WallTime.now.unixSeconds)
+                self?.links.tried(port, of: node, nil, now: WallTime.now)
             case .failure(let error):
                 let failure = (error.description, error.nodeHint(port) ?? "")
-                self?.links.tried(port, of: node, failure, now: WallTime.now.unixSeconds)
+                self?.links.tried(port, of: node, failure, now: WallTime.now)
                 // A restart is over by now, so the second try need not wait for its turn.
                 if error == .timeout, !isRepeated { self?.dial(port, text, of: node, identity, isRepeated: true) }
             }

@@ -14,13 +14,13 @@ final class Notifier {
     private static let kind = TableKind(text: "told")
     /// Time for one response.
     private static let timeout: TimeAmount = .seconds(10)
-    /// Seconds until a failed message is sent again, and the limit of the exponential backoff.
-    private static let backoff = (first: 5.0, max: 600.0)
+    /// Time until a failed message is sent again, and the limit of the exponential backoff.
+    private static let backoff = (first: TimeAmount.seconds(5), max: TimeAmount.minutes(10))
     private static let maxQueued = 100
-    /// Seconds for which the table remembers a problem that is no longer listed.
-    private static let memory: UInt64 = 7 * 86_400
-    /// Seconds within which the sender's peers learn that a delivery has failed.
-    private static let confirmationTime = 15.0
+    /// Time for which the table remembers a problem that is no longer listed.
+    private static let memory: TimeAmount = .days(7)
+    /// Time within which the sender's peers learn that a delivery has failed.
+    private static let confirmationTime: TimeAmount = .seconds(15)
 
     private let host: any ServerHost
     private let node: NodeProbe
@@ -32,9 +32,9 @@ final class Notifier {
     /// The records of messages that were rejected, or that the sender may not have delivered. They hide those of the
     /// table, but are not stored, so that a corrected URL gets the messages.
     private var unconfirmed: [String: String] = [:]
-    private var unconfirmedAt = 0.0
+    private var unconfirmedAt = Deadline.distantPast
     private var exchange: HTTPClient?
-    private var nextTry = 0.0
+    private var nextTry = Deadline.distantPast
     private var pause = backoff.first
 
     init(host: any ServerHost, node: NodeProbe) {
@@ -44,7 +44,7 @@ final class Notifier {
 
     var watchedEndpoints: [String] { plan.watchedEndpoints }
 
-    private var now: Double { loop.now.uptime.seconds }
+    private var now: Deadline { loop.now }
 
     func stop() {
         exchange?.cancel()
@@ -80,7 +80,7 @@ final class Notifier {
         }
         let listed = Set(list.all.map(\.name))
         let expiring = entries.filter {
-            $0.expiry.wholeUnixSeconds < WallTime.now.wholeUnixSeconds + Self.memory / 2 && listed.contains($0.name)
+            $0.expiry < WallTime.now.rounded(.down) + Self.memory / 2 && listed.contains($0.name)
         }
         store(expiring.filter { unconfirmed[$0.name] == nil }.map { (key: $0.name, value: $0.text) })
         let due = queue.count < Self.maxQueued ? plan.due(list, sent: sent, now: now, isServed: isServed) : []
@@ -114,10 +114,10 @@ final class Notifier {
     }
 
     private func store(_ records: some Sequence<(key: String, value: String)>) {
-        let end = WallTime.now.wholeUnixSeconds + Self.memory
+        let end = WallTime.now.rounded(.down) + Self.memory
         // If the table is full, the problem stays among the waiting ones, and is not sent again.
         for (name, text) in records
-        where (try? host.table.write(Self.kind, name, value: text, end: WallTime(unixSeconds: end))) != nil {
+        where (try? host.table.write(Self.kind, name, value: text, end: end)) != nil {
             unconfirmed[name] = nil
             plan.finish(name)
         }
@@ -150,9 +150,9 @@ final class Notifier {
         case .failure(let error): return retry(after: nil, error.reason)
         }
         switch Webhook.outcome(
-            status: reply.status, retryAfter: reply.fields["retry-after"], now: WallTime.now.wholeUnixSeconds)
+            status: reply.status, retryAfter: reply.fields["retry-after"], now: WallTime.now.rounded(.down))
         {
-        case .retry(let seconds): return retry(after: seconds, "status \(reply.status)")
+        case .retry(let delay): return retry(after: delay, "status \(reply.status)")
         case .delivered:
             resetFailure()
             store(planned.records)
@@ -166,23 +166,23 @@ final class Notifier {
         send()
     }
 
-    /// - Parameter seconds: what the receiver has asked for.
-    private func retry(after seconds: Double?, _ failure: String) {
-        let wait = seconds ?? pause
+    /// - Parameter delay: what the receiver has asked for.
+    private func retry(after delay: TimeAmount?, _ failure: String) {
+        let wait = delay ?? pause
         nextTry = now + wait
-        pause = min(2 * pause, Self.backoff.max)
+        pause = min(pause * 2, Self.backoff.max)
         log.warn("notify.url was not reached") {
             $0.add("error", failure)
-            $0.add("next_try_seconds", UInt64(wait))
+            $0.add("next_try_seconds", wait.wholeSeconds)
         }
         reportFailure("the last attempt has failed: \(failure)")
     }
 
     /// The problem lasts until a message arrives.
-    private func reportFailure(_ text: String) { host.reports.add(.webhookFailed, "", text, for: .infinity) }
+    private func reportFailure(_ text: String) { host.reports.add(.webhookFailed, "", text, for: .max) }
 
     private func resetFailure() {
-        (nextTry, pause) = (0, Self.backoff.first)
+        (nextTry, pause) = (.distantPast, Self.backoff.first)
         host.reports.remove(.webhookFailed, "")
     }
 }

@@ -19,10 +19,10 @@ final class ProblemMonitor {
     private static let checking: TimeAmount = .seconds(3)
     /// Time between two messages to the other nodes without news.
     private static let pause: TimeAmount = .seconds(10)
-    /// Seconds within which a new node publishes its facts.
-    private static let firstFacts = 15.0
-    /// Seconds within which all nodes discard the failed requests of a cause that is over.
-    private static let recoveryTime = 5.0
+    /// Time within which a new node publishes its facts.
+    private static let firstFacts: TimeAmount = .seconds(15)
+    /// Time within which all nodes discard the failed requests of a cause that is over.
+    private static let recoveryTime: TimeAmount = .seconds(5)
     /// Maximum size of the facts in bytes, and number of elements of each kind in them.
     private static let maxFacts = (bytes: 20_000, elements: 100)
 
@@ -34,23 +34,23 @@ final class ProblemMonitor {
     private let notifier: Notifier
     private let log: Log
     private var timer: Timer?
-    private let started = WallTime.now.unixSeconds
+    private let started = WallTime.now
     private var nextCheck: Deadline = .distantPast
     private var sent: (facts: NodeFacts, at: Deadline)?
     /// The wall clock and the loop's at the last poll.
-    private var last: (time: Double, at: Deadline)
+    private var last: (time: WallTime, at: Deadline)
     private var history = ProblemHistory()
     private var tokens: ExpiringTokens
     private var requests = RequestWindow()
     private var agents = AgentLedger()
     private var crashes = CrashTracker()
     /// Since when peers are active without facts. Older versions have none.
-    private var withoutFacts: [String: Double] = [:]
+    private var withoutFacts: [String: WallTime] = [:]
     /// When the failed requests of an endpoint last had a known cause.
-    private var explained: [String: Double] = [:]
+    private var explained: [String: WallTime] = [:]
     private var settings: (configuration: ServerConfiguration, fingerprints: SettingsFingerprints)?
     private var sealed: (secrets: SecretFingerprints, text: String?)?
-    private var differing: [String: Double] = [:]
+    private var differing: [String: WallTime] = [:]
 
     init(_ problems: ProblemStore, host: any ServerHost, node: NodeProbe) {
         (self.problems, self.host, self.node, loop) = (problems, host, node, host.loop)
@@ -73,7 +73,7 @@ final class ProblemMonitor {
 
     private func poll() {
         timer?.arm(Self.interval)
-        let now = WallTime.now.unixSeconds
+        let now = WallTime.now
         checkClock(now)
         node.peersWithoutUDP { [problems] in problems.silentNodes = $0 }
         let others = node.cluster.nodes.filter { $0.id != node.id }
@@ -88,16 +88,16 @@ final class ProblemMonitor {
     }
 
     /// If this node's clock was set, the others get its facts at once.
-    private func checkClock(_ now: Double) {
-        let change = now - last.time - (loop.now - last.at).seconds
+    private func checkClock(_ now: WallTime) {
+        let change = now.distance(to: last.time + (loop.now - last.at))
         last = (now, loop.now)
-        if abs(change) > 1 { sent = nil }
+        if change > .seconds(1) { sent = nil }
     }
 
     /// Makes the list from the newest facts.
     private func update(_ outcomes: [(endpoint: String, outcomes: RequestOutcomes)]) {
         guard timer != nil else { return }
-        let now = WallTime.now.unixSeconds
+        let now = WallTime.now
         let isServed = { [cluster = node.cluster] (endpoint: String) in cluster.isServed(endpoint) }
         let owners = node.owners
         let peers = problems.facts(of: node.otherNodes.map(\.id))
@@ -109,10 +109,10 @@ final class ProblemMonitor {
         addAgents(to: &own, peers: peers, owners: owners, isServed: isServed)
         addRequests(to: &own, peers: peers)
         own = publish(own, owners: owners)
-        own.lead = 0
+        own.lead = .zero
         problems.keep(own)
 
-        explained = explained.filter { abs(now - $0.value) < Self.recoveryTime }
+        explained = explained.filter { now.distance(to: $0.value) < Self.recoveryTime }
         var list = Problems(
             of: [own] + peers, now: now, recovering: Set(explained.keys), owners: owners, isServed: isServed)
         for endpoint in explained.keys where !list.explained.contains(endpoint) { requests.clearFailures(of: endpoint) }
@@ -129,7 +129,7 @@ final class ProblemMonitor {
             switch event {
             case .agent(let event): agents.record(event)
             case .nodeLeft(let id): crashes.recordLeave(of: id)
-            case .dismissed(let id): check.links.dismiss(id, now: WallTime.now.unixSeconds)
+            case .dismissed(let id): check.links.dismiss(id, now: WallTime.now)
             }
         }
     }
@@ -189,7 +189,7 @@ final class ProblemMonitor {
         for peer in peers { agents.adopt(from: peer, owners: owners, isServed: isServed) }
         agents.publish(to: &own, owners: owners, isServed: isServed) { [node] in node.isOffboarded($0) }
         own.tokens = tokens.expiring
-        own.lost = node.lostEndpoints.mapValues(\.unixSeconds).smallest(Self.maxFacts.elements) {
+        own.lost = node.lostEndpoints.smallest(Self.maxFacts.elements) {
             ($1.value, $0.key) < ($0.value, $1.key)
         }
         .filter { !isServed($0.key) }.map { .init($0.key, since: $0.value.rounded()) }
@@ -221,7 +221,7 @@ final class ProblemMonitor {
             }
             if let sent, !facts.isNews(after: sent.facts), loop.now < sent.at + Self.pause { return facts }
             sent = (facts, loop.now)
-            let stamp = UInt64(max(facts.time, 0) * 1_000)
+            let stamp = facts.time.unixMilliseconds
             let parts = FactsText.parts(of: String(decoding: text, as: UTF8.self), stamp: stamp)
             node.publishFacts(parts)
             return facts

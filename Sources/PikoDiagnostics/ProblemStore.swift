@@ -25,17 +25,17 @@ final class ProblemStore: Sendable {
         let offset: Double
     }
 
-    /// A clock that nobody sets.
+    /// The monotonic clock. `Deadline` is too coarse: an error in a lead can move a date to the second before.
     private static var seconds: Double { Double(EventLoop.nanoseconds) / 1e9 }
 
     private struct State {
         /// The parts of each node's facts.
         var parts: [String: [Int: String]] = [:]
         var facts: [String: Known] = [:]
-        var list = Problems(of: [], now: 0)
+        var list = Problems(of: [], now: .epoch)
         /// The nodes that answer to gossip over TCP only.
         var silent: [String] = []
-        var ownCrashes: [Double] = []
+        var ownCrashes: [WallTime] = []
         var gossipKeys: [GossipSecret] = []
     }
 
@@ -56,7 +56,7 @@ final class ProblemStore: Sendable {
     }
 
     /// When this node was started after a crash.
-    var ownCrashes: [Double] {
+    var ownCrashes: [WallTime] {
         get { state.withLock { $0.ownCrashes } }
         set { state.withLock { $0.ownCrashes = newValue } }
     }
@@ -100,13 +100,13 @@ final class ProblemStore: Sendable {
         if let secrets = facts.sealed.flatMap({ SecretFingerprints.open($0, with: keys) }) {
             facts.secretFingerprints = secrets
         }
-        let received = Known(facts: facts, offset: facts.time - Self.seconds)
+        let received = Known(facts: facts, offset: facts.time.unixSeconds - Self.seconds)
         state.withLock { $0.facts[node] = received }
     }
 
     /// Keeps this node's own facts beside those of the others.
     func keep(_ own: NodeFacts) {
-        state.withLock { $0.facts[own.id] = Known(facts: own, offset: own.time - Self.seconds) }
+        state.withLock { $0.facts[own.id] = Known(facts: own, offset: own.time.unixSeconds - Self.seconds) }
     }
 
     private func forget(_ node: String) {
@@ -122,7 +122,7 @@ final class ProblemStore: Sendable {
         return state.withLock { state in
             nodes.compactMap { node in
                 var facts = state.facts[node]?.facts
-                facts?.lead = state.facts[node].map { $0.offset + ahead }
+                facts?.lead = state.facts[node].map { ClockOffset(seconds: $0.offset + ahead) }
                 return facts
             }
         }

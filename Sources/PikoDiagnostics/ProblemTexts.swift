@@ -17,7 +17,7 @@ extension JSONValue {
             ("kind", .text(problem.kind.rawValue)), ("subject", .text(problem.subject)),
             ("level", .text(problem.level.rawValue)), ("problem", .text(problem.what)), ("why", .text(problem.why)),
             ("advice", .text(problem.advice)), ("command", .text(problem.command)),
-            ("since", problem.since.map { .number(UInt64(min(max($0, 0), 1e15))) } ?? .null),
+            ("since", problem.since.map { .number(min($0.wholeUnixSeconds, 1_000_000_000_000_000)) } ?? .null),
             ("endpoints", .list(problem.endpoints.prefix(100).map { .text($0) })),
         ])
     }

@@ -35,7 +35,7 @@ final class TenantWatch {
         olderPeers = host.peers(without: .tenants)
         guard !olderPeers.isEmpty, !store.withLedger(\.isEmpty) else { return }
         for peer in olderPeers where before.contains(peer) {
-            host.reports.add(.featureNotEnforced, peer, FeatureName.tenants.rawValue, for: 5)
+            host.reports.add(.featureNotEnforced, peer, FeatureName.tenants.rawValue, for: .seconds(5))
         }
     }
 }

@@ -6,6 +6,7 @@ import Testing
 
 @testable import PikoCore
 @testable import PikoDiagnostics
+@testable import TestSupport
 
 @Suite struct CausesTests {
     private static let now = ProblemsTests.now
@@ -13,10 +14,10 @@ import Testing
     private static let endpoints = (10..<30).map { "app-\($0)" }
 
     private static func event(
-        _ kind: AgentEvent.Kind, _ endpoint: String = "shop", ago: Double = 20, name: String = "acme",
+        _ kind: AgentEvent.Kind, _ endpoint: String = "shop", ago: UInt64 = 20, name: String = "acme",
         tenant: String = "", process: String = "1"
     ) -> AgentEvent {
-        var event = AgentEvent(kind, endpoint: endpoint, time: now - ago)
+        var event = AgentEvent(kind, endpoint: endpoint, time: now - .seconds(ago))
         (event.agent, event.process) = (AgentLabel(name: name, tenant: tenant), process)
         event.names = [BearerName(name)]
         return event
@@ -32,7 +33,7 @@ import Testing
         var nodes = ["a", "b"].map { NodeFacts(id: $0, version: "1", time: now) }
         ledger.publish(to: &nodes[0], isServed: { _ in areServed }, isRevoked: { _ in isRevoked })
         nodes[1].failing = failing.map { .init(endpoint: $0, count: 5, failed: 5, cause: cause) }
-        nodes[1].lost = areServed ? [] : failing.map { .init($0, since: now - 20) }
+        nodes[1].lost = areServed ? [] : failing.map { .init($0, since: now - .seconds(20)) }
         (nodes[1].requests, nodes[1].failed) = (5 * UInt64(failing.count), 5 * UInt64(failing.count))
         return Problems(of: [nodes[0].limited(to: limit), nodes[1]], now: now) { _ in areServed }.entries
     }
@@ -72,7 +73,7 @@ import Testing
     }
 
     @Test func aRefusalExplainsTheOutageOfItsAgent() {
-        let refusals = [5.0, 1].map { Self.event(.refused(reason: "expired token"), ago: $0) }
+        let refusals = [UInt64(5), 1].map { Self.event(.refused(reason: "expired token"), ago: $0) }
         let list = Self.list([Self.event(.disconnected)] + refusals, failing: ["shop"])
         #expect(list.map(\.what) == ["The agent acme is refused: expired token."] && list[0].level == .critical)
         #expect(Self.list(refusals).map(\.level) == [.warning], "it may be a stranger")
@@ -81,7 +82,9 @@ import Testing
 
     @Test func aRefusalNamesDifferentKeysAndIsResolvedWhenItsEndpointIsServed() throws {
         var (ledger, facts) = (AgentLedger(), NodeFacts(id: "a", version: "1", time: Self.now))
-        for ago in [5.0, 1] { ledger.record(Self.event(.refused(reason: "\(TokenFault.invalid.text)"), ago: ago)) }
+        for ago in [UInt64(5), 1] {
+            ledger.record(Self.event(.refused(reason: "\(TokenFault.invalid.text)"), ago: ago))
+        }
         ledger.publish(to: &facts, isServed: { _ in false }, isRevoked: { _ in false })
         facts.differing = ["upstream.auth": Self.now]
         let refusal = try #require(Problems(of: [facts], now: Self.now).entries.first)
@@ -92,9 +95,9 @@ import Testing
     }
 
     @Test func brokenTunnelsAreCrashesIfTheProcessChanges() {
-        func kinds(_ processes: [String], lifetime: Double = 9) -> [Problem.Kind] {
-            let events = zip(processes, [25.0, 15, 5]).map {
-                Self.event(.broke(opened: Self.now - $1 - lifetime), ago: $1, process: $0)
+        func kinds(_ processes: [String], lifetime: UInt64 = 9) -> [Problem.Kind] {
+            let events = zip(processes, [UInt64(25), 15, 5]).map {
+                Self.event(.broke(opened: Self.now - .seconds($1 + lifetime)), ago: $1, process: $0)
             }
             return Self.list(events, areServed: true).map(\.kind)
         }
@@ -104,8 +107,8 @@ import Testing
     }
 
     @Test func differentAgentsAtOneAddressAreNoCrashLoop() {
-        let events = zip(["a", "b", "c"], [25.0, 15, 5]).map {
-            Self.event(.broke(opened: Self.now - $1 - 9), $0, ago: $1, name: "", process: $0)
+        let events = zip(["a", "b", "c"], [UInt64(25), 15, 5]).map {
+            Self.event(.broke(opened: Self.now - .seconds($1 + 9)), $0, ago: $1, name: "", process: $0)
         }
         #expect(Self.list(events, areServed: true).isEmpty)
     }
@@ -131,15 +134,15 @@ import Testing
     }
 
     @Test func anEndpointHangsAfterThirtySecondsAndTenAbandonedRequestsOnAllNodes() {
-        func kinds(seconds: Double = 30, each: UInt64 = 4, isAnsweredElsewhere: Bool = false) -> [Problem.Kind] {
+        func kinds(seconds: UInt64 = 30, each: UInt64 = 4, isAnsweredElsewhere: Bool = false) -> [Problem.Kind] {
             ProblemsTests.list { nodes in
                 for index in 0..<3 {
                     var (window, outcomes) = (RequestWindow(), RequestOutcomes())
                     (outcomes.requests, outcomes.abandoned, outcomes.longestWait) = (each, each, 5_000_000_000)
-                    window.add(outcomes, of: "shop", now: Self.now - seconds + 5)
+                    window.add(outcomes, of: "shop", now: Self.now - .seconds(seconds - 5))
                     if index == 2, isAnsweredElsewhere {
                         (outcomes.abandoned, outcomes.hasAnswer) = (0, true)
-                        window.add(outcomes, of: "shop", now: Self.now - 29)
+                        window.add(outcomes, of: "shop", now: Self.now - .seconds(29))
                     }
                     nodes[index].failing = window.summary(watched: ["shop"], now: Self.now).rows
                 }
@@ -148,6 +151,14 @@ import Testing
         #expect(kinds() == [.requestsUnanswered])
         #expect(kinds(seconds: 29).isEmpty && kinds(each: 3).isEmpty)
         #expect(kinds(seconds: 50, each: 10, isAnsweredElsewhere: true).isEmpty)
+    }
+
+    @Test func timesAreGossipedAsSeconds() throws {
+        let json = #"{"id":"a","version":"1","time":1800000000.25,"started":7,"lead":-2.5,"requests":0,"failed":0}"#
+        let facts = try JSONDecoder().decode(NodeFacts.self, from: Data(json.utf8))
+        #expect(facts.time.unixSeconds == 1_800_000_000.25 && facts.lead?.seconds == -2.5)
+        let text = String(decoding: try JSONEncoder().encode([facts.time, facts.started]), as: UTF8.self)
+        #expect(text == "[1800000000.25,7]")
     }
 
     // MARK: Settings
@@ -160,15 +171,15 @@ import Testing
         return SettingsFingerprints(configuration) { $0 }
     }
 
-    private static func differences(age: Double = 0, _ change: (inout ServerConfiguration) -> Void) -> [Problem] {
+    private static func differences(age: UInt64 = 0, _ change: (inout ServerConfiguration) -> Void) -> [Problem] {
         ProblemsTests.list { nodes in
             for index in 0..<3 { nodes[index].settings = index == 1 ? fingerprints(change) : fingerprints { _ in } }
-            nodes[2].differing = Problems.differingSections(nodes, known: [:], now: now - age)
+            nodes[2].differing = Problems.differingSections(nodes, known: [:], now: now - .seconds(age))
         }
     }
 
     @Test func aDifferenceIsAWarningThatIsNotSentForTenMinutes() {
-        func list(age: Double) -> [Problem] {
+        func list(age: UInt64) -> [Problem] {
             Self.differences(age: age) { ($0.proxy.auth.hmacSecretKeys, $0.proxy.domains) = (["x"], ["a.test"]) }
         }
         #expect(list(age: 599).map(\.what) == ["oslo differs from berlin and paris in proxy.auth and proxy.domains."])

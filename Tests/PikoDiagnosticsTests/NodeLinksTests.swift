@@ -6,6 +6,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoCore
 @testable import PikoDiagnostics
+@testable import TestSupport
 
 @Suite struct NodeLinksTests {
     private func view(_ changes: ClusterChange...) -> [ClusterNode] {
@@ -44,7 +45,7 @@ import Testing
         var replaced = links
         replaced.update(view(.removed(id: "b"), .proxyAddress(id: "c", "b:8000")), silent: [], now: 101)
         #expect(names(replaced).isEmpty, "it was started again under another name")
-        links.update(view(.removed(id: "b")), silent: [], now: 1 + NodeLinks.memory)
+        links.update(view(.removed(id: "b")), silent: [], now: WallTime(unixSeconds: 1) + NodeLinks.memory)
         #expect(names(links).isEmpty, "it was removed for good")
     }
 
@@ -116,7 +117,7 @@ import Testing
 
     @Test func anEntryKeepsItsBeginningThroughAShortPause() {
         var history = ProblemHistory()
-        func record(_ names: [String], _ now: Double) -> (begun: Int, ended: Int, since: Double?) {
+        func record(_ names: [String], _ now: WallTime) -> (begun: Int, ended: Int, since: WallTime?) {
             var node = NodeFacts(id: "node", version: "1", time: now)
             node.open = names
             var list = Problems(of: [node], now: now)
@@ -126,7 +127,7 @@ import Testing
         #expect(record(["a"], 10) == (0, 0, 10))
         #expect(record([], 12) == (0, 0, nil))
         #expect(record(["a"], 14) == (1, 0, 10))
-        #expect(record([], 14 + ProblemHistory.pause) == (0, 1, nil))
+        #expect(record([], WallTime(unixSeconds: 14) + ProblemHistory.pause) == (0, 1, nil))
         #expect(record(["a"], 90) == (0, 0, 90))
     }
 }

@@ -5,6 +5,7 @@ import Testing
 
 @testable import PikoCore
 @testable import PikoDiagnostics
+@testable import TestSupport
 
 @Suite struct NotificationPlanTests {
     private static func list(_ change: (inout NodeFacts) -> Void = { _ in }) -> Problems {
@@ -33,7 +34,7 @@ import Testing
         /// Polls once a second, and returns the messages as texts.
         mutating func run(_ list: Problems, _ seconds: ClosedRange<Int>) -> [String] {
             var messages: [ProblemMessage] = []
-            for now in seconds.map({ Double($0) }) {
+            for now in seconds.map({ Deadline.at($0 * 1_000) }) {
                 plan.record(list, sent: sent, now: now)
                 let due = plan.due(list, sent: sent, now: now) { [served] in served.contains($0) }
                 for (name, text) in due.flatMap(\.records) {
@@ -73,8 +74,8 @@ import Testing
     @Test func aMessageIsDueOnceUntilTheNodeGivesUp() {
         let list = Self.limits(["a"])
         var plan = NotificationPlan()
-        for now in [100.0, 120, 140, 160] { plan.record(list, sent: [:], now: now) }
-        func due(_ now: Double) -> Int { plan.due(list, sent: [:], now: now) { _ in true }.count }
+        for now in [100, 120, 140, 160] { plan.record(list, sent: [:], now: .at(now * 1_000)) }
+        func due(_ second: Int) -> Int { plan.due(list, sent: [:], now: .at(second * 1_000)) { _ in true }.count }
         #expect([due(160), due(161)] == [1, 0])
         plan.giveUp()
         #expect(due(162) == 1)

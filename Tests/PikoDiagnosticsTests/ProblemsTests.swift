@@ -5,9 +5,10 @@ import Testing
 
 @testable import PikoCore
 @testable import PikoDiagnostics
+@testable import TestSupport
 
 @Suite struct ProblemsTests {
-    static let now = 1_800_000_000.0
+    static let now: WallTime = 1_800_000_000
 
     /// The list of a cluster of three nodes that know this.
     static func list(_ facts: (inout [NodeFacts]) -> Void) -> [Problem] {
@@ -47,14 +48,14 @@ import Testing
         let list = Self.list { nodes in
             for index in 0..<2 {
                 nodes[index].links = ["gossip", "proxy", "admin"].map {
-                    .init(to: "rome", port: $0, since: Self.now - 9)
+                    .init(to: "rome", port: $0, since: Self.now - .seconds(9))
                 }
             }
             nodes.removeLast()
         }
         #expect(list.map(\.what) == ["The node rome is unreachable."])
-        #expect(list.first?.since == Self.now - 9)
-        let old = Self.list { $0[0].links = [.init(to: "rome", port: "gossip", since: Self.now - 3_600)] }
+        #expect(list.first?.since == Self.now - .seconds(9))
+        let old = Self.list { $0[0].links = [.init(to: "rome", port: "gossip", since: Self.now - .seconds(3_600))] }
         #expect(old.map(\.level) == [.warning], "it may have been removed for good")
     }
 
@@ -62,7 +63,7 @@ import Testing
         let texts = Self.texts {
             $0[0].reports = [
                 .init(.duplicateNodeID, "berlin", "10.0.0.7:8003", since: Self.now),
-                .init(.deviceKeyExpires, "device-*", String(Self.now + 3 * 86_400), since: Self.now),
+                .init(.deviceKeyExpires, "device-*", String((Self.now + .days(3)).unixSeconds), since: Self.now),
             ]
         }
         #expect(texts == ["Two nodes have the id berlin.", "The device key device-* expires in 3 days."])
@@ -122,8 +123,10 @@ import Testing
     @Test func certificatesAreNamedBeforeTheyEnd() {
         let texts = Self.texts {
             $0[0].certificates = [
-                .init(port: "proxy", ends: Self.now + 6 * 86_400), .init(host: "a.test", ends: Self.now - 7_200),
-                .init(host: "b.test", ends: Self.now + 3_600, isAutomatic: true), .init(host: "c.test", ends: nil),
+                .init(port: "proxy", ends: Self.now + .days(6)),
+                .init(host: "a.test", ends: Self.now - .seconds(7_200)),
+                .init(host: "b.test", ends: Self.now + .seconds(3_600), isAutomatic: true),
+                .init(host: "c.test", ends: nil),
             ]
         }
         #expect(
@@ -164,23 +167,23 @@ import Testing
 
     @Test func aWrongClockIsNamedByAllNodes() {
         let texts = Self.texts {
-            for (index, lead) in [0.0, 45.5, -2].enumerated() { $0[index].lead = lead }
+            for (index, lead) in [0.0, 45.5, -2].enumerated() { $0[index].lead = ClockOffset(seconds: lead) }
         }
         #expect(texts == ["The clock of oslo is 45 seconds ahead of the others."])
         for leads in [[0.0, 45.0], [-45.0, 0.0]] {
             let texts = Self.texts {
-                for (index, lead) in leads.enumerated() { $0[index].lead = lead }
+                for (index, lead) in leads.enumerated() { $0[index].lead = ClockOffset(seconds: lead) }
             }
             #expect(texts == ["The clock of oslo is 45 seconds ahead of berlin."])
         }
     }
 
     @Test func differentVersionsAreAProblemAfterADay() {
-        func texts(hours: Double) -> [Problem] {
+        func texts(hours: UInt64) -> [Problem] {
             Self.list {
-                for index in 0..<3 { $0[index].started = Self.now - 1e6 }
+                for index in 0..<3 { $0[index].started = Self.now - .seconds(1_000_000) }
                 $0[1].version = "2"
-                $0[1].started = Self.now - hours * 3_600
+                $0[1].started = Self.now - .hours(hours)
             }
         }
         #expect(texts(hours: 23).isEmpty)
@@ -189,8 +192,8 @@ import Testing
 
     @Test func tokensThatEndOnOneDayAreOneEntry() {
         let list = Self.list {
-            $0[0].tokens = (1...5).map { .init(name: "shop-\($0)", ends: Self.now + 3 * 86_400 + 60) }
-            $0[1].tokens = [.init(name: "shop-1", ends: Self.now + 3 * 86_400 + 60)]
+            $0[0].tokens = (1...5).map { .init(name: "shop-\($0)", ends: Self.now + .days(3) + .minutes(1)) }
+            $0[1].tokens = [.init(name: "shop-1", ends: Self.now + .days(3) + .minutes(1))]
         }
         #expect(list.map(\.what) == ["The tokens of shop-1, shop-2, shop-3 and 2 others expire in 3 days."])
         #expect(list.map(\.level) == [.warning])
@@ -198,7 +201,7 @@ import Testing
 
     @Test func anEndpointWithoutItsLastAgentCanWait() {
         let list = Self.list { nodes in
-            for index in 0..<3 { nodes[index].lost = [.init("camera-2", since: 7 + Double(index))] }
+            for index in 0..<3 { nodes[index].lost = [.init("camera-2", since: WallTime(unixSeconds: 7 + index))] }
         }
         #expect(
             list.map(\.what) == ["camera-2 has no agent left."] && list[0].level == .warning && list[0].since == 7)
@@ -224,7 +227,7 @@ import Testing
             let name = "noisy-\(index)"
             owners[name] = ShareOwner(tenant: "a")
             facts.offline.append(.init(agent: .init(name: name), process: name, endpoints: [name], since: 99_000))
-            facts.offline[index].since -= 100 * Double(index)
+            facts.offline[index].since = WallTime(unixSeconds: 99_000 - 100 * index)
         }
         facts.offline.append(.init(agent: .init(name: "quiet"), process: "q", endpoints: ["quiet"], since: 1))
         #expect(facts.limited(to: 10, owners: owners).offline.contains { $0.endpoints == ["quiet"] })
@@ -250,7 +253,7 @@ import Testing
     @Test func aNodeInACrashLoopIsOneEntryUnderAllItsIDs() {
         var tracker = CrashTracker()
         for (number, id) in ["w", "x", "y", "z"].enumerated() {
-            let time = Self.now - 30 + 10 * Double(number)
+            let time = Self.now - .seconds(30) + .seconds(10 * UInt64(number))
             tracker.record(NodeFacts(id: id, version: "1", time: time), address: "rome:8000", now: time)
         }
         let crashes = tracker.crashes(now: Self.now)
@@ -259,21 +262,21 @@ import Testing
             $0[0].links = [.init(to: "z", port: "gossip", since: Self.now)]
         }
         #expect(texts == ["The node at rome:8000 is in a crash loop."])
-        #expect(tracker.crashes(now: Self.now + 31).isEmpty)
+        #expect(tracker.crashes(now: Self.now + .seconds(31)).isEmpty)
     }
 
     @Test func restartsWithAShutdownAreNoCrashes() {
         var tracker = CrashTracker()
         for number in 0..<9 {
-            let time = Self.now + 5 * Double(number)
+            let time = Self.now + .seconds(5 * UInt64(number))
             tracker.record(NodeFacts(id: "rome", version: "1", time: time), address: "rome:8000", now: time)
             tracker.recordLeave(of: "rome")
         }
-        #expect(tracker.crashes(now: Self.now + 40).isEmpty)
+        #expect(tracker.crashes(now: Self.now + .seconds(40)).isEmpty)
     }
 
     @Test func aLoopWithExponentialBackoffLastsThroughItsPauses() {
-        #expect(Recurrence([0, 80, 240], now: 240 + 320) != nil)
+        #expect(Recurrence([0, 80, 240], now: 560) != nil)
         #expect(Recurrence([0, 400, 800], now: 800) == nil)
     }
 }

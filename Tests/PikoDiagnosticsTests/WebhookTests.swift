@@ -5,6 +5,7 @@ import Testing
 
 @testable import PikoCore
 @testable import PikoDiagnostics
+@testable import TestSupport
 
 @Suite struct WebhookTests {
     private static let slack = "https://hooks.slack.com/services/T/B/secret"
@@ -51,8 +52,10 @@ import Testing
         }
         #expect(outcome(204) == .delivered && outcome(400) == .rejected && outcome(404, "5") == .rejected)
         #expect(outcome(408) == .retry(after: nil) && outcome(500, "nan") == .retry(after: nil))
-        #expect(outcome(429, "2.5") == .retry(after: 2.5) && outcome(429, "inf") == .retry(after: 86_400))
-        #expect(outcome(503, "Sun, 06 Nov 1994 08:49:37 GMT") == .retry(after: 77))
+        #expect(
+            outcome(429, "2.5") == .retry(after: .milliseconds(2_500)) && outcome(429, "inf") == .retry(after: .days(1))
+        )
+        #expect(outcome(503, "Sun, 06 Nov 1994 08:49:37 GMT") == .retry(after: .seconds(77)))
     }
 
     @Test func onlyURLsAreAccepted() {

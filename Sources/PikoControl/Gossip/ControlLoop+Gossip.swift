@@ -58,11 +58,11 @@ extension ControlLoop {
         shell.watch { node.clusterDidChange($0) }
         shell.notes = node.agents.updateSearch
         shell.onTwin = { [id = node.id, reports = node.problems.reports] in
-            reports.add(.duplicateNodeID, id, $0, for: 60)
+            reports.add(.duplicateNodeID, id, $0, for: .minutes(1))
         }
         shell.onStranger = { [reports = node.problems.reports] in
             guard let host = HostPort($0)?.host else { return }
-            reports.add(.gossipKeysDiffer, host, "", for: 25)
+            reports.add(.gossipKeysDiffer, host, "", for: .seconds(25))
         }
         shell.announce(features: node.features.announced)
         shell.onTableRead = { node.tenants.didReadTable() }

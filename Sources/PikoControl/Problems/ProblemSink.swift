@@ -14,7 +14,7 @@ struct ProblemSink: Sendable {
 
     /// - Parameter owner: the name in a refused token, if its signature is valid.
     func record(_ kind: AgentEvent.Kind, of agent: AgentIdentity, at endpoint: String, owner: String? = nil) {
-        var event = AgentEvent(kind, endpoint: endpoint, time: WallTime.now.unixSeconds.rounded())
+        var event = AgentEvent(kind, endpoint: endpoint, time: WallTime.now.rounded())
         event.agent = AgentLabel(agent, owner: owner)
         event.process = agent.process.map { String($0, radix: 16) } ?? ""
         event.owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
@@ -27,7 +27,7 @@ struct ProblemSink: Sendable {
         guard !tunnel.wasSentAway else { return }
         let isBreak = isClosed && tunnel.isSettled && !tunnel.isEndAnnounced
         record(
-            isBreak ? .broke(opened: tunnel.connectedAt.unixSeconds) : .disconnected, of: tunnel.agent,
+            isBreak ? .broke(opened: tunnel.connectedAt) : .disconnected, of: tunnel.agent,
             at: tunnel.endpoint)
     }
 

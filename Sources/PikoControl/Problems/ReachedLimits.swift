@@ -11,8 +11,8 @@ import Synchronization
 
 /// Reports the limits that have refused clients or agents since the last poll.
 struct ReachedLimits {
-    /// Seconds for which a limit counts as reached.
-    private static let duration = 60.0
+    /// Time for which a limit counts as reached.
+    private static let duration: TimeAmount = .minutes(1)
 
     private var counts: [String: UInt64] = [:]
 
@@ -42,15 +42,15 @@ struct ReachedLimits {
         report(quotas, as: .quotaReached, at: node)
         let files = node.tls.refusals?[] ?? 0
         if files > counts.updateValue(files, forKey: "tls") ?? 0 {
-            node.reports.add(.invalidCertificateFiles, "certificate", "", for: 15 * Self.duration)
+            node.reports.add(.invalidCertificateFiles, "certificate", "", for: Self.duration * 15)
         }
         // A node without a disk may get its certificates from others.
         if let missing = node.hooks.certificates?.missingKey, node.readiness.hasCluster.load(ordering: .relaxed),
             missing != "state_dir" || node.otherNodes.isEmpty
         {
-            node.reports.add(.cannotOrderCertificates, missing, "", for: 10)
+            node.reports.add(.cannotOrderCertificates, missing, "", for: .seconds(10))
         }
-        if let fault = node.table.diskFault { node.reports.add(.diskFull, "state_dir", fault, for: 10) }
+        if let fault = node.table.diskFault { node.reports.add(.diskFull, "state_dir", fault, for: .seconds(10)) }
     }
 }
 
@@ -67,8 +67,8 @@ extension ReachedLimits {
 
 /// Reports key sets that cannot be read, so that tokens are refused.
 struct MissingKeys {
-    /// Seconds for which a failure counts. The next try comes earlier.
-    private static let duration = 25.0
+    /// Time for which a failure counts. The next try comes earlier.
+    private static let duration: TimeAmount = .seconds(25)
 
     private var failures: [String: UInt64] = [:]
 

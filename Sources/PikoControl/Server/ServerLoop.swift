@@ -327,7 +327,7 @@ final class ServerLoop: EndingLoop {
             let agent = [tunnel.agent.bearer?.name, tunnel.agent.shownAddress].compactMap(\.self)
             let process = tunnel.agent.process.map { String($0, radix: 16) } ?? agent.last ?? ""
             let subject = [tunnel.endpoint, process, agent.joined(separator: " at ")].joined(separator: "\n")
-            reports.add(.unhealthyService, subject, illness, key: key, for: .infinity)
+            reports.add(.unhealthyService, subject, illness, key: key, for: .max)
         } else {
             reports.remove(.unhealthyService, key)
         }

@@ -39,7 +39,7 @@ extension ServerNode {
     /// - Parameter limit: a key of the tenant's `limits`.
     func recordRefusal(ofTenant id: String, at limit: String) {
         refusals.tenants.add(id, limit)
-        problems.reports.add(.tenantLimitReached, "\(limit) \(id)", "", owner: ShareOwner(tenant: id), for: 60)
+        problems.reports.add(.tenantLimitReached, "\(limit) \(id)", "", owner: ShareOwner(tenant: id), for: .minutes(1))
     }
 }
 

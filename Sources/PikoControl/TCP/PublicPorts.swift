@@ -59,7 +59,7 @@ extension ServerLoop {
         let report = { [unowned self] (limit: AmplificationLimit) in
             proxy.log.packetsDropped(by: limit, at: addr, endpoint: port.endpointID, setting: setting)
             // Longer than the minute between two reports.
-            node.problems.reports.add(.amplificationLimit, addr, setting, for: 90)
+            node.problems.reports.add(.amplificationLimit, addr, setting, for: .seconds(90))
         }
         let socket = try PacketPort.listen(at: address, on: loop, onLimit: port.amplificationLimits ? report : nil) {
             [unowned self] in accept($0, at: place)

@@ -23,16 +23,16 @@ public struct PeerKeys: Sendable {
     /// nil for older versions.
     public var keyLayout: String?
     public var hasNewKeys: Bool?
-    /// Seconds by which its clock is ahead of this node's.
-    public var lead: Double?
+    /// Time by which its clock is ahead of this node's.
+    public var lead: ClockOffset?
 
     public init() {}
 }
 
 /// This node compared with its peers.
 public struct NodeAgreement: Sendable {
-    /// Seconds by which clocks may differ. Tokens of devices are valid for a year.
-    private static let clockTolerance = 3_600.0
+    /// Time by which clocks may differ. Tokens of devices are valid for a year.
+    private static let clockTolerance: TimeAmount = .hours(1)
     /// Time that an operator has to notice a wrong key that the peers cannot compare.
     public static let probation = TimeAmount.hours(1)
 
@@ -47,7 +47,7 @@ public struct NodeAgreement: Sendable {
         (self.own, self.age, self.peers) = (own, age, peers)
     }
 
-    public var clocksAgree: Bool { peers.allSatisfy { abs($0?.lead ?? 0) < Self.clockTolerance } }
+    public var clocksAgree: Bool { peers.allSatisfy { ($0?.lead ?? .zero).magnitude < Self.clockTolerance } }
 
     /// Whether each peer would refuse a token that this node refuses.
     public var isComplete: Bool {
@@ -63,7 +63,7 @@ public struct NodeAgreement: Sendable {
 
     /// How far the slowest clock is behind that of this node.
     public var lag: TimeAmount {
-        clocksAgree ? .zero : .seconds(UInt64(min(peers.reduce(0) { max($0, -($1?.lead ?? 0)) }, 1e11)))
+        clocksAgree ? .zero : .seconds(UInt64(min(peers.reduce(0) { max($0, -($1?.lead?.seconds ?? 0)) }, 1e11)))
     }
 
     /// Whether all peers sign with the key that has this fingerprint, or have as many keys if that is unknown.

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// What the server records about tunnels and dials for the list of problems. Plain values; times are in seconds since
-// 1970.
+// What the server records about tunnels and dials for the list of problems. Plain values.
 
 /// How the list of problems names an agent. It stays the same when the agent restarts.
 public struct AgentLabel: Codable, Hashable, Sendable {
@@ -42,14 +41,14 @@ public struct AgentEvent: Sendable {
         /// The agent has closed the tunnel, or is silent.
         case disconnected
         /// The tunnel ended, although neither end had announced that.
-        case broke(opened: Double)
+        case broke(opened: WallTime)
         case refused(reason: String)
     }
 
     public let kind: Kind
     /// Empty for a shared connection or a token request.
     public let endpoint: String
-    public let time: Double
+    public let time: WallTime
     public var agent = AgentLabel()
     /// Empty for Piko 0.9.
     public var process = ""
@@ -57,7 +56,7 @@ public struct AgentEvent: Sendable {
     public var names: [BearerName] = []
     public var owner = ShareOwner.unknown
 
-    public init(_ kind: Kind, endpoint: String, time: Double) {
+    public init(_ kind: Kind, endpoint: String, time: WallTime) {
         (self.kind, self.endpoint, self.time) = (kind, endpoint, time)
     }
 }

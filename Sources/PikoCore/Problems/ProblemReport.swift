@@ -54,9 +54,9 @@ public struct ProblemReport: Codable, Equatable, Sendable {
     public var cause: Cause
     public var subject: String
     public var detail: String
-    public var since: Double
+    public var since: WallTime
 
-    public init(_ cause: Cause, _ subject: String, _ detail: String, since: Double) {
+    public init(_ cause: Cause, _ subject: String, _ detail: String, since: WallTime) {
         (self.cause, self.subject, self.detail, self.since) = (cause, subject, detail, since)
     }
 }

@@ -42,10 +42,19 @@ public struct WallTime: Hashable, Comparable, Sendable {
         .milliseconds(UInt64(saturating: (later.unixSeconds - earlier.unixSeconds) * 1000 + 0.0005))
     }
 
+    /// The time between the two, whichever is earlier.
+    @inlinable public func distance(to other: Self) -> TimeAmount { self < other ? other - self : self - other }
+
     /// The time after which to check again whether `end` has come; nil if it has. At most a minute, because the wall
     /// clock may be adjusted.
     @inlinable public func wait(until end: Self) -> TimeAmount? {
         let left = end.unixSeconds - unixSeconds
         return left > 0 ? .milliseconds(UInt64(min(left * 1000, 60_000).rounded(.up))) : nil
     }
+}
+
+/// Encoded as a number of seconds since 1970.
+extension WallTime: Codable {
+    public init(from decoder: any Decoder) throws { self.init(unixSeconds: try Double(from: decoder)) }
+    public func encode(to encoder: any Encoder) throws { try unixSeconds.encode(to: encoder) }
 }

@@ -113,7 +113,7 @@ struct DeviceNaming: Sendable {
         let hosts = [peer.text, NumericAddress(other) == nil ? Self.host(other) : other].filter { !$0.isEmpty }
         // A revocation applies to all tenants, so the operator must see whose token it is.
         let detail = hosts.joined(separator: " and ") + (tenant.isEmpty ? "" : ", as tenant \(tenant)")
-        node.reports.add(.duplicateDevice, name, detail, for: 600)
+        node.reports.add(.duplicateDevice, name, detail, for: .minutes(10))
     }
 
     /// Gives two devices each other's name.
@@ -171,7 +171,7 @@ extension DeviceNaming {
         var answer: DeviceTokens.Answer
         switch tokens.answer(to: request.agent.grant, secret: request.secret, machine: request.machine, host: host) {
         case .failure(let refusal):
-            if refusal.lacksID { node.reports.add(.missingDeviceID, "", host, for: 600) }
+            if refusal.lacksID { node.reports.add(.missingDeviceID, "", host, for: .minutes(10)) }
             return .refused(refusal)
         case .success(let first): answer = first
         }

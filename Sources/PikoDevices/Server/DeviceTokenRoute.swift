@@ -39,6 +39,6 @@ struct DeviceTokenRoute: UpstreamRoute {
     /// Lists a device key that expires soon as a problem: new devices need it.
     private func reportExpiry(of grant: TokenGrant) {
         guard !grant.bearer.isDevice, grant.end < WallTime.now + .days(7) else { return }
-        node.reports.add(.deviceKeyExpires, grant.bearer.name, String(grant.end.unixSeconds), for: 86_400)
+        node.reports.add(.deviceKeyExpires, grant.bearer.name, String(grant.end.unixSeconds), for: .days(1))
     }
 }

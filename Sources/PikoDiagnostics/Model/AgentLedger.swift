@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: MIT
 // What a node remembers about agents for the list of problems: which one served an endpoint last, whose tunnels broke,
-// and which were refused. A plain value; times are in seconds since 1970.
+// and which were refused. A plain value.
 
 import PikoCore
 
 /// The recent events of agents on one node.
 struct AgentLedger: Sendable {
-    /// Seconds for which an endpoint without an agent is listed.
-    static let lossMemory = 3_600.0
-    /// Seconds within which the other tunnels of an agent end, too.
-    private static let settling = 10.0
-    /// Seconds for which a single break is published, because peers may have seen further ones.
-    private static let singleBreakMemory = 120.0
-    /// Seconds for which a refusal counts. Agents dial again within 15.
-    private static let refusalMemory = 40.0
+    /// Time for which an endpoint without an agent is listed.
+    static let lossMemory: TimeAmount = .hours(1)
+    /// Time within which the other tunnels of an agent end, too.
+    private static let settling: TimeAmount = .seconds(10)
+    /// Time for which a single break is published, because peers may have seen further ones.
+    private static let singleBreakMemory: TimeAmount = .minutes(2)
+    /// Time for which a refusal counts. Agents dial again within 15.
+    private static let refusalMemory: TimeAmount = .seconds(40)
     private static let maxRecords = 10_000
     /// Strangers can cause refusals.
     private static let maxRefusals = 1_000
@@ -26,7 +26,7 @@ struct AgentLedger: Sendable {
         var agent: AgentLabel
         var process: String
         var names: [BearerName]
-        var since: Double
+        var since: WallTime
         var isRevoked: Bool
     }
 
@@ -45,7 +45,7 @@ struct AgentLedger: Sendable {
     private var unstableSlots = ShareLedger<Int>()
     private var refusalSlots = ShareLedger<String>()
     /// By process, or by address for Piko 0.9.
-    private var refusals: [String: (row: NodeFacts.RefusedAgent, last: Double)] = [:]
+    private var refusals: [String: (row: NodeFacts.RefusedAgent, last: WallTime)] = [:]
 
     init() {}
 
@@ -75,9 +75,9 @@ struct AgentLedger: Sendable {
         return slot != .refused
     }
 
-    private mutating func recordBreak(_ event: AgentEvent, opened: Double) {
+    private mutating func recordBreak(_ event: AgentEvent, opened: WallTime) {
         // Piko 0.9 names no process, but its tunnels break together.
-        let process = Trait.process(event.agent, event.process.isEmpty ? "\(event.time)" : event.process)
+        let process = Trait.process(event.agent, event.process.isEmpty ? "\(event.time.unixSeconds)" : event.process)
         let endpoint = Trait.endpoint(event.agent, event.endpoint)
         let id = rowIDs[process] ?? rowIDs[endpoint] ?? lastRowID + 1
         let slot = unstableSlots.admit(id, of: event.owner, limit: Self.maxRecords)
@@ -102,7 +102,7 @@ struct AgentLedger: Sendable {
             agent: event.agent, process: event.process, reason: reason, endpoints: [], attempts: 1, since: event.time)
         var (row, last) = refusals[dialer] ?? (row: new, last: event.time)
         // The listeners of an agent dial at the same moment.
-        if event.time - last >= 1 { (row.attempts, last) = (NodeFacts.RefusedAgent.minAttempts, event.time) }
+        if event.time - last >= .seconds(1) { (row.attempts, last) = (NodeFacts.RefusedAgent.minAttempts, event.time) }
         (row.agent, row.reason) = (event.agent, reason)
         if !event.endpoint.isEmpty { Self.insert(AgentLabel.clipped(event.endpoint), into: &row.endpoints) }
         refusals[dialer] = (row, last)
@@ -119,9 +119,9 @@ struct AgentLedger: Sendable {
     /// Takes over the offline agents of a peer, so that they outlive a rolling restart.
     mutating func adopt(from peer: NodeFacts, owners: [String: ShareOwner] = [:], isServed: (String) -> Bool) {
         for row in peer.offline {
-            let since = row.since - (peer.lead ?? 0)
+            let since = row.since.removing(peer.lead)
             for endpoint in row.endpoints {
-                if row.isRevoked, since > (losses[endpoint]?.since ?? .infinity) - Self.settling {
+                if row.isRevoked, since > (losses[endpoint]?.since ?? .distantFuture) - Self.settling {
                     losses[endpoint]?.isRevoked = true
                 }
                 guard losses[endpoint] == nil, !isServed(endpoint),
@@ -164,13 +164,13 @@ struct AgentLedger: Sendable {
         } by: {
             ($1.breaks.count, $1.lastBreak, $0.endpoints[0]) < ($0.breaks.count, $0.lastBreak, $1.endpoints[0])
         }
-        refusals = refusals.filter { abs(now - $0.value.last) < Self.refusalMemory }
+        refusals = refusals.filter { now.distance(to: $0.value.last) < Self.refusalMemory }
         for dialer in refusalSlots.all where refusals[dialer] == nil { refusalSlots.remove(dialer) }
         facts.refused = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
     }
 
     private mutating func offline(
-        now: Double, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
+        now: WallTime, isServed: (String) -> Bool, isRevoked: ([BearerName]) -> Bool
     ) -> [NodeFacts.OfflineAgent] {
         struct Key: Hashable {
             let agent: AgentLabel

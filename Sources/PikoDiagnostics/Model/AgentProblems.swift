@@ -12,15 +12,15 @@ extension Problems {
         var endpoints: [String]
         /// The number of further endpoints.
         var more = 0
-        var since: Double
+        var since: WallTime
     }
 
-    /// Agents that go offline within this many seconds of each other probably share a cause.
-    private static let burst = 60.0
-    /// Seconds within which the node that had an endpoint's agent reports which one it was.
-    private static let attributionDelay = 3.0
+    /// Agents that go offline within this time of each other probably share a cause.
+    private static let burst: TimeAmount = .minutes(1)
+    /// Time within which the node that had an endpoint's agent reports which one it was.
+    private static let attributionDelay: TimeAmount = .seconds(3)
 
-    static func agents(_ nodes: [NodeFacts], _ now: Double, isPartitioned: Bool) -> [Problem] {
+    static func agents(_ nodes: [NodeFacts], _ now: WallTime, isPartitioned: Bool) -> [Problem] {
         var outages = outages(nodes, now, isPartitioned: isPartitioned)
         let isEmpty = !nodes.isEmpty && nodes.allSatisfy { $0.tunnels == 0 }
         var problems = refusals(nodes, &outages, isClusterEmpty: isEmpty)
@@ -41,8 +41,8 @@ extension Problems {
 
     // MARK: Offline
 
-    private static func outages(_ nodes: [NodeFacts], _ now: Double, isPartitioned: Bool) -> [Outage] {
-        let rows = nodes.flatMap { node in node.offline.map { (row: $0, since: $0.since - (node.lead ?? 0)) } }
+    private static func outages(_ nodes: [NodeFacts], _ now: WallTime, isPartitioned: Bool) -> [Outage] {
+        let rows = nodes.flatMap { node in node.offline.map { (row: $0, since: $0.since.removing(node.lead)) } }
         var taken = Set(rows.filter(\.row.isRevoked).flatMap(\.row.endpoints))
         var outages: [AgentLabel: Outage] = [:]
         // An endpoint belongs to the agent that served it last.
@@ -61,7 +61,7 @@ extension Problems {
             || nodes.contains { $0.shortened.contains(Problem.Kind.agentGone.rawValue) }
         // Other endpoints belong to the agents above, or their agents are connected to a node that is unreachable.
         guard !isPartial, !isPartitioned else { return Array(outages.values) }
-        let losses = nodes.flatMap { node in node.lost.map { ($0.endpoint, $0.since - (node.lead ?? 0)) } }
+        let losses = nodes.flatMap { node in node.lost.map { ($0.endpoint, $0.since.removing(node.lead)) } }
         let unknown = Dictionary(losses, uniquingKeysWith: min)
             .filter { !taken.contains($0.key) && now - $0.value >= attributionDelay }
             .map { Outage(endpoints: [$0.key], since: $0.value) }
@@ -167,11 +167,11 @@ extension Problems {
         let endpoints: [String]
         let recurrence: Recurrence
         let isCrash: Bool
-        /// Seconds for which the last tunnel was open.
-        let lifetime: Double
+        /// Time for which the last tunnel was open.
+        let lifetime: TimeAmount
     }
 
-    private typealias UnstableRow = (lead: Double, row: NodeFacts.UnstableAgent)
+    private typealias UnstableRow = (lead: ClockOffset?, row: NodeFacts.UnstableAgent)
 
     /// The rows of all nodes, by agent. Agents can share a label, so their rows must also share an endpoint.
     private static func unstableAgents(_ nodes: [NodeFacts]) -> [[UnstableRow]] {
@@ -181,18 +181,20 @@ extension Problems {
             for row in node.unstable {
                 let index = row.endpoints.compactMap { indices[row.agent]?[$0] }.min() ?? groups.count
                 if index == groups.count { groups.append([]) }
-                groups[index].append((node.lead ?? 0, row))
+                groups[index].append((node.lead, row))
                 for endpoint in row.endpoints { indices[row.agent, default: [:]][endpoint] = index }
             }
         }
         return groups
     }
 
-    private static func loops(_ nodes: [NodeFacts], _ outages: inout [Outage], _ now: Double) -> [Problem] {
+    private static func loops(_ nodes: [NodeFacts], _ outages: inout [Outage], _ now: WallTime) -> [Problem] {
         let loops = unstableAgents(nodes).compactMap { rows -> Loop? in
             let (agent, endpoints) = (rows[0].row.agent, Set(rows.flatMap(\.row.endpoints)))
             let breaks = rows.flatMap { lead, row in
-                row.breaks.map { NodeFacts.Break(process: $0.process, opened: $0.opened - lead, time: $0.time - lead) }
+                row.breaks.map {
+                    NodeFacts.Break(process: $0.process, opened: $0.opened.removing(lead), time: $0.time.removing(lead))
+                }
             }
             var chain: [NodeFacts.Break] = []
             for next in breaks.sorted(by: { $0.time < $1.time }) where chain.last.map(next.follows) ?? true {
@@ -213,7 +215,7 @@ extension Problems {
     private static func loop(_ group: [Loop]) -> Problem {
         let endpoints = Set(group.flatMap(\.endpoints)).sorted()
         let (agents, isOne) = (subject(group.map(\.agent)), Set(group.map(\.agent)).count == 1)
-        let interval = text(seconds: group.map(\.recurrence.interval).sorted()[group.count / 2])
+        let interval = text(group.map(\.recurrence.interval).sorted()[group.count / 2])
         var problem: Problem
         if group[0].isCrash {
             problem = Problem(
@@ -223,7 +225,7 @@ extension Problems {
         } else {
             problem = Problem(
                 .tunnelsCut, "", .warning, "\(agents) \(isOne ? "loses its" : "lose their") tunnels repeatedly.")
-            let lifetime = text(seconds: group.map(\.lifetime).sorted()[group.count / 2])
+            let lifetime = text(group.map(\.lifetime).sorted()[group.count / 2])
             problem.why = "The tunnels are closed after about \(lifetime), although the agent keeps running."
             problem.advice = "Check the timeouts of load balancers, proxies and firewalls in between, and the network."
         }

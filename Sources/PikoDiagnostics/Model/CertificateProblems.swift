@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: MIT
 // Entries about certificates that end. Pure.
 
+import PikoCore
+
 extension Problems {
-    static func certificates(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
+    static func certificates(_ nodes: [NodeFacts], _ now: WallTime) -> [Problem] {
         let all = nodes.flatMap { node in
             node.certificates.map { one in
                 (one.host ?? "the \(one.port ?? "") port on \(node.id)", one)
             }
         }
         // If nodes have different ones for a name, the earlier end counts.
-        let next = Dictionary(all) { $0.ends ?? 0 <= $1.ends ?? 0 ? $0 : $1 }
+        let next = Dictionary(all) { $0.ends ?? .epoch <= $1.ends ?? .epoch ? $0 : $1 }
         let problems = next.map { name, certificate in
-            let isOver = certificate.ends ?? 0 <= now
+            let isOver = certificate.ends ?? .epoch <= now
             let what = certificate.ends.map {
                 "The certificate of \(name) \(isOver ? "expired" : "expires") \(text($0, from: now))."
             }
@@ -23,7 +25,7 @@ extension Problems {
                 ? "Fix the cause, then reload the server to retry immediately."
                 : "Replace its file. piko reloads it automatically."
             // One file on all nodes, or one CA that fails for all names.
-            let cause = certificate.failure ?? "\(certificate.isAutomatic) \(certificate.ends ?? 0)"
+            let cause = certificate.failure ?? "\(certificate.isAutomatic) \(certificate.ends?.unixSeconds ?? 0)"
             return (cause: cause, entry: (name: name, problem: problem))
         }
         return Dictionary(grouping: problems, by: \.cause).values.flatMap { mergeMany($0.map(\.entry)) }

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: MIT
 // Counts the crashes of peers: a new process has taken the id or the address of one that never left the cluster. A
-// plain value; times are in seconds since 1970.
+// plain value.
+
+import PikoCore
 
 /// The runs of the other nodes.
 struct CrashTracker: Sendable {
     private struct Run {
         var crashes: NodeFacts.Crashes
-        var started: Double
-        var lastSeen: Double
+        var started: WallTime
+        var lastSeen: WallTime
         var hasLeft = false
         var isAway = false
     }
@@ -17,7 +19,7 @@ struct CrashTracker: Sendable {
     init() {}
 
     /// Records the facts of an active peer.
-    mutating func record(_ facts: NodeFacts, address: String, now: Double) {
+    mutating func record(_ facts: NodeFacts, address: String, now: WallTime) {
         let known =
             runs.firstIndex { $0.crashes.ids.contains(facts.id) } ?? runs.firstIndex { $0.crashes.address == address }
         guard let index = known else {
@@ -43,7 +45,7 @@ struct CrashTracker: Sendable {
     }
 
     /// Returns the peers that are in a crash loop.
-    mutating func crashes(now: Double) -> [NodeFacts.Crashes] {
+    mutating func crashes(now: WallTime) -> [NodeFacts.Crashes] {
         runs.removeAll { now - $0.lastSeen > Recurrence.memory }
         return runs.map(\.crashes).filter { Recurrence($0.times, now: now) != nil }
     }
@@ -51,7 +53,7 @@ struct CrashTracker: Sendable {
 
 extension NodeFacts.Crashes {
     /// The crashes to keep after another one.
-    static func times(_ earlier: [Double], andAt now: Double) -> [Double] {
-        (earlier.filter { (0..<Recurrence.memory).contains(now - $0) } + [now]).suffix(Recurrence.maxEvents)
+    static func times(_ earlier: [WallTime], andAt now: WallTime) -> [WallTime] {
+        (earlier.filter { $0 <= now && now - $0 < Recurrence.memory } + [now]).suffix(Recurrence.maxEvents)
     }
 }

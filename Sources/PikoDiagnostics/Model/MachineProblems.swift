@@ -1,25 +1,27 @@
 // SPDX-License-Identifier: MIT
 // Entries about the clocks and versions of nodes, and tokens that end. Pure.
 
+import PikoCore
+
 extension Problems {
-    /// Seconds between two clocks that are worth an entry. Tokens and logins end early or late then.
-    private static let clockTolerance = 30.0
-    /// Seconds for which nodes may have different versions, as during an upgrade.
-    private static let upgradeTime = 86_400.0
+    /// The difference between two clocks that is worth an entry. Tokens and logins end early or late then.
+    private static let clockTolerance: TimeAmount = .seconds(30)
+    /// Time for which nodes may have different versions, as during an upgrade.
+    private static let upgradeTime: TimeAmount = .days(1)
 
     /// The clocks that differ from that of the others.
     static func clocks(_ nodes: [NodeFacts]) -> [Problem] {
-        let sorted = nodes.filter { $0.lead != nil }.sorted { ($0.lead ?? 0, $0.id) < ($1.lead ?? 0, $1.id) }
+        let sorted = nodes.filter { $0.lead != nil }.sorted { ($0.lead ?? .zero, $0.id) < ($1.lead ?? .zero, $1.id) }
         guard sorted.count > 1 else { return [] }
         let middle = sorted[(sorted.count - 1) / 2]
         return sorted.compactMap { node in
-            let lead = (node.lead ?? 0) - (middle.lead ?? 0)
-            guard abs(lead) > clockTolerance else { return nil }
-            let span = text(UInt64(min(abs(lead), 1e11)), "second")
+            let lead = (node.lead ?? .zero).relative(to: middle.lead ?? .zero)
+            guard lead.magnitude > clockTolerance else { return nil }
+            let span = text(min(lead.magnitude.wholeSeconds, 100_000_000_000), "second")
             let others = sorted.count > 2 ? "the others" : middle.id
             var problem = Problem(
                 .clockDiffers, node.id, .warning,
-                "The clock of \(node.id) is \(span) \(lead > 0 ? "ahead of" : "behind") \(others).")
+                "The clock of \(node.id) is \(span) \(lead > .zero ? "ahead of" : "behind") \(others).")
             problem.why = "Tokens, logins and certificates become valid and expire at the wrong time."
             problem.advice = "Synchronize the clocks of all nodes with NTP."
             return problem
@@ -27,7 +29,7 @@ extension Problems {
     }
 
     /// Nodes with different versions. That is normal during an upgrade only.
-    static func versions(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
+    static func versions(_ nodes: [NodeFacts], _ now: WallTime) -> [Problem] {
         let older = Set(nodes.flatMap(\.older)).map { name in
             var problem = Problem(
                 .versionsDiffer, name, .critical, "\(name) sends requests for path routes to the wrong agents.")
@@ -38,7 +40,7 @@ extension Problems {
         return older + lastingVersions(nodes, now)
     }
 
-    private static func lastingVersions(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
+    private static func lastingVersions(_ nodes: [NodeFacts], _ now: WallTime) -> [Problem] {
         let versions = Dictionary(grouping: nodes) { $0.version }.sorted { $0.key < $1.key }
         guard versions.count > 1 else { return [] }
         // Two nodes differ since the later of both has started.
@@ -56,13 +58,13 @@ extension Problems {
     }
 
     /// Tokens of agents that nobody has renewed.
-    static func tokens(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
+    static func tokens(_ nodes: [NodeFacts], _ now: WallTime) -> [Problem] {
         let all = Dictionary(nodes.flatMap(\.tokens).map { ($0.name, $0.ends) }, uniquingKeysWith: min)
         let sorted = all.sorted { ($0.value, $0.key) < ($1.value, $1.key) }
         guard let first = sorted.first else { return [] }
         let isOne = sorted.count == 1
         var problem = Problem(
-            .tokenEnds, "", first.value - now < 86_400 ? .critical : .warning,
+            .tokenEnds, "", first.value - now < .days(1) ? .critical : .warning,
             "The \(isOne ? "token" : "tokens") of \(text(sorted.map(\.key))) \(isOne ? "expires" : "expire") "
                 + "\(text(first.value, from: now)).")
         problem.why = "Agents are disconnected when their token expires."

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // What a node knows that could be a problem. Nodes gossip these facts as JSON, and Problems makes the list from them.
-// Plain values, any thread. Times are in seconds since 1970, by the clock of that node.
+// Plain values, any thread. Times are by the clock of that node.
 
 import PikoCore
 
@@ -16,12 +16,12 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var cause: String?
         /// The endpoint's only agent on this node.
         var agent: AgentLabel?
-        var lastAnswer: Double?
-        var lastSuccess: Double?
-        var lastFailure: Double?
+        var lastAnswer: WallTime?
+        var lastSuccess: WallTime?
+        var lastFailure: WallTime?
         /// When clients gave up since the last answer, and when the first of them began to wait.
-        var abandoned: [Double]?
-        var waitingSince: Double?
+        var abandoned: [WallTime]?
+        var waitingSince: WallTime?
 
         var isAffected: Bool { failed > 0 || abandoned != nil }
 
@@ -37,11 +37,11 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var port: String
         var reason: String
         var advice: String
-        var since: Double
+        var since: WallTime
         /// A new node has joined since this one became unreachable.
         var isReplaced: Bool?
 
-        init(to node: String, port: String, reason: String = "", advice: String = "", since: Double) {
+        init(to node: String, port: String, reason: String = "", advice: String = "", since: WallTime) {
             (self.node, self.port, self.reason, self.advice, self.since) = (node, port, reason, advice, since)
         }
     }
@@ -52,13 +52,13 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var port: String?
         var host: String?
         /// nil: there is none yet.
-        var ends: Double?
+        var ends: WallTime?
         /// Whether piko renews it.
         var isAutomatic: Bool
         /// Why the last order for it has failed.
         var failure: String?
 
-        init(port: String? = nil, host: String? = nil, ends: Double?, isAutomatic: Bool = false) {
+        init(port: String? = nil, host: String? = nil, ends: WallTime?, isAutomatic: Bool = false) {
             (self.port, self.host, self.ends, self.isAutomatic) = (port, host, ends, isAutomatic)
         }
     }
@@ -66,9 +66,9 @@ struct NodeFacts: Codable, Equatable, Sendable {
     /// An endpoint that has lost its last agent.
     struct Loss: Codable, Equatable, Sendable {
         var endpoint: String
-        var since: Double
+        var since: WallTime
 
-        init(_ endpoint: String, since: Double) { (self.endpoint, self.since) = (endpoint, since) }
+        init(_ endpoint: String, since: WallTime) { (self.endpoint, self.since) = (endpoint, since) }
     }
 
     /// An agent whose endpoints are not served any more.
@@ -78,18 +78,20 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var endpoints: [String]
         /// The number of endpoints that had no room.
         var more = 0
-        var since: Double
+        var since: WallTime
         var isRevoked = false
     }
 
     /// A tunnel that ended, although neither end had announced that.
     struct Break: Codable, Equatable, Sendable {
         var process: String
-        var opened: Double
-        var time: Double
+        var opened: WallTime
+        var time: WallTime
 
         /// Whether the agent had reconnected in between. One outage breaks several tunnels, at different times.
-        func follows(_ earlier: Break) -> Bool { opened >= earlier.time - 1 && time >= earlier.time + 2 }
+        func follows(_ earlier: Break) -> Bool {
+            opened >= earlier.time - .seconds(1) && time >= earlier.time + .seconds(2)
+        }
     }
 
     /// An agent whose tunnels have broken.
@@ -98,7 +100,7 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var endpoints: [String]
         var breaks: [Break]
 
-        var lastBreak: Double { breaks.last?.time ?? 0 }
+        var lastBreak: WallTime { breaks.last?.time ?? .epoch }
     }
 
     /// An agent whose dials this node refuses.
@@ -112,7 +114,7 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var endpoints: [String]
         /// Counts up to `minAttempts`.
         var attempts: Int
-        var since: Double
+        var since: WallTime
     }
 
     /// The restarts of a node after it had crashed.
@@ -121,9 +123,9 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var ids: [String]
         /// That of its proxy port.
         var address: String
-        var times: [Double]
+        var times: [WallTime]
 
-        init(ids: [String], address: String, times: [Double]) {
+        init(ids: [String], address: String, times: [WallTime]) {
             (self.ids, self.address, self.times) = (ids, address, times)
         }
     }
@@ -131,19 +133,19 @@ struct NodeFacts: Codable, Equatable, Sendable {
     /// An agent's token that ends within a week.
     struct Token: Codable, Equatable, Sendable {
         var name: String
-        var ends: Double
+        var ends: WallTime
 
-        init(name: String, ends: Double) { (self.name, self.ends) = (name, ends) }
+        init(name: String, ends: WallTime) { (self.name, self.ends) = (name, ends) }
     }
 
     var id: String
     var version: String
     /// The node's clock when it wrote this.
-    var time: Double
+    var time: WallTime
     /// When the node was started.
-    var started: Double
-    /// How many seconds the node's clock is ahead of that of the node that has received this; nil: not known.
-    var lead: Double?
+    var started: WallTime
+    /// How far the node's clock is ahead of that of the node that has received this; nil: not known.
+    var lead: ClockOffset?
     /// The node starts or stops, so its ports may be closed.
     var isAway: Bool?
     /// The tunnels of agents to all nodes that this one reaches; nil: not known.
@@ -179,7 +181,7 @@ struct NodeFacts: Codable, Equatable, Sendable {
     /// nil for older versions.
     var settings: SettingsFingerprints?
     /// Since when the nodes differ in a section.
-    var differing: [String: Double]?
+    var differing: [String: WallTime]?
     /// Whether the node has `notify.url`; nil for older versions.
     var notifies: Bool?
     /// The kinds of problems whose lists are incomplete.
@@ -192,7 +194,7 @@ struct NodeFacts: Codable, Equatable, Sendable {
         case notifies, shortened, sealed, hasNewKeys
     }
 
-    init(id: String, version: String, time: Double, started: Double? = nil) {
+    init(id: String, version: String, time: WallTime, started: WallTime? = nil) {
         (self.id, self.version, self.time, self.started) = (id, version, time, started ?? time)
     }
 

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: MIT
 // Which other nodes this one does not reach: from what gossip says, and from connections that it opens to their ports.
-// One failure may be a restart, so a port counts after the second. A plain value; times are in seconds since 1970.
+// One failure may be a restart, so a port counts after the second. A plain value.
 
 import PikoCluster
 import PikoCore
 
 /// The links from one node to the others.
 struct NodeLinks: Sendable {
-    /// Seconds for which a lost node is remembered. Then it was probably removed for good.
-    static let memory = 86_400.0
-    /// Seconds for which a node publishes the dismissal of a node that it does not know, so that its peers adopt it.
-    private static let relayTime = 60.0
+    /// Time for which a lost node is remembered. Then it was probably removed for good.
+    static let memory: TimeAmount = .days(1)
+    /// Time for which a node publishes the dismissal of a node that it does not know, so that its peers adopt it.
+    private static let relayTime: TimeAmount = .minutes(1)
 
     private struct Port: Hashable {
         let node: String
@@ -18,17 +18,17 @@ struct NodeLinks: Sendable {
     }
 
     private struct Failure {
-        let since: Double
+        let since: WallTime
         var count = 0
         var reason = ""
         var advice = ""
     }
 
     private struct Lost {
-        let since: Double
+        let since: WallTime
         let address: String
         /// The first sign of its failure, which may come before gossip marks it unreachable.
-        let failedAt: Double
+        let failedAt: WallTime
         /// Another node has had its address since.
         var isSuperseded = false
         var isDismissed = false
@@ -37,9 +37,9 @@ struct NodeLinks: Sendable {
 
     private var failures: [Port: Failure] = [:]
     private var lost: [String: Lost] = [:]
-    private var silent: [String: Double] = [:]
-    private var firstSeen: [String: Double] = [:]
-    private var relayed: [String: Double] = [:]
+    private var silent: [String: WallTime] = [:]
+    private var firstSeen: [String: WallTime] = [:]
+    private var relayed: [String: WallTime] = [:]
 
     init() {}
 
@@ -47,7 +47,7 @@ struct NodeLinks: Sendable {
     /// - Parameters:
     ///   - silent: the active nodes that answer over TCP only.
     ///   - ownAddress: that of this node's proxy port.
-    mutating func update(_ nodes: [ClusterNode], silent: [String], ownAddress: String = "", now: Double) {
+    mutating func update(_ nodes: [ClusterNode], silent: [String], ownAddress: String = "", now: WallTime) {
         let known = Dictionary(nodes.map { ($0.id, $0) }) { first, _ in first }
         let active = nodes.filter { $0.status == .active }
         for node in nodes where node.status == .unreachable && lost[node.id] == nil {
@@ -65,7 +65,7 @@ struct NodeLinks: Sendable {
         for id in known.keys where firstSeen[id] == nil { firstSeen[id] = now }
         firstSeen = firstSeen.filter { known[$0.key] != nil || lost[$0.key] != nil }
         findReplacements(among: names)
-        relayed = relayed.filter { !names.contains($0.key) && abs(now - $0.value) < Self.relayTime }
+        relayed = relayed.filter { !names.contains($0.key) && now.distance(to: $0.value) < Self.relayTime }
         failures = failures.filter { names.contains($0.key.node) }
         self.silent = Dictionary(silent.map { ($0, self.silent[$0] ?? now) }) { first, _ in first }
     }
@@ -82,7 +82,7 @@ struct NodeLinks: Sendable {
 
     /// An unreachable node was removed for good. If it returns and fails again, that is a new problem.
     /// This node may have joined after the failure.
-    mutating func dismiss(_ id: String, now: Double) {
+    mutating func dismiss(_ id: String, now: WallTime) {
         if lost[id] == nil { relayed[id] = now } else { adoptDismissal(of: id) }
     }
 
@@ -93,7 +93,7 @@ struct NodeLinks: Sendable {
     /// Takes the result of a connection to a port.
     /// - Parameter failure: nil if the port answered.
     mutating func tried(
-        _ port: String, of node: String, _ failure: (reason: String, advice: String)?, now: Double
+        _ port: String, of node: String, _ failure: (reason: String, advice: String)?, now: WallTime
     ) {
         let key = Port(node: node, name: port)
         guard let failure else {

@@ -4,8 +4,8 @@
 import PikoCore
 
 extension Problems {
-    /// Seconds after which an unreachable node may have been removed for good.
-    static let removalTime = 600.0
+    /// Time after which an unreachable node may have been removed for good.
+    static let removalTime: TimeAmount = .minutes(10)
 
     /// One entry for each node and port that others do not reach.
     static func links(_ nodes: [NodeFacts]) -> [Problem] {
@@ -28,7 +28,7 @@ extension Problems {
             let (link, others) = (group[0].link, group.map(\.from).sorted())
             var problem = self.problem(link, text(others), isAlone: others.count == nodes.count)
             problem.since = group.map(\.link.since).min()
-            let age = (nodes.map(\.time).max() ?? 0) - (problem.since ?? .infinity)
+            let age = (nodes.map(\.time).max() ?? .epoch) - (problem.since ?? .distantFuture)
             let isReplaced = group.contains { $0.link.isReplaced == true }
             if link.port == "gossip", age > removalTime || isReplaced { problem.level = .warning }
             if isReplaced { problem.why = "A new node has joined since, which may be its replacement." }
@@ -79,10 +79,10 @@ extension Problems {
     }
 
     /// The nodes in a crash loop. Their entries stand for those about their unreachable ports.
-    static func nodeRestarts(_ nodes: [NodeFacts], _ now: Double) -> (problems: [Problem], ids: Set<String>) {
+    static func nodeRestarts(_ nodes: [NodeFacts], _ now: WallTime) -> (problems: [Problem], ids: Set<String>) {
         let reports = nodes.flatMap { node in
             node.crashes.compactMap { crashes in
-                Recurrence(crashes.times.map { $0 - (node.lead ?? 0) }, now: now).map { (crashes: crashes, loop: $0) }
+                Recurrence(crashes.times.map { $0.removing(node.lead) }, now: now).map { (crashes: crashes, loop: $0) }
             }
         }
         let entries = Dictionary(grouping: reports, by: \.crashes.address).map { address, group in
@@ -91,7 +91,7 @@ extension Problems {
             let name = ids.count == 1 ? ids[0] : address
             var problem = Problem(
                 .nodeRestarts, name, .critical, "The node \(ids.count == 1 ? "" : "at ")\(name) is in a crash loop.")
-            problem.why = "It starts about every \(text(seconds: loop.interval)), without a clean shutdown."
+            problem.why = "It starts about every \(text(loop.interval)), without a clean shutdown."
             problem.advice = "Check its log and exit status, its memory limit and its liveness probe."
             problem.since = group.map(\.loop.first).min()
             problem.covered = ids.flatMap { id in

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
-// Decides what `notify.url` gets, and when: a problem that is a minute old, and its resolution. A plain value; times
-// are in seconds of a monotonic clock. The caller stores what was sent, because that must survive a restart.
+// Decides what `notify.url` gets, and when: a problem that is a minute old, and its resolution. A plain value. The caller stores what was sent, because that must survive a restart.
+
+import PikoCore
 
 /// A message for `notify.url`.
 enum ProblemMessage: Equatable, Sendable {
@@ -21,10 +22,10 @@ struct PlannedMessage: Equatable, Sendable {
 
 /// The messages that are due.
 struct NotificationPlan: Sendable {
-    /// Seconds for which a problem must last before it is sent, and be absent before it is resolved.
-    static let delay = (found: 60.0, solved: 30.0)
-    /// Seconds after which a problem is sent again if it has spread, or has returned without ever being resolved.
-    static let repetition = 600.0
+    /// Time for which a problem must last before it is sent, and be absent before it is resolved.
+    static let delay = (found: TimeAmount.minutes(1), solved: TimeAmount.seconds(30))
+    /// Time after which a problem is sent again if it has spread, or has returned without ever being resolved.
+    static let repetition: TimeAmount = .minutes(10)
     /// Maximum number of messages in a minute. One more counts the rest.
     static let maxMessages = 10
     /// Ends the record of a warning, which is sent again if it becomes critical.
@@ -32,17 +33,17 @@ struct NotificationPlan: Sendable {
 
     private struct Tracked {
         var scope: ProblemScope
-        var first: Double
-        var last: Double
-        var criticalSince: Double?
+        var first: Deadline
+        var last: Deadline
+        var criticalSince: Deadline?
         /// The endpoints that the receiver knows about, and since when.
-        var sent: (endpoints: Set<String>, at: Double)?
+        var sent: (endpoints: Set<String>, at: Deadline)?
         /// Since when the problem is more than the receiver knows.
-        var newsSince: Double?
+        var newsSince: Deadline?
     }
 
     private var tracked: [String: Tracked] = [:]
-    private var minute = 0.0
+    private var minute = Deadline.distantPast
     private var count = 0
     /// The problems whose messages have not arrived yet.
     private var waiting: Set<String> = []
@@ -54,7 +55,7 @@ struct NotificationPlan: Sendable {
 
     /// Records how long problems last. Every node does, because it may have to send the next message.
     /// - Parameter sent: the stored records.
-    mutating func record(_ list: Problems, sent: [String: String], now: Double) {
+    mutating func record(_ list: Problems, sent: [String: String], now: Deadline) {
         for problem in list.all {
             let scope = ProblemScope(problem)
             var entry = tracked[problem.name] ?? Tracked(scope: scope, first: now, last: now)
@@ -79,9 +80,9 @@ struct NotificationPlan: Sendable {
 
     /// Returns the messages to send. Call `record` before.
     mutating func due(
-        _ list: Problems, sent: [String: String], now: Double, isServed: (String) -> Bool
+        _ list: Problems, sent: [String: String], now: Deadline, isServed: (String) -> Bool
     ) -> [PlannedMessage] {
-        if now - minute >= 60 { (minute, count) = (now, 0) }
+        if now - minute >= .minutes(1) { (minute, count) = (now, 0) }
         let absent = sent.sorted { $0.key < $1.key }.filter {
             !waiting.contains($0.key) && (tracked[$0.key]?.last ?? now) < now
         }
@@ -112,16 +113,16 @@ struct NotificationPlan: Sendable {
         return due
     }
 
-    private func isDue(_ problem: Problem, _ record: String?, now: Double) -> Bool {
+    private func isDue(_ problem: Problem, _ record: String?, now: Deadline) -> Bool {
         guard let entry = tracked[problem.name] else { return false }
-        func isOld(_ time: Double?) -> Bool { now - (time ?? now) >= Self.delay.found }
+        func isOld(_ time: Deadline?) -> Bool { now - (time ?? now) >= Self.delay.found }
         guard let record else { return problem.delivery == .atOnce || isOld(entry.first) }
         return isOld(entry.newsSince) || record.hasSuffix(Self.warningMark) && isOld(entry.criticalSince)
     }
 
     /// A group is named after its first member. If that one recovers, the rest is still the problem that was sent.
     private func renames(
-        _ problems: [Problem], from absent: [(key: String, value: String)], now: Double
+        _ problems: [Problem], from absent: [(key: String, value: String)], now: Deadline
     ) -> [String: String] {
         var records: [String: String] = [:]
         for (name, record) in absent {

@@ -58,8 +58,8 @@ struct Problem: Equatable, Sendable {
     var advice = ""
     /// A command or a line of the configuration, to be copied; may be empty.
     var command = ""
-    /// Seconds since 1970; nil: when it was first listed.
-    var since: Double?
+    /// nil: when it was first listed.
+    var since: WallTime?
     /// The affected endpoints, sorted.
     var endpoints: [String] = []
     /// Whether more endpoints are affected than the nodes have named.

@@ -2,19 +2,21 @@
 // Remembers since when each problem lasts, and decides when the log reports its beginning and its end. A plain value;
 // times are in seconds since 1970.
 
+import PikoCore
+
 /// The problems that are not resolved yet.
 struct ProblemHistory: Sendable {
-    /// Seconds for which an entry may be absent without counting as over.
-    static let pause = 30.0
-    /// Seconds after which an entry is logged. By then, all nodes have published their facts.
-    private static let settling = 3.0
-    /// Seconds after which an absent entry is forgotten, although nothing shows that it is resolved.
-    private static let memory = 86_400.0
+    /// Time for which an entry may be absent without counting as over.
+    static let pause: TimeAmount = .seconds(30)
+    /// Time after which an entry is logged. By then, all nodes have published their facts.
+    private static let settling: TimeAmount = .seconds(3)
+    /// Time after which an absent entry is forgotten, although nothing shows that it is resolved.
+    private static let memory: TimeAmount = .days(1)
 
     private struct Record {
         var problem: Problem
-        let first: Double
-        var last: Double
+        let first: WallTime
+        var last: WallTime
         var isLogged = false
     }
 
@@ -28,7 +30,7 @@ struct ProblemHistory: Sendable {
     /// Sets `since` of each entry.
     /// - Returns: the problems that are new, and those that are resolved.
     mutating func update(
-        _ list: inout Problems, now: Double, isServed: (String) -> Bool
+        _ list: inout Problems, now: WallTime, isServed: (String) -> Bool
     ) -> (begun: [Problem], resolved: [Problem]) {
         var begun: [Problem] = []
         for index in list.all.indices {

@@ -29,10 +29,9 @@ struct Problems: Sendable {
 
     /// - Parameters:
     ///   - nodes: the facts of the active nodes, this one first.
-    ///   - now: seconds since 1970.
     ///   - recovering: endpoints whose cause has just ended, so that their earlier failures no longer count.
     init(
-        of nodes: [NodeFacts], now: Double, recovering: Set<String> = [], owners: [String: ShareOwner] = [:],
+        of nodes: [NodeFacts], now: WallTime, recovering: Set<String> = [], owners: [String: ShareOwner] = [:],
         isServed: (String) -> Bool = { _ in false }
     ) {
         let links = Self.links(nodes)
@@ -156,14 +155,14 @@ extension Problems {
     static func text(_ count: UInt64, _ word: String) -> String { count == 1 ? "1 \(word)" : "\(count) \(word)s" }
 
     /// A duration, such as "10 seconds".
-    static func text(seconds: Double) -> String {
-        let seconds = min(max(seconds, 1), 1e11).rounded()
+    static func text(_ amount: TimeAmount) -> String {
+        let seconds = min(max(amount.seconds, 1), 1e11).rounded()
         return seconds < 120 ? text(UInt64(seconds), "second") : text(UInt64(seconds / 60), "minute")
     }
 
     /// A time from now, such as "in 6 days" or "2 hours ago".
-    static func text(_ moment: Double, from now: Double) -> String {
-        let seconds = min(abs(moment - now), 1e11)
+    static func text(_ moment: WallTime, from now: WallTime) -> String {
+        let seconds = min(moment.distance(to: now).seconds, 1e11)
         let (length, unit) =
             seconds < 7_200 ? (60.0, "minute") : seconds < 172_800 ? (3_600, "hour") : (86_400, "day")
         let span = text(UInt64(seconds / length), unit)

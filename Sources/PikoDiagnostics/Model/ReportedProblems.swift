@@ -29,11 +29,11 @@ extension Problems {
     }
 
     static func kind(of report: ProblemReport) -> Problem.Kind? {
-        report.service == nil ? problem(report, on: "", 0)?.kind : .serviceUnhealthy
+        report.service == nil ? problem(report, on: "", .epoch)?.kind : .serviceUnhealthy
     }
 
     /// Returns nil for the reports of a newer version, and for unhealthy services.
-    private static func problem(_ report: ProblemReport, on node: String, _ now: Double) -> Problem? {
+    private static func problem(_ report: ProblemReport, on node: String, _ now: WallTime) -> Problem? {
         var problem = ofMachine(report, on: node) ?? ofKeys(report, on: node, now) ?? ofAgents(report)
         problem = problem ?? ofTenant(report, on: node)
         problem = problem ?? ofFeatures(report)
@@ -119,7 +119,7 @@ extension Problems {
     }
 
     /// Keys that an operator must replace or correct.
-    private static func ofKeys(_ report: ProblemReport, on node: String, _ now: Double) -> Problem? {
+    private static func ofKeys(_ report: ProblemReport, on node: String, _ now: WallTime) -> Problem? {
         switch report.cause {
         case .missingKeySet, .staleKeySet:
             let hasOld = report.cause == .staleKeySet
@@ -148,7 +148,7 @@ extension Problems {
             guard let end = Double(report.detail) else { return nil }
             var problem = Problem(
                 .tokenEnds, report.subject, .warning,
-                "The device key \(report.subject) expires \(text(end, from: now)).")
+                "The device key \(report.subject) expires \(text(WallTime(unixSeconds: end), from: now)).")
             problem.why = "New devices cannot enrol after that."
             problem.advice = "Create a new key with 'piko token --device' for your image or installer."
             return problem

@@ -19,31 +19,33 @@ struct EndpointTraffic {
     var failed: UInt64 = 0
     var cause: String?
     var agent: AgentLabel?
-    var abandoned: [Double] = []
-    var waitingSince = Double.infinity
-    var lastAnswer = -Double.infinity
-    var lastSuccess = -Double.infinity
-    var lastFailure = -Double.infinity
+    var abandoned: [WallTime] = []
+    var waitingSince = WallTime.distantFuture
+    var lastAnswer = WallTime.distantPast
+    var lastSuccess = WallTime.distantPast
+    var lastFailure = WallTime.distantPast
 
     static func sums(_ nodes: [NodeFacts]) -> [EndpointTraffic] {
-        let rows = nodes.flatMap { node in node.failing.map { (lead: node.lead ?? 0, row: $0) } }
+        let rows = nodes.flatMap { node in node.failing.map { (lead: node.lead, row: $0) } }
         var sums: [String: EndpointTraffic] = [:]
-        func time(_ one: (lead: Double, row: NodeFacts.Requests)) -> Double { (one.row.lastFailure ?? 0) - one.lead }
+        func time(_ one: (lead: ClockOffset?, row: NodeFacts.Requests)) -> WallTime {
+            (one.row.lastFailure ?? .epoch).removing(one.lead)
+        }
         for (lead, row) in rows.sorted(by: { time($0) < time($1) }) {
             sums[row.endpoint, default: EndpointTraffic(endpoint: row.endpoint)].add(row, lead: lead)
         }
         return sums.values.sorted { $0.endpoint < $1.endpoint }
     }
 
-    private mutating func add(_ row: NodeFacts.Requests, lead: Double) {
-        func local(_ time: Double?) -> Double { (time ?? -.infinity) - lead }
+    private mutating func add(_ row: NodeFacts.Requests, lead: ClockOffset?) {
+        func local(_ time: WallTime?) -> WallTime { (time ?? .distantPast).removing(lead) }
         count &+= row.count
         failed &+= row.failed
         // A node that only declines forwarded requests has failed no client: its peer tries another.
         if row.cause != nil, row.failed > 0 || Self.origin(of: row.cause) != .noAgent { cause = row.cause }
         agent = row.agent ?? agent
-        abandoned += (row.abandoned ?? []).map { $0 - lead }
-        waitingSince = min(waitingSince, (row.waitingSince ?? .infinity) - lead)
+        abandoned += (row.abandoned ?? []).map { $0.removing(lead) }
+        waitingSince = min(waitingSince, (row.waitingSince ?? .distantFuture).removing(lead))
         lastAnswer = max(lastAnswer, local(row.lastAnswer))
         lastSuccess = max(lastSuccess, local(row.lastSuccess))
         lastFailure = max(lastFailure, local(row.lastFailure))
@@ -72,14 +74,16 @@ struct EndpointTraffic {
     static func isFailing(_ failed: UInt64, of count: UInt64) -> Bool { failed >= 3 && failed >= count / 20 }
     var isFailing: Bool { Self.isFailing(failed, of: count) }
 
-    var silentSince: Double { max(waitingSince, lastAnswer) }
+    var silentSince: WallTime { max(waitingSince, lastAnswer) }
 
-    func isHanging(at now: Double) -> Bool {
-        now - silentSince >= RequestWindow.hang.seconds
+    func isHanging(at now: WallTime) -> Bool {
+        now - silentSince >= RequestWindow.hang.silence
             && abandoned.count { $0 >= lastAnswer } >= RequestWindow.hang.requests
     }
 
-    func hasRecovered(at now: Double) -> Bool { lastSuccess > lastFailure || now - lastSuccess < RequestWindow.length }
+    func hasRecovered(at now: WallTime) -> Bool {
+        lastSuccess > lastFailure || now - lastSuccess < RequestWindow.length
+    }
 }
 
 extension Problems {
@@ -134,7 +138,7 @@ extension Problems {
 
     /// - Parameter isAllTraffic: no failure belongs to another entry, so the totals of the nodes can be used.
     static func requests(
-        _ traffic: [EndpointTraffic], _ nodes: [NodeFacts], isAllTraffic: Bool, _ now: Double
+        _ traffic: [EndpointTraffic], _ nodes: [NodeFacts], isAllTraffic: Bool, _ now: WallTime
     ) -> [Problem] {
         let failing = Dictionary(grouping: traffic.filter(\.isFailing), by: \.cause).values.flatMap { sums in
             [.service, .path].contains(sums[0].origin) ? byAgent(sums) : [sums]
@@ -189,7 +193,7 @@ extension Problems {
         return problem
     }
 
-    private static func hang(_ sums: [EndpointTraffic], _ now: Double) -> Problem {
+    private static func hang(_ sums: [EndpointTraffic], _ now: WallTime) -> Problem {
         let names = text(sums.map(\.shownName))
         var problem = Problem(
             .requestsUnanswered, sums[0].endpoint, .warning,

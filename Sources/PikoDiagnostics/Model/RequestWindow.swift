@@ -1,22 +1,21 @@
 // SPDX-License-Identifier: MIT
-// What the clients of each endpoint got from this node in the last minute. A plain value; times are in seconds since
-// 1970.
+// What the clients of each endpoint got from this node in the last minute. A plain value.
 
 import PikoCore
 
 /// The recent requests of all endpoints.
 struct RequestWindow: Sendable {
-    static let length = 60.0
-    /// An endpoint hangs if it answers nothing for this many seconds, while this many requests are abandoned.
-    static let hang = (seconds: 30.0, requests: 10)
-    private static let bucketLength = 5.0
-    /// Seconds of silence after which peers are asked whether they get answers.
-    private static let suspicion = 10.0
-    /// Seconds for which an endpoint without requests is kept, and after which abandoned requests no longer count.
-    private static let memory = (endpoint: 3_600.0, abandoned: 600.0)
+    static let length: TimeAmount = .minutes(1)
+    /// An endpoint hangs if it answers nothing for this time, while this many requests are abandoned.
+    static let hang = (silence: TimeAmount.seconds(30), requests: 10)
+    private static let bucketLength: TimeAmount = .seconds(5)
+    /// Time of silence after which peers are asked whether they get answers.
+    private static let suspicion: TimeAmount = .seconds(10)
+    /// Time for which an endpoint without requests is kept, and after which abandoned requests no longer count.
+    private static let memory = (endpoint: TimeAmount.hours(1), abandoned: TimeAmount.minutes(10))
 
     private struct Bucket {
-        let start: Double
+        let start: WallTime
         var requests: UInt64 = 0
         var failed: UInt64 = 0
     }
@@ -24,16 +23,16 @@ struct RequestWindow: Sendable {
     private struct Endpoint {
         var row: NodeFacts.Requests
         var buckets: [Bucket] = []
-        var lastUse = 0.0
+        var lastUse = WallTime.epoch
     }
 
     private var endpoints: [String: Endpoint] = [:]
 
     init() {}
 
-    mutating func add(_ outcomes: RequestOutcomes, of name: String, now: Double) {
+    mutating func add(_ outcomes: RequestOutcomes, of name: String, now: WallTime) {
         var endpoint = endpoints.removeValue(forKey: name) ?? Endpoint(row: .init(endpoint: name, count: 0, failed: 0))
-        if endpoint.buckets.last.map({ abs(now - $0.start) >= Self.bucketLength }) ?? true {
+        if endpoint.buckets.last.map({ now.distance(to: $0.start) >= Self.bucketLength }) ?? true {
             endpoint.buckets.append(Bucket(start: now))
         }
         endpoint.buckets[endpoint.buckets.count - 1].requests &+= outcomes.requests
@@ -49,9 +48,9 @@ struct RequestWindow: Sendable {
             (row.abandoned, row.waitingSince) = (nil, nil)
         }
         if outcomes.abandoned > 0, !outcomes.hasAnswer {
-            let new = [Double](repeating: time, count: min(Int(clamping: outcomes.abandoned), Self.hang.requests))
+            let new = [WallTime](repeating: time, count: min(Int(clamping: outcomes.abandoned), Self.hang.requests))
             row.abandoned = Array(((row.abandoned ?? []) + new).suffix(Self.hang.requests))
-            row.waitingSince = row.waitingSince ?? (now - Double(outcomes.longestWait) / 1e9).rounded()
+            row.waitingSince = row.waitingSince ?? (now - .milliseconds(outcomes.longestWait / 1_000_000)).rounded()
         }
         endpoint.row = row
         endpoints[name] = endpoint
@@ -68,13 +67,13 @@ struct RequestWindow: Sendable {
     /// Returns the totals of the last minute, and the rows to publish, worst first.
     /// - Parameter watched: endpoints that get a row even if they have no failures here.
     mutating func summary(
-        watched: Set<String>, now: Double
+        watched: Set<String>, now: WallTime
     ) -> (requests: UInt64, failed: UInt64, rows: [NodeFacts.Requests]) {
         var (requests, failed) = (UInt64(0), UInt64(0))
         var rows: [NodeFacts.Requests] = []
         for name in Array(endpoints.keys) {
-            endpoints[name]?.buckets.removeAll { abs(now - $0.start) >= Self.length }
-            guard let endpoint = endpoints[name], abs(now - endpoint.lastUse) < Self.memory.endpoint else {
+            endpoints[name]?.buckets.removeAll { now.distance(to: $0.start) >= Self.length }
+            guard let endpoint = endpoints[name], now.distance(to: endpoint.lastUse) < Self.memory.endpoint else {
                 endpoints[name] = nil
                 continue
             }
@@ -82,9 +81,9 @@ struct RequestWindow: Sendable {
             row.count = endpoint.buckets.reduce(0) { $0 &+ $1.requests }
             row.failed = endpoint.buckets.reduce(0) { $0 &+ $1.failed }
             (requests, failed) = (requests &+ row.count, failed &+ row.failed)
-            if now - (row.lastFailure ?? 0) >= Self.length { row.cause = nil }
+            if now - (row.lastFailure ?? .epoch) >= Self.length { row.cause = nil }
             let isSuspect =
-                now - (row.waitingSince ?? now) >= Self.suspicion && now - (row.abandoned?.last ?? 0) < Self.length
+                now - (row.waitingSince ?? now) >= Self.suspicion && now - (row.abandoned?.last ?? .epoch) < Self.length
             if !isSuspect { (row.abandoned, row.waitingSince) = (nil, nil) }
             if row.isAffected || watched.contains(name) { rows.append(row) }
         }

@@ -2,9 +2,11 @@
 // Problems of nodes whose configurations differ. That is normal during a rollout, so it is only a warning at first, and
 // `notify.url` does not get it. Pure.
 
+import PikoCore
+
 extension Problems {
-    /// Seconds after which a difference is critical.
-    static let rolloutTime = 600.0
+    /// Time after which a difference is critical.
+    static let rolloutTime: TimeAmount = .minutes(10)
 
     private struct Difference: Hashable {
         let odd: [String]
@@ -32,19 +34,20 @@ extension Problems {
 
     /// The sections that differ, each with the time since when. Nodes publish it, so that a restart does not reset it.
     /// - Parameter known: the last result.
-    static func differingSections(_ nodes: [NodeFacts], known: [String: Double], now: Double) -> [String: Double] {
-        var sections: [String: Double] = [:]
+    static func differingSections(_ nodes: [NodeFacts], known: [String: WallTime], now: WallTime) -> [String: WallTime]
+    {
+        var sections: [String: WallTime] = [:]
         for section in differences(nodes).keys {
             sections[section] = known[section] ?? since([section], nodes) ?? now.rounded()
         }
         return sections
     }
 
-    private static func since(_ sections: [String], _ nodes: [NodeFacts]) -> Double? {
-        nodes.flatMap { node in sections.compactMap { node.differing?[$0].map { $0 - (node.lead ?? 0) } } }.min()
+    private static func since(_ sections: [String], _ nodes: [NodeFacts]) -> WallTime? {
+        nodes.flatMap { node in sections.compactMap { node.differing?[$0].map { $0.removing(node.lead) } } }.min()
     }
 
-    static func settings(_ nodes: [NodeFacts], _ now: Double) -> [Problem] {
+    static func settings(_ nodes: [NodeFacts], _ now: WallTime) -> [Problem] {
         func dated(_ problem: Problem, _ sections: [String]) -> Problem {
             var problem = problem
             problem.since = since(sections, nodes)

@@ -13,11 +13,11 @@ struct Webhook: Equatable, Sendable {
         case delivered
         /// The receiver will never take it.
         case rejected
-        /// With the seconds that the receiver has asked for.
-        case retry(after: Double?)
+        /// With the delay that the receiver has asked for.
+        case retry(after: TimeAmount?)
     }
 
-    private static let maxRetryAfter = 86_400.0
+    private static let maxRetryAfter: TimeAmount = .days(1)
     /// Maximum number of characters of a word, which is far longer than any name.
     private static let maxWord = 300
 
@@ -35,15 +35,15 @@ struct Webhook: Equatable, Sendable {
         service = host == ".hooks.slack.com" ? .slack : isDiscord ? .discord : .other
     }
 
-    /// - Parameter now: seconds since 1970.
-    static func outcome(status: UInt16, retryAfter: String?, now: UInt64) -> Outcome {
+    static func outcome(status: UInt16, retryAfter: String?, now: WallTime) -> Outcome {
         if (200..<300).contains(status) { return .delivered }
         if (400..<500).contains(status), status != 408, status != 429 { return .rejected }
         // Discord sends fractions of a second.
         let seconds = retryAfter.flatMap {
-            Double($0) ?? TimestampParser.wait($0, now: WallTime(unixSeconds: now))?.seconds
+            Double($0) ?? TimestampParser.wait($0, now: now)?.seconds
         }
-        return .retry(after: seconds.flatMap { $0 >= 0 ? min(max($0, 1), maxRetryAfter) : nil })
+        guard let seconds, seconds >= 0 else { return .retry(after: nil) }
+        return .retry(after: min(TimeAmount.seconds(1).scaled(by: max(seconds, 1)), maxRetryAfter))
     }
 
     /// The fields of the JSON object, in their order.

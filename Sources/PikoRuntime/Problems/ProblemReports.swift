@@ -15,8 +15,7 @@ package final class ProblemReports: Sendable {
 
     private struct Entry {
         var report: ProblemReport
-        /// In seconds of a monotonic clock.
-        var end: Double
+        var end: Deadline
     }
 
     private struct Kind {
@@ -34,21 +33,21 @@ package final class ProblemReports: Sendable {
 
     /// - Parameters:
     ///   - key: tells it apart from others with the same subject.
-    ///   - duration: seconds for which it lasts; infinite: until `remove`.
+    ///   - duration: how long it lasts; `.max`: until `remove`.
     package func add(
         _ cause: ProblemReport.Cause, _ subject: String, _ detail: String, key: String? = nil,
         owner: ShareOwner = .unknown,
-        for duration: Double
+        for duration: TimeAmount
     ) {
-        let (now, key) = (Self.now, key ?? subject)
+        let (now, key) = (Deadline.now, key ?? subject)
         kinds.withLock { kinds in
             let slot =
-                duration.isInfinite
+                duration == .max
                 ? .added : kinds[cause, default: Kind()].slots.admit(key, of: owner, limit: Self.maxPerKind)
             guard slot != .refused else { return }
             if case .displaced(let other) = slot { kinds[cause]?.entries[other] = nil }
             let old = kinds[cause]?.entries[key]
-            let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? WallTime.now.unixSeconds.rounded(.down)
+            let since = old.flatMap { $0.end > now ? $0.report.since : nil } ?? WallTime.now.rounded(.down)
             kinds[cause, default: Kind()].entries[key] = Entry(
                 report: .init(cause, subject, detail, since: since), end: now + duration)
         }
@@ -56,11 +55,9 @@ package final class ProblemReports: Sendable {
 
     package func remove(_ cause: ProblemReport.Cause, _ key: String) { kinds.withLock { $0[cause]?.remove(key) } }
 
-    private static var now: Double { Double(EventLoop.nanoseconds) / 1e9 }
-
     /// Those that have not expired.
     package var current: [ProblemReport] {
-        let now = Self.now
+        let now = Deadline.now
         let current = kinds.withLock { kinds in
             for (cause, kind) in kinds {
                 for (key, entry) in kind.entries where entry.end <= now { kinds[cause]?.remove(key) }
