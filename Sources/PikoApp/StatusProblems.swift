@@ -24,7 +24,7 @@ struct StatusProblems: KeyedCommand {
         if !configuration.dismiss.isEmpty { try Self.dismiss(configuration) }
         let list = ProblemList(try StatusAnswer.read(try StatusQuery.ask(ProblemList.path, configuration)))
         let format = configuration.output ?? .table
-        let text = format == .table ? list.text(at: WallTime.now.unixSeconds) : list.rows.printed(as: format)
+        let text = format == .table ? list.text(at: WallTime.now) : list.rows.printed(as: format)
         throw CommandExit.answer(text, list.isUrgent ? 1 : 0)
     }
 
@@ -59,10 +59,11 @@ struct ProblemList {
     /// One line for each entry; empty if nothing is wrong.
     var lines: [String] { entries.map { "\($0.shown("level")): \($0.shown("problem"))" } }
 
-    func text(at now: Double) -> String {
+    func text(at now: WallTime) -> String {
         guard !entries.isEmpty else { return "no problems" }
         let blocks = zip(lines, entries).map { line, entry in
-            let since = Self.span(now - (entry["since"]?.text.flatMap { Double($0) } ?? now))
+            let start = entry["since"]?.text.flatMap { Double($0) }.map { WallTime(unixSeconds: $0) }
+            let since = Self.span(now - (start ?? now))
             let more = ["For \(since).", entry.shown("why"), entry.shown("advice")].filter { !$0.isEmpty }
             let command = entry.shown("command")
             return ([line, "  " + more.joined(separator: " ")] + (command.isEmpty ? [] : ["  \(command)"]))
@@ -71,8 +72,8 @@ struct ProblemList {
         return (blocks + (omitted > 0 ? ["and \(omitted) others"] : [])).joined(separator: "\n\n")
     }
 
-    private static func span(_ seconds: Double) -> String {
-        let seconds = Int(min(max(seconds, 0), 1e9))
+    private static func span(_ amount: TimeAmount) -> String {
+        let seconds = min(amount.wholeSeconds, 1_000_000_000)
         let (value, unit) =
             seconds < 120
             ? (seconds, "second") : seconds < 7_200 ? (seconds / 60, "minute") : (seconds / 3_600, "hour")

@@ -49,7 +49,7 @@ final class InspectorFeed {
     }
 
     private var recorder: Recorder { inspection.recorder }
-    private var now: (nanoseconds: UInt64, seconds: Double) { (EventLoop.nanoseconds, WallTime.now.unixSeconds) }
+    private var now: (nanoseconds: UInt64, date: WallTime) { (EventLoop.nanoseconds, WallTime.now) }
 
     func exchange(_ id: UInt64) -> RecordedExchange? { recorder.record(id).flatMap(exchange) }
 

@@ -83,9 +83,9 @@ struct RecordedExchange {
 
     // MARK: For the page
 
-    /// The fields of a row in the list. `now`: the same moment by the clock of `EventLoop.nanoseconds`, and in seconds
-    /// since 1970.
-    func summary(_ inspection: Inspection, now: (nanoseconds: UInt64, seconds: Double)) -> [(String, JSONValue)] {
+    /// The fields of a row in the list. `now`: the same moment by the clock of `EventLoop.nanoseconds`, and by the
+    /// wall clock.
+    func summary(_ inspection: Inspection, now: (nanoseconds: UInt64, date: WallTime)) -> [(String, JSONValue)] {
         let origin = Inspection.Origin(label: record.label)
         let began = record.began ?? now.nanoseconds
         let age = Double(now.nanoseconds &- min(began, now.nanoseconds)) / 1e9
@@ -97,7 +97,7 @@ struct RecordedExchange {
             case .brokenByPeer: "left"
             }
         return [
-            ("id", .number(record.id)), ("time", .decimal(((now.seconds - age) * 1000).rounded())),
+            ("id", .number(record.id)), ("time", .decimal(((now.date.unixSeconds - age) * 1000).rounded())),
             ("method", .text(method)), ("target", .text(target)), ("status", .number(UInt64(status))),
             ("duration", record.ended.map { .decimal(Double($0 &- began) / 1e6) } ?? .null),
             ("size", .number(size(.sent, in: inspection.recorder))), ("client", .text(client)),
@@ -119,7 +119,7 @@ struct RecordedExchange {
     }
 
     /// Everything but the bodies.
-    func details(_ inspection: Inspection, now: (nanoseconds: UInt64, seconds: Double)) -> [(String, JSONValue)] {
+    func details(_ inspection: Inspection, now: (nanoseconds: UInt64, date: WallTime)) -> [(String, JSONValue)] {
         let sent = body(.received, in: inspection.recorder)
         let refusal = refusal(sent.state)
         let answer = json(.sent, body(.sent, in: inspection.recorder), in: inspection.recorder)
@@ -132,7 +132,7 @@ struct RecordedExchange {
 
     /// When the messages of a WebSocket or a stream of events passed: milliseconds since 1970, the side, and where in
     /// the body they begin.
-    private func moments(in recorder: Recorder, now: (nanoseconds: UInt64, seconds: Double)) -> [JSONValue] {
+    private func moments(in recorder: Recorder, now: (nanoseconds: UInt64, date: WallTime)) -> [JSONValue] {
         let all = recorder.moments(of: record.id)
         guard !all.isEmpty else { return [] }
         return [("request", Recorder.Side.received), ("response", .sent)].flatMap { name, side -> [JSONValue] in
@@ -141,7 +141,7 @@ struct RecordedExchange {
             return zip(own, places).map { moment, place in
                 let age = Double(now.nanoseconds &- min(moment.time, now.nanoseconds)) / 1e9
                 // In microseconds, so that messages of the same millisecond stay in order.
-                let milliseconds = ((now.seconds - age) * 1e6).rounded() / 1000
+                let milliseconds = ((now.date.unixSeconds - age) * 1e6).rounded() / 1000
                 return .list([.decimal(milliseconds), .text(name), .number(UInt64(place))])
             }
         }

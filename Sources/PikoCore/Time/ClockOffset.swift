@@ -6,7 +6,6 @@ public struct ClockOffset: Hashable, Comparable, Codable, Sendable {
     public let seconds: Double
 
     public init(seconds: Double) { self.seconds = seconds }
-    public init(of time: WallTime, from reference: WallTime) { seconds = time.unixSeconds - reference.unixSeconds }
     public init(from decoder: any Decoder) throws { seconds = try Double(from: decoder) }
     public func encode(to encoder: any Encoder) throws { try seconds.encode(to: encoder) }
 

@@ -12,7 +12,7 @@ struct AgentLedger: Sendable {
     private static let settling: TimeAmount = .seconds(10)
     /// Time for which a single break is published, because peers may have seen further ones.
     private static let singleBreakMemory: TimeAmount = .minutes(2)
-    /// Time for which a refusal counts. Agents dial again within 15.
+    /// Time for which a refusal counts. Agents dial again within 15 seconds.
     private static let refusalMemory: TimeAmount = .seconds(40)
     private static let maxRecords = 10_000
     /// Strangers can cause refusals.

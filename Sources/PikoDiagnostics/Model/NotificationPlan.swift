@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Decides what `notify.url` gets, and when: a problem that is a minute old, and its resolution. A plain value. The caller stores what was sent, because that must survive a restart.
+// Decides what `notify.url` gets, and when: a problem that is a minute old, and its resolution. A plain value. The
+// caller stores what was sent, because that must survive a restart.
 
 import PikoCore
 

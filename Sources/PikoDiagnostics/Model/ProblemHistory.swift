@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Remembers since when each problem lasts, and decides when the log reports its beginning and its end. A plain value;
-// times are in seconds since 1970.
+// Remembers since when each problem lasts, and decides when the log reports its beginning and its end. A plain value.
 
 import PikoCore
 
