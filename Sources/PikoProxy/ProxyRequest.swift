@@ -58,11 +58,12 @@ package struct ProxyRequest: Sendable {
     /// When the connection ends because of its token; `.distantFuture`: never.
     var tokenEnd: WallTime { checked?.grant?.disconnect ?? .distantFuture }
 
-    package var site: Site { resolution.site }
+    // Not for other modules: there, a getter is not inlined, and the caller copies the whole request to call it.
+    var site: Site { resolution.site }
     /// What the client sends to the site, or asks whether it could.
-    package var carries: ServiceProtocol { resolution.speaks }
+    var carries: ServiceProtocol { resolution.speaks }
     /// Empty on an agent.
-    package var endpoint: String { site.endpoint }
+    var endpoint: String { site.endpoint }
 
     /// Resets everything but the token, the site and the origin, which the next request on the connection often
     /// repeats.
@@ -72,7 +73,7 @@ package struct ProxyRequest: Sendable {
         swap(&next.counters, &counters)
         swap(&next.checked, &checked)
         swap(&next.origin, &origin)
-        self = next
+        self = consume next
     }
 
     /// Maximum bytes of an origin. No browser sends a longer one.
@@ -88,7 +89,7 @@ package struct ProxyRequest: Sendable {
         if !origin.utf8.elementsEqual(value) { origin = String(decoding: value, as: UTF8.self) }
     }
 
-    package mutating func use(_ resolution: Resolution) {
+    package mutating func use(_ resolution: consuming Resolution) {
         if resolution.site !== site { counters = nil }
         self.resolution = resolution
     }

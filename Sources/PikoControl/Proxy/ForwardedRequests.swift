@@ -54,9 +54,9 @@ extension ServerPhases {
         writer.append(string: client.proxy.settings.nodeID)
         writer.endLine()
         // The other node may not know the name yet.
-        if client.request.site.isConfigured {
+        if client.request.resolution.site.isConfigured {
             writer.append("x-piko-endpoint: ")
-            writer.append(string: client.request.endpoint)
+            writer.append(string: client.endpoint)
             writer.endLine()
         }
         if !client.request.attempts.agents.isEmpty {

@@ -44,10 +44,10 @@ final class ServerPhases: RequestPhases {
         recognizeMember(head, client)
         client.findClient(head.fields)
         let names = RequestNames(head, isForwarded: client.request.isForwarded)
-        let named = self.site(of: names, last: client.request.site)
+        let named = self.site(of: names, last: client.request.resolution.site)
         if ReservedPath.contains(head.pathAndQuery) { return reserved(head, named, client) }
         client.request.use(Resolution(head, at: named))
-        let site = client.request.site
+        let site = client.request.resolution.site
         if opensTunnel(head, client) { return .tunnel }
         if head.traits.method == .connect { return .nowhere(.unsupportedMethod) }
         if site.endpoint.isEmpty { return .nowhere(site.isNamed ? .noUpstreams : .missingEndpoint) }
@@ -95,7 +95,7 @@ final class ServerPhases: RequestPhases {
 
     /// Whether an agent has connected to the bare name of `domain`.
     private func opensTunnel(_ head: RequestHead, _ client: ClientConnection) -> Bool {
-        guard client.request.site.place == .home, client.proxy.settings.takesAgents, client.kind == .direct,
+        guard client.request.resolution.site.place == .home, client.proxy.settings.takesAgents, client.kind == .direct,
             head.pathAndQuery.starts(with: "/piko/v1/".utf8)
         else { return false }
         let isRedirected = client.lacksTLS && client.proxy.settings.redirectsToTLS
@@ -175,7 +175,7 @@ final class ServerPhases: RequestPhases {
         let owner = server.proxyGate.owner(of: client.proxy.head(of: client), refusedFor: TokenFault(text: reason))
         // Every first visit begins without a login.
         server.node.audit.refused(
-            client.request.endpoint, reason, name: user.isEmpty ? owner : user,
+            client.endpoint, reason, name: user.isEmpty ? owner : user,
             from: client.request.client.text, level: reason == "login required" ? .info : .warn)
     }
 

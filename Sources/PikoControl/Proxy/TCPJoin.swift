@@ -38,7 +38,7 @@ extension ClientConnection {
         guard cluster.hasStickyAgents, request.hasHead, !request.isForwarded, request.tcp?.holder == nil,
             let value = proxy.requestHead.fields.value(named: AgentPreference.field)
         else { return }
-        let marks = registry.marks(of: request.endpoint).union(cluster.remoteMarks(of: request.endpoint))
+        let marks = registry.marks(of: endpoint).union(cluster.remoteMarks(of: endpoint))
         request.attempts.agents = AgentPreference(fieldValue: value)?.choice(among: marks).map { [$0] } ?? []
     }
 }
@@ -79,15 +79,15 @@ extension ServerPhases {
         if let name = principal.grant?.bearer.name {
             server.node.audit.log.peer(.info, "connected") {
                 $0.add("name", name)
-                $0.add("endpoint_id", request.endpoint)
+                $0.add("endpoint_id", endpoint)
                 $0.add("peer", request.client.host.map { "\($0)" } ?? "")
                 $0.add("request_id", request.id)
                 if let target = tcp.target { $0.add("target", target.description) }
             }
         }
         server.join(
-            socket, stream, endpoint: request.endpoint, client: principal, from: request.client.host,
-            isForwarded: request.isForwarded, isUDP: request.carries == .udp, user: request.user, peer: peer,
+            socket, stream, endpoint: endpoint, client: principal, from: request.client.host,
+            isForwarded: request.isForwarded, isUDP: request.resolution.speaks == .udp, user: request.user, peer: peer,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
             resumables: listener == nil ? nil : tunnel?.resumables, tunnel: tunnel)
     }
