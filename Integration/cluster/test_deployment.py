@@ -13,9 +13,9 @@ pytestmark = [pytest.mark.namespaces, pytest.mark.timeout(300)]
 
 
 def test_a_rolling_restart_under_mixed_load_loses_nothing(deployment, result):
-    # A download that reaches a node just after its signal must finish in this time. It takes 1 to 3 s.
-    deployment = deployment(grace=6)
-    workload = Workload(deployment)
+    deployment = deployment(grace=3)
+    # A download that reaches a node just after its signal must finish within the grace period, even on a busy machine.
+    workload = Workload(deployment, download=256 << 10)
     rolling_restart(deployment)
     outcome = workload.finish()
     result.update(outcome.figures)

@@ -77,7 +77,7 @@ class Worker:
     def __init__(self, options, number, out):
         self.route = Route(options)
         self.target = f"Host: {options.name}" if options.name else f"Host: a\r\nx-piko-endpoint: {options.endpoint}"
-        self.downloads = options.download
+        self.download = options.download
         self.token = f"x-piko-authorization: Bearer {options.token}\r\n" if options.token else ""
         self.interval = 1 / options.rate
         self.kind = "get-kept" if options.download else KINDS[number % len(KINDS)]
@@ -112,11 +112,11 @@ class Worker:
             self.drop()
         if status != "200":
             return f"{status}:{'_'.join(body[:60].decode(errors='replace').split())}"
-        return "ok" if body == (DOWNLOAD if self.downloads else name.encode()) else "wrong"
+        return "ok" if body == (DOWNLOAD[: self.download] if self.download else name.encode()) else "wrong"
 
     def request(self, name):
         method = self.kind.partition("-")[0].upper()
-        path = "/download" if self.downloads else "/slow" if self.rng.random() < 0.05 else "/"
+        path = f"/download/{self.download}" if self.download else "/slow" if self.rng.random() < 0.05 else "/"
         body = f"{name} {'b' * self.rng.randrange(2000)}" if method == "POST" else ""
         length = f"Content-Length: {len(body)}\r\n" if body else ""
         fields = f"{self.target}\r\nx-id: {name}\r\n{self.token}{length}"
@@ -136,7 +136,7 @@ def main():
     parser.add_argument("--workers", type=int, default=12)
     parser.add_argument("--rate", type=float, default=40, help="requests a second of each worker, at most")
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--download", action="store_true")
+    parser.add_argument("--download", type=int, metavar="BYTES")
     options = parser.parse_args()
     sys.setswitchinterval(0.001)
     stop = threading.Event()

@@ -3,7 +3,7 @@
 # The service behind the agents: answers each HTTP request with the id that it carries, echoes TCP, and writes down the
 # id of every POST that it acted on, so that one that arrived twice is seen. Runs until SIGTERM. One thread, asyncio. It
 # can misbehave on purpose (--drop, --wrong, --stall), so that the load beside it can be proven to notice.
-# /download is a large body, /events an event stream and /websocket an echo. The echo port also echoes UDP.
+# /download/BYTES is a large body, /events an event stream and /websocket an echo. The echo port also echoes UDP.
 
 import argparse
 import asyncio
@@ -72,8 +72,8 @@ class Web(asyncio.Protocol):
         if b" /events " in request:
             self.transport.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n")
             self.send_event(0)
-        elif b" /download " in request:
-            self.answer(200, DOWNLOAD)
+        elif b" /download/" in request:
+            self.answer(200, DOWNLOAD[: int(request.split()[1].removeprefix(b"/download/"))])
         else:
             self.act(request, fields[b"x-id"], rest[:length])
         return True

@@ -133,7 +133,7 @@ class Outcome:
 class Workload:
     """Runs from its creation until `finish`."""
 
-    def __init__(self, deployment):
+    def __init__(self, deployment, download=1 << 20):
         self.deployment = deployment
         self.loads, self.streams = {}, {}
         self.watchers = deployment.cleanup.enter_context(contextlib.ExitStack())
@@ -142,7 +142,7 @@ class Workload:
         self.token = deployment.issue("proxy")
         device = deployment.device_name
         # The vendor's backend is close to the ingress, so the download fills the link of the office.
-        self.load("download", INGRESS, 1, 10, "--download", *self.https("web"))
+        self.load("download", INGRESS, 1, 10, f"--download={download}", *self.https("web"))
         self.load("backend", INGRESS, 4, 5, *self.https("web"))
         with deployment.laptop.entered():
             self.load("browser", INGRESS, 4, 2, *self.https(device))
