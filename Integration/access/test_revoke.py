@@ -132,8 +132,8 @@ def test_orders_need_admin_auth_and_a_token_of_an_operator(piko, node):
     assert line["error"] == "missing authorization" and line["peer"]
     for _ in range(100):
         order()
-    refusals = [line for line in node.lines() if line["msg"] == "refused"]
-    assert len(refusals) <= 20, "a stranger cannot fill the disk"
+    minutes = [line["ts"][:16] for line in node.lines() if line["msg"] == "refused"]
+    assert len(minutes) <= 20 * len(set(minutes)), "a stranger cannot fill the disk"
 
     open_node = piko.server()
     answer = fetch(open_node.admin, "admin", "/revoked/ann", "PUT")

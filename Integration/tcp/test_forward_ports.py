@@ -200,8 +200,10 @@ def test_a_forward_that_is_back_before_the_agent_does_not_blame_the_service(piko
                 forward.signal(signal.SIGCONT)
                 line = forward.wait_line(lambda line: line["msg"] == "connection interrupted")
                 assert line["error"] == "the agent has not reconnected yet" and "hint" not in line
-                with Wire(connect(forward.addr, 30)):
-                    line = forward.wait_line(lambda line: line["msg"] == "endpoint not reached")
+                # The forward may reset the connection before connect() has returned.
+                with contextlib.suppress(ConnectionResetError), Wire(connect(forward.addr, 30)):
+                    forward.wait_line(lambda line: line["msg"] == "endpoint not reached")
+                line = forward.wait_line(lambda line: line["msg"] == "endpoint not reached")
                 assert "after a server restart it reconnects" in line["hint"]
             finally:
                 for process in (agent, forward):
