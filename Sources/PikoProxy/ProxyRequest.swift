@@ -73,7 +73,7 @@ package struct ProxyRequest: Sendable {
         swap(&next.counters, &counters)
         swap(&next.checked, &checked)
         swap(&next.origin, &origin)
-        self = consume next
+        swap(&self, &next)
     }
 
     /// Maximum bytes of an origin. No browser sends a longer one.
