@@ -15,7 +15,7 @@ from support.membership import all_active, members, start
 from harness.background import Background
 from harness.durations import timed
 from harness.usage import eventually
-from peer.wire import address
+from peer.wire import address, connect
 
 
 @pytest.mark.slow
@@ -59,7 +59,7 @@ class SilentCrowd(Background):
 
     def __init__(self, node, count):
         super().__init__()
-        self.node, self.count = address(node.gossip), count
+        self.node, self.count = node.gossip, count
         self.opened = 0
         self.full = threading.Event()
 
@@ -70,7 +70,7 @@ class SilentCrowd(Background):
                     crowd.unregister(key.fileobj)
                     key.fileobj.close()
                 while len(crowd.get_map()) < self.count:
-                    crowd.register(socket.create_connection(self.node, 10), selectors.EVENT_READ)
+                    crowd.register(connect(self.node), selectors.EVENT_READ)
                     self.opened += 1
                 self.full.set()
             for key in list(crowd.get_map().values()):

@@ -2,6 +2,7 @@
 # A buffered reader over anything with recv and sendall (a socket, a yamux stream).
 # Keeps every byte that it received, and reports how a stream ended: cleanly, by reset, or before all expected data.
 
+import errno
 import re
 import select
 import socket
@@ -50,9 +51,22 @@ def spell(host, port):
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+class ResetSocket(socket.socket):
+    """Replaces a connection that was reset before connect() returned. Reads and writes report the reset."""
+
+    def recv(self, *_):
+        raise ConnectionResetError(errno.ECONNRESET, "reset before connect() returned")
+
+    send = sendall = recv
+
+
 def connect(addr, timeout=10.0, source=None):
-    """Connects to "host:port", from the address `source` if given. Uses TLS if the address is in `tls.trusted`."""
-    sock = socket.create_connection(address(addr), timeout, source and (source, 0))
+    """Connects to "host:port", from the address `source` if given. Uses TLS if the address is in `tls.trusted`.
+    A reset is raised by the first read or write (with TLS, the handshake), however early it arrives."""
+    try:
+        sock = socket.create_connection(address(addr), timeout, source and (source, 0))
+    except ConnectionResetError:
+        sock = ResetSocket()
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     context = tls.trusted.get(addr)
     return tls.TLSSocket(sock, context, address(addr)[0]) if context else sock

@@ -26,7 +26,8 @@ def refusal(address, first=b"", source=None):
     """How a port refuses a client that sends `first`."""
     try:
         with Wire(connect(address, source=source)) as wire:
-            with contextlib.suppress(OSError):
+            # A send that fails with the reset consumes it: a read would then see a clean end.
+            with contextlib.suppress(BrokenPipeError):
                 wire.send(first)
             return wire.ends()
     except ConnectionResetError:

@@ -16,6 +16,7 @@ from harness.tokens import Issuer, key_set, rsa_key
 from harness.usage import eventually
 from peer.client import fetch
 from peer.service import reply
+from peer.wire import Wire, connect
 
 NONE = {name: "" for name in ("HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy")}
 
@@ -260,12 +261,8 @@ def test_a_refusal_is_reported_in_the_proxys_words(piko, tinyproxy):
 def test_a_forward_reports_the_proxys_error_and_disconnects_the_client(piko, tinyproxy):
     proxy, node = tinyproxy(auth=True), piko.server()
     forward = piko.forward(node, "echo", "--connect.proxy-url", proxy.url, env=env())
-    with socket.create_connection(("127.0.0.1", int(forward.addr.rpartition(":")[2])), 10) as client:
-        client.settimeout(10)
-        try:
-            assert client.recv(1) == b""
-        except ConnectionResetError:
-            pass
+    with Wire(connect(forward.addr)) as client:
+        assert client.read_to_end() == b""
     line = forward.wait_line(lambda line: line["msg"] == "server not reached")
     assert line["error"].startswith(f"proxy {proxy.addr}: ") and line["level"] == "warn"
 

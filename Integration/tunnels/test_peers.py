@@ -16,7 +16,7 @@ from peer.client import Client, fetch
 from peer.server import FakeServer, ask
 from peer.service import Service, echo, reply, script
 from peer.websocket import BINARY, WebSocket, accept_key, apply_mask, frame
-from peer.wire import Ended, Wire
+from peer.wire import Ended, Wire, connect
 from peer.yamux import ACK, DATA, FIN, SYN, WINDOW, StreamReset
 
 VECTORS = json.loads((pathlib.Path(__file__).resolve().parents[2] / "Tests" / "vectors" / "tunnel.json").read_text())[
@@ -174,6 +174,17 @@ def test_service_and_client_agree_on_every_framing():
         service.fresh(reply(204))
         with Client(service.addr) as client:
             assert client.request("web").response().status == client.request("web").response().status == 204
+
+
+def test_a_reset_before_connect_returns_is_reported_by_the_first_read_or_write(monkeypatch):
+    def reset(*_):
+        raise ConnectionResetError
+
+    monkeypatch.setattr(socket, "create_connection", reset)
+    with Wire(connect("127.0.0.1:1")) as wire:
+        with pytest.raises(ConnectionResetError):
+            wire.send(b"hello")
+        assert wire.ends() == "reset"
 
 
 def test_client_sees_a_short_body_as_an_early_end():
