@@ -79,14 +79,14 @@ extension ServerPhases {
         if let name = principal.grant?.bearer.name {
             server.node.audit.log.peer(.info, "connected") {
                 $0.add("name", name)
-                $0.add("endpoint_id", endpoint)
+                $0.add("endpoint_id", request.resolution.site.endpoint)
                 $0.add("peer", request.client.host.map { "\($0)" } ?? "")
                 $0.add("request_id", request.id)
                 if let target = tcp.target { $0.add("target", target.description) }
             }
         }
         server.join(
-            socket, stream, endpoint: endpoint, client: principal, from: request.client.host,
+            socket, stream, endpoint: request.resolution.site.endpoint, client: principal, from: request.client.host,
             isForwarded: request.isForwarded, isUDP: request.resolution.speaks == .udp, user: request.user, peer: peer,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt,
             resumables: listener == nil ? nil : tunnel?.resumables, tunnel: tunnel)
