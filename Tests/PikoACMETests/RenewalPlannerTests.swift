@@ -149,9 +149,9 @@ struct RenewalPlannerTests {
         var question = OrderState()
         question.wanted = moment.date
         #expect(steps() == [.write(Self.name, question)])
-        (record.notes.failures, record.notes.failed) = (2, moment.date - 60)
+        (record.notes.failures, record.notes.failed) = (2, moment.date - .seconds(60))
         #expect(steps() == [.refuse(Self.name)])
-        record.notes.failed = moment.date - 600
+        record.notes.failed = moment.date - .seconds(600)
         #expect(steps().count == 1 && steps() != [.refuse(Self.name)])
     }
 

@@ -70,6 +70,11 @@ import Testing
         guard case .failed(.malformed) = reading else { Issue.record("\(reading)"); return }
     }
 
+    private func node(in text: String) -> (id: String?, nodes: Int) {
+        let node = read(text, split: 12).1.node
+        return (node.id, node.nodes)
+    }
+
     @Test("answer: a node sends its ID and the size of its cluster, in a refusal too")
     func node() {
         let named = "x-piko-node: n1\r\nx-piko-nodes: 3\r\n"
@@ -77,9 +82,9 @@ import Testing
             accepted.replacing("x-piko-half-close: 1\r\n", with: named),
             "HTTP/1.1 409 Conflict\r\nContent-Length: 0\r\n\(named)\r\n",
         ] {
-            #expect(read(text, split: 12).1.node == AnsweringNode(id: "n1", nodes: 3))
+            #expect(node(in: text) == ("n1", 3))
         }
-        #expect(read(accepted, split: 12).1.node == AnsweringNode(id: nil, nodes: 1))
+        #expect(node(in: accepted) == (nil, 1))
     }
 
     @Test("answer: implausible values in a node's response are ignored")
@@ -90,7 +95,7 @@ import Testing
             for (count, nodes) in [("0", 1), ("-5", 1), ("many", 1), ("99999999999", 100_000), ("8", 8)] {
                 let text = accepted.replacing(
                     "x-piko-half-close: 1", with: "x-piko-node: \(name)\r\nx-piko-nodes: \(count)")
-                #expect(read(text, split: 12).1.node == AnsweringNode(id: id, nodes: nodes), "\(name) \(count)")
+                #expect(node(in: text) == (id, nodes), "\(name) \(count)")
             }
         }
     }

@@ -24,7 +24,10 @@ import Testing
             let revoked = FailClosedKind(TableKind(text: "revoked"), message: "unreadable") { _ in
                 ("substitute", .distantFuture)
             }
-            return try NodeTable(in: TableFolder(path: path), failClosed: [revoked], log: Self.log)
+            let logouts = FailClosedKind(TableKind(text: "logout"), message: "unreadable") { start in
+                (String(start.unixMilliseconds), .distantFuture)
+            }
+            return try NodeTable(in: TableFolder(path: path), failClosed: [revoked, logouts], log: Self.log)
         }
         static var log: Log { Log(sink: LogSink(configuration: LogConfiguration()) { _ in true }) }
     }

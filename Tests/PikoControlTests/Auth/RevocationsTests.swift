@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Whose names are locked out, however they are spelled, and what an operator hears about a name.
 
+import Foundation
 import PikoCore
 import Testing
 
@@ -16,6 +17,26 @@ struct RevocationsTests {
         var bearer = TokenBearer()
         (bearer.subject, bearer.tokenID) = (subject, id)
         return bearer
+    }
+
+    @Test("a revocation and a logout apply even if their files are damaged")
+    func damagedFiles() throws {
+        let path = FileManager.default.temporaryDirectory.appending(path: "piko-\(UUID())").path()
+        defer { try? FileManager.default.removeItem(atPath: path) }
+        func open() throws -> NodeTable {
+            try NodeTable(in: TableFolder(path: path), failClosed: Revocations.failClosed, log: log)
+        }
+        let (table, before) = (try open(), WallTime.now - .seconds(1))
+        try table.write(Revocations.kind, "bob", value: .object([]))
+        try table.write(Revocations.logouts, "ann", value: WallTime(unixMilliseconds: 5))
+        table.finish()
+        for (kind, name) in [("revoked", "bob"), ("logout", "ann")] {
+            try Data().write(to: URL(filePath: "\(path)/\(TableFolder.file(of: kind, name))"))
+        }
+        let again = try open()
+        defer { again.finish() }
+        #expect(Revocations(again).isRevoked([BearerName("bob")]))
+        #expect(again["logout", "ann"].flatMap { UInt64($0.value) } ?? 0 >= before.unixMilliseconds)
     }
 
     @Test("a lock-out holds for every spelling of a name, until the last entry for it is taken back")

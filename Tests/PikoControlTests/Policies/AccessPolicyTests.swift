@@ -185,7 +185,7 @@ struct AccessPolicyTests {
         for port in [first, second] { #expect(try port.send("web", cookie("ann.web")).text == ann) }
         try first.revocations.logOut("ann", at: WallTime(unixMilliseconds: 2), until: WallTime(unixSeconds: 1 << 33))
         #expect(try first.send("web", cookie("ann.web")).text == unknown)
-        try second.table.write(Revocations.kind, "ann@example.com", value: nil)
+        try second.table.write(Revocations.kind, "ann@example.com", value: .object([]))
         #expect(try second.send("web", cookie("ann.web")).text == "403 locked out")
     }
 

@@ -51,14 +51,14 @@ import Testing
     func fullResponse() {
         var sent = HandshakeResponse(nodeID: "n1", nodeCount: 3)
         (sent.acceptsHalfClose, sent.healthVersion, sent.hosts) = (true, 3, ["a.test", "b.test"])
-        (sent.publicURL, sent.seenAs) = (PublicURL("https://piko.test"), "127.0.0.1:5")
+        (sent.publicURL, sent.seenAs) = (PublicURL("https://*.piko.test"), "127.0.0.1:5")
         sent.ports = [HostPort(host: "", port: 22), HostPort(host: "a.test", port: 23)]
         (sent.missingCertificate, sent.otherAgent, sent.allow, sent.laneSecret) = (.randomName, "?", "1,ops", "0.1.2.3")
         (sent.sendsPreambles, sent.hasChannels, sent.namesCallers, sent.confirmsNetwork) = (true, true, true, true)
         (sent.confirmsLane, sent.listener, sent.mark) = (true, "l1", AgentMark("abcdefgh"))
         let wire = lines(
             "node: n1", "nodes: 3", "half-close: 1", "health: 3", "hosts: a.test,b.test",
-            "public-url: https://piko.test", "seen-as: 127.0.0.1:5", "ports: :22,a.test:23",
+            "public-url: https://*.piko.test", "seen-as: 127.0.0.1:5", "ports: :22,a.test:23",
             "no-certificate: random-name", "shared: ?", "resume: 1", "channel: 1", "callers: 1", "protocol: network",
             "allow: 1,ops", "lanes: 0.1.2.3", "lane: 1", "listener: l1", "mark: abcdefgh")
         #expect(sent.lines == wire)
