@@ -97,7 +97,7 @@ private struct Listener {
             default: break
             }
         }
-        precondition(node.nextTick > 0 && node.nodes.count <= 2049)
+        precondition(node.nextTick > .distantPast && node.nodes.count <= 2049)
     }
 
     /// Checks that other nodes could not change this node's own state, and that the view shows their endpoints.
