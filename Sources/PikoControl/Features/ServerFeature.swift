@@ -4,6 +4,7 @@
 
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 package protocol ServerFeature: AnyObject, SendableMetatype {
     static var name: FeatureName { get }
