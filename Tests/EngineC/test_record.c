@@ -56,7 +56,7 @@ static uint64_t replaced;
 static void both_directions(void *ctx) {
     (void)ctx;
     fake *f = recorded(7);
-    uint64_t id = f->stream.record;
+    uint64_t id = f->stream.tap_id;
     CHECK_EQUAL(cuv_stream_deliver(&f->stream, bytes, 3000), 0);
     CHECK_EQUAL(cuv_stream_deliver(&f->stream, bytes + 3000, 3000), 0);
     cuv_span spans[] = {{bytes, 10}, {bytes + 10, 5000}};
@@ -68,7 +68,7 @@ static void both_directions(void *ctx) {
     cuv_record_restart(&f->stream);
     CHECK(cuv_recorder_changes(recorder) > changes);
     CHECK(get(id).ended_ns > 0 && get(id).broken == CUV_COMPLETE);
-    replaced = f->stream.record;
+    replaced = f->stream.tap_id;
     CHECK(replaced > id && get(replaced).label == 7 && get(replaced).began_ns == 0);
     cuv_record latest;
     uint64_t first;
@@ -86,7 +86,7 @@ static void is_broken(void *ctx) {
 static void long_stream(void *ctx) {
     (void)ctx;
     fake *f = recorded(0);
-    uint64_t id = f->stream.record;
+    uint64_t id = f->stream.tap_id;
     for (size_t at = 0; at < LARGE; at += 65536) CHECK_EQUAL(cuv_stream_deliver(&f->stream, bytes + at, 65536), 0);
     check_kept(id, CUV_RECEIVED, CUV_RECORD_BYTES);
     CHECK_EQUAL(get(id).bytes[CUV_RECEIVED], LARGE);
@@ -97,7 +97,7 @@ static void long_stream(void *ctx) {
 static void messages(void *ctx) {
     (void)ctx;
     fake *f = recorded(0);
-    uint64_t id = f->stream.record;
+    uint64_t id = f->stream.tap_id;
     CHECK_EQUAL(cuv_stream_deliver(&f->stream, bytes, SMALL), 0);
     cuv_record_messages(&f->stream);
     CHECK_EQUAL(cuv_stream_deliver(&f->stream, bytes + SMALL, SMALL), 0);
@@ -119,7 +119,7 @@ static void many_streams(void *ctx) {
     memcpy(bytes + HEAD - 4, "\r\n\r\n", 4);
     for (int i = 0; i < STREAMS; i++) {
         fake *f = recorded((uint32_t)i);
-        ids[i] = f->stream.record;
+        ids[i] = f->stream.tap_id;
         size_t count = i % 50 ? 8000 : 1 << 20;
         for (size_t at = 0; at < count; at += 8000) CHECK_EQUAL(cuv_stream_deliver(&f->stream, bytes + at, 8000), 0);
         CHECK_EQUAL(cuv_stream_write(&f->stream, bytes, 8000, false), 0);
@@ -145,7 +145,7 @@ static void many_streams(void *ctx) {
 static void outlived(void *ctx) {
     (void)ctx;
     fake *old = recorded(9);
-    uint64_t id = old->stream.record, changes = cuv_recorder_changes(recorder), first;
+    uint64_t id = old->stream.tap_id, changes = cuv_recorder_changes(recorder), first;
     cuv_recorder_clear(recorder);
     CHECK(cuv_recorder_changes(recorder) > changes && count_all() == 0);
     CHECK_EQUAL(cuv_stream_deliver(&old->stream, bytes, SMALL), 0);
@@ -153,7 +153,7 @@ static void outlived(void *ctx) {
     cuv_record_restart(&old->stream);
     cuv_record next;
     CHECK_EQUAL(cuv_recorder_list(recorder, 0, &next, 1, &first), 1);
-    CHECK(next.label == 9 && next.id == old->stream.record && next.id >= first && id < first);
+    CHECK(next.label == 9 && next.id == old->stream.tap_id && next.id >= first && id < first);
     cuv_stream_close(&old->stream);
 }
 
