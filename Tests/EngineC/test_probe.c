@@ -57,7 +57,25 @@ static void is_taken(void) {
     CHECK_EQUAL(bound.port, place.port);
 }
 
+static int bind_exclusively(const cuv_address *place) {
+    struct sockaddr_in at = {
+        .sin_family = AF_INET, .sin_port = htons(place->port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    int fd = socket(AF_INET, SOCK_STREAM, 0);
+    int error = bind(fd, (struct sockaddr *)&at, sizeof at) == 0 ? 0 : errno;
+    close(fd);
+    return error;
+}
+
+// The system does not choose a bound port for another socket.
+static void a_chosen_port_stays_bound(void) {
+    cuv_address any, place;
+    CHECK_EQUAL(cuv_address_parse(&any, "127.0.0.1", 0), 0);
+    CHECK_EQUAL(cuv_listen_probe(&any, &place), 0);
+    CHECK_EQUAL(bind_exclusively(&place), EADDRINUSE);
+}
+
 int main(void) {
+    a_chosen_port_stays_bound();
     is_free_and_takes_nobody();
     is_taken();
     return 0;

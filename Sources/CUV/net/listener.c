@@ -14,6 +14,7 @@
 
 #include "core/fd_store.h"
 #include "cuv_unix.h"
+#include "port_reservation.h"
 #include "tcp.h"
 
 enum {
@@ -233,7 +234,11 @@ static int bound_socket(const cuv_address *at, bool shared, int *error) {
 
 static int listening_socket(const cuv_address *at, int backlog, bool shared, int *error) {
     int fd = bound_socket(at, shared, error);
-    if (fd < 0 || listen(fd, backlog) == 0) return fd;
+    if (fd < 0) return fd;
+    if (listen(fd, backlog) == 0) {
+        cuv_port_release(at->port);
+        return fd;
+    }
     *error = -errno;
     close(fd);
     return -1;
@@ -255,7 +260,11 @@ int cuv_listen_probe(const cuv_address *at, cuv_address *bound) {
     int fd = bound_socket(at, false, &error);
     if (fd < 0) return error;
     error = address_of(fd, bound);
-    close(fd);
+    if (error == 0 && at->port == 0) {
+        cuv_port_reserve(bound->port, fd);
+    } else {
+        close(fd);
+    }
     return error;
 }
 
