@@ -100,8 +100,9 @@ def test_a_button_copies_the_code_for_the_terminal(office):
     browser.get(f"{office.url}/_piko/login/program?challenge={'c' * 43}")
     log_in(office)
     office.page.press("Yes, log in")
+    copy = office.page.find("button", "Copy")  # waits for the next page
     browser.execute_script("navigator.clipboard.writeText = async (text) => { document.body.dataset.copied = text }")
-    office.page.press("Copy")
+    copy.click()
     office.page.find("button", "Copied")
     assert browser.execute_script("return document.body.dataset.copied") == office.page.find("code").text
 
