@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// How piko signs what it asks an CA, and how it calls the operator's program for DNS records.
+// How piko signs what it asks a CA, and how it calls the operator's program for DNS records.
 
 import Dispatch
 import FoundationEssentials

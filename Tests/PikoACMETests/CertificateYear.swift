@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A year of three nodes with up to 60 names and an CA that works on one day of each third of a certificate's
+// A year of three nodes with up to 60 names and a CA that works on one day of each third of a certificate's
 // life. On the other days it is away, slow, full or refuses. Nodes restart and lose their disks, disks are full, clocks
 // jump.
 

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Keeps a port that the system has chosen bound until its listener exists. Otherwise the system could choose it for a
 // second server, and with SO_REUSEPORT both would listen there without an error. Any thread.
-#pragma once
+#ifndef PORT_RESERVATION_H
+#define PORT_RESERVATION_H
 
 #include <stdint.h>
 
@@ -11,3 +12,5 @@ void cuv_port_reserve(uint16_t port, int fd);
 
 /// Ends the reservation of `port`, if there is one.
 void cuv_port_release(uint16_t port);
+
+#endif

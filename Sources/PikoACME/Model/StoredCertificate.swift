@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A certificate from an CA, as the shared table has it: one line that says what it is, then the certificate,
+// A certificate from a CA, as the shared table has it: one line that says what it is, then the certificate,
 // those of its authorities, and its key. A plain value.
 
 import PikoCore
