@@ -148,6 +148,30 @@ static void a_silent_lane_times_out_and_its_lost_bytes_take_the_tunnel(void) {
     end(f);
 }
 
+static void a_reused_stream_id_does_not_inherit_the_copies_of_a_lane(bool is_acknowledged) {
+    fixture *f = begin_at(50);
+    for (int i = 0; i < 2; i++) {
+        feed(f, WINDOW, SYN, 1 + 2 * i, 0);
+        CHECK_EQUAL(cuv_stream_write(f->h[i]->stream, zeroes, FIRST, false), 0);
+        turn(f->loop);
+    }
+    pass(f, 200);
+    tap *lane = add_lane(f, 1);
+    add_lane(f, 2);
+    CHECK(sent_on(lane) > 0);
+    for (int i = 0; i < 2; i++) {
+        feed(f, WINDOW, RST, 1 + 2 * i, 0);
+        pass(f, 100);
+        feed(f, WINDOW, SYN, 1 + 2 * i, 0);
+    }
+    CHECK_EQUAL(f->accepted, 4);
+    if (is_acknowledged) feed_lane(lane, (cw_lane_header){CW_LANE_ACK, 0, sent_on(lane), 0}, "");
+    else feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_CLOSED, 1, 0);
+    pass(f, 100);
+    CHECK(!f->closed && !f->h[2]->closed && !f->h[3]->closed);
+    end(f);
+}
+
 static void a_retired_lane_closes_even_if_the_peer_keeps_sending(void) {
     fixture *f = begin_at(50);
     upload(f, 1);
@@ -288,6 +312,8 @@ int main(void) {
     streams_wait_only_while_a_lane_is_expected(false);
     a_stream_ends_when_its_lane_has_delivered();
     a_silent_lane_times_out_and_its_lost_bytes_take_the_tunnel();
+    a_reused_stream_id_does_not_inherit_the_copies_of_a_lane(true);
+    a_reused_stream_id_does_not_inherit_the_copies_of_a_lane(false);
     a_retired_lane_closes_even_if_the_peer_keeps_sending();
     a_lane_that_was_reported_closed_before_its_hello_delivers_nothing();
     copies_get_only_a_part_of_the_memory();

@@ -41,6 +41,12 @@ static cw_lane_header *oldest(yamux_lane *lane) {
     return &lane->oldest;
 }
 
+// Returns NULL if the stream has closed. A faulty peer may have opened another one with the same ID since.
+static yamux_stream *stream_with_copies(cuv_yamux *session, uint32_t id) {
+    yamux_stream *stream = yamux_table_find(&session->table, id);
+    return stream && stream->route && stream->route->unacked > 0 ? stream : NULL;
+}
+
 // Releases the next `count` bytes of the oldest frame, and moves them to `out` unless it is NULL.
 static void release(yamux_lane *lane, uint32_t count, uint8_t *out) {
     size_t before = lane->copies.count;
@@ -51,7 +57,7 @@ static void release(yamux_lane *lane, uint32_t count, uint8_t *out) {
     lane->oldest.value += count;
     lane->oldest.length -= count;
     if (lane->oldest.length > 0) return;
-    yamux_stream *stream = yamux_table_find(&lane->session->table, lane->oldest.stream);
+    yamux_stream *stream = stream_with_copies(lane->session, lane->oldest.stream);
     if (!stream || --stream->route->unacked > 0) return;
     if (!stream->turn.next) lane_leave(stream->route);
     yamux_settle(stream);
@@ -69,7 +75,7 @@ void lanes_resend(yamux_lanes *lanes, size_t max) {
     cw_lane_header frame = *oldest(lane);
     uint32_t count = (uint32_t)cuv_smaller(frame.length, max);
     // The stream may have been reset here. At the peer, its RST waits for these bytes.
-    yamux_stream *stream = yamux_table_find(&session->table, frame.stream);
+    yamux_stream *stream = stream_with_copies(session, frame.stream);
     if (stream) stream->route->announced = frame.value + count;
     yamux_put(session, CW_YAMUX_LANE_NOTE, CW_LANE_OFFSET, frame.stream, frame.value);
     uint8_t *payload = yamux_put_data(session, frame.stream, count);
