@@ -115,7 +115,7 @@ public final class TLSContext: @unchecked Sendable {
         precondition(cuv_tls_context_share_tickets(raw, secrets.flatMap(\.self), secrets.count) == 0, "no memory")
     }
 
-    /// It is at least this time. Clients then refuse certificates that ended before, also if the
+    /// It is at least this time. Clients then refuse certificates that expired before, even if the
     /// clock of this machine is late.
     public static func know(time: WallTime) { cuv_tls_know_time(Int64(clamping: time.wholeUnixSeconds)) }
 

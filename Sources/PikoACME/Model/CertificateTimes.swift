@@ -30,7 +30,7 @@ struct ValidityPeriod: Equatable, Sendable {
 /// CA works is missed. That is well within the limit of 5 failed proofs of a name in an hour.
 enum RetryBackoff {
     static let maximum: TimeAmount = .hours(12)
-    /// How often a CA may refuse a name in an hour, whoever wants to try again.
+    /// How often a CA may refuse a name in an hour, regardless of which node retries.
     private static let hourly = 4
 
     /// When the next try is permitted, however often piko is started or reloaded.

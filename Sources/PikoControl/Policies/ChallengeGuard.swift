@@ -36,7 +36,7 @@ extension CertificateNames {
     package init(_ configuration: ServerConfiguration, withHosts: Bool = true) {
         let domain = configuration.domain
         self.init(
-            // Agents and other nodes use the bare name also if the endpoints have other domains.
+            // Agents and other nodes use the bare name even if the endpoints have other domains.
             domains: configuration.proxy.domains + (domain.isEmpty ? [] : [domain]),
             hosts: withHosts ? configuration.hosts.filter { $0.tls.cert.isEmpty }.map(\.host) : [],
             hasWildcards: !configuration.acme.dnsHook.isEmpty)

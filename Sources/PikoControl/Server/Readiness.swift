@@ -17,9 +17,9 @@ final class Readiness: Sendable {
     let isInMinority = Atomic<Bool>(false)
     private let startedAt = Deadline.now
 
-    /// Time after which agents get in although no other node has answered: all others may be gone.
+    /// Time after which agents are accepted although no peer has responded: all peers may be offline.
     private static let joiningTime: TimeAmount = .seconds(10)
-    /// Time after which clients get in although the keys of their tokens could not be read.
+    /// Time after which clients are accepted although the keys of their tokens could not be read.
     private static let keyTime: TimeAmount = .seconds(30)
 
     private func isOlder(than time: TimeAmount) -> Bool { Deadline.now - startedAt >= time }

@@ -121,7 +121,7 @@ final class ServerNode: Sendable {
         return settings
     }
 
-    /// The other active nodes that do not check who gets in. Empty if this node has no rules either.
+    /// The other active nodes that enforce no access rules. Empty if this node has no rules either.
     var openNodes: [String] {
         configuration.access.isEmpty ? [] : otherNodes.filter { !$0.checksAccess }.map(\.id)
     }

@@ -24,7 +24,7 @@ final class BalancerConnection: ConnectionHandler {
     private var timer: Timer?
     /// Whether the load balancer has sent a header without a client, and nothing else.
     private var mayBeCheck = false
-    /// For how long such a connection may end, before the service hears of it.
+    /// For how long such a connection may end, before it reaches the service.
     private static let checkTime: TimeAmount = .milliseconds(100)
 
     /// - Parameters:

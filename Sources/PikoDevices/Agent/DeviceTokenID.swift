@@ -7,7 +7,7 @@ import PikoTokens
 
 extension TokenID {
     /// Returns the name under which the token in a file is locked out: its id. For a device it is the device's name,
-    /// because whoever has its token can have renewed it.
+    /// because any holder of its token may have renewed it.
     package static func of(file path: String) throws(ConfigurationError) -> String {
         do throws(DialFailure) {
             let text = try TokenFile.read(path, otherwise: "", key: "--token-file")
