@@ -38,14 +38,19 @@ package struct MemberProofs: Sendable {
 
 /// A node's view of its cluster. Any thread.
 package final class Cluster: Sendable {
-    private let secrets = Mutex(MemberProofs())
+    /// A struct, not a tuple: each `withLock` would wrap a tuple's closure in another reabstraction thunk.
+    private struct Requirement {
+        var features: [String] = []
+        var isReserved: @Sendable (String) -> Bool = { _ in false }
+    }
 
+    private let secrets = Mutex(MemberProofs())
     private let view: Mutex<ClusterView>
     private let changes = Atomic<UInt64>(0)
     private let onEndpoints: @Sendable (ClusterView, [String]) -> Void
     private let isSticky = Atomic(false)
     private let departed = Mutex(DepartedAgents())
-    private let guarded = Mutex<(features: [String], isReserved: @Sendable (String) -> Bool)?>(nil)
+    private let requirement = Mutex(Requirement())
     private let hasUnfitPeers = Atomic(false)
     package let localID: String
     package let lookups = PeerLookups()
@@ -79,17 +84,17 @@ package final class Cluster: Sendable {
     /// Keeps the requests for some endpoints away from peers that lack a feature of this node: such a peer would
     /// let any agent serve them. Call it before gossip starts.
     package func require(_ features: [String], for isReserved: @escaping @Sendable (_ endpoint: String) -> Bool) {
-        guarded.withLock { $0 = (features, isReserved) }
+        requirement.withLock { $0 = Requirement(features: features, isReserved: isReserved) }
     }
 
     private var unfitPeers: [String] {
-        let features = guarded.withLock { $0?.features } ?? []
+        let features = requirement.withLock { $0.features }
         return nodes.filter { $0.id != localID && !features.allSatisfy($0.features.contains) }.map(\.id)
     }
 
     /// The nodes that must not get a request for the endpoint.
     private func excluded(_ tried: [String], for endpoint: String) -> [String] {
-        guard hasUnfitPeers.load(ordering: .relaxed), guarded.withLock({ $0?.isReserved })?(endpoint) == true else {
+        guard hasUnfitPeers.load(ordering: .relaxed), requirement.withLock({ $0.isReserved })(endpoint) else {
             return tried
         }
         return tried + unfitPeers

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: MIT
+// Selection of a node for endpoints that need a feature which some peers lack.
+
+import PikoCore
+import Synchronization
+import Testing
+
+@testable import PikoCluster
+
+struct ReservedEndpointTests {
+    /// Each selection once wrapped the predicate in another thunk, until the stack of a busy node overflowed.
+    @Test func theStackDoesNotGrowWithTheNumberOfSelections() {
+        let frames = Mutex<[UInt]>([])
+        let cluster = Cluster(localID: "a")
+        cluster.require(["tenants"]) { endpoint in
+            var local = 0
+            let address = withUnsafeMutablePointer(to: &local) { UInt(bitPattern: $0) }
+            frames.withLock { $0.append(address) }
+            return endpoint == "acme-app"
+        }
+        cluster.apply(.added(id: "b"))
+        cluster.apply(.proxyAddress(id: "b", "10.0.0.2:8000"))
+        cluster.apply(.adminAddress(id: "b", "10.0.0.2:8002"))
+        for endpoint in ["acme-app", "shop"] { cluster.apply(.endpoint(id: "b", endpoint: endpoint, listeners: 1)) }
+
+        var random = SystemRandomNumberGenerator()
+        #expect(cluster.select(endpoint: "acme-app", excluding: [], using: &random) == nil)
+        frames.withLock { $0 = [] }
+        let nodes = (0..<100).map { _ in cluster.select(endpoint: "shop", excluding: [], using: &random)?.id }
+        #expect(Set(nodes) == ["b"])
+        #expect(frames.withLock { Set($0).count } == 1)
+    }
+}
