@@ -123,17 +123,18 @@ def wireguard_figure(plan: Any) -> Figure:
                 taken.append(wireguard(net, peer, 2 * plan.seconds))
             print(f"    WireGuard to {peer}: {taken[-1]:.1f} Mbit/s", flush=True)
     direct, ours = map(statistics.median, speeds.values())
-    return Figure("udp-loss", "WireGuard, 1 % loss, 50 ms, beside no tunnel", "Mbit/s", 0.9, False, ours, direct)
+    return Figure("udp-loss", "WireGuard through piko vs. direct, 1 % loss: throughput", "Mbit/s", 0.9, False, ours,
+                  direct)
 
 
 def udp_loss(plan: Any) -> list[Figure]:
     if plan.yardsticks_only:
         return []
     rows = [
-        ("a game, 5 % loss, 50 ms: lost or over 20 ms late", 5.5, late_share(plan, 0.02, loss=5)),
-        ("a game inside the tunnel, 1 % loss, 50 ms: lost or over 50 ms late", 0.5,
+        ("game traffic, 5 % loss: packets lost or over 20 ms late", 5.5, late_share(plan, 0.02, loss=5)),
+        ("game traffic with UDP blocked, 1 % loss: packets lost or over 50 ms late", 0.5,
          late_share(plan, 0.05, loss=1, blocks_udp=True)),
-        ("a game inside the tunnel, 20 Mbit/s, while another client sends 29 Mbit/s: lost", 0,
+        ("game traffic with UDP blocked, another client sends 29 Mbit/s into a 20 Mbit/s link: packets lost", 0,
          late_share(plan, float("inf"), 3000, loss=0, mbit=20, blocks_udp=True)),
     ]
     shares = [Figure("udp-loss", work, "%", limit, True, ours, compares=False) for work, limit, ours in rows]

@@ -9,15 +9,16 @@ import re
 import subprocess
 
 HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", "", "Piko 0.9"]
-PAGE_HEADINGS = ["workload", "baseline", "piko", "ratio", "Piko 0.9"]
+PAGE_HEADINGS = ["workload", "baseline", "piko", "piko ÷ baseline", "Piko 0.9"]
 MEASURED = "Measured {date} on {machine}, {plan}.\nCommit {commit}. {noise}"
-NETWORK = "Across a real network"
+NETWORK = "Over an emulated WAN link"
+LANES = "With and without lanes"
 DEFAULTS = "With the default settings"
 OTHERS = "CPU, memory and UDP"
 
 
 def section_of(row):
-    return NETWORK if row.startswith("wan-") else DEFAULTS if row == "defaults" else OTHERS
+    return {"wan-lanes": LANES, "defaults": DEFAULTS}.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 
 def table(figures):
@@ -35,9 +36,9 @@ def write(path, section, figures, plan):
     measured = MEASURED.format(
         date=datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         machine=machine(),
-        plan=f"{plan.rounds} rounds" + (f" of {plan.seconds} s" if section != NETWORK else ""),
+        plan=f"{plan.rounds} rounds" + (f" of {plan.seconds} s" if section not in (NETWORK, LANES) else ""),
         commit=commit(),
-        noise=f"Other programs used up to {noise:.0%} of the machine meanwhile." if noise > 0.03 else "",
+        noise=f"Other processes used up to {noise:.0%} of the CPU during a round." if noise > 0.03 else "",
     ).strip()
     columns = len(PAGE_HEADINGS) - (section != OTHERS)
     rows = markdown(PAGE_HEADINGS[:columns], [figure.page_cells()[:columns] for figure in figures])
@@ -51,7 +52,7 @@ def write(path, section, figures, plan):
 def machine():
     with open("/proc/cpuinfo", encoding="ascii") as file:
         model = next((line.split(":")[1].strip() for line in file if line.startswith("model name")), "unknown CPU")
-    return f"{os.cpu_count()} × {model}, Linux {os.uname().release.split('-')[0]}"
+    return f"{os.cpu_count()} vCPUs ({model}), Linux {os.uname().release.split('-')[0]}"
 
 
 def commit():

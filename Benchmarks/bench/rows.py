@@ -119,7 +119,7 @@ def small(plan):
     work = "12-byte responses, 32 connections: "
     return [
         fill(
-            Figure("small", work + "CPU a request", "µs", 0.55, True, original="12 to 13 ×"),
+            Figure("small", work + "CPU per request", "µs", 0.55, True, original="12 to 13 ×"),
             samples,
             cpu_per_request,
             "nginx",
@@ -131,7 +131,7 @@ def small(plan):
             "nginx",
         ),
         fill(
-            Figure("small", work + "p99", "µs", 1, True, original="9 ×"),
+            Figure("small", work + "latency, p99", "µs", 1, True, original="9 ×"),
             samples,
             lambda one: one["p99"] * 1e6,
             "nginx",
@@ -141,14 +141,14 @@ def small(plan):
 
 def defaults(plan):
     samples = http_row(plan, "/", 32, nginx_logging_chain, piko_default_chain)
-    figure = Figure("defaults", "12-byte responses, 32 connections: CPU a request", "µs", 0.7, True)
+    figure = Figure("defaults", "12-byte responses, 32 connections: CPU per request", "µs", 0.7, True)
     return [fill(figure, samples, cpu_per_request, "nginx")]
 
 
 def tokens(plan):
     figure = Figure(
         "tokens",
-        "12-byte responses with a token, 32 connections, beside the same without: CPU a request",
+        "12-byte responses, 32 connections, with vs. without a JWT: CPU per request",
         "µs",
         1.1,
         True,
@@ -171,7 +171,7 @@ def tokens(plan):
 
 
 def nodes(plan):
-    work = "12-byte responses, 32 connections, two nodes instead of one: CPU a request"
+    work = "12-byte responses, 32 connections, through two nodes vs. one: CPU per request"
     figure = Figure("nodes", work, "µs", 1.5, True)
     if plan.yardsticks_only:
         return [figure]
@@ -181,13 +181,13 @@ def nodes(plan):
 
 def latency(plan):
     samples = http_row(plan, "/", 1)
-    figure = Figure("latency", "12-byte responses, 1 connection: p50", "µs", 1, True, original="4 ×")
-    cost = Figure("latency", "12-byte responses, 1 connection: CPU a request", "µs", 1, True)
+    figure = Figure("latency", "12-byte responses, 1 connection: latency, p50", "µs", 1, True, original="4 ×")
+    cost = Figure("latency", "12-byte responses, 1 connection: CPU per request", "µs", 1, True)
     return [fill(figure, samples, lambda one: one["p50"] * 1e6, "nginx"), fill(cost, samples, cpu_per_request, "nginx")]
 
 
 def large(plan):
-    figure = Figure("large", "1 MiB responses, 4 connections: CPU a request", "µs", 1.5, True, original="2.9 ×")
+    figure = Figure("large", "1 MiB responses, 4 connections: CPU per request", "µs", 1.5, True, original="2.9 ×")
     return [fill(figure, http_row(plan, "/1m", 4), cpu_per_request, "nginx")]
 
 
@@ -206,7 +206,7 @@ def http2(plan):
                 if chain.name == "piko":  # This port of nginx speaks HTTP/2 only.
                     wait_answer(stage, chain.port)
                 measure(chain, 1)
-            title = f"HTTP/2, {work} responses, {connections} connections × {streams} streams: CPU a request"
+            title = f"HTTP/2, {work} responses, {connections} connections × {streams} streams: CPU per request"
             figure = Figure("http2", title, "µs", 1.0, True)
             figures.append(fill(figure, alternate(plan, stage, chains, measure), cpu_per_request, "nginx"))
     return figures
@@ -222,7 +222,7 @@ def grpc(plan):
 
         for chain in chains:
             measure(chain, 1)
-        figure = Figure("grpc", "gRPC, unary calls, 1 connection: p50", "µs", 1.1, True)
+        figure = Figure("grpc", "gRPC, unary calls, 1 connection: latency, p50", "µs", 1.1, True)
         return [fill(figure, alternate(plan, stage, chains, measure), lambda one: one["p50"] * 1e6, "nginx")]
 
 
@@ -230,11 +230,11 @@ def tcp(plan):
     figures = []
     with Stage() as stage:
         chains = plan.chains(stage, tcp_service(stage), haproxy_chain, piko_tcp_chain)
-        for reverse, direction, original in ((False, "up", "7.6 ×"), (True, "down", "3.6 ×")):
+        for reverse, direction, original in ((False, "upload", "7.6 ×"), (True, "download", "3.6 ×")):
             for chain in chains:
                 wait_stream(stage, chain.port, reverse)
             samples = alternate(plan, stage, chains, lambda chain, r=reverse: load.iperf3(chain.port, plan.seconds, r))
-            figure = Figure("tcp", f"TCP through three hops, {direction}: CPU s/GiB", "s", 0.85, True,
+            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 0.85, True,
                             original=original)
             figures.append(fill(figure, samples, cpu_per_gib, "haproxy"))
     return figures
@@ -257,14 +257,14 @@ def delay(plan):
     figures = [
         Figure(
             "delay",
-            f"one stream, {ROUND_TRIP_MS} ms round trip on the tunnel, {way}",
+            f"one TCP {way}, {ROUND_TRIP_MS} ms RTT between agent and node: throughput",
             "MB/s",
             100,
             False,
             compares=False,
             original=original,
         )
-        for way, original in (("up", "2.4 MB/s"), ("down", "4.9 MB/s"))
+        for way, original in (("upload", "2.4 MB/s"), ("download", "4.9 MB/s"))
     ]
     if plan.yardsticks_only:
         return figures
@@ -283,21 +283,21 @@ def resume(plan):
     if plan.yardsticks_only:
         return figures
     for relay, quantity, unit, limit, work in (
-        (None, cpu_per_gib, "s", 1.05, "CPU s/GiB"),
-        (delay_relay, lambda one: one["bytes"] / one["seconds"] / 1e6, "MB/s", 0.97, "50 ms round trip"),
+        (None, cpu_per_gib, "s", 1.05, "CPU per GiB"),
+        (delay_relay, lambda one: one["bytes"] / one["seconds"] / 1e6, "MB/s", 0.97, "throughput at 50 ms RTT"),
     ):
         with Stage() as stage:
             service = tcp_service(stage)
             through = relay and (lambda upstream: delay_relay(stage, upstream))
             chains = [piko_tcp_chain(stage, service, through, "plain", ["--connect.resume", "0"]),
                       piko_tcp_chain(stage, service, through, "resumable")]
-            for reverse, direction in ((False, "up"), (True, "down")):
+            for reverse, direction in ((False, "upload"), (True, "download")):
                 for chain in chains:
                     wait_stream(stage, chain.port, reverse)
                 samples = alternate(
                     plan, stage, chains, lambda one, r=reverse: load.iperf3(one.port, 2 * plan.seconds, r))
-                figure = Figure("resume", f"resumable connections beside others, {direction}: {work}", unit, limit,
-                                relay is None)
+                figure = Figure("resume", f"TCP {direction}, with vs. without session resumption: {work}", unit,
+                                limit, relay is None)
                 figures.append(fill(figure, samples, quantity, "plain"))
     return figures
 
@@ -328,7 +328,7 @@ def idle(plan):
     figures = [
         Figure(
             "idle",
-            f"idle tunnel, one of {IDLE_TUNNELS:,}: memory on the {side}",
+            f"{IDLE_TUNNELS:,} idle tunnels: {side} memory per tunnel",
             "KiB",
             limit,
             True,
@@ -384,7 +384,7 @@ function init(args) wrk.headers["Host"] = "two-" .. number .. ".test" end
 
 
 def loops(plan):
-    figure = Figure("loops", "two loops instead of one, two tunnels: CPU a request", "µs", 1.15, True)
+    figure = Figure("loops", "two tunnels, two event loops vs. one: CPU per request", "µs", 1.15, True)
     if plan.yardsticks_only:
         return [figure]
     with Stage() as stage:
@@ -412,7 +412,7 @@ def two_tunnels(stage, service, count):
 
 def start(plan):
     figure = Figure(
-        "start", "server: start to first accepted request", "ms", 15, True, compares=False, original="14 ms"
+        "start", "server startup: time until the first response", "ms", 15, True, compares=False, original="14 ms"
     )
     if plan.yardsticks_only:
         return [figure]
@@ -460,7 +460,8 @@ def handshakes(plan):
 
 def pieces(plan):
     """A service that writes head and body separately. Without a proxy, its second piece waits for the client's system."""
-    figure = Figure("pieces", "GET to Python's http.server, 1 connection: p50", "ms", 2, True, compares=False)
+    work = "a service that sends head and body in two writes, 1 connection: latency, p50"
+    figure = Figure("pieces", work, "ms", 2, True, compares=False)
     if plan.yardsticks_only:
         return [figure]
     with Stage() as stage:

@@ -90,6 +90,7 @@ def memory(stage):
 
 
 def figures():
-    return (Figure("sdk", "64 KiB messages back and forth, 4 connections, beside agent and forward: throughput",
+    return (Figure("sdk", "Swift SDK vs. agent and forward, echo of 64 KiB messages, 4 connections: throughput",
                    "MB/s", 0.7, False),
-            Figure("sdk", f"open connection of a listener, one of {OPEN:,}: memory", "KiB", 8, True, compares=False))
+            Figure("sdk", f"Swift SDK listener, {OPEN:,} open connections: memory per connection", "KiB", 8, True,
+                   compares=False))

@@ -26,8 +26,9 @@ LONGEST = 300  # seconds
 def figures():
     first, last = SIZES[0], SIZES[-1]
     return [
-        Figure("storm", f"{last:,} agents dial at once, beside {first:,}: time for each", "ms", 1.2, True),
-        Figure("storm", "requests meanwhile: p99", "ms", 20, True, compares=False),
+        Figure("storm", f"{last:,} vs. {first:,} agents connect at once with TLS: total time ÷ agents", "ms", 1.2,
+               True),
+        Figure("storm", f"requests while {last:,} agents connect: latency, p99", "ms", 20, True, compares=False),
     ]
 
 

@@ -65,13 +65,13 @@ def handshakes(plan, alternate):
 
 
 def small_figure():
-    return Figure("tls-small", "12-byte responses over TLS, 32 connections: CPU a request", "µs", 1.3, True)
+    return Figure("tls-small", "12-byte responses over TLS, 32 connections: CPU per request", "µs", 1.3, True)
 
 
 def big_figure():
-    return Figure("tls-big", "1 MiB responses over TLS, 4 connections: CPU a request", "µs", 1.3, True)
+    return Figure("tls-big", "1 MiB responses over TLS, 4 connections: CPU per request", "µs", 1.3, True)
 
 
 def handshake_figures():
     return (Figure("handshakes", f"full TLS handshakes (ECDSA P-256), {CLIENTS} clients", "/s", 0.9, False),
-            Figure("handshakes", "full TLS handshakes a second of CPU", "/s", 0.9, False))
+            Figure("handshakes", "full TLS handshakes per CPU second", "/s", 0.9, False))

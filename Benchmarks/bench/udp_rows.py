@@ -25,22 +25,22 @@ stream {{
 # The work, the number of clients, the size of packets (negative: mixed), how many a second, whether they come back,
 # and which figures that gives: quantity, unit, limit, whether that is the highest.
 LOADS = [
-    ("UDP, 1 client, 1,452 bytes, as many as possible", 1, 1452, 150_000, False,
+    ("UDP, 1 client, 1,452-byte packets, 150,000 sent per second", 1, 1452, 150_000, False,
      [("packets", "/s", 1.8, False), ("cpu", "µs", 0.45, True)]),
-    ("UDP, 100 clients, mixed sizes, as many as possible", 100, -1452, 150_000, False,
+    ("UDP, 100 clients, mixed sizes, 150,000 sent per second", 100, -1452, 150_000, False,
      [("packets", "/s", 1.5, False), ("cpu", "µs", 0.7, True)]),
-    ("UDP, 100 clients, 10,000 packets a second there and back", 100, 200, 10_000, True, [("cpu", "µs", 1.2, True)]),
-    ("UDP, 10 clients, 1,000 packets a second there and back", 10, 200, 1_000, True,
+    ("UDP echo, 100 clients, 10,000 packets per second", 100, 200, 10_000, True, [("cpu", "µs", 1.2, True)]),
+    ("UDP echo, 10 clients, 1,000 packets per second", 10, 200, 1_000, True,
      [("p50", "µs", 1.2, True), ("p99", "µs", 1.5, True)]),
 ]
 
 SESSIONS, BURST = 10_000, 1_000
 
 QUANTITIES: dict[str, tuple[str, Callable[[dict[str, float]], float]]] = {
-    "packets": ("delivered", lambda one: one["requests"] / one["seconds"]),
-    "cpu": ("CPU a packet", lambda one: one["cpu"] / one["requests"] * 1e6),
-    "p50": ("p50", lambda one: one["p50"] * 1e6),
-    "p99": ("p99", lambda one: one["p99"] * 1e6),
+    "packets": ("packets delivered", lambda one: one["requests"] / one["seconds"]),
+    "cpu": ("CPU per packet", lambda one: one["cpu"] / one["requests"] * 1e6),
+    "p50": ("latency, p50", lambda one: one["p50"] * 1e6),
+    "p99": ("latency, p99", lambda one: one["p99"] * 1e6),
 }
 
 
@@ -143,8 +143,8 @@ def sessions(plan: Any) -> list[Figure]:
         sizes = [(end - start) * 1024 / SESSIONS for start, end in zip(before, after, strict=True)]
         print(f"    lost of bursts: {lost}; bytes of a session: server {sizes[0]:.0f}, agent {sizes[1]:.0f}")
     return [
-        Figure("udp-sessions", f"UDP, bursts of {BURST:,} packets both ways: lost", "packets", 0, True, sum(lost),
-               compares=False),
-        Figure("udp-sessions", f"UDP session, one of {SESSIONS:,}: memory of server and agent", "bytes", 1000, True,
+        Figure("udp-sessions", f"UDP, bursts of {BURST:,} packets in each direction: lost", "packets", 0, True,
+               sum(lost), compares=False),
+        Figure("udp-sessions", f"{SESSIONS:,} UDP sessions: server and agent memory per session", "bytes", 1000, True,
                sum(sizes), compares=False),
     ]

@@ -77,14 +77,14 @@ class Row:
 
 
 def small(limit: float = 1.3) -> Quantity:
-    return Quantity("p50", "small requests, p50", "ms", limit)
+    return Quantity("p50", "latency of small requests, p50", "ms", limit)
 
 
 SPEED = Quantity("mbit", "throughput", "Mbit/s", 0.85)
 FULL_SPEED = replace(SPEED, limit=0.9)
-PAGE = Quantity("page", "30 kB on a new connection, p50", "ms", 1.5)
-FIRST = Quantity("time", "first answer, p50", "ms", 1.2)
-TIME = Quantity("time", "time", "ms", 1.2)
+PAGE = Quantity("page", "time to fetch 30 kB on a new connection, p50", "ms", 1.5)
+FIRST = Quantity("time", "time to first response, p50", "ms", 1.2)
+TIME = Quantity("time", "transfer time", "ms", 1.2)
 THIN, USUAL, FAST, LOSSY = Link(2, queue_ms=96), Link(20, queue_ms=35), Link(100), Link(100, loss=1)
 uploads = partial(busy, uploads=True)
 LOSS_ROWS = [
@@ -95,27 +95,29 @@ LOSS_ROWS = [
 ]
 GROUPS = {
     "wan-busy": [
-        Row("2 downloads, 2 Mbit/s", THIN, busy, [small(), SPEED]),
-        Row("2 downloads, 2 Mbit/s, HTTP, `connect.share`", THIN, busy, [small()], "http", flags=["--connect.share"]),
-        Row("2 uploads, 2 Mbit/s, HAProxy", THIN, uploads, [small(), SPEED], has_ingress=True),
-        Row("2 downloads, 20 Mbit/s", USUAL, busy, [small(), SPEED]),
-        Row("2 uploads, 20 Mbit/s, HAProxy", USUAL, uploads, [small(), SPEED], has_ingress=True),
+        Row("2 downloads, 2 Mbit/s link", THIN, busy, [small(), SPEED]),
+        Row("2 downloads, 2 Mbit/s link, HTTP, `connect.share`", THIN, busy, [small()], "http",
+            flags=["--connect.share"]),
+        Row("2 uploads, 2 Mbit/s link, HAProxy", THIN, uploads, [small(), SPEED], has_ingress=True),
+        Row("2 downloads, 20 Mbit/s link", USUAL, busy, [small(), SPEED]),
+        Row("2 uploads, 20 Mbit/s link, HAProxy", USUAL, uploads, [small(), SPEED], has_ingress=True),
     ],
     "wan-loss": [
         *LOSS_ROWS,
         Row("20 clients, 1 % loss", LOSSY, partial(crowd, clients=20, path="/5", pause=0.02),
-            [small(), Quantity("p99", "p99", "ms", 1.3)]),
+            [small(), Quantity("p99", "latency of small requests, p99", "ms", 1.3)]),
     ],
     "wan-cluster": [replace(row, title=f"{row.title}, 3 nodes", has_ingress=True, nodes=3) for row in LOSS_ROWS],
     "wan-far": [
-        Row("2 downloads, 2 Mbit/s, 80 ms, queue of 1.5 s", Link(2, 80, queue_ms=1460), partial(busy, seconds=25),
-            [small(1.2), SPEED]),
-        Row("2 downloads, 10 Mbit/s, 600 ms", Link(10, 600, queue_ms=300), partial(busy, seconds=25), [small(), SPEED]),
+        Row("2 downloads, 2 Mbit/s link, 80 ms RTT, 1.5 s of bufferbloat", Link(2, 80, queue_ms=1460),
+            partial(busy, seconds=25), [small(1.2), SPEED]),
+        Row("2 downloads, 10 Mbit/s link, 600 ms RTT", Link(10, 600, queue_ms=300), partial(busy, seconds=25),
+            [small(), SPEED]),
     ],
     "wan-single": [
-        Row("200 kB alone, 100 Mbit/s", FAST, partial(alone, path="/200000"), [TIME]),
-        Row("1 download, 100 Mbit/s", FAST, partial(busy, count=1), [small(), SPEED]),
-        Row("5 MB of JSON, 10 Mbit/s", Link(10, queue_ms=35), partial(alone, path="/rows"), [TIME]),
+        Row("200 kB on an idle link", FAST, partial(alone, path="/200000"), [TIME]),
+        Row("1 download", FAST, partial(busy, count=1), [small(), SPEED]),
+        Row("5 MB of JSON, 10 Mbit/s link", Link(10, queue_ms=35), partial(alone, path="/rows"), [TIME]),
     ],
     "wan-dial": [
         Row("new connection through a forward", FAST, new_connections, [FIRST], has_forward=True),
@@ -124,15 +126,15 @@ GROUPS = {
 }
 
 
-def beside_no_lanes(row: Row) -> Row:
+def with_lane_limits(row: Row) -> Row:
     quantities = [replace(each, limit=1.1 if each.unit == "ms" else 0.9) for each in row.quantities]
-    return replace(row, title=f"{row.title}, beside no lanes", quantities=quantities)
+    return replace(row, quantities=quantities)
 
 
 # Its yardstick is piko with `connect.lanes: 0`, in the rows that lanes are not made for.
 WITHOUT_LANES = "wan-lanes"
 GROUPS[WITHOUT_LANES] = [
-    beside_no_lanes(row) for name in ("wan-busy", "wan-loss", "wan-far", "wan-single") for row in GROUPS[name]
+    with_lane_limits(row) for name in ("wan-busy", "wan-loss", "wan-far", "wan-single") for row in GROUPS[name]
     if row not in LOSS_ROWS
 ]
 
