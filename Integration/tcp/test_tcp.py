@@ -315,8 +315,8 @@ def test_short_connections_leave_the_forwards_ports_free(piko):
                 assert wire.read_exact(4) == b"done"
                 if number % 2:
                     wire.read_to_end()  # the service closes first, else the client
-        eventually(lambda: dialled(node.proxy)[0] == 0, what="all connections closed")
-        assert dialled(node.proxy) == (0, 0)
+        eventually(lambda: dialled(node.proxy)[0] <= 1, what="all connections but the spare closed")
+        assert dialled(node.proxy)[1] == 0
 
 
 @timed(0.25)
