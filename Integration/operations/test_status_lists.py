@@ -47,6 +47,7 @@ LISTS = {
 }
 
 
+@pytest.mark.tokenless("gossip then has a second entry for each endpoint, with its owner")
 def test_lists_are_searched_and_come_in_pages_also_through_another_node(piko, service):
     home = piko.server("--cluster.node-id", "home")
     other = piko.server("--cluster.join", home.gossip)

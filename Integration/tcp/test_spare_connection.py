@@ -33,7 +33,7 @@ class Laptop:
 
     def __init__(self, piko, node, link, *flags):
         self.node, self.spares = node, 1
-        self.forward = piko.forward(f"{piko.scheme}://{link.addr}", "db", "--grace-period", "1s", *flags)
+        self.forward = piko.forward(f"http://{link.addr}", "db", "--grace-period", "1s", *flags)
         self.answered()
 
     def answered(self):
