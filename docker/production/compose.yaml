@@ -15,7 +15,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   stop_grace_period: 70s  # longer than grace_period
-  restart: unless-stopped
+  restart: always  # with unless-stopped, Docker may take `kill -s HUP` for a stop, and not start the node at boot
 
 x-cluster: &cluster
   DOMAIN: ${DOMAIN:?run ./init first}
@@ -65,7 +65,7 @@ services:
     volumes: ["./config:/usr/local/etc/haproxy:ro"]
     sysctls: {net.ipv4.ip_unprivileged_port_start: 0}  # HAProxy does not run as root
     cap_drop: [ALL]
-    restart: unless-stopped
+    restart: always
 
 # Addresses are fixed, because proxy.trusted_proxies must name the ingress and no other host.
 networks:
