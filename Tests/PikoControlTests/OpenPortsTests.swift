@@ -21,6 +21,7 @@ struct OpenPortsTests {
         #expect(keys(["8.8.4.4"]) { $0.cluster.join = ["other"] }.contains("cluster.gossip.keys"))
         #expect(keys([]) { $0.admin.bindAddr = HostPort(host: "8.8.4.4", port: 8002) } == ["admin.auth"])
         #expect(keys(["8.8.4.4"]) { $0.proxy.auth.hmacSecretKey = "s" } == ["upstream.auth", "admin.auth"])
+        #expect(keys(["8.8.4.4"]) { $0.upstream.tls.clientCAs = "ca.pem" } == ["proxy.auth", "admin.auth"])
     }
 
     @Test(

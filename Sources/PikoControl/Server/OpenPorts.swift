@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Warns if a port of the server is reachable on a public address and requires neither a token nor a key.
+// Warns if a port of the server is reachable on a public address and requires no token, key or client certificate.
 
 import PikoCluster
 import PikoCore
@@ -26,17 +26,13 @@ public enum OpenPorts {
     /// - Parameter publicHosts: the machine's public addresses. Evaluated only if a port listens on all of them.
     static func ports(of configuration: ServerConfiguration, publicHosts: @autoclosure () -> [String]) -> [Port] {
         lazy var publicHost = publicHosts().first
-        let upstream = configuration.upstream
+        let (proxy, upstream, admin) = (configuration.proxy, configuration.upstream, configuration.admin)
+        let checksClients = proxy.auth.isEnabled || !configuration.access.isEmpty
+        let checksAgents = upstream.auth.isEnabled || !upstream.tenants.isEmpty || configuration.lacksAgentSecret
         let ports = [
-            (
-                configuration.proxy.bindAddr, configuration.proxy.auth.isEnabled || !configuration.access.isEmpty,
-                "proxy.auth"
-            ),
-            (
-                upstream.bindAddr,
-                upstream.auth.isEnabled || !upstream.tenants.isEmpty || configuration.lacksAgentSecret, "upstream.auth"
-            ),
-            (configuration.admin.bindAddr, configuration.admin.isProtected, "admin.auth"),
+            (proxy.bindAddr, checksClients || !proxy.tls.clientCAs.isEmpty, "proxy.auth"),
+            (upstream.bindAddr, checksAgents || !upstream.tls.clientCAs.isEmpty, "upstream.auth"),
+            (admin.bindAddr, admin.isProtected || !admin.tls.clientCAs.isEmpty, "admin.auth"),
             (configuration.cluster.gossipAddress, !configuration.cluster.gossip.keys.isEmpty, "cluster.gossip.keys"),
         ]
         return ports.compactMap { address, isProtected, key in
