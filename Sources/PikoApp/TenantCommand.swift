@@ -94,7 +94,7 @@ struct TenantCommand: ParsableCommand {
             let help = CommandHelp(
                 usage: "server tenant remove ID [flags]",
                 about: """
-                    Removes a tenant on all nodes, and ends its tunnels, devices and clients. Its
+                    Removes a tenant on all nodes, and disconnects its agents and clients. Its
                     tokens stay invalid even if the ID is added again. To suspend a tenant instead,
                     use 'piko server revoke ID'.
                     """)

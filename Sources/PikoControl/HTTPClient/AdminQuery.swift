@@ -39,7 +39,7 @@ public enum AdminQuery {
                 ? "run 'piko login URL'" : "--server.token-file names a file with a token"
             let advice = reply.status == 401 && token.isEmpty ? "; \(remedy)" : ""
             throw HTTPClientError(
-                reason: "status \(reply.status)\(text.isEmpty ? "" : ": \(text)")\(advice)",
+                reason: "status \(reply.status)\(text.isEmpty ? "" : ": \(AdminErrorWording.text(for: text))")\(advice)",
                 isWrongAddress: reply.status == 400 || text == "not found")
         }
         return reply.text

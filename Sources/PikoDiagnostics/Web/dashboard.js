@@ -19,13 +19,21 @@ let typing = 0;
 let orders;              // changes when the list of those who are locked out does; null: the port takes no orders
 let revoked = [];
 
+/** The API keeps these texts, because programs compare them. */
+const WORDING = new Map([
+  ['locked out', 'your access is revoked'],
+  ['the login has ended: log in again', 'the SSO session has expired'],
+  ['too many names are locked out: let some in again', 'too many revocations: restore some first'],
+  ['too many questions under way', 'too many requests to other nodes are in flight'],
+]);
+
 async function ask(path, {node = '', within = 60000, method = 'GET', bearer = token, ...parameters} = {}) {
   if (node) parameters.forward = node;
   const headers = bearer ? {authorization: `Bearer ${bearer}`} : {};
   const answer = await fetch(`${path}?${new URLSearchParams(parameters)}`, {method, cache: 'no-store', headers, signal: AbortSignal.timeout(within)});
   if (answer.ok) return answer.json();
   const {error} = await answer.json().catch(() => ({error: `status ${answer.status}`}));
-  throw Object.assign(new Error(error), {status: answer.status});
+  throw Object.assign(new Error(WORDING.get(error) ?? error), {status: answer.status});
 }
 
 // What is wrong
