@@ -5,10 +5,11 @@
 import json
 
 import pytest
+from harness.people import Clock
 from harness.tokens import SECRET, bearer, token
 from harness.usage import eventually
 from peer.agent import FakeAgent
-from peer.client import fetch
+from peer.client import Client, fetch
 from peer.service import reply
 from peer.websocket import Refused
 from peer.wire import Wire, connect
@@ -138,6 +139,7 @@ def test_orders_need_admin_auth_and_a_token_of_an_operator(piko, node):
     open_node = piko.server()
     answer = fetch(open_node.admin, "admin", "/revoked/ann", "PUT")
     assert (answer.status, json.loads(answer.body)["error"]) == (403, "orders need admin.auth: give it a key")
+    assert "needs authentication: set admin.auth" in revoke(piko, open_node, "ann").log
 
 
 def test_an_operator_can_be_locked_out_too(piko, node):
@@ -163,6 +165,17 @@ def run_token(piko):
         return ended.out.strip()
 
     return make
+
+
+def test_a_lone_client_gets_a_line_in_the_audit_log_each_hour(piko, tmp_path):
+    piko.tokens, clock = None, Clock(tmp_path)
+    node = piko.server("--proxy.auth.hmac-secret-key", SECRET, env=clock.env)
+    ann = bearer(token({"sub": "ann", "exp": 2**32}))
+    with FakeAgent(node.upstream, "cam", reply()), Client(node.proxy) as client:
+        for seconds in (0, 3700):
+            clock.set(seconds)
+            assert client.request("cam", headers=[ann]).response().status == 200
+    eventually(lambda: [line["name"] for line in node.lines() if line["msg"] == "uses"] == ["ann", "ann"], 10)
 
 
 def test_the_audit_log_names_those_whose_tokens_have_expired(piko):

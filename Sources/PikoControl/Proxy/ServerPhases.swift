@@ -27,6 +27,8 @@ final class ServerPhases: RequestPhases {
         let user: String
         let endpoint: String
         let address: NumericAddress?
+        /// So that a lone client still gets the audit log's hourly line.
+        let minute = WallTime.now.wholeUnixSeconds / 60
     }
 
     private var lastVisit: Visit?
