@@ -1,7 +1,7 @@
 // swift-tools-version: 6.2
 // SPDX-License-Identifier: MIT
 //
-// The modules and who may import whom; docs/development/architecture.md has the picture.
+// The modules and who may import whom; docs/development/architecture.md lists them.
 // Piko is the SDK. Only it uses swift-log.
 // No unsafeFlags here: a package that has them cannot be depended on.
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Decides when an agent dials and which tunnels it closes. It keeps tunnels to as many different nodes as configured,
 // if the cluster has that many. It retries lost tunnels forever, and replaces a tunnel before closing it when the node
-// asks for that (docs/development/architecture.md, "Tunnels of an agent"). A value: events in, directives out; the
+// asks for that (docs/development/architecture.md, "Tunnels"). A value: events in, directives out; the
 // caller passes in the time and the randomness. No sockets.
 
 import PikoCore
