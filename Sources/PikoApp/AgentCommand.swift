@@ -148,7 +148,7 @@ struct AgentStart: KeyedCommand {
     private static func load(_ arguments: [String]) throws -> Loaded<AgentLine> {
         let help = CommandHelp(
             usage: "agent start --config.path FILE [flags]",
-            about: "Starts all listeners of a YAML file, under the key 'listeners'.",
+            about: "Starts the listeners that the key 'listeners' of a YAML file defines.",
             examples: [
                 .init("all services of a file", "agent start --config.path agent.yaml"),
                 .init("validate the file", "agent start --config.path agent.yaml --config.check"),

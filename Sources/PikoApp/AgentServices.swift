@@ -61,8 +61,8 @@ private enum HTTPKind: ServiceKind {
     static let service = "For an HTTP service."
     static let about = """
         Forwards the HTTP requests of an endpoint to a service. ADDR is a port, host:port,
-        unix:/path or URL. The path of a URL is prepended to request paths. Without ENDPOINT,
-        the agent picks a name and keeps it for this folder.
+        unix:/path or URL. The path of a URL is prepended to request paths. Without ENDPOINT, the
+        agent picks a random name, and reuses it in the same working directory.
         """
     static var examples: [CommandHelp.Example] {
         [
@@ -79,8 +79,9 @@ private enum TCPKind: ServiceKind {
     static let abstract = "Forward TCP connections to a service."
     static let service = "For another TCP service."
     static let about = """
-        Forwards the TCP connections of an endpoint to a service. ADDR is a port, host:port or unix:/path.
-        Without ENDPOINT, the agent picks a name and keeps it for this folder.
+        Forwards the TCP connections of an endpoint to a service. ADDR is a port, host:port or
+        unix:/path. Without ENDPOINT, the agent picks a random name, and reuses it in the same
+        working directory.
         """
     static var examples: [CommandHelp.Example] {
         [
@@ -97,8 +98,8 @@ private enum UDPKind: ServiceKind {
     static let service = "For a UDP service."
     static let about = """
         Forwards the UDP packets of an endpoint to a service. ADDR is a port or host:port. Each
-        client gets its own source port. Without ENDPOINT, the agent picks a name and keeps it
-        for this folder.
+        client gets its own source port. Without ENDPOINT, the agent picks a random name, and reuses
+        it in the same working directory.
         """
     static var examples: [CommandHelp.Example] {
         [
@@ -116,9 +117,9 @@ private enum NetworkKind: ServiceKind {
     static let abstract = "Connect clients to the targets of an allow list."
     static let service = "For the targets of an allow list."
     static let about = """
-        Connects each client to the host and port that it names, if the list permits that. ADDR
-        is the list: names, *.domains, addresses and CIDR ranges, each with a port or a range of
-        ports. Clients must authenticate with a token or SSO.
+        Gives clients access to a private network: each client requests a host and port. ADDR is the
+        allowlist of targets: host names, *.domains, IP addresses or CIDR ranges, each with a port
+        or port range. Clients must authenticate with a token or SSO.
         """
     static var examples: [CommandHelp.Example] {
         [

@@ -59,7 +59,7 @@ struct ForwardTCP: KeyedCommand {
                 """,
             about: """
                 Listens on a local port and forwards its connections to an endpoint. ADDR is a port,
-                host:port or unix:/path. With -, it uses standard input and output, as in
+                host:port or unix:/path. If ADDR is '-', it uses standard input and output, as in
                 ssh -o ProxyCommand='piko forward - %h' my-host.
 
                 With a COMMAND, opens the port (by default a free one), runs the command and exits with
@@ -120,7 +120,7 @@ struct ForwardStart: KeyedCommand {
     private static func load(_ arguments: [String]) throws -> Loaded<ForwardConfiguration> {
         let help = CommandHelp(
             usage: "forward start --config.path FILE [flags]",
-            about: "Opens each of the ports in a YAML file, under the key 'ports'.",
+            about: "Opens the ports that the key 'ports' of a YAML file defines.",
             examples: [
                 .init("all ports of a file", "forward start --config.path forward.yaml"),
                 .init("validate the file", "forward start --config.path forward.yaml --config.check"),

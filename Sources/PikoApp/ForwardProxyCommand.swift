@@ -15,9 +15,10 @@ struct ForwardProxyCommand: KeyedCommand {
         let help = CommandHelp(
             usage: "forward proxy ADDR [flags]",
             about: """
-                Listens for SOCKS5 and HTTP CONNECT. The user name is the endpoint of a network listener,
-                whose agent connects to the target. ADDR is a port, host:port or unix:/path. Without
-                --proxy.password-file, the password is in ~/.local/state/piko/forward-password.
+                Runs a SOCKS5 and HTTP CONNECT proxy to the networks behind 'piko agent network'. A client
+                sends the agent's endpoint as the proxy user name. ADDR is a port, host:port
+                or unix:/path. Without --proxy.password-file, the password is in
+                ~/.local/state/piko/forward-password.
 
                 For clients without proxy support, PUT /ports/ENDPOINT/HOST:PORT at the same address
                 opens a local port to one target.

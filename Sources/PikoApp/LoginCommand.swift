@@ -15,10 +15,10 @@ struct Login: KeyedCommand {
     private static let help = CommandHelp(
         usage: "login URL [flags]",
         about: """
-            Opens your browser to log in with single sign-on (SSO). Then 'piko forward' connects to
-            this server as you, without --connect.url and without a token. URL is the base domain of
-            the endpoints. Default: the server of your last login. --connect.tls.root-cas is
-            remembered.
+            Opens your browser to log in with single sign-on (SSO). Then 'piko forward' connects to this
+            server as you, without --connect.url and without a token. URL is the server's address, such
+            as https://piko.example.com. Default: the server of your last login. If you pass
+            --connect.tls.root-cas, later commands use that CA bundle too.
             """,
         examples: [
             .init("your account", "login https://piko.example.com"),
@@ -105,7 +105,7 @@ struct Logout: KeyedCommand {
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "logout [flags]",
-            about: "Logs out of all servers. Revokes the other sessions of your accounts, in browsers too.")
+            about: "Logs out of all servers. Also ends your piko sessions on other machines and in browsers.")
         var configuration = ForwardConfiguration()
         let rest = try Login.read(arguments, into: &configuration, help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }

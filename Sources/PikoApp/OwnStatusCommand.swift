@@ -16,8 +16,9 @@ struct AgentStatus: KeyedCommand {
             arguments, .agent,
             about: """
                 Shows each agent of this user on this machine: its server, endpoints and open connections.
-                The exit status is 0 if all endpoints are connected, and 1 if not, or if none runs. In a
-                container, this is a health check: HEALTHCHECK CMD ["/piko", "agent", "status"]
+                Exits with 0 if all endpoints are connected, and with 1 if one is disconnected or no agent
+                is running. In a container, this is a health check:
+                HEALTHCHECK CMD ["/piko", "agent", "status"]
                 """)
     }
 }
@@ -31,8 +32,9 @@ struct ForwardStatus: KeyedCommand {
             arguments, .forward,
             about: """
                 Shows each forward of this user on this machine: its server, ports and open connections.
-                The exit status is 0 if all have reached their server, and 1 if not, or if none runs. In
-                a container, this is a health check: HEALTHCHECK CMD ["/piko", "forward", "status"]
+                Exits with 0 if all forwards have reached their server, and with 1 if one has not or no
+                forward is running. In a container, this is a health check:
+                HEALTHCHECK CMD ["/piko", "forward", "status"]
                 """)
     }
 }

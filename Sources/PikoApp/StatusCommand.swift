@@ -21,8 +21,8 @@ struct StatusAgents: KeyedCommand {
         try StatusQuery(
             usage: "agents",
             about: """
-                Prints the tunnels of all nodes: endpoint, agent address and version, connection time,
-                total and open requests, round-trip time, node, subject and token id. With --all: also
+                Prints the tunnels of all nodes: endpoint, agent address and version, time connected, total
+                and open requests, round-trip time, node, and the token's subject and id. With --all: also
                 offline agents. With --forward: the tunnels of one node only.
                 """,
             page: "agents", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey], format: .table

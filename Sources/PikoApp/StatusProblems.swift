@@ -16,7 +16,7 @@ struct StatusProblems: KeyedCommand {
             usage: "server status problems [flags]",
             about: """
                 Prints the problems of the cluster, most severe first, with duration, cause and remedy.
-                The exit status is 1 if one is critical (level now), and otherwise 0.
+                Exits with 1 if a problem is critical (its level is 'now'), otherwise with 0.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, keys: [StatusConfiguration.dismissKey], help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }

@@ -11,15 +11,15 @@ import PikoCore
 
 struct AgentDisable: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "disable", abstract: "Close the sessions of a listener, and refuse new ones.")
+        commandName: "disable", abstract: "Close a listener's connections, and refuse new ones.")
 
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "agent disable ENDPOINT [flags]",
             about: """
-                Closes the sessions of a listener, and refuses new ones. Also applies to the path routes
-                of the endpoint, and after a restart. Writes FILE.switch beside the agent's
-                configuration. Use sudo for an installed agent.
+                Disables a listener and its path routes: closes open connections and refuses new ones. The
+                listener stays disabled after a restart. The setting is saved next to the configuration
+                file, as agent.yaml.switch for agent.yaml. Use sudo for an installed agent.
                 """)
         var flags = SwitchFlags()
         let endpoint = try help.read(arguments, SwitchFlags.disableKeys, into: &flags, ["ENDPOINT"])[0]
@@ -34,8 +34,8 @@ struct AgentEnable: KeyedCommand {
         let help = CommandHelp(
             usage: "agent enable ENDPOINT [flags]",
             about: """
-                Enables a listener, and overrides its key 'enabled'. Writes FILE.switch beside the
-                agent's configuration. Use sudo for an installed agent.
+                Enables a listener, and overrides its key 'enabled'. The setting is saved next to the
+                configuration file, as agent.yaml.switch for agent.yaml. Use sudo for an installed agent.
                 """)
         var flags = SwitchFlags()
         let endpoint = try help.read(arguments, SwitchFlags.enableKeys, into: &flags, ["ENDPOINT"])[0]

@@ -22,10 +22,9 @@ struct TenantCommand: ParsableCommand {
             let help = CommandHelp(
                 usage: "server tenant add ID [flags]",
                 about: """
-                    Adds a tenant on all nodes, and prints a token for its agents. The tenant owns
-                    the endpoints ID and ID-*. For an existing tenant, it prints another token and
-                    changes the given limits. It needs single sign-on (SSO) with admin.allow, or
-                    a token of 'piko token --port admin --scope tenants'.
+                    Adds a tenant on all nodes, and prints a token for its agents. The tenant owns the endpoints
+                    ID and ID-*. If the tenant exists, prints a new token and applies any --limits flags. Log in
+                    as a user in admin.allow, or pass a token from 'piko token --port admin --scope tenants'.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.addKeys, help, takesID: true)
             let answer = try query.send("PUT", json: body(query.flags))
@@ -56,9 +55,9 @@ struct TenantCommand: ParsableCommand {
             let help = CommandHelp(
                 usage: "server tenant list [flags]",
                 about: """
-                    Lists the tenants: never connected, online, offline or revoked, with the number
-                    of connected agents, their versions and their endpoints. Tenants of
-                    upstream.tenants are not listed.
+                    Lists the tenants: never connected, online, offline or revoked, with the number of connected
+                    agents, their versions and their endpoints. Tenants that are defined in the configuration
+                    file (upstream.tenants) are not listed.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.keys, help, takesID: false)
             let answer = try query.send("GET")
@@ -94,9 +93,9 @@ struct TenantCommand: ParsableCommand {
             let help = CommandHelp(
                 usage: "server tenant remove ID [flags]",
                 about: """
-                    Removes a tenant on all nodes, and disconnects its agents and clients. Its
-                    tokens stay invalid even if the ID is added again. To suspend a tenant instead,
-                    use 'piko server revoke ID'.
+                    Removes a tenant on all nodes, and closes its tunnels and client connections. Its tokens,
+                    including those of its devices, stay invalid even if the ID is added again. To suspend a
+                    tenant instead, use 'piko server revoke ID'.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.keys, help, takesID: true)
             let answer = try query.send("DELETE")

@@ -29,8 +29,8 @@ struct TestCluster: KeyedCommand {
         let help = CommandHelp(
             usage: "test cluster [flags]",
             about: """
-                Starts a cluster on this machine, behind a built-in load balancer. SIGHUP reloads nodes
-                and churn.interval from the configuration file.
+                Starts a cluster on this machine, behind a built-in load balancer. On SIGHUP, it rereads the
+                keys 'nodes' and 'churn.interval' from the configuration file.
                 """
         )
         let loaded = try Loaded.read(

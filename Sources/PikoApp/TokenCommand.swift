@@ -16,9 +16,10 @@ struct Token: KeyedCommand {
         let help = CommandHelp(
             usage: "token [flags]",
             about: """
-                Prints a JSON Web Token (JWT), signed with the secret of a server's port. The secret is
-                in the configuration file of the server or in \(TokenConfiguration.variable). A server
-                with a domain generates the secret, and logs how to use it.
+                Prints a JSON Web Token (JWT) for the proxy, upstream or admin port, signed with that port's
+                HMAC secret. The secret comes from the server's configuration file or from
+                \(TokenConfiguration.variable). If a server with --domain has generated the secret, pass
+                --state-dir.
 
                 piko token --config.path server.yaml --port upstream --endpoint my-app --expiry 30d
                 """

@@ -198,7 +198,7 @@ extension PrometheusText {
         }
         begin(
             "piko_endpoint_request_duration_seconds", .histogram,
-            "Time from the request head to the end of the response.")
+            "Time from the request head to the end of the response, by endpoint.")
         for (labels, snapshot) in all { sample(labels, snapshot.duration, .latency) }
         begin("piko_endpoint_received_bytes_total", .counter, "Bytes from clients to the tunnels of an endpoint.")
         for (labels, snapshot) in all { sample(labels, snapshot.receivedBytes) }

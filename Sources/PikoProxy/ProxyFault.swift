@@ -42,7 +42,7 @@ extension PrometheusText {
     mutating func addFaults(_ parts: [(labels: [(String, String)], snapshot: ProxySnapshot)], _ prefix: String) {
         begin(
             "\(prefix)_bodies_broken_total", .counter,
-            "Bodies that were malformed or incomplete, by sender.")
+            "Request and response bodies that were malformed or truncated.")
         for part in parts {
             for (fault, side, kind) in ProxyFault.ofBodies {
                 sample(part.labels + [("side", side), ("kind", kind)], part.snapshot.faults[fault.rawValue])
@@ -50,7 +50,7 @@ extension PrometheusText {
         }
         begin(
             "\(prefix)_responses_overdue_total", .counter,
-            "Responses that were truncated because a time limit was reached."
+            "Responses that were aborted by a timeout after they had begun."
         )
         for part in parts { sample(part.labels, part.snapshot.faults[ProxyFault.overdue.rawValue]) }
         begin(

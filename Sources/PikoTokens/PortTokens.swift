@@ -151,7 +151,7 @@ package struct TokenCounters: Sendable {
         "piko_auth_rejected_total", "Requests and agents that were refused because of their token, by reason.",
         by: ["port", "reason"], known: ports.flatMap { port in TokenFault.allCases.map { [port, $0.label] } })
     package let failures = Counter(
-        "piko_auth_key_set_failures_total", "Key sets that could not be read. The old keys stay in use.", by: ["port"],
+        "piko_auth_key_set_failures_total", "Failed JWKS fetches. The old keys stay in use.", by: ["port"],
         known: ports.map { [$0] })
 }
 

@@ -21,9 +21,10 @@ struct AgentInstall: ParsableCommand {
         let help = CommandHelp(
             usage: "agent install \(kind.rawValue) [ENDPOINT] ADDR [flags]",
             about: """
-                Starts 'piko agent \(kind.rawValue)' with these flags now and at each boot, as the systemd service
-                piko-agent@ENDPOINT. Its configuration is /etc/piko/agent-ENDPOINT.yaml. Waits a few seconds for the
-                tunnel. Run it again to change the service. Needs root.
+                Runs 'piko agent \(kind.rawValue)' now and at each boot, as the systemd service
+                piko-agent@ENDPOINT. Your flags are saved in /etc/piko/agent-ENDPOINT.yaml. Needs root.
+
+                Waits a few seconds for the tunnel. To change the flags, run the command again.
                 """,
             usual: AgentLine.usualFlags(kind))
         let loaded = try AgentLine.one(kind) {
@@ -80,8 +81,8 @@ struct ForwardInstall: KeyedCommand {
         let help = CommandHelp(
             usage: "forward install ADDR ENDPOINT [flags]",
             about: """
-                Starts 'piko forward' with these flags now and at each boot, as the systemd service
-                piko-forward@ENDPOINT. Its configuration is /etc/piko/forward-ENDPOINT.yaml. Needs root.
+                Runs 'piko forward' now and at each boot, as the systemd service piko-forward@ENDPOINT.
+                Your flags are saved in /etc/piko/forward-ENDPOINT.yaml. Needs root.
                 """,
             usual: Forward.usualFlags)
         let loaded = try ForwardTCP.load(arguments, help)
@@ -123,8 +124,8 @@ struct ServerInstall: KeyedCommand {
         let help = CommandHelp(
             usage: "server install [flags]",
             about: """
-                Starts 'piko server' with these flags now and at each boot, as the systemd service piko-server.
-                Its configuration is /etc/piko/server.yaml. Needs root.
+                Runs 'piko server' now and at each boot, as the systemd service piko-server. Your flags
+                are saved in /etc/piko/server.yaml. Needs root.
                 """,
             usual: ServerRun.usualFlags)
         let loaded = try ServerRun.load(arguments, ServerConfiguration.keys, help)

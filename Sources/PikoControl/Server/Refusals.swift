@@ -17,7 +17,7 @@ package final class Refusals: Sendable {
         "piko_proxy_tcp_refused_total", "TCP connections that were refused, by status code.", by: ["status"])
     let brokenClients = Counter(
         "piko_proxy_protocol_errors_total",
-        "TCP connections that were closed because the client violated the WebSocket protocol.")
+        "Connections to TCP endpoints that were closed because of a WebSocket protocol error by the client.")
     /// 408 if the handshake timed out.
     let upstreams = Counter(
         "piko_upstreams_refused_total", "Agents that were refused a tunnel, by status code.", by: ["status"])
@@ -42,7 +42,7 @@ package final class Refusals: Sendable {
             "piko_upstreams_protocol_errors_total",
             "Tunnels that were closed because the agent violated the protocol."),
         others: Counter(
-            "piko_upstreams_faults_total", "Protocol violations by agents that did not close the tunnel, by kind.",
+            "piko_upstreams_faults_total", "Minor protocol violations by agents, by kind.",
             by: ["kind"], known: [["unread"], ["stream"], ["frame"]]))
     let nodeFaults = SessionFaults(
         others: Counter(

@@ -76,7 +76,7 @@ struct ServerTLS: Sendable {
     /// The number of connections to other nodes' proxy ports that failed because of TLS.
     let unfitNodes = Counter(
         "piko_tls_node_failures_total",
-        "TLS connections to other nodes that failed. Such a node gets no requests for 5 s.")
+        "Failed TLS connections to peers. After a failure, this node sends that peer no requests for 5 s.")
     private let failures = Counter(
         "piko_tls_handshake_failures_total", "TLS handshakes with clients or agents that failed.", by: ["port"],
         known: [["proxy"], ["upstream"], ["admin"]])
@@ -142,7 +142,7 @@ extension PrometheusText {
         add(tls.counters)
         begin(
             "piko_tls_certificate_not_after_timestamp_seconds", .gauge,
-            "When the first certificate of the port expires, as a Unix time in seconds.")
+            "Earliest expiry among the port's certificates, as a Unix time in seconds.")
         for port in tls.ports {
             // Those of host names are on the port for clients.
             let ends = certificates.filter { $0.port == port.name }.compactMap(\.end)

@@ -16,7 +16,7 @@ final class NodeLanes: Sendable {
     private let maxOpen = Int(clamping: SystemLimits.descriptors / 4)
     fileprivate let opened = Counter("piko_upstreams_lanes_opened_total", "Lanes that agents have opened to this node.")
     fileprivate let broken = Counter(
-        "piko_upstreams_lanes_broken_total", "Lanes that were cut or timed out. Their streams continue in the tunnel.")
+        "piko_upstreams_lanes_broken_total", "Lanes that broke or timed out. Their streams continue in the tunnel.")
 
     var count: Int { open.load(ordering: .relaxed) }
 

@@ -24,7 +24,10 @@ public struct AccessRule: Hashable, Sendable {
                 "Endpoints that the rule matches, such as db-*, or path routes, such as shop/hooks. * means all."),
             .init(
                 "allow", \.allow, .admitted.neverEmpty(),
-                "Who may use them: everyone, token, ann@example.com, *@example.com or group:NAME."),
+                """
+                Who may use the endpoints: 'everyone', 'token' (clients with a valid token), or SSO users as \
+                ann@example.com, *@example.com or group:NAME.
+                """),
             .init(
                 "networks", \.networks, .networks.neverEmpty(),
                 "IP allowlist (CIDR) that clients must also match, such as 10.0.0.0/8. Default: any."),

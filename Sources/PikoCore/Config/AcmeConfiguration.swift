@@ -43,7 +43,7 @@ public struct AcmeConfiguration: Equatable, Sendable {
                 "dns_hook", \.dnsHook, .path,
                 "DNS-01 hook that creates records for a wildcard certificate. Called like lego's exec provider."),
             .init(
-                "disable", \.disable, .boolean, "Order no certificates, for example behind an ingress with its own."),
+                "disable", \.disable, .boolean, "Do not order certificates, for example if an ingress terminates TLS."),
             SharedKeys.limit(
                 "names_per_week", \.namesPerWeek,
                 "Maximum number of endpoints that get their first certificate in a week. 0 disables the limit."

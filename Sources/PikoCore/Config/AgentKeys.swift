@@ -21,7 +21,10 @@ extension AgentConfiguration {
         let keys: [ConfigurationKey<AgentConnectConfiguration>] = [
             .init(
                 "url", \.url, .url(8001),
-                "Address of the server for agents, such as https://piko.example.com. May have a path."),
+                """
+                URL of the server's upstream port, such as https://piko.example.com. May include the path prefix of \
+                an ingress.
+                """),
             ConfigurationKey("token", \.token, .token, "Token for the server.").live(),
             ConfigurationKey(
                 "token_file", \.tokenFile, .path,
@@ -30,34 +33,46 @@ extension AgentConfiguration {
             ).live(),
             .init(
                 "device_id", \.deviceID, .deviceSecret,
-                "Secret of a device without persistent storage, such as a read-only container: 32 random characters."),
+                """
+                Secret that identifies a device without persistent storage, such as a read-only container. Generate \
+                32 random characters for each device.
+                """),
             ConfigurationKey("tenant_id", \.tenantID, .nodeID, "Tenant of the token.").live(),
             .init(
                 "timeout", \.timeout, .positiveDuration,
-                "Timeout of each connection attempt, at most 10s. With --connect.once: of all attempts."),
-            .init("once", \.once, .boolean, "Exit if the first connection fails, instead of retrying forever."),
+                "A connection attempt times out after this time or 10s, whichever is shorter. See also connect.once."),
+            .init("once", \.once, .boolean, "Exit if not connected within connect.timeout at startup."),
             ConfigurationKey(
                 "lost_timeout", \.lostTimeout, .positiveDuration,
-                "How long open connections survive a network failure. New requests avoid a silent tunnel after 5s."
+                """
+                How long an unresponsive tunnel stays open, with its requests and connections. After 5s without a \
+                response, new requests avoid it.
+                """
             ).live(),
             ConfigurationKey(
                 "resume", \.resume, .duration,
-                "TCP session resumption: how long connections survive a node or network failure. 0 disables it."
+                """
+                TCP session resumption: how long a connection waits to resume after a node or network failure. 0 \
+                disables it.
+                """
             ).live(),
             ConfigurationKey(
                 "resume_limit", \.resumeLimit, .integer(0...1_000_000),
-                "Maximum number of TCP connections per listener that wait over 10s to resume. More are reset."
+                """
+                After an outage of 10s, each listener keeps this many TCP connections for resumption and resets the \
+                rest.
+                """
             ).live(),
             .init(
                 "tunnels", \.tunnels, .integer(1...8),
-                "Number of tunnels per listener. Each goes to another node of the cluster."),
+                "Number of tunnels per listener. Each goes to a different node, if there are enough nodes."),
             ConfigurationKey(
                 "lanes", \.lanes, .integer(0...32),
-                "Maximum number of further connections per tunnel, for long transfers. 0 disables them."
+                "Maximum lanes per tunnel: extra connections to the node, for long transfers. 0 disables them."
             ).live(),
             .init(
                 "share", \.share, .boolean,
-                "Carry all listeners in one connection to each node. Saves data if many of them are idle."),
+                "Use one connection per node for all listeners. Reduces traffic if many listeners are idle."),
             ConfigurationKey("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp).live(),
         ]
         return keys + SharedKeys.clientTLS.under("tls", \.tls)
@@ -67,7 +82,10 @@ extension AgentConfiguration {
         [
             .init(
                 "enabled", \.enabled, .boolean,
-                "Serve the inspector, a local page with the requests of http listeners. Default: in a terminal."),
+                """
+                Serve the inspector, a local web page that shows HTTP requests. The default changes to true if the \
+                agent runs in a terminal.
+                """),
             .init(
                 "bind_addr", \.bindAddr, .address(4040),
                 "Address of the inspector. If the default port is taken, the next free one is used."),
@@ -94,13 +112,16 @@ extension ListenerConfiguration {
                 "Id of the endpoint, or a path route, such as shop/api."),
             .init(
                 "addr", \.addr, .text,
-                "The service: a port, host:port, unix:/path, or for http a URL, whose path precedes request paths. "
-                    + "For network: the allowed targets."),
+                "The service: a port, host:port or unix:/path. With protocol http, it can be a URL, whose path is "
+                    + "prepended to request paths. With protocol network, it is the allowlist of targets."),
             ConfigurationKey("protocol", \.protocol, .word("PROTOCOL"), ServiceProtocol.help).unset(by: ""),
         ]
         let enabled = ConfigurationKey(
             "enabled", \Self.enabled, .boolean.neverEmpty(),
-            "With false, the listener closes its sessions and refuses new ones. 'piko agent enable' overrides it.")
+            """
+            If false, the listener closes its client connections and refuses new ones. 'piko agent enable' overrides \
+            it.
+            """)
         return address + [enabled.live()] + httpFlags + [proxyProtocol]
     }
 
@@ -108,7 +129,10 @@ extension ListenerConfiguration {
     public static var httpFlags: [ConfigurationKey<Self>] {
         let timeout = ConfigurationKey(
             "timeout", \Self.timeout, .duration,
-            "Timeout until the service starts its response. With 0, only proxy.timeout of the server applies.")
+            """
+            Timeout until an HTTP service starts its response; with 0, only the server's proxy.timeout applies. For \
+            tcp, tls and network listeners, the connect timeout; 0 means 10s.
+            """)
         let hostHeader = ConfigurationKey(
             "host_header", \Self.hostHeader, .hostHeader,
             "Host header for the service. 'rewrite' sends the service's own address. Default: the client's Host.")
@@ -120,10 +144,13 @@ extension ListenerConfiguration {
             "Strip the prefix of a path route: for shop/api, the service gets / instead of /api.")
         let mapCookies = ConfigurationKey(
             "map_cookies", \Self.mapCookies, .word("WHICH"),
-            "Which cookies get the client's Path and Domain: all, none, or auto, which keeps Path=/ as it is.")
+            """
+            Rewrite Path and Domain in Set-Cookie to match the public URL: all, none, or auto (like all, but Path=/ \
+            is kept).
+            """)
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
-            "Sticky sessions: a browser or a forward stays with one of the endpoint's agents.")
+            "Sticky sessions: all traffic of one browser or forward goes to the same agent.")
         return [exclusive, allow, upstreamProtocol, hostHeader.live(), stripPath.live(), healthKey, sticky]
             + [allowRequests, mapCookies.live()] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
@@ -153,21 +180,24 @@ extension ListenerConfiguration {
     private static var healthKey: ConfigurationKey<Self> {
         ConfigurationKey(
             "health", \.health, .healthTarget,
-            "Health check: a path such as /healthz, a URL, or tcp. While it fails, other agents get the clients."
+            """
+            Health check: a path such as /healthz, a URL, or 'tcp' to test connecting. While it fails, traffic goes \
+            to the endpoint's other agents.
+            """
         ).live()
     }
 
     private static var exclusive: ConfigurationKey<Self> {
         ConfigurationKey(
             "exclusive", \.exclusive, .boolean,
-            "Refuse to share the endpoint with other agents. Exit if one serves it."
+            "Be the endpoint's only agent. Exit if another agent already serves the endpoint."
         ).live()
     }
 
     private static var allow: ConfigurationKey<Self> {
         .init(
             "allow", \.allow, .admitted.neverEmpty(),
-            "Who can open the endpoint, such as ann@example.com. Only narrows the server's access rules.")
+            "Who may access the endpoint, such as ann@example.com. The server's access rules must allow them too.")
     }
 
     private static var allowRequests: ConfigurationKey<Self> {
@@ -187,15 +217,15 @@ extension ListenerConfiguration {
     /// The flags of `piko agent tcp`.
     public static var tcpFlags: [ConfigurationKey<Self>] {
         [
-            ConfigurationKey("level", \.level, .level, "Log level of connections."),
+            ConfigurationKey("level", \.level, .level, "Level at which connections are logged."),
             ConfigurationKey("disable", \.disable, .boolean, "Disable the access log."),
         ].under("access_log", \.accessLog)
             + [
-                .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0: 10s."),
+                .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0 means 10s."),
                 proxyProtocol, exclusive, allow, healthKey,
                 .init(
                     "sticky", \.sticky, .boolean,
-                    "Sticky sessions: a forward stays with one of the endpoint's agents."),
+                    "Sticky sessions: all connections of one forward go to the same agent."),
             ]
     }
 
@@ -213,7 +243,10 @@ extension ListenerConfiguration {
         [
             ConfigurationKey(
                 "keep_alive_timeout", \.keepAliveTimeout, .duration,
-                "Idle time of a connection to the service until TCP keep-alive probes start. 0: 1m."
+                """
+                Send TCP keep-alive probes once a connection to the service has been idle this long. 0 means 30s in a \
+                file, and 1m as a flag.
+                """
             ).unset(by: "0s", "0"),
             ConfigurationKey(
                 "idle_conn_timeout", \.idleConnTimeout, .duration,

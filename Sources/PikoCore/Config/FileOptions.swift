@@ -20,7 +20,10 @@ public struct FileOptions: Equatable, Sendable {
             .init("path", \.path, .path, "YAML configuration file. Flags override it."),
             .init(
                 "expand_env", \.expandEnv, .boolean,
-                "Expand variables in the file: $NAME, ${NAME:-default}. NAME_FILE can name a file with the value."),
+                """
+                Expand variables in the file: $NAME, ${NAME:-default}. If the variable NAME_FILE is set, $NAME is the \
+                content of that file.
+                """),
             .init(
                 "check", \.check, .boolean,
                 "Validate the configuration and the files that it names, then exit with status 0 or 1."),

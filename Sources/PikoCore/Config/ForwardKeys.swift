@@ -8,7 +8,10 @@ extension ForwardConfiguration {
             "Local ports and their endpoints.")
         let limits = ConfigurationKey<Self>(
             "amplification_limits", \.amplificationLimits, .boolean,
-            "Limit UDP replies on ports other than loopback. Turn it off if a firewall keeps them private.")
+            """
+            Limit UDP replies on non-loopback ports to prevent amplification attacks. Turn it off if a firewall keeps \
+            the ports private.
+            """)
         return connect.under("connect", \.connect)
             + ForwardProxyConfiguration.keys.under("proxy", \.proxy)
             + SharedKeys.engine.under("engine", \.engine)
@@ -25,7 +28,10 @@ extension ForwardConfiguration {
         let keys: [ConfigurationKey<ForwardConnectConfiguration>] = [
             .init(
                 "url", \.url, .url(8000),
-                "Address of the server for clients, such as https://piko.example.com. May have a path."),
+                """
+                URL of the server's proxy port, such as https://piko.example.com. May include the path prefix of an \
+                ingress.
+                """),
             .init("token", \.token, .token, "Token for the server."),
             .init(
                 "token_file", \.tokenFile, .path,
@@ -34,7 +40,10 @@ extension ForwardConfiguration {
             .init("timeout", \.timeout, .positiveDuration, "Timeout for connecting to the server."),
             .init(
                 "resume", \.resume, .duration,
-                "TCP session resumption: how long connections survive a node or network failure. 0 disables it."),
+                """
+                TCP session resumption: how long a connection waits to resume after a node or network failure. 0 \
+                disables it.
+                """),
             .init("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp),
         ]
         return keys.live() + SharedKeys.clientTLS.under("tls", \.tls)

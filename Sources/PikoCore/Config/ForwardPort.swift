@@ -10,7 +10,7 @@ public struct PortConfiguration: Equatable, Sendable {
     /// `to`; nil unless the endpoint is a network listener.
     public var target: NetworkTarget?
 
-    static let targetHelp = "For a network listener: the host:port that its agent connects to."
+    static let targetHelp = "Target host:port, if 'piko agent network' serves the endpoint."
 
     public init() {}
 

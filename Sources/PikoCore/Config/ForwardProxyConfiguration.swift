@@ -21,17 +21,23 @@ public struct ForwardProxyConfiguration: Equatable, Sendable {
         [
             .init(
                 "addr", \.addr, .text,
-                "Address of a SOCKS5 and HTTP CONNECT proxy for network listeners: a port, host:port or unix:/path."),
-            .init("password", \.password, .token, "Password of the proxy. Default: a random one in proxy.state_dir.")
+                """
+                Run a SOCKS5 and HTTP CONNECT proxy to the networks behind 'piko agent network' at this address: a \
+                port, host:port or unix:/path.
+                """),
+            .init("password", \.password, .token, "Password for proxy.addr. Default: generated in proxy.state_dir.")
                 .live(),
-            .init("password_file", \.passwordFile, .path, "File with that password.").live(),
+            .init("password_file", \.passwordFile, .path, "File with the value of proxy.password.").live(),
             .init(
                 "state_dir", \.stateDir, .folder,
-                "Folder that keeps the ports of PUT /ports across restarts. Default: ~/.local/state/piko."),
-            .init("port_range", \.portRange, portRange, "The local ports that PUT /ports can open."),
+                """
+                Stores the generated password, and the local ports opened through the proxy's HTTP API (PUT /ports). \
+                Default: ~/.local/state/piko.
+                """),
+            .init("port_range", \.portRange, portRange, "Local ports that the proxy's HTTP API (PUT /ports) may open."),
             .init(
                 "max_connections", \.maxConnections, .integer(1...1_000_000),
-                "Maximum number of connections through the proxy and its ports."),
+                "Maximum total connections through proxy.addr and the ports opened with PUT /ports."),
         ]
     }
 

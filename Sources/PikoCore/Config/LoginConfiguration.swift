@@ -39,7 +39,10 @@ public struct LoginConfiguration: Equatable, Sendable {
                 "Client id from the provider."),
             .init(
                 "client_secret", \.clientSecret, .secret("the client secret from your identity provider"),
-                "Client secret from the provider. Also protects cookies, so all nodes need the same."),
+                """
+                Client secret from the provider. The key of session cookies is derived from it, so it must be \
+                identical on all nodes.
+                """),
             .init(
                 "trust_email", \.trustEmail, .boolean,
                 "Trust email addresses that the provider has not verified. Only for a provider that you control."),

@@ -115,7 +115,7 @@ extension ProxyConfiguration {
             ).unset(by: "[]"),
             .init(
                 "tcp_must_be_declared", \.tcpMustBeDeclared, .boolean,
-                "Refuse TCP clients unless the agent announced a TCP service. Agents of Piko 0.9 do not announce it."),
+                "Block TCP connections to agents that do not declare their protocol, such as those of Piko 0.9."),
             .init(
                 "error_page", \.errorPage, .path,
                 """
@@ -134,13 +134,19 @@ extension ProxyConfiguration {
         [
             SharedKeys.limit(
                 "connections", \.connections,
-                "Maximum number of client connections. More get a 503. 0 disables the limit."),
+                "Maximum number of client connections. Further ones get a 503. 0 disables the limit."),
             SharedKeys.limit(
                 "connections_per_ip", \.connectionsPerIP,
-                "Maximum connections per client address, or IPv6 /64, except nodes. More get a 429. 0 disables it."),
+                """
+                Maximum connections per client IP (per /64 for IPv6). Further ones get a 429. Peers are exempt. 0 \
+                disables the limit.
+                """),
             SharedKeys.limit(
                 "requests_per_second_per_ip", \.requestsPerSecondPerIP, atMost: 1_000_000,
-                "Rate limit per client address, or IPv6 /64, except nodes. More get a 429. 0 disables it."),
+                """
+                Rate limit per client IP (per /64 for IPv6). Excess requests get a 429. Peers are exempt. 0 disables \
+                the limit.
+                """),
         ]
     }
 
@@ -161,7 +167,10 @@ extension ProxyConfiguration {
             ).unset(by: "0"),
             .init(
                 "http2_websockets", \.http2WebSockets, .boolean,
-                "Offer WebSockets over HTTP/2. Browsers do not need it, load balancers that speak HTTP/2 do."),
+                """
+                Offer WebSockets over HTTP/2. Enable it if a load balancer connects over HTTP/2. Browsers do not need \
+                it.
+                """),
         ]
     }
 }

@@ -44,7 +44,9 @@ public struct PublicPort: Equatable, Sendable {
                 "Require a PROXY protocol header, and accept only connections of proxy.trusted_proxies."),
             .init(
                 "amplification_limits", \.amplificationLimits, .boolean,
-                "Limit UDP replies, because senders can be spoofed. Turn it off if a firewall keeps the port private."),
+                """
+                Limit UDP replies to prevent amplification attacks. Turn it off if a firewall keeps the port private.
+                """),
         ]
     }
 

@@ -17,10 +17,13 @@ public struct RevokeConfiguration: Equatable, Sendable {
             .init("undo", \.undo, .boolean, "Restore access: remove the revocation."),
             .init(
                 "with_key", \.withKey, .boolean,
-                "Also revoke the tokens that it authenticated with, such as the key that enrolled a device."),
+                "Also revoke the tokens that NAME used, such as the shared key that enrolled a device."),
             .init(
                 "swap", \.swap, .text,
-                "Swap names with this device instead of revoking. For a cloned disk."),
+                """
+                Swap the names of this device and device NAME; nothing is revoked. Use it if a clone of a device has \
+                taken the original's name.
+                """),
             .init("token_file", \.tokenFile, .path, "File with the token to revoke, instead of NAME."),
         ]
         return own + StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)

@@ -11,7 +11,7 @@ public struct RoutesConfiguration: Equatable, Sendable {
     public static var keys: [ConfigurationKey<Self>] {
         let release = ConfigurationKey(
             "release", \Self.release, ValueType<String>.servedEndpoint,
-            "Route to release, such as shop/old. The rest of its endpoint gets its requests.")
+            "Remove a path route that has no agent. For shop/old, requests for /old then go to the agent of shop.")
         return [release] + StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)
     }
 }

@@ -21,7 +21,10 @@ extension ServerConfiguration {
     private static var domain: ConfigurationKey<Self> {
         .init(
             "domain", \.domain, .domain,
-            "Public domain of the server. Endpoints get HTTPS below it, on port 443, and agents connect there, too.")
+            """
+            Public domain of the server. Endpoints are served at https://ENDPOINT.DOMAIN, and agents connect to \
+            https://DOMAIN.
+            """)
     }
 
     private static var stateDir: ConfigurationKey<Self> {
@@ -33,14 +36,20 @@ extension ServerConfiguration {
     private static var hosts: ConfigurationKey<Self> {
         ConfigurationKey(
             "hosts", \ServerConfiguration.hosts, of: HostConfiguration.keys, empty: HostConfiguration(),
-            "Custom domains of endpoints, besides proxy.domains. Such a name never routes to another endpoint."
+            """
+            Custom domains, each mapped to one endpoint. The x-piko-endpoint header cannot override the mapping. They \
+            need not be in proxy.domains.
+            """
         ).live()
     }
 
     private static var access: ConfigurationKey<Self> {
         ConfigurationKey(
             "access", \ServerConfiguration.access, of: AccessRule.keys, empty: AccessRule(),
-            "Access rules for clients. The first matching rule applies. Endpoints without a rule are denied."
+            """
+            Access rules for clients. The first match applies. If there are rules, endpoints that match none are \
+            denied.
+            """
         ).neverEmpty().live()
     }
 
@@ -53,7 +62,7 @@ extension ServerConfiguration {
     private static var serve: ConfigurationKey<Self> {
         ConfigurationKey(
             "serve", \ServerConfiguration.serve, of: AccessRule.keys, empty: AccessRule(),
-            "Which SSO users may serve which endpoints, in the format of access. Default: none."
+            "Rules for which SSO users may run an agent for which endpoints. Same format as 'access'. Default: none."
         ).live()
     }
 
@@ -69,7 +78,7 @@ extension ServerConfiguration {
         [
             ConfigurationKey(
                 "url", \.url, .webhook,
-                "Webhook URL for alerts: Slack, Mattermost, Discord or JSON."
+                "Webhook URL for alerts: Slack, Mattermost, Discord, or any receiver of a JSON POST."
             ).withoutFlag().live()
         ]
     }
@@ -79,21 +88,27 @@ extension ServerConfiguration {
             .init("bind_addr", \.bindAddr, .address(8001), "Address for agents. Without a host: all interfaces."),
             .init(
                 "advertise_addr", \.advertiseAddr, .optionalAddress(0),
-                "Advertised address for the packets of UDP services. Default: derived from the bind address."
+                """
+                Address that agents send UDP traffic to. Set it behind NAT or a load balancer. Default: derived from \
+                the bind address.
+                """
             ),
         ]
         let origins = ConfigurationKey(
             "allowed_origins", \UpstreamConfiguration.allowedOrigins,
             .hosts("origins such as https://example.com"),
-            "Web origins that can serve endpoints. Default: none."
+            "Origin headers that this port accepts, for agents that run in a browser. Default: none."
         ).unset(by: "[]")
         let tenants = ConfigurationKey(
             "tenants", \UpstreamConfiguration.tenants, of: tenant, empty: TenantConfiguration(),
-            "Tenants and their tokens."
+            "Tenants, each with its endpoints and the keys that verify its tokens."
         ).neverEmpty().unset(by: "[]")
         let devices = ConfigurationKey(
             "allow_devices_without_id", \UpstreamConfiguration.allowDevicesWithoutID, .boolean,
-            "Name read-only devices without connect.device_id after their hardware, which others may guess.")
+            """
+            Accept devices that have neither persistent storage nor connect.device_id. They are identified by \
+            hardware details, which an attacker may guess.
+            """)
         return keys + [devices.live()]
             + limits.live().under("limits", \.limits)
             + rebalance.live().under("rebalance", \.rebalance)
@@ -106,7 +121,7 @@ extension ServerConfiguration {
         [
             SharedKeys.limit(
                 "sessions", \.sessions,
-                "Maximum number of tunnels. More get a 503. 0 disables the limit."),
+                "Maximum number of tunnels on this node. Further ones get a 503. 0 disables the limit."),
             SharedKeys.limit(
                 "streams_per_session", \.streamsPerSession,
                 "Maximum number of open requests and connections per tunnel. 0 disables the limit."),
@@ -117,13 +132,16 @@ extension ServerConfiguration {
         [
             .init(
                 "threshold", \.threshold, .decimal(0...1_000_000),
-                "Rebalance if this node has this share more tunnels than the average, such as 0.2. 0 disables it."),
+                """
+                Rebalance when a node's tunnel count exceeds the cluster average by this fraction: 0.2 is 20%. 0 \
+                disables rebalancing.
+                """),
             .init(
                 "shed_rate", \.shedRate, .decimal(0...1),
-                "Share of the average that a node sheds per second while it rebalances."),
+                "Tunnels that a rebalancing node moves per second, as a fraction of the average tunnels per node."),
             .init(
                 "min_conns", \.minConns, .integer(0...SharedKeys.maxLimit),
-                "Minimum number of tunnels for rebalancing."),
+                "A node with fewer tunnels than this does not rebalance."),
         ]
     }
 
@@ -143,7 +161,7 @@ extension ServerConfiguration {
                 "tunnels", \.tunnels, "Maximum number of the tenant's tunnels on each node. 0 disables the limit."),
             SharedKeys.limit(
                 "connections", \.connections,
-                "Maximum number of open requests and connections in them, on each node. 0 disables the limit."),
+                "Maximum open requests and connections in the tenant's tunnels, per node. 0 disables the limit."),
         ]
     }
 
@@ -189,7 +207,7 @@ extension ServerConfiguration {
         [
             .init(
                 "bind_addr", \.bindAddr, .optionalAddress(8003),
-                "Address for other nodes, TCP and UDP. Default: :8003, or 127.0.0.1:8003 without cluster.join."
+                "Address to listen on for gossip (TCP and UDP). Default: :8003, or 127.0.0.1:8003 without cluster.join."
             ),
             SharedKeys.advertise(\.advertiseAddr),
             .init("interval", \.interval, .positiveDuration, "Interval between gossip messages."),

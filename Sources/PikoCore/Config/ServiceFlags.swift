@@ -10,7 +10,7 @@ public struct SwitchFlags: Equatable, Sendable {
     public init() {}
 
     public static var disableKeys: [ConfigurationKey<Self>] {
-        [.init("config.path", \.path, .path, "The agent's file. Default: those of running and installed agents.")]
+        [.init("config.path", \.path, .path, "Agent configuration file. Default: all running and installed agents.")]
     }
 
     public static var enableKeys: [ConfigurationKey<Self>] {
@@ -18,7 +18,7 @@ public struct SwitchFlags: Equatable, Sendable {
         // The help shows no default, because 0 is not a valid value.
         let type = ValueType<Duration>(
             duration.placeholder, duration.expected, read: { duration.read([$0]) }, write: { _ in "" })
-        let help = "Disable it again after this time, such as 2h, or at a reboot."
+        let help = "Enable the listener only for this long, such as 2h. A reboot disables it earlier."
         return disableKeys + [ConfigurationKey("for", \Self.window, type, help)]
     }
 }
@@ -29,6 +29,6 @@ public struct UninstallFlags: Equatable, Sendable {
     public init() {}
 
     public static var keys: [ConfigurationKey<Self>] {
-        [.init("purge", \.purge, .boolean, "Also delete the identity of a device. It then enrols under a new name.")]
+        [.init("purge", \.purge, .boolean, "Also delete the device's identity. A reinstall then gets a new name.")]
     }
 }

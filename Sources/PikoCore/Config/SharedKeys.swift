@@ -20,7 +20,7 @@ enum SharedKeys {
         let keys: [ConfigurationKey<AccessLogConfiguration>] = [
             ConfigurationKey(
                 "level", \.level, .level,
-                "Log level of requests. Responses with a status of 500 or higher are logged as warn or error."
+                "Level at which requests are logged. A status of 500 or higher is logged as warn or error."
             ).unset(by: ""),
             .init("disable", \.disable, .boolean, "Disable the access log."),
         ]
@@ -34,11 +34,14 @@ enum SharedKeys {
         [
             .init(
                 "allow_list", \.allowList, .fieldNames,
-                "Log only these \(side) headers. Default: a short list without credentials. Excludes the block list."
+                """
+                Log only these \(side) headers. Default: a short list without credentials. Cannot be combined with \
+                block_list.
+                """
             ),
             .init(
                 "block_list", \.blockList, .fieldNames,
-                "Log all \(side) headers except these. Excludes the allow list."),
+                "Log all \(side) headers except these. Cannot be combined with allow_list."),
         ]
     }
 
@@ -53,7 +56,7 @@ enum SharedKeys {
                 "Secret that verifies JSON Web Tokens (JWT) signed with HS256, HS384 or HS512."),
             .init(
                 "hmac_secret_keys", \.hmacSecretKeys, .secrets,
-                "Secrets for key rotation. The first signs, all verify. hmac_secret_key counts as the last one."),
+                "Secrets for key rotation. The first signs, all verify. hmac_secret_key, if set, is appended."),
             .init(
                 "rsa_public_key", \.rsaPublicKey, .pem,
                 "PEM public key that verifies tokens signed with RS256, RS384 or RS512."),
@@ -70,7 +73,7 @@ enum SharedKeys {
             .init("leeway", \.leeway, .duration, "Allowed clock skew when token times are checked."),
             .init(
                 "require_endpoints", \.requireEndpoints, .boolean,
-                "Tokens without piko.endpoints permit no endpoint. By default they permit all."),
+                "Deny tokens that have no piko.endpoints claim. By default, they permit all endpoints."),
         ]
         return (keys + jwks.under("jwks", \.jwks)).live()
     }
@@ -79,9 +82,12 @@ enum SharedKeys {
         [
             .init(
                 "endpoint", \.endpoint, .text.neverEmpty("an http, https or file URL"),
-                "URL of a JSON Web Key Set (JWKS): http, https or file. Cannot be combined with other keys."),
-            .init("cache_ttl", \.cacheTTL, .duration, "Refresh interval of the key set. 0: 1h."),
-            ConfigurationKey("timeout", \.timeout, .positiveDuration, "Timeout for reading the key set.")
+                """
+                URL of a JSON Web Key Set (JWKS): http, https or file. Cannot be combined with an HMAC secret or a \
+                public key.
+                """),
+            .init("cache_ttl", \.cacheTTL, .duration, "Refresh interval of the JWKS. 0 means 1h."),
+            ConfigurationKey("timeout", \.timeout, .positiveDuration, "Timeout for fetching the JWKS.")
                 .unset(by: "0s", "0"),
         ]
     }
@@ -150,14 +156,14 @@ enum SharedKeys {
     static func streamWindow<Root>(_ keyPath: WritableKeyPath<Root, Int>) -> ConfigurationKey<Root> {
         ConfigurationKey(
             "stream.max_window_size", keyPath, .integer(0...Int(UInt32.max)),
-            "No effect. The window of a stream grows automatically."
+            "No effect: stream windows grow automatically. Accepted for compatibility with andydunstall/piko."
         ).with(.noEffect)
     }
 
     static func advertise<Root>(_ keyPath: WritableKeyPath<Root, HostPort?>) -> ConfigurationKey<Root> {
         ConfigurationKey(
             "advertise_addr", keyPath, .optionalAddress(0),
-            "Address of this port for other nodes. Default: derived from the bind address.")
+            "Address at which peers reach this port. Default: derived from the bind address.")
     }
 
     /// The largest accepted value for limits.

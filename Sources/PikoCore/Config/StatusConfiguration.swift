@@ -32,7 +32,8 @@ public struct StatusConfiguration: Equatable, Sendable {
             .init("server.token", \.token, .token, "Token for the server."),
             .init("server.token_file", \.tokenFile, .path, "File with the token, instead of --server.token."),
             .init(
-                "forward", \.forward, .nodeID, "Node to query, if all nodes are behind a load balancer."
+                "forward", \.forward, .nodeID,
+                "Query this node through the one at --server.url. Useful behind a load balancer."
             ),
             ConfigurationKey("output", \.output, .optionalWord("FORMAT"), "Output format: table, yaml or json.")
                 .short("-o"),
@@ -48,7 +49,7 @@ public struct StatusConfiguration: Equatable, Sendable {
     /// The key of `problems`.
     public static var dismissKey: ConfigurationKey<Self> {
         .init("dismiss", \.dismiss, .nodeID,
-            "Dismiss the problem of this unreachable node, which was permanently removed.")
+            "Stop reporting this node as unreachable. Use it after you have decommissioned the node.")
     }
 
     /// The key of `cluster nodes`.

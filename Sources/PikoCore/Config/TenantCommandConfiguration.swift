@@ -22,10 +22,10 @@ public struct TenantCommandConfiguration: Equatable, Sendable {
             .init(
                 "expiry", \.expiry, optional(ValueType<Duration>.positiveDuration),
                 "How long the token is valid, such as 365d. Default: until it is revoked."),
-            .init("limits.tunnels", \.tunnels, limit, "Maximum tunnels of the tenant on each node. 0 disables it."),
+            .init("limits.tunnels", \.tunnels, limit, "Maximum tunnels of the tenant per node. 0 means no limit."),
             .init(
                 "limits.connections", \.connections, limit,
-                "Maximum connections to the tenant's endpoints on each node. 0 disables it."),
+                "Maximum open requests and connections of the tenant per node. 0 means no limit."),
         ]
         return own + keys
     }

@@ -20,9 +20,9 @@ public struct TestClusterConfiguration: Equatable, Sendable {
         let own: [ConfigurationKey<Self>] = [.init("nodes", \.nodes, .integer(1...100), "Number of nodes.")]
         return own.live()
             + churnKeys.live().under("churn", \.churn)
-            + balancer("clients", "a node's proxy port").under("proxy", \.proxy)
-            + balancer("agents", "a node's upstream port").under("upstream", \.upstream)
-            + balancer("metrics, health and status", "a node's admin port").under("admin", \.admin)
+            + balancer("clients", "the nodes' proxy ports").under("proxy", \.proxy)
+            + balancer("agents", "the nodes' upstream ports").under("upstream", \.upstream)
+            + balancer("metrics, health and status", "the nodes' admin ports").under("admin", \.admin)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod)]
@@ -40,7 +40,7 @@ public struct TestClusterConfiguration: Equatable, Sendable {
         [
             .init(
                 "bind_addr", \.bindAddr, .address(nil),
-                "Address for \(who). Connections go to \(port) in turn.")
+                "Address for \(who). Connections are balanced round-robin over \(port).")
         ]
     }
 }

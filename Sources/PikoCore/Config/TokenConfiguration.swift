@@ -33,29 +33,44 @@ public struct TokenConfiguration: Equatable, Sendable {
         [
             .init(
                 "hmac_secret_key", \.hmacSecretKey, .secret("a secret"),
-                "Secret that signs the token. Other users can see flags: better set \(variable) or --config.path."),
+                """
+                Secret that signs the token. Flags are visible in the process list, so prefer \(variable) or \
+                --config.path.
+                """),
             .init(
                 "state_dir", \.stateDir, .folder,
-                "Folder of a server with a domain, which generated the secret for its agents."),
+                """
+                Sign with the secret in this state directory. A server that runs with --domain generates that secret \
+                for agent tokens.
+                """),
             .init(
                 "endpoint", \.endpoints, .texts.neverEmpty("the name of an endpoint"),
                 "Endpoints that the token permits, such as acme-*. Default: all."),
             .init(
                 "device", \.device, .devices,
-                "Names of devices, such as device-*. Each device exchanges this token for its own."),
+                """
+                Create a shared key that enrols devices. Each device exchanges it for its own token and a name that \
+                matches this pattern, such as device-*.
+                """),
             .init(
                 "name", \.name, .subject,
-                "Subject of the token, such as acme. Lists and the audit log show it. Default: the token's id."),
+                """
+                Subject of the token, such as acme. It appears in status output and the audit log. Default: the \
+                token's id.
+                """),
             .init(
                 "tenant", \.tenant, ValueType<String>.nodeID.neverEmpty(),
                 "Tenant of the token, such as acme. The token permits the tenant's endpoints only."),
             .init(
                 "scope", \.scope, .optionalWord("SCOPE").neverEmpty(),
-                "Rights on the admin port: read for monitoring, or tenants to also add and remove tenants."),
+                """
+                Scope of an admin token: 'read' (monitoring) or 'tenants' (also adds and removes tenants). Default: \
+                full access.
+                """),
             .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h or 30d."),
             .init(
                 "port", \.port, .optionalWord("PORT"),
-                "Port that the token is for, whose secret is in the server's file: proxy, upstream or admin."),
+                "Port that the token is for: proxy, upstream or admin. Selects the secret in --config.path."),
         ]
     }
 

@@ -6,7 +6,7 @@ import PikoEngine
 
 package final class LimitReports: Sendable {
     package let counter = Counter(
-        "piko_limits_reached_total", "Times that a fixed limit was reached, by the limit's name.", by: ["limit"])
+        "piko_limits_reached_total", "How often a built-in limit was reached, by limit.", by: ["limit"])
     fileprivate let episodes = Dictionary(uniqueKeysWithValues: FixedLimit.allCases.map { ($0, LogOnce()) })
 }
 

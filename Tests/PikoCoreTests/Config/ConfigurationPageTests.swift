@@ -21,20 +21,26 @@ struct ConfigurationPageTests {
             """
             # Configuration
 
-            Every key of the configuration file. The flag is the same path with dashes: `proxy.bind_addr` is
-            `--proxy.bind-addr`. Flags win over the file. `make docs` writes this page from the program's own tables.
+            Every key of the configuration file. A key's flag has dashes for underscores: `proxy.bind_addr` is
+            `--proxy.bind-addr`. Flags override the file. <!-- `make docs` generates this page. -->
 
                 piko server --config.path server.yaml
                 piko server --config.path server.yaml --config.check    # only checks it
 
-            With `--config.expand-env`, `$NAME` and `${NAME:-default}` in the file stand for
-            [variables](configuration-files.md), which can come from files. Durations are written as `10s`, `1m30s` or
-            `250ms`.
+            With `--config.expand-env`, piko replaces `$NAME` and `${NAME:-default}` with
+            [environment variables or secret files](configuration-files.md). Durations are written as `10s`, `1m30s` or
+            `250ms`. The column "value" has the placeholder that `--help` shows; the description lists any choices.
 
-            Keys marked with ↻ take effect when the process gets SIGHUP, or with `--config.watch` when the file changes. All
-            others need a restart. A file with a mistake changes nothing; the log names the line and the key.
+            Keys marked with ↻ take effect on SIGHUP, or with `--config.watch` when the file changes. If a list such as
+            `listeners` is marked, all keys of its elements reload too. Other keys need a restart. If the file is
+            invalid at a reload, the old configuration stays, and the log names the line and the key.
             """,
-            section("Server", "`piko server`", ServerConfiguration.keys, ServerConfiguration()),
+            section(
+                "Server",
+                """
+                `piko server`. The keys under `proxy.tls.client` and `admin.tls.client` apply when this node connects to
+                a peer: there, "the server" is that peer. `admin.auth.require_endpoints` has no effect
+                """, ServerConfiguration.keys, ServerConfiguration()),
             section("Hosts", "Each element of `hosts`", HostConfiguration.keys, HostConfiguration()),
             section("Access", "Each element of `access` and `serve`", AccessRule.keys, AccessRule()),
             section("Public ports", "Each element of a server's `ports`", PublicPort.keys, PublicPort()),
