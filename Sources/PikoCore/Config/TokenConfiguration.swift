@@ -65,7 +65,7 @@ public struct TokenConfiguration: Equatable, Sendable {
                 "scope", \.scope, .optionalWord("SCOPE").neverEmpty(),
                 """
                 Scope of an admin token: 'read' (monitoring) or 'tenants' (also adds and removes tenants). Default: \
-                full access.
+                all permissions, except adding and removing tenants.
                 """),
             .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h or 30d."),
             .init(
