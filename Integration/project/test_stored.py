@@ -13,6 +13,7 @@ import time
 import jwt
 import pytest
 from harness.people import Clock
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.wire import address
@@ -52,7 +53,7 @@ def test_a_state_folder_opens_whole(piko, stored):
     kinds = {path.parts[0] for path in before}
     assert len(kinds) >= 11, kinds
     flags = ["--domain", "piko.example.com", "--acme.directory", "https://127.0.0.1:1/dir", "--state-dir", state]
-    node = piko.server(*flags, *GUARDS, env=env)
+    node = piko.server(*flags, "--proxy.redirect-addr", f"127.0.0.1:{free_port()}", *GUARDS, env=env)
 
     locked_out = json.loads(node.ask("/revoked", [operator()]).body)
     known = agents(node)
