@@ -117,9 +117,9 @@ private enum NetworkKind: ServiceKind {
     static let abstract = "Connect clients to the targets of an allow list."
     static let service = "For the targets of an allow list."
     static let about = """
-        Gives clients access to a private network: each client requests a host and port. ADDR is the
-        allowlist of targets: host names, *.domains, IP addresses or CIDR ranges, each with a port
-        or port range. Clients must authenticate with a token or SSO.
+        Gives clients access to a private network: each client requests a host and port. ADDR is a
+        comma-separated allowlist of targets, such as db.corp:5432,*.lan:22,10.2.0.0/24:8000-8099.
+        Clients must authenticate with a token or SSO.
         """
     static var examples: [CommandHelp.Example] {
         [

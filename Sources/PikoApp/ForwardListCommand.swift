@@ -23,7 +23,7 @@ struct ForwardList: KeyedCommand {
             usage: "forward list [flags]",
             about: """
                 Lists the TCP and UDP endpoints that your login or token may use, and whether they are online.
-                Public endpoints are not listed.
+                Endpoints that are open to everyone are not listed, unless their access rule also names you.
                 """,
             examples: [.init("after 'piko login'", "forward list"), .init("for scripts", "forward list -o json")],
             usual: ["output", "connect.url", "connect.token_file", "connect.tls.root_cas", "config.path"])

@@ -13,7 +13,7 @@ struct Login: KeyedCommand {
         commandName: "login", abstract: "Log in to a server with single sign-on (SSO).")
 
     private static let help = CommandHelp(
-        usage: "login URL [flags]",
+        usage: "login [URL] [flags]",
         about: """
             Opens your browser to log in with single sign-on (SSO). Then 'piko forward' connects to this
             server as you, without --connect.url and without a token. URL is the server's address, such

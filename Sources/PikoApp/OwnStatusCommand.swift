@@ -15,9 +15,9 @@ struct AgentStatus: KeyedCommand {
         try OwnStatus.run(
             arguments, .agent,
             about: """
-                Shows each agent of this user on this machine: its server, endpoints and open connections.
-                Exits with 0 if all endpoints are connected, and with 1 if one is disconnected or no agent
-                is running. In a container, this is a health check:
+                Shows each agent that your OS user runs on this machine: its server, endpoints and open
+                connections. Exits with 0 if all endpoints are connected, and with 1 if one is disconnected or
+                no agent is running. In a container, this is a health check:
                 HEALTHCHECK CMD ["/piko", "agent", "status"]
                 """)
     }
@@ -31,9 +31,9 @@ struct ForwardStatus: KeyedCommand {
         try OwnStatus.run(
             arguments, .forward,
             about: """
-                Shows each forward of this user on this machine: its server, ports and open connections.
-                Exits with 0 if all forwards have reached their server, and with 1 if one has not or no
-                forward is running. In a container, this is a health check:
+                Shows each forward that your OS user runs on this machine: its server, ports and open
+                connections. Exits with 0 if all forwards have reached their server, and with 1 if one has not
+                or no forward is running. In a container, this is a health check:
                 HEALTHCHECK CMD ["/piko", "forward", "status"]
                 """)
     }

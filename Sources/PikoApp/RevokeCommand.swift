@@ -16,10 +16,10 @@ struct Revoke: KeyedCommand {
     private static let help = CommandHelp(
         usage: "server revoke [NAME] [flags]",
         about: """
-            Revokes a device, a user or a token on all nodes: its tunnels and connections are
-            closed, and new ones are refused. NAME is a device, a user or a token id, as
-            'piko server status agents' shows them. Without NAME: lists the revocations. The server
-            needs admin.auth or admin.allow.
+            Revokes NAME on all nodes: its tunnels and connections are closed, and new ones are refused.
+            NAME is a device, a user, a tenant or a token id; see 'piko server status agents'. Revoking
+            works only if the server has admin.auth or admin.allow. Without NAME, the command lists the
+            revocations.
             """)
 
     func run(_ arguments: [String]) throws {

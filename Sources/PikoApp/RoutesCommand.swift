@@ -14,9 +14,9 @@ struct Routes: KeyedCommand {
     private static let help = CommandHelp(
         usage: "server routes [flags]",
         about: """
-            Lists the path routes that have no agent. Their requests get a 502 for up to seven days. If
-            you have renamed or removed a route, --release stops the 502s at once on all nodes. For
-            --release, the server needs admin.auth or admin.allow.
+            Lists the path routes that have no agent. After a route's last agent disconnects, its requests
+            get a 502 for up to seven days. Then they fall back to the endpoint's own agent, for example
+            from shop/old to shop.
             """)
 
     func run(_ arguments: [String]) throws {

@@ -21,9 +21,9 @@ struct StatusAgents: KeyedCommand {
         try StatusQuery(
             usage: "agents",
             about: """
-                Prints the tunnels of all nodes: endpoint, agent address and version, time connected, total
-                and open requests, round-trip time, node, and the token's subject and id. With --all: also
-                offline agents. With --forward: the tunnels of one node only.
+                Prints the tunnels of all nodes: endpoint, agent address and version, time connected, total and
+                open requests, round-trip time, node, and the token's subject and id. With --forward ID: only
+                the tunnels of node ID.
                 """,
             page: "agents", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey], format: .table
         ).run(arguments) { $1.showsAll ? $0 : $0.connectedAgents }

@@ -15,8 +15,9 @@ struct StatusProblems: KeyedCommand {
         let help = CommandHelp(
             usage: "server status problems [flags]",
             about: """
-                Prints the problems of the cluster, most severe first, with duration, cause and remedy.
-                Exits with 1 if a problem is critical (its level is 'now'), otherwise with 0.
+                Prints the problems of the cluster, most severe first, with duration, cause and remedy. Exits
+                with 1 if any problem is critical, otherwise with 0. Critical problems have the level 'now' in
+                JSON and YAML output.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, keys: [StatusConfiguration.dismissKey], help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }

@@ -18,8 +18,8 @@ struct AgentDisable: KeyedCommand {
             usage: "agent disable ENDPOINT [flags]",
             about: """
                 Disables a listener and its path routes: closes open connections and refuses new ones. The
-                listener stays disabled after a restart. The setting is saved next to the configuration
-                file, as agent.yaml.switch for agent.yaml. Use sudo for an installed agent.
+                listener stays disabled after a restart. The setting is saved in a file named after the
+                configuration file, such as agent.yaml.switch. Use sudo for an installed agent.
                 """)
         var flags = SwitchFlags()
         let endpoint = try help.read(arguments, SwitchFlags.disableKeys, into: &flags, ["ENDPOINT"])[0]
@@ -34,8 +34,8 @@ struct AgentEnable: KeyedCommand {
         let help = CommandHelp(
             usage: "agent enable ENDPOINT [flags]",
             about: """
-                Enables a listener, and overrides its key 'enabled'. The setting is saved next to the
-                configuration file, as agent.yaml.switch for agent.yaml. Use sudo for an installed agent.
+                Enables a listener, and overrides its key 'enabled'. The setting is saved in a file named after
+                the configuration file, such as agent.yaml.switch. Use sudo for an installed agent.
                 """)
         var flags = SwitchFlags()
         let endpoint = try help.read(arguments, SwitchFlags.enableKeys, into: &flags, ["ENDPOINT"])[0]

@@ -22,9 +22,10 @@ struct TenantCommand: ParsableCommand {
             let help = CommandHelp(
                 usage: "server tenant add ID [flags]",
                 about: """
-                    Adds a tenant on all nodes, and prints a token for its agents. The tenant owns the endpoints
-                    ID and ID-*. If the tenant exists, prints a new token and applies any --limits flags. Log in
-                    as a user in admin.allow, or pass a token from 'piko token --port admin --scope tenants'.
+                    Adds a tenant on all nodes, and prints a token for its agents. The tenant owns the endpoints ID
+                    and ID-*. If the tenant exists, prints a new token and applies any --limits flags. To
+                    authenticate, run 'piko login' as a user in admin.allow, or set --server.token to a token from
+                    'piko token --port admin --scope tenants'.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.addKeys, help, takesID: true)
             let answer = try query.send("PUT", json: body(query.flags))
@@ -55,9 +56,9 @@ struct TenantCommand: ParsableCommand {
             let help = CommandHelp(
                 usage: "server tenant list [flags]",
                 about: """
-                    Lists the tenants: never connected, online, offline or revoked, with the number of connected
-                    agents, their versions and their endpoints. Tenants that are defined in the configuration
-                    file (upstream.tenants) are not listed.
+                    Lists each tenant with its status (never connected, online, offline or revoked), the number of
+                    its connected agents, their versions and their endpoints. Tenants that are defined in the
+                    configuration file (upstream.tenants) are not listed.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.keys, help, takesID: false)
             let answer = try query.send("GET")

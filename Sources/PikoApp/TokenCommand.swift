@@ -17,9 +17,8 @@ struct Token: KeyedCommand {
             usage: "token [flags]",
             about: """
                 Prints a JSON Web Token (JWT) for the proxy, upstream or admin port, signed with that port's
-                HMAC secret. The secret comes from the server's configuration file or from
-                \(TokenConfiguration.variable). If a server with --domain has generated the secret, pass
-                --state-dir.
+                HMAC secret. The secret comes from the server's configuration file, from
+                \(TokenConfiguration.variable) or from --state-dir.
 
                 piko token --config.path server.yaml --port upstream --endpoint my-app --expiry 30d
                 """

@@ -50,7 +50,7 @@ extension PrometheusText {
         }
         begin(
             "\(prefix)_responses_overdue_total", .counter,
-            "Responses that were aborted by a timeout after they had begun."
+            "Responses that had begun and were aborted by proxy.http.write_timeout or proxy.http.read_timeout."
         )
         for part in parts { sample(part.labels, part.snapshot.faults[ProxyFault.overdue.rawValue]) }
         begin(

@@ -115,7 +115,7 @@ extension PrometheusText {
         for (labels, snapshot) in all { sample(labels, snapshot.sentBytes) }
         begin("piko_tenant_requests_total", .counter, "HTTP requests that an agent of a tenant has answered.")
         for (labels, snapshot) in all { sample(labels, snapshot.requests) }
-        begin("piko_tenant_connections_total", .counter, "TCP connections and UDP sessions that a tenant has accepted.")
+        begin("piko_tenant_connections_total", .counter, "TCP connections and UDP sessions to a tenant's endpoints.")
         for (labels, snapshot) in all { sample(labels, snapshot.connections) }
         begin("piko_tenant_open", .gauge, "Open requests and connections in the tunnels of a tenant.")
         for (labels, snapshot) in all { sample(labels, snapshot.open) }

@@ -44,7 +44,7 @@ final class AgentFaults: Sendable {
         broken: Counter(
             "piko_agent_protocol_errors_total", "Tunnels that were closed because the server violated the protocol."),
         others: Counter(
-            "piko_agent_faults_total", "Minor protocol violations by servers, by kind.",
+            "piko_agent_faults_total", "Misbehaviour of servers in tunnels, by kind.",
             by: ["kind"], known: [["unread"], ["frame"]]))
 
     func count(_ failure: DialFailure) { dials.add(DialFault(failure).rawValue) }

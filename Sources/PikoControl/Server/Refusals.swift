@@ -27,7 +27,7 @@ package final class Refusals: Sendable {
         "piko_tenant_refused_total", "Tunnels, requests and connections that were refused at a limit of their tenant.",
         by: ["tenant", "limit"])
     let streams = Counter(
-        "piko_upstreams_streams_refused_total", "Requests that found a tunnel at its limit of open streams.")
+        "piko_upstreams_streams_refused_total", "Requests that a tunnel refused at its stream limit.")
     /// Connections to the ports for clients and agents that found no file descriptor. The metrics have those of all
     /// ports.
     let descriptors = Atomic<UInt64>(0)
@@ -42,7 +42,7 @@ package final class Refusals: Sendable {
             "piko_upstreams_protocol_errors_total",
             "Tunnels that were closed because the agent violated the protocol."),
         others: Counter(
-            "piko_upstreams_faults_total", "Minor protocol violations by agents, by kind.",
+            "piko_upstreams_faults_total", "Misbehaviour of agents in tunnels, by kind.",
             by: ["kind"], known: [["unread"], ["stream"], ["frame"]]))
     let nodeFaults = SessionFaults(
         others: Counter(

@@ -45,7 +45,7 @@ final class NodeLanes: Sendable {
 
 extension PrometheusText {
     mutating func add(_ lanes: NodeLanes) {
-        begin("piko_upstreams_lanes", .gauge, "Open lanes: further connections of tunnels, for long streams.")
+        begin("piko_upstreams_lanes", .gauge, "Open lanes: extra connections for large transfers.")
         sample(lanes.count)
         add([lanes.opened, lanes.broken])
     }

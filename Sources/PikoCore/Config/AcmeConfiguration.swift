@@ -46,7 +46,10 @@ public struct AcmeConfiguration: Equatable, Sendable {
                 "disable", \.disable, .boolean, "Do not order certificates, for example if an ingress terminates TLS."),
             SharedKeys.limit(
                 "names_per_week", \.namesPerWeek,
-                "Maximum number of endpoints that get their first certificate in a week. 0 disables the limit."
+                """
+                Maximum new endpoint certificates per week, to stay under the CA's rate limit. Renewals do not count. \
+                0 disables the limit.
+                """
             ).live(),
             ConfigurationKey(
                 "email", \.registration.email, .text.neverEmpty(expectedEmail),

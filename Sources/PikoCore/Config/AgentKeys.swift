@@ -40,7 +40,10 @@ extension AgentConfiguration {
             ConfigurationKey("tenant_id", \.tenantID, .nodeID, "Tenant of the token.").live(),
             .init(
                 "timeout", \.timeout, .positiveDuration,
-                "A connection attempt times out after this time or 10s, whichever is shorter. See also connect.once."),
+                """
+                With connect.once: how long the agent tries to connect at startup. A value below 10s also shortens the \
+                10s timeout of each connection attempt.
+                """),
             .init("once", \.once, .boolean, "Exit if not connected within connect.timeout at startup."),
             ConfigurationKey(
                 "lost_timeout", \.lostTimeout, .positiveDuration,
@@ -59,8 +62,8 @@ extension AgentConfiguration {
             ConfigurationKey(
                 "resume_limit", \.resumeLimit, .integer(0...1_000_000),
                 """
-                After an outage of 10s, each listener keeps this many TCP connections for resumption and resets the \
-                rest.
+                Maximum number of interrupted TCP connections per listener that wait longer than 10s for session \
+                resumption. Further ones are reset after 10s.
                 """
             ).live(),
             .init(
@@ -68,11 +71,13 @@ extension AgentConfiguration {
                 "Number of tunnels per listener. Each goes to a different node, if there are enough nodes."),
             ConfigurationKey(
                 "lanes", \.lanes, .integer(0...32),
-                "Maximum lanes per tunnel: extra connections to the node, for long transfers. 0 disables them."
+                "Maximum lanes per tunnel: extra connections to the node, for large transfers. 0 disables them."
             ).live(),
             .init(
                 "share", \.share, .boolean,
-                "Use one connection per node for all listeners. Reduces traffic if many listeners are idle."),
+                """
+                All listeners share one connection to each node. With many listeners, this reduces keep-alive traffic.
+                """),
             ConfigurationKey("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp).live(),
         ]
         return keys + SharedKeys.clientTLS.under("tls", \.tls)
@@ -119,8 +124,8 @@ extension ListenerConfiguration {
         let enabled = ConfigurationKey(
             "enabled", \Self.enabled, .boolean.neverEmpty(),
             """
-            If false, the listener closes its client connections and refuses new ones. 'piko agent enable' overrides \
-            it.
+            If false, the listener closes its client connections and refuses new ones. 'piko agent enable' and 'piko \
+            agent disable' override this key.
             """)
         return address + [enabled.live()] + httpFlags + [proxyProtocol]
     }
@@ -130,8 +135,8 @@ extension ListenerConfiguration {
         let timeout = ConfigurationKey(
             "timeout", \Self.timeout, .duration,
             """
-            Timeout until an HTTP service starts its response; with 0, only the server's proxy.timeout applies. For \
-            tcp, tls and network listeners, the connect timeout; 0 means 10s.
+            For http: timeout until the service starts its response (0: only the server's proxy.timeout applies). For \
+            tcp, tls and network: timeout for connecting to the service (0: 10s).
             """)
         let hostHeader = ConfigurationKey(
             "host_header", \Self.hostHeader, .hostHeader,
@@ -145,8 +150,8 @@ extension ListenerConfiguration {
         let mapCookies = ConfigurationKey(
             "map_cookies", \Self.mapCookies, .word("WHICH"),
             """
-            Rewrite Path and Domain in Set-Cookie to match the public URL: all, none, or auto (like all, but Path=/ \
-            is kept).
+            Rewrite Path and Domain in Set-Cookie to match the public URL, for example under a path route. all: \
+            rewrite both. auto: the same, but keep Path=/. none: rewrite nothing.
             """)
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
@@ -244,8 +249,8 @@ extension ListenerConfiguration {
             ConfigurationKey(
                 "keep_alive_timeout", \.keepAliveTimeout, .duration,
                 """
-                Send TCP keep-alive probes once a connection to the service has been idle this long. 0 means 30s in a \
-                file, and 1m as a flag.
+                Send TCP keep-alive probes once a connection to the service has been idle this long. 0 does not \
+                disable the probes.
                 """
             ).unset(by: "0s", "0"),
             ConfigurationKey(

@@ -21,15 +21,18 @@ public struct FileOptions: Equatable, Sendable {
             .init(
                 "expand_env", \.expandEnv, .boolean,
                 """
-                Expand variables in the file: $NAME, ${NAME:-default}. If the variable NAME_FILE is set, $NAME is the \
-                content of that file.
+                Expand variables in the file: $NAME, ${NAME:-default}. If NAME_FILE is set to a path, $NAME expands to \
+                the content of the file at that path.
                 """),
             .init(
                 "check", \.check, .boolean,
                 "Validate the configuration and the files that it names, then exit with status 0 or 1."),
             .init(
                 "check_start", \.checkStart, .boolean,
-                "Like --config.check, but exit with 1 only for an error that prevents startup."),
+                """
+                Like --config.check, but accept mistakes that do not prevent startup, such as an access rule that can \
+                never apply. 'systemctl reload' uses it.
+                """),
             .init("watch", \.watch, .boolean, "Reload the file when it changes, as after SIGHUP."),
         ]
     }

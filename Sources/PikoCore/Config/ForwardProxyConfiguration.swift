@@ -22,8 +22,8 @@ public struct ForwardProxyConfiguration: Equatable, Sendable {
             .init(
                 "addr", \.addr, .text,
                 """
-                Run a SOCKS5 and HTTP CONNECT proxy to the networks behind 'piko agent network' at this address: a \
-                port, host:port or unix:/path.
+                Listen address of a SOCKS5 and HTTP CONNECT proxy: a port, host:port or unix:/path. Its clients reach \
+                the networks behind 'piko agent network'.
                 """),
             .init("password", \.password, .token, "Password for proxy.addr. Default: generated in proxy.state_dir.")
                 .live(),
@@ -31,8 +31,8 @@ public struct ForwardProxyConfiguration: Equatable, Sendable {
             .init(
                 "state_dir", \.stateDir, .folder,
                 """
-                Stores the generated password, and the local ports opened through the proxy's HTTP API (PUT /ports). \
-                Default: ~/.local/state/piko.
+                Folder for the generated password and for the list of ports opened with PUT /ports. Default: \
+                ~/.local/state/piko.
                 """),
             .init("port_range", \.portRange, portRange, "Local ports that the proxy's HTTP API (PUT /ports) may open."),
             .init(

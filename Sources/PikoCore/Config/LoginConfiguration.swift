@@ -40,8 +40,8 @@ public struct LoginConfiguration: Equatable, Sendable {
             .init(
                 "client_secret", \.clientSecret, .secret("the client secret from your identity provider"),
                 """
-                Client secret from the provider. The key of session cookies is derived from it, so it must be \
-                identical on all nodes.
+                Client secret from the provider. Use the same secret on all nodes, because it also protects session \
+                cookies.
                 """),
             .init(
                 "trust_email", \.trustEmail, .boolean,

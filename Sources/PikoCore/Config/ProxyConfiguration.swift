@@ -82,7 +82,7 @@ extension ProxyConfiguration {
             .init("bind_addr", \.bindAddr, .address(8000), "Address for clients. Without a host: all interfaces."),
             .init(
                 "redirect_addr", \.redirectAddr, .optionalAddress(80),
-                "Address that redirects HTTP to HTTPS. Default: none, or :80 with a domain."),
+                "Address that redirects HTTP to HTTPS. Default: :80 if the key 'domain' is set, otherwise none."),
             SharedKeys.advertise(\.advertiseAddr),
         ]
         let own: [ConfigurationKey<Self>] = [
@@ -108,14 +108,17 @@ extension ProxyConfiguration {
             ).unset(by: "[]"),
             .init(
                 "proxy_protocol", \.proxyProtocol, .boolean,
-                "Connections of proxy.trusted_proxies begin with a PROXY protocol header."),
+                "Require a PROXY protocol header on connections from proxy.trusted_proxies."),
             ConfigurationKey(
                 "allowed_origins", \.allowedOrigins, .hosts("origins such as https://example.com"),
                 "Web origins that can connect to TCP endpoints. Default: none."
             ).unset(by: "[]"),
             .init(
                 "tcp_must_be_declared", \.tcpMustBeDeclared, .boolean,
-                "Block TCP connections to agents that do not declare their protocol, such as those of Piko 0.9."),
+                """
+                Refuse TCP clients for all endpoints of Piko 0.9 agents. These agents do not report whether they serve \
+                HTTP or TCP, so a forward could otherwise connect to an HTTP service.
+                """),
             .init(
                 "error_page", \.errorPage, .path,
                 """

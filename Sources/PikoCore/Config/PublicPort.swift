@@ -41,7 +41,7 @@ public struct PublicPort: Equatable, Sendable {
             .init("protocol", \.protocol, .word("TRANSPORT", among: ServiceProtocol.ofPorts), "tcp or udp."),
             .init(
                 "proxy_protocol", \.proxyProtocol, .boolean,
-                "Require a PROXY protocol header, and accept only connections of proxy.trusted_proxies."),
+                "Require a PROXY protocol header, and accept only connections from proxy.trusted_proxies."),
             .init(
                 "amplification_limits", \.amplificationLimits, .boolean,
                 """

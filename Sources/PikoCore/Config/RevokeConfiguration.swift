@@ -17,12 +17,15 @@ public struct RevokeConfiguration: Equatable, Sendable {
             .init("undo", \.undo, .boolean, "Restore access: remove the revocation."),
             .init(
                 "with_key", \.withKey, .boolean,
-                "Also revoke the tokens that NAME used, such as the shared key that enrolled a device."),
+                """
+                Also revoke the tokens that NAME used, such as a device's enrolment key. Other devices that have saved \
+                their own token keep working.
+                """),
             .init(
                 "swap", \.swap, .text,
                 """
-                Swap the names of this device and device NAME; nothing is revoked. Use it if a clone of a device has \
-                taken the original's name.
+                Swap the names of two devices instead of revoking, as in 'revoke device-a --swap device-b'. Use it if \
+                a clone has taken the original's name.
                 """),
             .init("token_file", \.tokenFile, .path, "File with the token to revoke, instead of NAME."),
         ]

@@ -11,7 +11,10 @@ public struct RoutesConfiguration: Equatable, Sendable {
     public static var keys: [ConfigurationKey<Self>] {
         let release = ConfigurationKey(
             "release", \Self.release, ValueType<String>.servedEndpoint,
-            "Remove a path route that has no agent. For shop/old, requests for /old then go to the agent of shop.")
+            """
+            End the 502s of this path route now, on all nodes. Use it after you rename or remove a route. Works only \
+            if the server has admin.auth or admin.allow.
+            """)
         return [release] + StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)
     }
 }

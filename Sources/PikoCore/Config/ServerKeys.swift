@@ -37,8 +37,8 @@ extension ServerConfiguration {
         ConfigurationKey(
             "hosts", \ServerConfiguration.hosts, of: HostConfiguration.keys, empty: HostConfiguration(),
             """
-            Custom domains, each mapped to one endpoint. The x-piko-endpoint header cannot override the mapping. They \
-            need not be in proxy.domains.
+            Custom domains, each mapped to one endpoint. You need not list them in proxy.domains. On these domains, \
+            clients cannot select another endpoint with the x-piko-endpoint header.
             """
         ).live()
     }
@@ -62,7 +62,7 @@ extension ServerConfiguration {
     private static var serve: ConfigurationKey<Self> {
         ConfigurationKey(
             "serve", \ServerConfiguration.serve, of: AccessRule.keys, empty: AccessRule(),
-            "Rules for which SSO users may run an agent for which endpoints. Same format as 'access'. Default: none."
+            "Rules that allow SSO users to run agents for given endpoints. Same format as 'access'. Default: none."
         ).live()
     }
 
@@ -106,8 +106,8 @@ extension ServerConfiguration {
         let devices = ConfigurationKey(
             "allow_devices_without_id", \UpstreamConfiguration.allowDevicesWithoutID, .boolean,
             """
-            Accept devices that have neither persistent storage nor connect.device_id. They are identified by \
-            hardware details, which an attacker may guess.
+            Accept devices without persistent storage even if their agent does not set connect.device_id. They are \
+            identified by hardware details, which an attacker may guess.
             """)
         return keys + [devices.live()]
             + limits.live().under("limits", \.limits)
@@ -138,7 +138,10 @@ extension ServerConfiguration {
                 """),
             .init(
                 "shed_rate", \.shedRate, .decimal(0...1),
-                "Tunnels that a rebalancing node moves per second, as a fraction of the average tunnels per node."),
+                """
+                Rebalancing speed. With 0.005 and an average of 1000 tunnels per node, a node moves 5 tunnels per \
+                second.
+                """),
             .init(
                 "min_conns", \.minConns, .integer(0...SharedKeys.maxLimit),
                 "A node with fewer tunnels than this does not rebalance."),
@@ -174,7 +177,10 @@ extension ServerConfiguration {
         ]
         let hosts = ConfigurationKey(
             "hosts", \AdminConfiguration.hosts, .domains("host names such as piko.example.com"),
-            "Accepted host names, besides IP addresses, localhost, names without a dot, *.svc and *.local."
+            """
+            Additional names that this port accepts in the Host header. It always accepts IP addresses, localhost, \
+            names without a dot, *.svc and *.local.
+            """
         ).unset(by: "[]")
         let allow = ConfigurationKey(
             "allow", \AdminConfiguration.allow, .admitted.neverEmpty(),
@@ -215,11 +221,14 @@ extension ServerConfiguration {
                 "max_packet_size", \.maxPacketSize, .integer(256...65507), "Maximum size of a gossip packet in bytes."),
             ConfigurationKey(
                 "keys", \.keys, .gossipSecrets,
-                "Keys of the cluster, 32 bytes each. The first encrypts, all decrypt. Default: gossip is unprotected."
+                """
+                Encryption keys for gossip: 32 bytes each, in hex or base64. The first encrypts, all decrypt. Default: \
+                no encryption.
+                """
             ).live(),
             ConfigurationKey(
                 "accept_unsealed", \.acceptUnsealed, .boolean,
-                "Also accept nodes without keys, while a rolling restart turns keys on."
+                "Also accept unencrypted gossip. Set it only while you add cluster.gossip.keys to a running cluster."
             ).live(),
         ]
     }

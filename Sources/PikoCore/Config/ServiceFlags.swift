@@ -10,7 +10,11 @@ public struct SwitchFlags: Equatable, Sendable {
     public init() {}
 
     public static var disableKeys: [ConfigurationKey<Self>] {
-        [.init("config.path", \.path, .path, "Agent configuration file. Default: all running and installed agents.")]
+        [
+            .init(
+                "config.path", \.path, .path,
+                "Change the agent that uses this file. Without this flag, all running and installed agents change.")
+        ]
     }
 
     public static var enableKeys: [ConfigurationKey<Self>] {
@@ -18,7 +22,7 @@ public struct SwitchFlags: Equatable, Sendable {
         // The help shows no default, because 0 is not a valid value.
         let type = ValueType<Duration>(
             duration.placeholder, duration.expected, read: { duration.read([$0]) }, write: { _ in "" })
-        let help = "Enable the listener only for this long, such as 2h. A reboot disables it earlier."
+        let help = "Enable the listener only for this long, such as 2h. A reboot also ends this period."
         return disableKeys + [ConfigurationKey("for", \Self.window, type, help)]
     }
 }

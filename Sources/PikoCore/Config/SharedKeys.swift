@@ -20,7 +20,7 @@ enum SharedKeys {
         let keys: [ConfigurationKey<AccessLogConfiguration>] = [
             ConfigurationKey(
                 "level", \.level, .level,
-                "Level at which requests are logged. A status of 500 or higher is logged as warn or error."
+                "Level at which requests are logged. For a status of 500 or higher, the level is at least warn."
             ).unset(by: ""),
             .init("disable", \.disable, .boolean, "Disable the access log."),
         ]
@@ -56,7 +56,10 @@ enum SharedKeys {
                 "Secret that verifies JSON Web Tokens (JWT) signed with HS256, HS384 or HS512."),
             .init(
                 "hmac_secret_keys", \.hmacSecretKeys, .secrets,
-                "Secrets for key rotation. The first signs, all verify. hmac_secret_key, if set, is appended."),
+                """
+                Several HMAC secrets, for rotation. Tokens signed with any of them, or with hmac_secret_key, are \
+                accepted. piko signs new tokens with the first.
+                """),
             .init(
                 "rsa_public_key", \.rsaPublicKey, .pem,
                 "PEM public key that verifies tokens signed with RS256, RS384 or RS512."),
@@ -73,7 +76,10 @@ enum SharedKeys {
             .init("leeway", \.leeway, .duration, "Allowed clock skew when token times are checked."),
             .init(
                 "require_endpoints", \.requireEndpoints, .boolean,
-                "Deny tokens that have no piko.endpoints claim. By default, they permit all endpoints."),
+                """
+                Deny tokens that have no piko.endpoints claim. By default, they permit all endpoints. No effect on the \
+                admin port.
+                """),
         ]
         return (keys + jwks.under("jwks", \.jwks)).live()
     }
@@ -117,7 +123,7 @@ enum SharedKeys {
             "server_name", \.serverName, .serverName,
             "Expected name in certificates of other nodes. Default: the host that the node connects to."
         )
-        return clientTLS + [serverName]
+        return clientTLS(towards: "peer") + [serverName]
     }
 
     /// TLS keys of a client that connects to a server.

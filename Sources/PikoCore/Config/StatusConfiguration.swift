@@ -33,7 +33,7 @@ public struct StatusConfiguration: Equatable, Sendable {
             .init("server.token_file", \.tokenFile, .path, "File with the token, instead of --server.token."),
             .init(
                 "forward", \.forward, .nodeID,
-                "Query this node through the one at --server.url. Useful behind a load balancer."
+                "Query node ID. The node at --server.url relays the request. Useful behind a load balancer."
             ),
             ConfigurationKey("output", \.output, .optionalWord("FORMAT"), "Output format: table, yaml or json.")
                 .short("-o"),

@@ -34,14 +34,13 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "hmac_secret_key", \.hmacSecretKey, .secret("a secret"),
                 """
-                Secret that signs the token. Flags are visible in the process list, so prefer \(variable) or \
-                --config.path.
+                Secret that signs the token. Other users can see it in the process list, so prefer \(variable).
                 """),
             .init(
                 "state_dir", \.stateDir, .folder,
                 """
-                Sign with the secret in this state directory. A server that runs with --domain generates that secret \
-                for agent tokens.
+                Sign with the secret in this state directory. A server generates that secret for agent tokens if it \
+                runs with --domain and you have configured no authentication for agents.
                 """),
             .init(
                 "endpoint", \.endpoints, .texts.neverEmpty("the name of an endpoint"),
@@ -49,8 +48,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "device", \.device, .devices,
                 """
-                Create a shared key that enrols devices. Each device exchanges it for its own token and a name that \
-                matches this pattern, such as device-*.
+                Create an enrolment key for a fleet. DEVICES is a name pattern, such as device-*. Each device \
+                exchanges the key for its own token and a matching endpoint name.
                 """),
             .init(
                 "name", \.name, .subject,
@@ -64,13 +63,16 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "scope", \.scope, .optionalWord("SCOPE").neverEmpty(),
                 """
-                Scope of an admin token: 'read' (monitoring) or 'tenants' (also adds and removes tenants). Default: \
-                all permissions, except adding and removing tenants.
+                Scope of an admin token. read: monitoring only. tenants: monitoring, plus adding, removing and \
+                revoking tenants. Default: everything except adding and removing tenants.
                 """),
             .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h or 30d."),
             .init(
                 "port", \.port, .optionalWord("PORT"),
-                "Port that the token is for: proxy, upstream or admin. Selects the secret in --config.path."),
+                """
+                proxy, upstream or admin: sign with that port's secret from the configuration file. Required with \
+                --config.path.
+                """),
         ]
     }
 

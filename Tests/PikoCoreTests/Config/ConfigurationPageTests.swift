@@ -21,7 +21,7 @@ struct ConfigurationPageTests {
             """
             # Configuration
 
-            Every key of the configuration file. A key's flag has dashes for underscores: `proxy.bind_addr` is
+            The keys of a server, an agent and a forward. A key's flag has dashes for underscores: `proxy.bind_addr` is
             `--proxy.bind-addr`. Flags override the file. <!-- `make docs` generates this page. -->
 
                 piko server --config.path server.yaml
@@ -29,32 +29,40 @@ struct ConfigurationPageTests {
 
             With `--config.expand-env`, piko replaces `$NAME` and `${NAME:-default}` with
             [environment variables or secret files](configuration-files.md). Durations are written as `10s`, `1m30s` or
-            `250ms`. The column "value" has the placeholder that `--help` shows; the description lists any choices.
+            `250ms`. In a flag, a list is comma-separated. The column "value" has the placeholder from `--help`.
 
-            Keys marked with ↻ take effect on SIGHUP, or with `--config.watch` when the file changes. If a list such as
-            `listeners` is marked, all keys of its elements reload too. Other keys need a restart. If the file is
-            invalid at a reload, the old configuration stays, and the log names the line and the key.
+            Keys marked with ↻ take effect on SIGHUP, or with `--config.watch` when the file changes. So do the keys
+            of a table headed "All keys reload". Other keys need a restart. If the file is invalid at a reload, the
+            old configuration stays, and the log names the line and the key.
             """,
+            section("Server", "Keys of `piko server`", ServerConfiguration.keys, ServerConfiguration()),
+            section("Hosts", "Each element of `hosts`. All keys reload", HostConfiguration.keys, HostConfiguration()),
             section(
-                "Server",
+                "Access",
                 """
-                `piko server`. The keys under `proxy.tls.client` and `admin.tls.client` apply when this node connects to
-                a peer: there, "the server" is that peer. `admin.auth.require_endpoints` has no effect
-                """, ServerConfiguration.keys, ServerConfiguration()),
-            section("Hosts", "Each element of `hosts`", HostConfiguration.keys, HostConfiguration()),
-            section("Access", "Each element of `access` and `serve`", AccessRule.keys, AccessRule()),
-            section("Public ports", "Each element of a server's `ports`", PublicPort.keys, PublicPort()),
-            section("Tenants", "Each element of `upstream.tenants`", ServerConfiguration.tenant, TenantConfiguration()),
+                Each element of `access` and `serve`. All keys reload. A `serve` rule applies to agents instead of \
+                clients: its `allow` lists SSO users only, and it has no `preflight`
+                """, AccessRule.keys, AccessRule()),
             section(
-                "Agent", "`piko agent start`, and flags of `piko agent`", AgentConfiguration.keys,
-                AgentConfiguration()),
+                "Public ports", "Each element of a server's `ports`. All keys reload", PublicPort.keys, PublicPort()),
             section(
-                "Listeners", "Each element of an agent's `listeners`", ListenerConfiguration.keys,
-                ListenerConfiguration()),
+                "Tenants", "Each element of `upstream.tenants`. All keys reload, with or without ↻",
+                ServerConfiguration.tenant, TenantConfiguration()),
             section(
-                "Forward", "`piko forward start`, and flags of `piko forward`", ForwardConfiguration.keys,
-                ForwardConfiguration()),
-            section("Ports", "Each element of a forward's `ports`", PortConfiguration.keys, PortConfiguration()),
+                "Agent", "`piko agent start` reads these keys from a file. `piko agent http` and the like take flags",
+                AgentConfiguration.keys, AgentConfiguration()),
+            section(
+                "Listeners", "Each element of an agent's `listeners`. All keys reload, with or without ↻",
+                ListenerConfiguration.keys, ListenerConfiguration()),
+            section(
+                "Forward",
+                """
+                `piko forward start` reads these keys from a file. `piko forward` takes flags. The keys under `proxy`
+                configure the [SOCKS5 proxy](../traffic/network-listeners.md), whose API `PUT /ports` opens local ports
+                """, ForwardConfiguration.keys, ForwardConfiguration()),
+            section(
+                "Ports", "Each element of a forward's `ports`. All keys reload", PortConfiguration.keys,
+                PortConfiguration()),
         ].joined(separator: "\n\n") + "\n"
     }
 
