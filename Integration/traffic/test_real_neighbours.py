@@ -129,6 +129,7 @@ def test_haproxy_names_the_client_and_its_checks_leave_no_line_in_the_log(
         "proxy: {trusted_proxies: [127.0.0.2], proxy_protocol: true}\n")
     server = piko.server("--config.path", config)
     piko.agent("http", server, "web", service.addr)
+    startup = len(server.lines())
     ports = {name: free_port() for name in names}
     (tmp_path / "haproxy.cfg").write_text(HAPROXY.format(
         dir=tmp_path, proxy=server.proxy, proxy_port=server.proxy.rsplit(":", 1)[1], tcp=tcp, **ports))
@@ -141,7 +142,7 @@ def test_haproxy_names_the_client_and_its_checks_leave_no_line_in_the_log(
     assert command("show stat").count("DOWN") >= len(names)
     eventually(lambda: "DOWN" not in command("show stat"), 30, "20 good checks of each port")
     server.stop()
-    lines = [line for line in server.lines() if line["subsystem"] == "proxy.access" or line["level"] != "info"]
+    lines = [line for line in server.lines()[startup:] if line["subsystem"] == "proxy.access" or line["level"] != "info"]
     assert [line["request"]["status"] for line in lines] == [200], lines
 
 
