@@ -38,8 +38,9 @@ public enum AdminQuery {
                 text.hasSuffix(ErrorText.loginOnly)
                 ? "run 'piko login URL'" : "--server.token-file names a file with a token"
             let advice = reply.status == 401 && token.isEmpty ? "; \(remedy)" : ""
+            let shown = text.isEmpty ? "" : ": \(AdminErrorWording.text(for: text))"
             throw HTTPClientError(
-                reason: "status \(reply.status)\(text.isEmpty ? "" : ": \(AdminErrorWording.text(for: text))")\(advice)",
+                reason: "status \(reply.status)\(shown)\(advice)",
                 isWrongAddress: reply.status == 400 || text == "not found")
         }
         return reply.text

@@ -45,6 +45,12 @@ extension AgentConfiguration {
                 10s timeout of each connection attempt.
                 """),
             .init("once", \.once, .boolean, "Exit if not connected within connect.timeout at startup."),
+        ]
+        return keys + tunnels + SharedKeys.clientTLS.under("tls", \.tls)
+    }
+
+    private static var tunnels: [ConfigurationKey<AgentConnectConfiguration>] {
+        [
             ConfigurationKey(
                 "lost_timeout", \.lostTimeout, .positiveDuration,
                 """
@@ -80,7 +86,6 @@ extension AgentConfiguration {
                 """),
             ConfigurationKey("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp).live(),
         ]
-        return keys + SharedKeys.clientTLS.under("tls", \.tls)
     }
 
     private static var inspect: [ConfigurationKey<InspectConfiguration>] {
