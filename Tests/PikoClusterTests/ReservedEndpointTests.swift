@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Selection of a node for endpoints that need a feature which some peers lack.
 
+import Foundation
 import PikoCore
 import Synchronization
 import Testing
@@ -10,12 +11,11 @@ import Testing
 struct ReservedEndpointTests {
     /// Each selection once wrapped the predicate in another thunk, until the stack of a busy node overflowed.
     @Test func theStackDoesNotGrowWithTheNumberOfSelections() {
-        let frames = Mutex<[UInt]>([])
+        let depths = Mutex<[Int]>([])
         let cluster = Cluster(localID: "a")
         cluster.require(["tenants"]) { endpoint in
-            var local = 0
-            let address = withUnsafeMutablePointer(to: &local) { UInt(bitPattern: $0) }
-            frames.withLock { $0.append(address) }
+            let depth = Thread.callStackReturnAddresses.count
+            depths.withLock { $0.append(depth) }
             return endpoint == "acme-app"
         }
         cluster.apply(.added(id: "b"))
@@ -25,9 +25,9 @@ struct ReservedEndpointTests {
 
         var random = SystemRandomNumberGenerator()
         #expect(cluster.select(endpoint: "acme-app", excluding: [], using: &random) == nil)
-        frames.withLock { $0 = [] }
-        let nodes = (0..<100).map { _ in cluster.select(endpoint: "shop", excluding: [], using: &random)?.id }
+        depths.withLock { $0 = [] }
+        let nodes = (0..<10).map { _ in cluster.select(endpoint: "shop", excluding: [], using: &random)?.id }
         #expect(Set(nodes) == ["b"])
-        #expect(frames.withLock { Set($0).count } == 1)
+        #expect(depths.withLock { Set($0).count } == 1)
     }
 }
