@@ -17,7 +17,7 @@ struct ForwardProxyCommand: KeyedCommand {
             about: """
                 Runs a SOCKS5 and HTTP CONNECT proxy to the networks behind 'piko agent network'. A client
                 sends the agent's endpoint as the proxy user name. ADDR is a port, host:port
-                or unix:/path. Without --proxy.password-file, the password is in
+                or unix:/path. By default, piko generates a password and saves it in
                 ~/.local/state/piko/forward-password.
 
                 For clients without proxy support, PUT /ports/ENDPOINT/HOST:PORT at the same address

@@ -17,9 +17,10 @@ struct AgentDisable: KeyedCommand {
         let help = CommandHelp(
             usage: "agent disable ENDPOINT [flags]",
             about: """
-                Disables a listener and its path routes: closes open connections and refuses new ones. The
-                listener stays disabled after a restart. The setting is saved in a file named after the
-                configuration file, such as agent.yaml.switch. Use sudo for an installed agent.
+                Disables the agent's listeners for ENDPOINT and for path routes such as ENDPOINT/api: closes
+                open connections and refuses new ones. They stay disabled after a restart. The setting is
+                saved in a file named after the configuration file, such as agent.yaml.switch. Use sudo for
+                an installed agent.
                 """)
         var flags = SwitchFlags()
         let endpoint = try help.read(arguments, SwitchFlags.disableKeys, into: &flags, ["ENDPOINT"])[0]

@@ -23,9 +23,9 @@ struct TenantCommand: ParsableCommand {
                 usage: "server tenant add ID [flags]",
                 about: """
                     Adds a tenant on all nodes, and prints a token for its agents. The tenant owns the endpoints ID
-                    and ID-*. If the tenant exists, prints a new token and applies any --limits flags. To
-                    authenticate, run 'piko login' as a user in admin.allow, or set --server.token to a token from
-                    'piko token --port admin --scope tenants'.
+                    and ID-*. If the tenant exists, applies any --limits flags and prints another token. Earlier
+                    tokens stay valid. To authenticate, run 'piko login' as a user in admin.allow, or set
+                    --server.token to a token from 'piko token --port admin --scope tenants'.
                     """)
             let query = try TenantQuery(arguments, TenantCommandConfiguration.addKeys, help, takesID: true)
             let answer = try query.send("PUT", json: body(query.flags))

@@ -33,7 +33,8 @@ extension PrometheusText {
             sample([("node_id", node)], count)
         }
         begin(
-            "piko_upstreams_shared_requests_total", .counter, "Remote requests sent over a multiplexed connection.")
+            "piko_upstreams_shared_requests_total", .counter,
+            "Those requests to other nodes that used a shared, multiplexed connection between the nodes.")
         for (node, count) in snapshot.sharedRequests.sorted(by: { $0.key < $1.key }) {
             sample([("node_id", node)], count)
         }

@@ -9,12 +9,13 @@ import Synchronization
 package final class Refusals: Sendable {
     /// By the limit that was reached: `connections`, `connections_per_ip` or `descriptors`.
     let connections = Counter(
-        "piko_proxy_connections_refused_total", "Client connections that were refused because a limit was reached.",
+        "piko_proxy_connections_refused_total",
+        "Client connections that were refused at a limit: connections, connections_per_ip or descriptors.",
         by: ["limit"], known: [["connections"], ["connections_per_ip"]])
     let requests = Counter(
         "piko_proxy_requests_limited_total", "Requests that were refused because the client exceeded its rate limit.")
     let tcp = Counter(
-        "piko_proxy_tcp_refused_total", "TCP connections that were refused, by status code.", by: ["status"])
+        "piko_proxy_tcp_refused_total", "Refused TCP connections. An HTTP status gives the reason.", by: ["status"])
     let brokenClients = Counter(
         "piko_proxy_protocol_errors_total",
         "Connections to TCP endpoints that were closed because of a WebSocket protocol error by the client.")
@@ -27,7 +28,8 @@ package final class Refusals: Sendable {
         "piko_tenant_refused_total", "Tunnels, requests and connections that were refused at a limit of their tenant.",
         by: ["tenant", "limit"])
     let streams = Counter(
-        "piko_upstreams_streams_refused_total", "Requests that a tunnel refused at its stream limit.")
+        "piko_upstreams_streams_refused_total",
+        "Requests that a tunnel refused at upstream.limits.streams_per_session. They use another tunnel or get a 503.")
     /// Connections to the ports for clients and agents that found no file descriptor. The metrics have those of all
     /// ports.
     let descriptors = Atomic<UInt64>(0)

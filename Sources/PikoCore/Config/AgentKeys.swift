@@ -41,8 +41,8 @@ extension AgentConfiguration {
             .init(
                 "timeout", \.timeout, .positiveDuration,
                 """
-                With connect.once: how long the agent tries to connect at startup. A value below 10s also shortens the \
-                10s timeout of each connection attempt.
+                How long the agent tries to connect at startup, if connect.once is set. Even without connect.once, \
+                each connection attempt times out after 10s, or after this value if it is lower.
                 """),
             .init("once", \.once, .boolean, "Exit if not connected within connect.timeout at startup."),
         ]
@@ -68,8 +68,8 @@ extension AgentConfiguration {
             ConfigurationKey(
                 "resume_limit", \.resumeLimit, .integer(0...1_000_000),
                 """
-                Maximum number of interrupted TCP connections per listener that wait longer than 10s for session \
-                resumption. Further ones are reset after 10s.
+                How many interrupted TCP connections per listener can wait for the full connect.resume time. Further \
+                ones are reset if they do not resume within 10s.
                 """
             ).live(),
             .init(
@@ -82,7 +82,8 @@ extension AgentConfiguration {
             .init(
                 "share", \.share, .boolean,
                 """
-                All listeners share one connection to each node. With many listeners, this reduces keep-alive traffic.
+                Multiplex all tunnels to the same node over one connection. With many listeners, this reduces \
+                keep-alive traffic.
                 """),
             ConfigurationKey("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp).live(),
         ]
@@ -123,7 +124,8 @@ extension ListenerConfiguration {
             .init(
                 "addr", \.addr, .text,
                 "The service: a port, host:port or unix:/path. With protocol http, it can be a URL, whose path is "
-                    + "prepended to request paths. With protocol network, it is the allowlist of targets."),
+                    + "prepended to request paths. With protocol network, it lists the allowed targets, such as "
+                    + "db.corp:5432,*.lan:22."),
             ConfigurationKey("protocol", \.protocol, .word("PROTOCOL"), ServiceProtocol.help).unset(by: ""),
         ]
         let enabled = ConfigurationKey(
@@ -140,8 +142,8 @@ extension ListenerConfiguration {
         let timeout = ConfigurationKey(
             "timeout", \Self.timeout, .duration,
             """
-            For http: timeout until the service starts its response (0: only the server's proxy.timeout applies). For \
-            tcp, tls and network: timeout for connecting to the service (0: 10s).
+            For http: timeout until the service starts its response. With 0, only the server's proxy.timeout applies. \
+            For tcp, tls and network: timeout for connecting to the service. 0 means 10s.
             """)
         let hostHeader = ConfigurationKey(
             "host_header", \Self.hostHeader, .hostHeader,
@@ -156,7 +158,7 @@ extension ListenerConfiguration {
             "map_cookies", \Self.mapCookies, .word("WHICH"),
             """
             Rewrite Path and Domain in Set-Cookie to match the public URL, for example under a path route. all: \
-            rewrite both. auto: the same, but keep Path=/. none: rewrite nothing.
+            rewrite both. auto: rewrite both, but leave Path unchanged if it is /. none: rewrite nothing.
             """)
         let sticky = ConfigurationKey(
             "sticky", \Self.sticky, .boolean,
@@ -254,8 +256,8 @@ extension ListenerConfiguration {
             ConfigurationKey(
                 "keep_alive_timeout", \.keepAliveTimeout, .duration,
                 """
-                Send TCP keep-alive probes once a connection to the service has been idle this long. 0 does not \
-                disable the probes.
+                Send TCP keep-alive probes once a connection to the service has been idle this long. The probes cannot \
+                be disabled: 0 means 30s in a file, and 60s in a flag.
                 """
             ).unset(by: "0s", "0"),
             ConfigurationKey(

@@ -14,7 +14,7 @@ extension BenchConfiguration {
                 "Size of each request body in bytes. The response has the same body."),
         ]
         let connect: [ConfigurationKey<BenchConnectConfiguration>] = [
-            .init("proxy_url", \.proxyURL, .url(8000), "The proxy port of the server."),
+            .init("proxy_url", \.proxyURL, .url(8000), "The proxy port of the server, not an outbound proxy."),
             .init("upstream_url", \.upstreamURL, .url(8001), "The upstream port of the server."),
             .init("timeout", \.timeout, .positiveDuration, "Timeout for opening a tunnel and for a request."),
         ]

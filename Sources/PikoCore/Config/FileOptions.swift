@@ -31,7 +31,7 @@ public struct FileOptions: Equatable, Sendable {
                 "check_start", \.checkStart, .boolean,
                 """
                 Like --config.check, but accept mistakes that do not prevent startup, such as an access rule that can \
-                never apply. 'systemctl reload' uses it.
+                never apply. Piko's systemd services run this check before a reload.
                 """),
             .init("watch", \.watch, .boolean, "Reload the file when it changes, as after SIGHUP."),
         ]

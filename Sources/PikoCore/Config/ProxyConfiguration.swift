@@ -101,7 +101,10 @@ extension ProxyConfiguration {
             ).unset(by: "[]"),
             .init(
                 "public_url", \.publicURL, .publicURL,
-                "Where clients reach endpoints, such as https://*.piko.example.com. Agents print it."),
+                """
+                Public URL of endpoints, such as https://*.piko.example.com, where * is the endpoint. Agents print it, \
+                and SSO uses it.
+                """),
             ConfigurationKey(
                 "trusted_proxies", \.trustedProxies, .networks.neverEmpty(),
                 "Load balancers in front of this port, such as 192.0.2.10. Their X-Forwarded-For is trusted."
@@ -111,7 +114,7 @@ extension ProxyConfiguration {
                 "Require a PROXY protocol header on connections from proxy.trusted_proxies."),
             ConfigurationKey(
                 "allowed_origins", \.allowedOrigins, .hosts("origins such as https://example.com"),
-                "Web origins that can connect to TCP endpoints. Default: none."
+                "Origins of web pages that may open a WebSocket to a TCP endpoint. Default: none."
             ).unset(by: "[]"),
             .init(
                 "tcp_must_be_declared", \.tcpMustBeDeclared, .boolean,

@@ -36,7 +36,9 @@ public struct PublicPort: Equatable, Sendable {
 
     static var keys: [ConfigurationKey<Self>] {
         [
-            .init("addr", \.addr, .address(0), "Address for clients, such as :5432. Without a host: all interfaces."),
+            .init(
+                "addr", \.addr, .address(0),
+                "Required. Address for clients, such as :5432. Without a host: all interfaces."),
             .init("endpoint_id", \.endpointID, .endpoint, "The TCP or UDP endpoint that the port forwards to."),
             .init("protocol", \.protocol, .word("TRANSPORT", among: ServiceProtocol.ofPorts), "tcp or udp."),
             .init(

@@ -18,8 +18,8 @@ public struct RevokeConfiguration: Equatable, Sendable {
             .init(
                 "with_key", \.withKey, .boolean,
                 """
-                Also revoke the tokens that NAME used, such as a device's enrolment key. Other devices that have saved \
-                their own token keep working.
+                Also revoke the tokens that NAME used, such as the fleet's enrolment key. No device can then enrol \
+                with that key. Other devices that have saved their own token keep working.
                 """),
             .init(
                 "swap", \.swap, .text,

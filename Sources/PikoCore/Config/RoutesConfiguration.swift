@@ -12,8 +12,9 @@ public struct RoutesConfiguration: Equatable, Sendable {
         let release = ConfigurationKey(
             "release", \Self.release, ValueType<String>.servedEndpoint,
             """
-            End the 502s of this path route now, on all nodes. Use it after you rename or remove a route. Works only \
-            if the server has admin.auth or admin.allow.
+            Release a path route that has no agent, such as shop/old, on all nodes. Its requests then go to the agent \
+            of shop instead of getting a 502, unless an access rule restricts the route. Works only if the server has \
+            admin.auth or admin.allow.
             """)
         return [release] + StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)
     }

@@ -62,7 +62,10 @@ extension ServerConfiguration {
     private static var serve: ConfigurationKey<Self> {
         ConfigurationKey(
             "serve", \ServerConfiguration.serve, of: AccessRule.keys, empty: AccessRule(),
-            "Rules that allow SSO users to run agents for given endpoints. Same format as 'access'. Default: none."
+            """
+            Rules that allow SSO users to run agents for given endpoints. Each has the keys 'endpoints', 'allow' and \
+            'networks'. Default: none.
+            """
         ).live()
     }
 

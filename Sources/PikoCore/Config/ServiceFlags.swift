@@ -13,7 +13,10 @@ public struct SwitchFlags: Equatable, Sendable {
         [
             .init(
                 "config.path", \.path, .path,
-                "Change the agent that uses this file. Without this flag, all running and installed agents change.")
+                """
+                Apply the command only to the agent that uses this configuration file. Default: all running and \
+                installed agents on this machine.
+                """)
         ]
     }
 
@@ -22,7 +25,7 @@ public struct SwitchFlags: Equatable, Sendable {
         // The help shows no default, because 0 is not a valid value.
         let type = ValueType<Duration>(
             duration.placeholder, duration.expected, read: { duration.read([$0]) }, write: { _ in "" })
-        let help = "Enable the listener only for this long, such as 2h. A reboot also ends this period."
+        let help = "Enable the listener for this long, such as 2h, then disable it. A reboot disables it early."
         return disableKeys + [ConfigurationKey("for", \Self.window, type, help)]
     }
 }
@@ -33,6 +36,10 @@ public struct UninstallFlags: Equatable, Sendable {
     public init() {}
 
     public static var keys: [ConfigurationKey<Self>] {
-        [.init("purge", \.purge, .boolean, "Also delete the device's identity. A reinstall then gets a new name.")]
+        [
+            .init(
+                "purge", \.purge, .boolean,
+                "For a device of a fleet: also delete its saved token or device id. A reinstall then gets a new name.")
+        ]
     }
 }

@@ -58,7 +58,7 @@ enum SharedKeys {
                 "hmac_secret_keys", \.hmacSecretKeys, .secrets,
                 """
                 Several HMAC secrets, for rotation. Tokens signed with any of them, or with hmac_secret_key, are \
-                accepted. piko signs new tokens with the first.
+                accepted. piko signs new tokens with the first secret in this list.
                 """),
             .init(
                 "rsa_public_key", \.rsaPublicKey, .pem,
@@ -77,8 +77,8 @@ enum SharedKeys {
             .init(
                 "require_endpoints", \.requireEndpoints, .boolean,
                 """
-                Deny tokens that have no piko.endpoints claim. By default, they permit all endpoints. No effect on the \
-                admin port.
+                Not for the admin port. Deny tokens that have neither a piko.endpoints nor a piko.tenant claim. By \
+                default, they permit all endpoints (if signed with a tenant's key: all of that tenant's).
                 """),
         ]
         return (keys + jwks.under("jwks", \.jwks)).live()
@@ -123,7 +123,7 @@ enum SharedKeys {
             "server_name", \.serverName, .serverName,
             "Expected name in certificates of other nodes. Default: the host that the node connects to."
         )
-        return clientTLS(towards: "peer") + [serverName]
+        return clientTLS(towards: "nodes that this node connects to") + [serverName]
     }
 
     /// TLS keys of a client that connects to a server.

@@ -49,7 +49,7 @@ public struct StatusConfiguration: Equatable, Sendable {
     /// The key of `problems`.
     public static var dismissKey: ConfigurationKey<Self> {
         .init("dismiss", \.dismiss, .nodeID,
-            "Stop reporting this node as unreachable. Use it after you have decommissioned the node.")
+            "Stop reporting node ID as unreachable. Use it after you have decommissioned the node.")
     }
 
     /// The key of `cluster nodes`.

@@ -39,8 +39,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "state_dir", \.stateDir, .folder,
                 """
-                Sign with the secret in this state directory. A server generates that secret for agent tokens if it \
-                runs with --domain and you have configured no authentication for agents.
+                Sign an agent token with the secret that the server generated in this state directory. A server \
+                generates one if it has --domain and no authentication for agents.
                 """),
             .init(
                 "endpoint", \.endpoints, .texts.neverEmpty("the name of an endpoint"),
@@ -70,7 +70,7 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "port", \.port, .optionalWord("PORT"),
                 """
-                proxy, upstream or admin: sign with that port's secret from the configuration file. Required with \
+                Which port's secret to read from the configuration file: proxy, upstream or admin. Required with \
                 --config.path.
                 """),
         ]

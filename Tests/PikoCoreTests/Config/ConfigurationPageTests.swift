@@ -41,24 +41,25 @@ struct ConfigurationPageTests {
                 "Access",
                 """
                 Each element of `access` and `serve`. All keys reload. A `serve` rule applies to agents instead of \
-                clients: its `allow` lists SSO users only, and it has no `preflight`
+                clients. Its `allow` key accepts only SSO users, and it has no `preflight` key
                 """, AccessRule.keys, AccessRule()),
             section(
                 "Public ports", "Each element of a server's `ports`. All keys reload", PublicPort.keys, PublicPort()),
             section(
-                "Tenants", "Each element of `upstream.tenants`. All keys reload, with or without ↻",
+                "Tenants", "Each element of `upstream.tenants`. All keys reload",
                 ServerConfiguration.tenant, TenantConfiguration()),
             section(
                 "Agent", "`piko agent start` reads these keys from a file. `piko agent http` and the like take flags",
                 AgentConfiguration.keys, AgentConfiguration()),
             section(
-                "Listeners", "Each element of an agent's `listeners`. All keys reload, with or without ↻",
+                "Listeners", "Each element of an agent's `listeners`. All keys reload",
                 ListenerConfiguration.keys, ListenerConfiguration()),
             section(
                 "Forward",
                 """
                 `piko forward start` reads these keys from a file. `piko forward` takes flags. The keys under `proxy`
-                configure the [SOCKS5 proxy](../traffic/network-listeners.md), whose API `PUT /ports` opens local ports
+                configure the [SOCKS5 proxy](../traffic/network-listeners.md). Its address also serves an HTTP API, \
+                in which `PUT /ports` opens a local port to one target
                 """, ForwardConfiguration.keys, ForwardConfiguration()),
             section(
                 "Ports", "Each element of a forward's `ports`. All keys reload", PortConfiguration.keys,
