@@ -88,7 +88,7 @@ def test_a_token_is_locked_out_by_its_file_or_its_id_and_others_are_not(piko, no
     with FakeAgent(node.upstream, "web", reply(), headers=[bearer(other)]):
         eventually(lambda: connected(node, "web"))
     ended = revoke(piko, node, name.swapcase()[:-1] + "!")
-    assert f"This name has not connected since the servers started: did you mean {name}?" in ended.out
+    assert f"This subject has not connected since the servers started: did you mean {name}?" in ended.out
     for pattern in ("*@example.com", "device-*"):
         assert "expected the name of one agent, person or token, got a pattern" in revoke(piko, node, pattern).log
     file.write_text("no-token\n")

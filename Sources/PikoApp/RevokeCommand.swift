@@ -88,11 +88,12 @@ struct Revoke: KeyedCommand {
             answer[key]?.text.flatMap { $0 == "0" ? nil : "\($0) \(word)\($0 == "1" ? "" : "s")" }
         }
         if !ended.isEmpty { lines.append("Closed: \(ended.joined(separator: ", ")).") }
-        if !flag("known") {
+        if !flag("known"), configuration.tokenFile.isEmpty {
             let similar = answer["similar"].flatMap { $0.isNull ? nil : $0.text }
+            let advice = "check its spelling. An endpoint is not a subject; 'piko server status agents' shows both."
             lines.append(
-                "This name has not connected since the servers started: "
-                    + (similar.map { "did you mean \(ShownText.masked($0))?" } ?? "check its spelling."))
+                "This subject has not connected since the servers started: "
+                    + (similar.map { "did you mean \(ShownText.masked($0))?" } ?? advice))
         }
         if !flag("kept") {
             let reason = answer["failure"]?.isNull == false ? answer["failure"]?.text ?? "" : "set state_dir"
