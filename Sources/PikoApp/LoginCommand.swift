@@ -105,7 +105,7 @@ struct Logout: KeyedCommand {
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "logout [flags]",
-            about: "Logs out of all servers. Also ends your piko sessions on other machines and in browsers.")
+            about: "Logs you out of all servers, also on other machines and in browsers.")
         var configuration = ForwardConfiguration()
         let rest = try Login.read(arguments, into: &configuration, help)
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }

@@ -16,7 +16,7 @@ struct Routes: KeyedCommand {
         about: """
             Lists the path routes that have no agent. After a route's last agent disconnects, its requests
             get a 502 for up to seven days. Then they fall back to the endpoint's own agent, for example
-            from shop/old to shop.
+            from shop/old to shop, unless an access rule restricts the route.
             """)
 
     func run(_ arguments: [String]) throws {

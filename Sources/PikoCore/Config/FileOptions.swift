@@ -21,8 +21,8 @@ public struct FileOptions: Equatable, Sendable {
             .init(
                 "expand_env", \.expandEnv, .boolean,
                 """
-                Expand variables in the file: $NAME, ${NAME:-default}. If NAME_FILE is set to a path, $NAME expands to \
-                the content of the file at that path.
+                Expand variables in the file: $NAME, ${NAME:-default}. If NAME is unset or empty, $NAME expands to \
+                the content of the file that NAME_FILE names.
                 """),
             .init(
                 "check", \.check, .boolean,

@@ -81,7 +81,7 @@ struct LoginPage: Equatable, Sendable {
             case .terminal: ("Log in on the command line", "run <code>piko login</code>")
             case .dashboard: ("Log in to the dashboard", "open the dashboard of this server")
             }
-        let question: HTML = "Did you just \(cause)? It gets the login of <b>\(account)</b>."
+        let question: HTML = "Did you just \(cause)? That program gets access as <b>\(account)</b>."
         return Self(title, question, "Yes, log in", url, .form)
     }
 
