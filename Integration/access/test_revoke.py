@@ -99,7 +99,7 @@ def test_with_its_key_a_device_leaves_no_way_in(piko, node, service):
     claims = {"sub": "device-1", "piko": {"endpoints": ["device-1"], "key": "token-abc"}}
     serve(piko, node, "http", "device-1", service, claims)
     eventually(lambda: connected(node, "device-1"))
-    assert "So is token-abc, which it authenticated with." in revoke(piko, node, "device-1", "--with-key").out
+    assert "token-abc, which is revoked too." in revoke(piko, node, "device-1", "--with-key").out
     rows = json.loads(node.ask("/revoked", [operator()]).body)
     assert [row["name"] for row in rows] == ["device-1", "token-abc"]
 

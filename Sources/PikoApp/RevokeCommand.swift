@@ -81,7 +81,7 @@ struct Revoke: KeyedCommand {
         if !keys.isEmpty {
             lines.append(
                 configuration.withKey
-                    ? "So is \(keys), which it authenticated with."
+                    ? "It authenticated with \(keys), which is revoked too."
                     : "It authenticated with \(keys). Add --with-key to include that token.")
         }
         let ended = [("ended_agents", "tunnel"), ("ended_clients", "connection")].compactMap { key, word in

@@ -103,7 +103,7 @@ private struct DialHint {
                 + (sendsNoLogin ? "; 'piko login' works if this port has a certificate" : "")
         case .expired: "get a new token, for example with 'piko token'"
         case .notPermitted:
-            "use a token whose piko.endpoints contain this endpoint; a tenant has the names ID and ID-* for itself"
+            "use a token whose piko.endpoints contain this endpoint; the endpoints of a tenant are reserved for it"
         case .revoked: "ask the operator of the server: 'piko server revoke' has revoked this token"
         case .unknownTenant: "set \(names["connect.tenant_id"]), or ask the operator to add the tenant of the token"
         case .removedTenant: "get a new token: this one stays invalid even if its tenant is added again"

@@ -21,48 +21,51 @@ struct ConfigurationPageTests {
             """
             # Configuration
 
-            The keys of a server, an agent and a forward. A key's flag has dashes for underscores: `proxy.bind_addr` is
-            `--proxy.bind-addr`. Flags override the file. <!-- `make docs` generates this page. -->
+            This page lists the keys for servers, agents and forwards. Flags use dashes instead of underscores: the key
+            `proxy.bind_addr` becomes `--proxy.bind-addr`. Flags override the file. <!-- `make docs` generates this page. -->
 
                 piko server --config.path server.yaml
-                piko server --config.path server.yaml --config.check    # only checks it
+                piko server --config.path server.yaml --config.check    # validates the file
 
             With `--config.expand-env`, piko replaces `$NAME` and `${NAME:-default}` with
             [environment variables or secret files](configuration-files.md). Durations are written as `10s`, `1m30s` or
-            `250ms`. In a flag, a list is comma-separated. The column "value" has the placeholder from `--help`.
+            `250ms`. In a flag, a list is comma-separated. The "value" column shows the placeholder from `--help`.
 
-            Keys marked with ↻ take effect on SIGHUP, or with `--config.watch` when the file changes. So do the keys
-            of a table headed "All keys reload". Other keys need a restart. If the file is invalid at a reload, the
-            old configuration stays, and the log names the line and the key.
+            Keys marked with ↻ take effect on SIGHUP, or with `--config.watch` when the file changes. The same
+            applies in sections that say "All keys reload". Other keys need a restart. If a reload finds the file
+            invalid, piko keeps the old configuration and logs the offending line and key.
             """,
-            section("Server", "Keys of `piko server`", ServerConfiguration.keys, ServerConfiguration()),
-            section("Hosts", "Each element of `hosts`. All keys reload", HostConfiguration.keys, HostConfiguration()),
+            section("Server", "These keys configure `piko server`", ServerConfiguration.keys, ServerConfiguration()),
+            section(
+                "Hosts", "Each entry in `hosts` takes these keys. All keys reload", HostConfiguration.keys,
+                HostConfiguration()),
             section(
                 "Access",
                 """
-                Each element of `access` and `serve`. All keys reload. A `serve` rule applies to agents instead of \
-                clients. Its `allow` key accepts only SSO users, and it has no `preflight` key
+                Each rule in `access` and `serve` takes these keys. All keys reload. A `serve` rule applies to agents
+                instead of clients. It has no `preflight` key, and its `allow` key accepts only SSO users
                 """, AccessRule.keys, AccessRule()),
             section(
-                "Public ports", "Each element of a server's `ports`. All keys reload", PublicPort.keys, PublicPort()),
+                "Public ports", "Each entry in a server's `ports` takes these keys. All keys reload",
+                PublicPort.keys, PublicPort()),
             section(
-                "Tenants", "Each element of `upstream.tenants`. All keys reload",
+                "Tenants", "Each entry in `upstream.tenants` takes these keys. All keys reload",
                 ServerConfiguration.tenant, TenantConfiguration()),
             section(
-                "Agent", "`piko agent start` reads these keys from a file. `piko agent http` and the like take flags",
+                "Agent", "`piko agent start` reads these keys from a file. Other agent commands take them as flags",
                 AgentConfiguration.keys, AgentConfiguration()),
             section(
-                "Listeners", "Each element of an agent's `listeners`. All keys reload",
+                "Listeners", "Each entry in an agent's `listeners` takes these keys. All keys reload",
                 ListenerConfiguration.keys, ListenerConfiguration()),
             section(
                 "Forward",
                 """
-                `piko forward start` reads these keys from a file. `piko forward` takes flags. The keys under `proxy`
-                configure the [SOCKS5 proxy](../traffic/network-listeners.md). Its address also serves an HTTP API, \
-                in which `PUT /ports` opens a local port to one target
+                `piko forward start` reads these keys from a file. `piko forward` takes them as flags. The keys under
+                `proxy` configure the [SOCKS5 proxy](../traffic/network-listeners.md). The proxy also serves an HTTP \
+                API on the same address: `PUT /ports` opens a local port to one target
                 """, ForwardConfiguration.keys, ForwardConfiguration()),
             section(
-                "Ports", "Each element of a forward's `ports`. All keys reload", PortConfiguration.keys,
+                "Ports", "Each entry in a forward's `ports` takes these keys. All keys reload", PortConfiguration.keys,
                 PortConfiguration()),
         ].joined(separator: "\n\n") + "\n"
     }
