@@ -11,7 +11,6 @@ import subprocess
 import textwrap
 
 import pytest
-import yaml
 from harness.certificates import Authority
 from harness.piko import ROOT, binary
 from harness.systemd import Machine
@@ -91,13 +90,9 @@ def paste(block: str, file: str) -> str:
 @pytest.mark.parametrize("block", [block for block in BLOCKS if not block.values[0].startswith(INSTALLED)])
 def test_the_program_accepts_the_yaml_block(block: str, tmp_path: pathlib.Path, authority: Authority) -> None:
     name = block.partition("\n")[0]
-    if name == "# compose.yaml":
-        command = yaml.safe_load(block)["services"]["piko"]["command"].replace("/etc/piko/server.yaml", "piko.yaml")
-        text = "upstream: {auth: {hmac_secret_key: $SECRET}}\n"
-    else:
-        assert name in FILES, "begin the block with a comment that names its file"
-        command = f"{FILES[name][0]} --config.path piko.yaml --config.expand-env"
-        text = paste(block, FILES[name][1])
+    assert name in FILES, "begin the block with a comment that names its file"
+    command = f"{FILES[name][0]} --config.path piko.yaml --config.expand-env"
+    text = paste(block, FILES[name][1])
     identity = authority.identity("DNS:localhost,DNS:piko.example.com,DNS:*.piko.example.com,DNS:shop.example.com")
     for file, kind in re.findall(r"(?<= )([\w-]+\.(pem|key|token))\b", text):
         if kind == "token":
