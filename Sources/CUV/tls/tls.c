@@ -4,6 +4,7 @@
 // before the call ends. So an idle stream owns no buffer. Loop thread only.
 #include <openssl/bio.h>
 #include <openssl/err.h>
+#include <openssl/evp.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 #include <pthread.h>
@@ -349,6 +350,19 @@ static void refuse_name(tls_stream *tls) {
     tls_fail(tls, CUV_E_NO_CERTIFICATE);
 }
 
+// OpenSSL keeps both key shares until the connection closes. With ML-KEM, they take a third of an idle tunnel's memory.
+// TLS 1.3 does not use them after the handshake, and setting a key's type frees its data.
+static void free_key_shares(SSL *ssl) {
+    if (SSL_version(ssl) != TLS1_3_VERSION) return;
+    EVP_PKEY *shares[2] = {NULL, NULL};
+    SSL_get_tmp_key(ssl, &shares[0]);
+    SSL_get_peer_tmp_key(ssl, &shares[1]);
+    for (int i = 0; i < 2; i++) {
+        if (shares[i]) EVP_PKEY_set_type(shares[i], EVP_PKEY_X25519);
+        EVP_PKEY_free(shares[i]);
+    }
+}
+
 // Continues the handshake as far as the received bytes allow.
 static void shake_hands(tls_stream *tls) {
     ERR_clear_error();
@@ -364,6 +378,7 @@ static void shake_hands(tls_stream *tls) {
         tls_fail(tls, error);
         return;
     }
+    if (done == 1) free_key_shares(tls->ssl);
     int failed = tls_leave(tls, false);
     if (failed < 0) tls_fail(tls, failed);
     else if (done == 1) opened(tls);
