@@ -29,7 +29,7 @@ struct ConfigurationPageTests {
 
             With `--config.expand-env`, piko replaces `$NAME` and `${NAME:-default}` with
             [environment variables or secret files](configuration-files.md). Durations are written as `10s`, `1m30s` or
-            `250ms`. In a flag, a list is comma-separated. The "value" column shows the placeholder from `--help`.
+            `250ms`. Flags take comma-separated lists. The "value" column shows the placeholder from `--help`.
 
             Keys marked with ↻ take effect on SIGHUP, or with `--config.watch` when the file changes. The same
             applies in sections that say "All keys reload". Other keys need a restart. If a reload finds the file
@@ -62,7 +62,7 @@ struct ConfigurationPageTests {
                 """
                 `piko forward start` reads these keys from a file. `piko forward` takes them as flags. The keys under
                 `proxy` configure the [SOCKS5 proxy](../traffic/network-listeners.md). The proxy also serves an HTTP \
-                API on the same address: `PUT /ports` opens a local port to one target
+                API on the same address: `PUT /ports` opens a local port that forwards to one target
                 """, ForwardConfiguration.keys, ForwardConfiguration()),
             section(
                 "Ports", "Each entry in a forward's `ports` takes these keys. All keys reload", PortConfiguration.keys,
