@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: MIT
-# Alert rules for Prometheus. They expect that the servers are scraped as job "piko", as in prometheus.yaml. Piko itself
-# detects problems, and `piko server status problems` explains them. Only a node that is down cannot report itself.
+# Alert rules for Prometheus. They expect that the servers are scraped as job "piko", as in prometheus.yaml, or by the
+# Helm chart's ServiceMonitor, which adds the label program="piko-server". Piko itself detects problems, and
+# `piko server status problems` explains them. Only a node that is down cannot report itself.
 groups:
   - name: piko
     rules:
       - alert: PikoNodeDown
-        expr: up{job="piko"} == 0
+        expr: (up{job="piko"} or up{program="piko-server"}) == 0
         for: 1m
         labels:
           severity: critical

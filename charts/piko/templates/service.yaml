@@ -54,7 +54,6 @@ metadata:
   labels:
     {{- include "piko.labels" . | nindent 4 }}
     app.kubernetes.io/component: nodes
-    piko/job: piko
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
