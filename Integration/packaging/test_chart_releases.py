@@ -8,7 +8,7 @@ import subprocess
 import offered
 import pytest
 import yaml
-from harness.helm import AGENTS, Helm, agent_check, nodes, server_check
+from harness.helm import AGENTS, Helm, agent_check, nodes, objects, server_check
 from harness.piko import ROOT
 
 pytestmark = [
@@ -68,6 +68,28 @@ def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, 
         assert all(numbers + balanced(now)) and is_unique(numbers)
         done = server_check(now, authority.identity(), tmp_path)
     assert done.returncode == 0, done.stderr
+
+
+def test_the_manifest_needs_the_same_secret_and_admits_the_same_clients_as_that_of_0_2_0():
+    def access(text):
+        items = objects(text)
+        config = yaml.safe_load(items["ConfigMap", "piko"]["data"]["server.yaml"])
+        del config["cluster"]["join"]
+        return config, nodes(items)["template"]["spec"]["volumes"]
+
+    path = "docker/kubernetes/server.yaml"
+    before = subprocess.run(["git", "show", f"69a3162c:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
+    assert access((ROOT / path).read_text()) == access(before)
+
+
+def test_the_service_monitor_keeps_the_job_and_applies_the_rules_of_the_user_last(helm):
+    own = {"relabelings": [{"targetLabel": "job", "replacement": "tunnels"}],
+           "metricRelabelings": [{"sourceLabels": ["exported_endpoint"], "targetLabel": "endpoint"}]}
+    items = helm.template(values=json.dumps({"serviceMonitor": {"enabled": True, "endpoint": own}}))
+    monitor = items["ServiceMonitor", "web-piko"]["spec"]
+    [endpoint] = monitor["endpoints"]
+    assert "jobLabel" not in monitor and "honorLabels" not in endpoint, "queries use the job and exported_endpoint"
+    assert {kind: endpoint[kind][1:] for kind in own} == own
 
 
 @pytest.mark.parametrize("kind", ["LoadBalancer", "NodePort"])

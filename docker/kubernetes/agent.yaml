@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # A web service with an agent beside it: clients reach it as the endpoint `hello`. Replace the container `web` by yours.
-# The agent's token is in a Secret:
-#   kubectl create secret generic hello-agent --from-file=token=<(kubectl exec piko-0 -- /piko token agent hello)
+# The agent's token is in a Secret. If the servers require no tokens, any text will do:
+#   kubectl create secret generic hello-agent --from-literal=token=TOKEN
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: MIT
 # Three piko servers without Helm. Made from charts/piko by docker/kubernetes/write; do not edit. Set your image, then:
-#   kubectl create secret generic piko-secret --from-file=secret=<(openssl rand -hex 32)
+#   kubectl create secret generic piko-gossip --from-literal=keys="$(openssl rand -base64 32)"
 #   kubectl apply -f server.yaml
-# All ports require tokens. To upgrade an installation that has no piko-secret, keep its manifest and change the image.
+# No port requires a token, so every pod can connect. For private servers, see docs/use-cases/kubernetes.md.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -42,13 +42,11 @@ data:
   server.yaml: |
     admin:
       bind_addr: :8002
-      hosts:
-      - piko-internal.default
-      - piko.default
     cluster:
       gossip:
         accept_unsealed: false
         bind_addr: :8003
+        keys: [$PIKO_GOSSIP_KEYS]
       join:
       - piko-join:8003
       - piko-nodes:8003
@@ -56,7 +54,6 @@ data:
     grace_period: 60s
     proxy:
       bind_addr: :8000
-    secret_file: /piko-secrets/secret
     upstream:
       bind_addr: :8001
 ---
@@ -121,7 +118,6 @@ metadata:
     app.kubernetes.io/instance: piko
     app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/component: nodes
-    piko/job: piko
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -202,6 +198,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: PIKO_GOSSIP_KEYS_FILE, value: /piko-secrets/PIKO_GOSSIP_KEYS}
           ports:
             - {name: admin, containerPort: 8002}
             - {name: proxy, containerPort: 8000}
@@ -245,4 +242,4 @@ spec:
         - name: piko-secrets
           projected:
             sources:
-              - secret: {name: piko-secret, items: [{key: secret, path: secret}]}
+              - secret: {name: piko-gossip, items: [{key: keys, path: PIKO_GOSSIP_KEYS}]}
