@@ -2,6 +2,7 @@
 # The recommended setup of docs/use-cases/kubernetes.md, step by step, and then its life under load.
 
 import base64
+import concurrent.futures
 import contextlib
 import json
 import re
@@ -37,19 +38,43 @@ def identities(kubernetes):
     return {(pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in servers(kubernetes)}
 
 
+def admin_address(pod):
+    return f"{pod['status'].get('podIP')}:8002"
+
+
 def views(kubernetes, token):
-    """For each ready server, the nodes that are active in its view."""
+    """For each ready server, the nodes that are active in its view. By address, since a new pod has the old one's name."""
     found = {}
     for pod in filter(is_ready, servers(kubernetes)):
-        status, body = kubernetes.fetch(f"{pod['status']['podIP']}:8002", "/status/cluster/nodes", token)
+        status, body = kubernetes.fetch(admin_address(pod), "/status/cluster/nodes", token)
         assert status == 200, body
-        found[pod["metadata"]["name"]] = {node["id"] for node in json.loads(body) if node["status"] == "active"}
+        found[admin_address(pod)] = {node["admin_addr"] for node in json.loads(body) if node["status"] == "active"}
     return found
 
 
 def is_one_cluster(kubernetes, token, size):
     found = views(kubernetes, token)
     return len(found) == size and all(view == found.keys() for view in found.values())
+
+
+def time_joining(kubernetes, token):
+    """When the first new pod is ready, and how much later the three nodes are one cluster.
+
+    A node can be a member some seconds before it is ready itself. That does no harm: it gets no requests until then.
+    """
+
+    def have_met():
+        new = {admin_address(pod) for pod in servers(kubernetes) if "deletionTimestamp" not in pod["metadata"]}
+        found = views(kubernetes, token)
+        return len(new) == 3 and found and all(view == new for view in found.values())
+
+    eventually(lambda: any(map(is_ready, servers(kubernetes))), 120, "a new pod is ready")
+    first = time.time()
+    eventually(have_met, 60, "each ready node has all three as members")
+    joined = time.time() - first
+    eventually(lambda: is_one_cluster(kubernetes, token, 3), 15, "all three are ready")
+    print(f"after the first ready pod: one cluster in {joined:.1f} s, all ready in {time.time() - first:.1f} s")
+    return first, joined
 
 
 def start_pod(kubernetes, namespace, name, image, command, **spec):
@@ -69,16 +94,23 @@ def traffic(kubernetes):
 
 def test_install_makes_one_private_cluster_on_three_machines(kubernetes, reader):
     reader.follow("1. Build the image")
-    assert "node piko-0 is ready" in reader.follow("2. Install the servers")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        install = pool.submit(reader.follow, "2. Install the servers")
+        # Signed outside, so that the token exists before the first pod does.
+        secrets = "/api/v1/namespaces/piko/secrets?fieldSelector=metadata.name=piko-secret"
+        [secret] = eventually(lambda: kubernetes.get(secrets)["items"] or install.done() and install.result(), 60, "a secret")
+        file = kubernetes.write("generated-secret", base64.b64decode(secret["data"]["secret"]).decode())
+        _, joined = time_joining(kubernetes, kubernetes.outside.run("piko", "token", "admin", "--secret-file", file).strip())
+    assert joined < 5
+    assert "node piko-0 is ready" in install.result()
     assert len({pod["spec"]["nodeName"] for pod in servers(kubernetes)}) == 3
-    assert is_one_cluster(kubernetes, reader.shell("admin token admin").strip(), 3)
 
     policies.enforce(kubernetes, "piko", "piko")
     tokens = {kind: reader.shell(f"admin token {kind}").strip() for kind in ("agent '*'", "client '*'", "admin")}
     doors = {
         "agent '*'": (f"{INGRESS}:443", "/piko/v1/upstream/any", DOMAIN),
         "client '*'": (f"{INGRESS}:443", "/", f"any.{DOMAIN}"),
-        "admin": (f"{servers(kubernetes)[0]['status']['podIP']}:8002", "/metrics", None),
+        "admin": (admin_address(servers(kubernetes)[0]), "/metrics", None),
     }
     for kind, (address, path, host) in doors.items():
         for token in (None, "junk", *tokens.values()):
@@ -143,8 +175,13 @@ def scrape_job(kubernetes):
     [port] = [port["port"] for port in found["ports"] if port["name"] == endpoint["port"]]
     secret = endpoint["authorization"]["credentials"]
     token = kubernetes.get(f"/api/v1/namespaces/piko/secrets/{secret['name']}")["data"][secret["key"]]
+
+    def rules(kind):
+        return [{key.replace("Label", "_label"): value for key, value in rule.items()} for rule in endpoint[kind]]
+
     return {
         "job_name": "monitor", "metrics_path": endpoint["path"], "honor_labels": endpoint.get("honorLabels", False),
+        "relabel_configs": rules("relabelings"), "metric_relabel_configs": rules("metricRelabelings"),
         "authorization": {"credentials": base64.b64decode(token).decode()},
         "static_configs": [{
             "targets": [f"{each['addresses'][0]}:{port}" for each in found["endpoints"]],
@@ -182,6 +219,7 @@ def test_prometheus_sees_what_the_alerts_and_the_dashboard_query(kubernetes, rea
     for panel in panels:
         text = json.loads(f'"{panel}"').replace("$__rate_interval", "1m")
         eventually(lambda text=text: {"my-app", "hello"} <= {row["endpoint"] for row in query(text)}, 30, text)
+    assert query('piko_endpoint_requests_total{job="piko-nodes", exported_endpoint="my-app"}'), "a query for chart 0.4.0"
     kubernetes.kubectl("-n", "monitoring", "delete", "pod", "prometheus", "--wait=false")
 
 
@@ -221,17 +259,11 @@ def test_rotating_the_secret_restarts_nothing_and_loses_nothing(kubernetes, read
     step, before, old = "Rotate the secret", identities(kubernetes), reader.token("ann")
     with traffic:
         reader.follow(step, 0)
-        assert "discovery" in reader.follow(step, 1)
-        reader.shell("""
-            admin token agent '*' --name discovery | replace piko-agent token
-            admin server tenant add acme > new.token && mv new.token acme.token
-            admin token client '*' --name ann > new.token && mv new.token ann.token
-            admin token admin --name olga > olga.token""")
+        assert re.search(r"\blate\b", reader.follow(step, 1)), "an offline agent with an old token"
 
         def old_agents():
             time.sleep(1)
             rows = json.loads(reader.shell("admin server status secrets -o json"))["old"]
-            # The list also has offline agents, such as that of the test with the login.
             return [row for row in rows if row["kind"] == "agent" and row["endpoint_id"] != "late"]
 
         eventually(lambda: not old_agents(), 120, "all agents use their new token")
@@ -250,15 +282,12 @@ def test_the_cluster_is_back_soon_after_all_pods_are_deleted(kubernetes, reader,
     token = reader.token("olga")
     with traffic:
         kubernetes.kubectl("delete", "pods", "-l", SERVERS, "--wait=false")
-        eventually(lambda: any(map(is_ready, servers(kubernetes))), 120, "a new pod is ready")
-        first = time.time()
-        eventually(lambda: is_one_cluster(kubernetes, token, 3), 60, "the nodes are one cluster")
-        joined = time.time() - first
+        first, joined = time_joining(kubernetes, token)
         # Long enough to see a failure after the limit.
         time.sleep(max(0, first + 25 - time.time()))
     lost = traffic.lost()
     failing = max((row["begin"] for row in lost), default=first) - first
-    print(f"after the first ready pod: one cluster in {joined:.1f} s, the last failed request at {failing:.1f} s")
+    print(f"the last failed request began {failing:.1f} s after the first ready pod")
     assert joined < 5 and failing < 20
     assert "acme-db" not in {row["endpoint"] for row in lost}, "the psql session resumes"
     assert "globex" in reader.shell("admin server tenant list")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Other releases than the recommended one, each in a namespace of its own: an old one, the README's, and one with a load
+# Other releases than the recommended one, each in a namespace of its own: old ones, the README's, and one with a load
 # balancer.
 
 import json
@@ -7,6 +7,7 @@ import re
 
 import pytest
 from harness.piko import ROOT
+from harness.usage import eventually
 
 from .cluster import DIRECT, INGRESS, is_ready
 from .traffic import Traffic
@@ -83,6 +84,25 @@ def test_an_upgrade_from_the_chart_of_0_2_0_and_the_adoption_of_the_secret(kuber
         reader.follow("Adopt the secret")
         assert statuses() == [*before[:4], 401]
     assert not traffic.lost()
+
+
+def test_the_manifest_applies_over_that_of_0_2_0(kubernetes, reader, namespace):
+    apply = "sed -E 's|(image: \"?)piko:|\\1registry.example.com/piko:|' | kubectl apply -f -"
+
+    def visit():
+        """Without a token, through each node."""
+        pods = kubernetes.pods(namespace, "app.kubernetes.io/name=piko")
+        return [kubernetes.outside.run(
+            "curl", "-s", "-H", "x-piko-endpoint: hello", f"http://{pod['status']['podIP']}:8000/") for pod in pods]
+
+    reader.shell(f"""
+        kubectl create secret generic piko-gossip --from-literal=keys="$(openssl rand -base64 32)"
+        kubectl create secret generic hello-agent --from-literal=token=none
+        for name in server agent; do git -C {ROOT} show 69a3162c:docker/kubernetes/$name.yaml | {apply}; done
+        kubectl wait statefulset/piko --for=jsonpath='{{.status.readyReplicas}}'=3 --timeout=90s
+        cat docker/kubernetes/server.yaml | {apply}
+        kubectl rollout status statefulset/piko --timeout=150s""")
+    eventually(lambda: visit() == ["hello\n"] * 3, 60, "the old agent serves clients")
 
 
 def test_the_line_of_the_readme_and_its_notes(reader, namespace):

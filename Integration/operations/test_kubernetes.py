@@ -14,6 +14,7 @@ from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service, reply
+from peer.wire import Wire, connect
 
 pytestmark = pytest.mark.namespaces
 
@@ -68,6 +69,25 @@ def test_a_service_with_the_label_is_an_endpoint_until_the_label_is_gone(
     is_gone(node, "office")
     api.delete("web")
     is_gone(node, "web")
+
+
+def test_an_annotation_overrides_the_protocol_of_the_port(piko: Piko, api: API, node: Node, web: Service) -> None:
+    with Service(raw=True, handler=lambda conn: conn.send(conn.read_to_end())) as database:
+        api.apply(service("web", {"port": port(web), "appProtocol": "https"}, protocol="http"))
+        api.apply(service("database", port(database), protocol="tcp"))
+        api.apply(service("other", port(web), protocol="htp"))
+        start(piko, api, node)
+        serves(node, "web", b"web")
+
+        eventually(lambda: node.listeners("database"), what="the database is an endpoint")
+        with Wire(connect(piko.forward(node, "database").addr)) as wire:
+            wire.send(b"\0not HTTP")
+            wire.shut()
+            assert wire.read_to_end() == b"\0not HTTP"
+
+    [event] = eventually(lambda: list(api.events.values()), what="an Event")
+    assert event["message"] == "annotation piko/protocol: expected http, h2c, grpc, tls, tcp or udp, got htp"
+    assert not node.listeners("other")
 
 
 def test_a_change_cuts_no_other_connection(piko: Piko, api: API, node: Node, web: Service) -> None:
