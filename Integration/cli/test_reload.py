@@ -4,6 +4,7 @@
 
 import os
 import pty
+import pwd
 import signal
 import time
 
@@ -464,6 +465,14 @@ def test_config_check_accepts_a_valid_configuration(run, file):
 )
 def test_config_check_reports_what_is_wrong(run, words, error):
     assert error in run(*words).error
+
+
+def test_the_path_of_a_token_file_can_begin_with_a_home_folder(run, file, tmp_path):
+    account = pwd.getpwuid(os.geteuid())
+    path = os.path.relpath(tmp_path / file("secret", "token"), os.path.realpath(account.pw_dir))
+    for home in ("~", f"~{account.pw_name}"):
+        done = run("forward", "4000", "web", "--config.check", f"--connect.token-file={home}/{path}")
+        assert done.text == "the configuration is valid\n"
 
 
 def entries(process):

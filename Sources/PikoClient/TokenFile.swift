@@ -21,7 +21,7 @@ public enum TokenFile {
         throws(DialFailure) -> String
     {
         if path.isEmpty { return token }
-        guard let data = FileSystem.contents(of: path) else {
+        guard let data = FileSystem.contents(of: FileSystem.expandingTilde(in: path)) else {
             throw .token("\(key): expected a readable file, got \"\(ShownText.secretFile(path))\"")
         }
         let text = FileText.decode(data).map { Array($0.utf8).trimmingBlanks } ?? []

@@ -33,6 +33,8 @@ void cuv_machine_addresses(cuv_collector out);
 bool cuv_machine_has_systemd(void);
 
 bool cuv_machine_has_user(const char *name);
+/// Collects the home folder of an account. The empty name stands for the user of this process.
+void cuv_machine_home(const char *name, cuv_collector out);
 /// Returns the id of a group, or -1 if there is none.
 int64_t cuv_machine_group_id(const char *name);
 

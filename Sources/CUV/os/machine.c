@@ -11,6 +11,7 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <time.h>
+#include <unistd.h>
 
 double cuv_clock_wall(void) {
     struct timespec time = {0};
@@ -48,6 +49,14 @@ bool cuv_machine_has_user(const char *name) {
     char room[ACCOUNT_BYTES];
     struct passwd user, *found = NULL;
     return getpwnam_r(name, &user, room, sizeof room, &found) == 0 && found;
+}
+
+void cuv_machine_home(const char *name, cuv_collector out) {
+    char room[ACCOUNT_BYTES];
+    struct passwd user, *found = NULL;
+    if (*name) getpwnam_r(name, &user, room, sizeof room, &found);
+    else getpwuid_r(geteuid(), &user, room, sizeof room, &found);
+    if (found) out.add(out.ctx, found->pw_dir, strlen(found->pw_dir));
 }
 
 int64_t cuv_machine_group_id(const char *name) {

@@ -21,6 +21,17 @@ public enum FileSystem {
         return first.device == second.device && first.inode == second.inode
     }
 
+    /// Replaces a leading `~` or `~user` by the account's home folder. `~` is `HOME` for a user without an account.
+    public static func expandingTilde(in path: String) -> String {
+        guard path.hasPrefix("~") else { return path }
+
+        let user = String(path.dropFirst().prefix { $0 != "/" })
+        var home = Collected { cuv_machine_home(user, $0) }.text
+        if home == nil, user.isEmpty { home = Environment["HOME"] }
+        guard let home else { return path }
+        return home + path.drop { $0 != "/" }
+    }
+
     /// Why the user of the process lacks an access; nil if the user has it.
     public static func accessError(_ path: String, _ access: Access) -> EngineError? {
         let raw =
