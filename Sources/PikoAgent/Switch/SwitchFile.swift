@@ -33,8 +33,8 @@ public struct SwitchFile: Hashable, Sendable {
         do throws(EngineError) {
             status = try FileStatus(of: path)
         } catch {
-            // A dangling link is an error, because the file may be back soon.
-            if error.isMissingFile, FileSystem.status(of: path, followsLinks: false) == nil { return nil }
+            // A dangling link is an error, because its file may be back soon. A file that has just appeared is not.
+            if error.isMissingFile, FileSystem.status(of: path, followsLinks: false)?.kind != .link { return nil }
             throw failure(error)
         }
         guard status.kind == .regular, status.size <= Self.maxSize else { throw malformed }
