@@ -95,8 +95,8 @@ int cuv_fd_write(int fd, const void *bytes, size_t count);
 /// Replaces the content of a file in place.
 int cuv_fd_overwrite(int fd, const void *bytes, size_t count, bool is_durable);
 
-/// Whether a short write would not block now.
-bool cuv_fd_is_writable(int fd);
+/// Whether a write of `count` bytes, at most 4096, would not block now.
+bool cuv_fd_has_room(int fd, size_t count);
 bool cuv_fd_is_terminal(int fd);
 
 #endif

@@ -185,11 +185,4 @@ int cuv_fd_overwrite(int fd, const void *bytes, size_t count, bool is_durable) {
     return error == 0 && is_durable ? RUN(uv_fs_fdatasync, fd) : error;
 }
 
-bool cuv_fd_is_writable(int fd) {
-    struct pollfd entry = {.fd = fd, .events = POLLOUT};
-    if (poll(&entry, 1, 0) != 1) return false;
-    // Darwin cannot poll terminals and other devices.
-    return entry.revents & POLLOUT || (entry.revents & POLLNVAL && fcntl(fd, F_GETFD) >= 0);
-}
-
 bool cuv_fd_is_terminal(int fd) { return isatty(fd) == 1; }

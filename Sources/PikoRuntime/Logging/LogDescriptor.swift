@@ -27,10 +27,9 @@ struct LogDescriptor: Sendable {
         return isTerminal && !refusal && !isDumb
     }
 
-    /// Writes lines of at most `writeLimit` bytes. Returns false if the reader is too slow or has closed the pipe. A
-    /// writable pipe accepts up to 4096 bytes at once (POSIX PIPE_BUF), so the write cannot block.
+    /// Writes lines of at most `writeLimit` bytes. Returns false if the reader is too slow or has closed the pipe.
     func write(_ line: UnsafeRawBufferPointer) -> Bool {
-        if mayBlock, !file.isWritable { return false }
+        if mayBlock, !file.hasRoom(for: line.count) { return false }
         return file.write(line)
     }
 }

@@ -12,7 +12,7 @@ public final class LogSink: Sendable {
     /// Writes one complete line; returns false if that is not possible now.
     public typealias Output = @Sendable (UnsafeRawBufferPointer) -> Bool
 
-    /// Maximum length of a line including the newline. A pipe accepts a write of this size completely or not at all.
+    /// Maximum length of a line including the newline. Linux writes this many bytes to a pipe atomically.
     public static let lineLimit = 4096
     /// Maximum number of lines per second that peers can cause, and the maximum burst.
     static let peerRate: UInt64 = 100
