@@ -45,7 +45,9 @@ jobs:
         run: |
           trap 'jobs -p | xargs kill' EXIT
           piko=.build/release/piko
-          python3 -m http.server --bind 127.0.0.1 3000 &
+          # `python3 -m http.server` waits 35 s for a reverse DNS lookup on these runners.
+          python3 -c 'import http.server, socketserver
+          socketserver.ThreadingTCPServer(("127.0.0.1", 3000), http.server.SimpleHTTPRequestHandler).serve_forever()' &
           "$piko" server --proxy.bind-addr 127.0.0.1:8000 --upstream.bind-addr 127.0.0.1:8001 \
             --admin.bind-addr 127.0.0.1:8002 --cluster.gossip.bind-addr 127.0.0.1:8003 &
           "$piko" agent http web 127.0.0.1:3000 &
