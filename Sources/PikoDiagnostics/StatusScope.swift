@@ -66,10 +66,13 @@ struct StatusScope: Sendable {
     func contains(logLine line: String) -> Bool {
         guard let endpoints else { return true }
         guard let fields = JSONValue(parsing: Array(line.utf8)) else { return false }
-        if let endpoint = fields["endpoint_id"]?.string, endpoints.contains(endpoint) { return true }
+
+        // The audit line of a refusal has the endpoint in `tried`.
+        let endpoint = fields["endpoint_id"]?.string ?? fields["tried"]?.string
+        if let endpoint, endpoints.contains(endpoint) { return true }
         if !agent.isEmpty { return fields["name"]?.string == agent }
         guard !tenant.isEmpty else { return false }
         // A refused agent's endpoint is not in the directory.
-        return (fields["tenant_id"]?.string ?? fields["endpoint_id"]?.string.map(TenantID.owning)) == tenant
+        return (fields["tenant_id"]?.string ?? endpoint.map(TenantID.owning)) == tenant
     }
 }
