@@ -10,6 +10,7 @@ from harness.fleet import OLD, OPERATOR, WRONG, signed_with
 from harness.tenants import of_tenant
 from harness.tokens import token
 from harness.usage import eventually
+from peer.websocket import Refused
 from support.vendor import Vendor
 
 pytestmark = [
@@ -32,6 +33,7 @@ def test_the_views_show_what_is_wrong_and_for_whom(piko, browser, agents):
     page = Vendor(piko, browser, agents)
     page.log_in("all")
     page.shows("piko agent http my-app 3000")
+    page.find("summary", "No agent is connected.")
     assert "Tenants" not in page.text
     page.picture("empty")
     initech = page.populate()
@@ -115,9 +117,14 @@ def test_only_operators_who_may_revoke_see_rules_and_suspend(piko, browser, agen
     page.shows("filed is suspended.")
     agent.session.wait_over(30)
     page.press("Close")
+    with pytest.raises(Refused):
+        page.connect(token({"sub": "box"}, WRONG), "filed-app", fields=[("x-piko-tenant-id", "filed")])
+    page.row("Access to filed-app from 127.0.0.1", "was refused")
     page.press("Restore")
     page.find("dialog button", "Restore").click()
     page.shows("filed is restored.")
+    page.find(".head button", "Suspend")
+    assert "create a token" not in page.text, "its agent still has one"
     page.connect(token({"sub": "box"}, WRONG), "filed-app", fields=[("x-piko-tenant-id", "filed")])
 
 

@@ -543,7 +543,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     piko.agent("http", nodes[0], "web", service.addr)
     browser.get(f"{nodes[0].admin_url}/")
     page = Page(browser)
-    page.shows("Everything works.")
+    page.shows("No known problems.")
     page.shows("3 nodes")
     page.browser.execute_script("getSelection().selectAllChildren(document.querySelector('td.name'))")
     nodes[1].kill()

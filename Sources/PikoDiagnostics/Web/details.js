@@ -109,7 +109,7 @@ export function tenantView(id) {
         }),
         !isNew && excerpt('endpoints', scope, cluster.found, cluster.endpoints, endpointTable(cluster.endpoints, ['Tenant'])),
         !isNew && fleet && excerpt('agents', scope, fleet.found, fleet.agents, agentTable(fleet.agents, ['Tenant'])),
-        tenant.agents ? connectToFirst(cluster) : !tenant.revoked_as && connectAgent(tenant, cluster),
+        tenant.agents ? connectToFirst(cluster) : isNew && connectAgent(tenant, cluster),
         ownHour(cluster.hour), warningList(cluster),
       ];
     },

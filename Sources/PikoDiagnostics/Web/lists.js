@@ -67,7 +67,7 @@ const agentColumns = [
     link(href('agents', {name: agentName(agent), tenant_id: agent.tenant_id}, agent.id), agentName(agent), ' ', make('code', {}, processID(agent))), below(agent.addr)]},
   tenantColumn,
   {title: 'State', className: 'status', sort: 'last_seen', cell: status},
-  {title: 'Endpoints', className: 'wide text', sort: '-endpoints', cell: (agent) => linksTo('endpoints', agent.endpoints.slice(0, 2), agent.endpoint_count)},
+  {title: 'Endpoints', className: 'text', sort: '-endpoints', cell: (agent) => linksTo('endpoints', agent.endpoints.slice(0, 2), agent.endpoint_count)},
   protocolColumn,
   {title: 'Version', className: 'wide text', sort: 'version', cell: (agent) => versions([agent.version], agent.outdated)},
   roundTripColumn, openColumn, trafficColumn,
@@ -117,7 +117,7 @@ export function agentSteps(connect, endpoint, tokenCommand) {
 
 export function firstAgent({connect}, hasTenants) {
   const steps = hasTenants ? make('p', {}, 'The page of each ', link(href('tenants'), 'tenant'), ' has the commands for its agent.')
-    : agentSteps(connect, 'my-app', connect.agents_need_token && 'piko token agent my-app');
+    : agentSteps(connect, 'my-app', connect.agents_need_token && 'piko token agent my-app --name my-app');
   return make('section', {key: 'first', className: 'first', ariaLabel: 'Connect your first agent'},
     make('h3', {}, 'Connect your first agent'), steps, make('p', {className: 'waiting'}, 'Waiting for an agent. This page changes when it connects.'));
 }

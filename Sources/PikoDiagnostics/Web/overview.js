@@ -33,7 +33,7 @@ export function problemList({problems, omitted}, rest = (text) => text) {
 function verdict({states}) {
   const impaired = states.degraded + states.service_down + states.offline;
   const text = impaired ? mark('warning', link(href('endpoints'), `${count(impaired, 'endpoint is', 'endpoints are')} not online.`))
-    : mark('online', 'Everything works.');
+    : mark('online', 'No known problems.');
   return make('div', {className: 'problems', key: 'verdict'}, make('p', {className: 'verdict'}, text));
 }
 
@@ -126,11 +126,9 @@ export const overviewView = () => ({
   },
   render({problems, cluster, tenants, agents, hasTenants}) {
     const isEmpty = cluster && agents?.found === 0 && cluster.found === 0;
-    // The steps for the first agent replace that problem.
-    const listed = problems && {...problems, problems: problems.problems.filter(({kind}) => !isEmpty || kind !== 'no_agents')};
     return [
       make('h2', {className: 'unseen'}, 'Overview'),
-      listed?.problems.length ? problemList(listed, (text) => link(href('problems'), text)) : listed && cluster && !isEmpty && verdict(cluster),
+      problems?.problems.length ? problemList(problems, (text) => link(href('problems'), text)) : problems && cluster && !isEmpty && verdict(cluster),
       isEmpty && firstAgent(cluster, hasTenants),
       (!isEmpty || hasTenants) && make('div', {className: 'cards', key: 'totals'},
         tenants?.found > 0 && totals('tenants', tenantStates, tenants.states),
