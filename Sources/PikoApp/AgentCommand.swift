@@ -209,7 +209,7 @@ struct AgentKubernetes: KeyedCommand {
                 listeners of a configuration file are served as well.
                 """,
             examples: [
-                .init("in a pod", "agent kubernetes --connect.url http://piko-lb:8001")
+                .init("in a pod", "agent kubernetes --connect.url http://piko-internal:8001")
             ],
             usual: [
                 "connect.url", "connect.token_file", "connect.tls.root_cas", "connect.proxy_url", "connect.share",
