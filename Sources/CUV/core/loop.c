@@ -85,6 +85,7 @@ static void end_if_done(cuv_loop *loop) {
     uv_close((uv_handle_t *)&loop->idle, NULL);
     uv_close((uv_handle_t *)&loop->closing_timer, NULL);
     uv_close((uv_handle_t *)&loop->claim_timer, NULL);
+    uv_close((uv_handle_t *)&loop->pool.quiet_timer, NULL);
 }
 
 static void run_hooks(cuv_loop *loop) {
@@ -105,6 +106,7 @@ static void run_hooks(cuv_loop *loop) {
 static void on_prepare(uv_prepare_t *prepare) {
     cuv_loop *loop = prepare->data;
     run_hooks(loop);
+    if (!loop->ended) cuv_pool_watch(&loop->pool);
     loop->turn++;
 }
 
@@ -131,6 +133,7 @@ static int init_handles(cuv_loop *loop) {
     loop->closing_timer.data = loop;
     uv_timer_init(&loop->uv, &loop->claim_timer);
     loop->claim_timer.data = loop;
+    uv_timer_init(&loop->uv, &loop->pool.quiet_timer);
     uv_prepare_start(&loop->prepare, on_prepare);
     uv_check_start(&loop->check, on_check);
     uv_unref((uv_handle_t *)&loop->prepare);

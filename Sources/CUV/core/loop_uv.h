@@ -30,12 +30,17 @@ typedef struct cuv_pool {
     uint32_t object_count[CUV_OBJECT_CLASSES];
     int64_t retained;           // bytes of freed buffers that this thread's heap still has, ...
     uint32_t trim_count;        // ... since this many trims
+    int64_t used;               // bytes of the objects and buffers that were taken
+    int64_t peak;               // the maximum of `used` since `quiet_timer` was last started
+    uv_timer_t quiet_timer;     // runs after a burst
 } cuv_pool;
 
 /// Frees the buffers in the free lists.
 void cuv_pool_clear_buffers(cuv_pool *pool);
 /// Frees all memory in the free lists.
 void cuv_pool_clear(cuv_pool *pool);
+/// Call it in each iteration. Returns free memory to the system when the loop has been quiet after a burst.
+void cuv_pool_watch(cuv_pool *pool);
 
 struct cuv_loop {
     uv_loop_t uv;

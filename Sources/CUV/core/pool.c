@@ -8,6 +8,7 @@
 
 #include "loop_uv.h"
 #include "system/system.h"
+#include "tls/tls_memory.h"
 
 static const uint32_t buf_sizes[CUV_BUF_CLASSES] = {1024, 4096, 16384, CUV_BUF_MAX, CUV_SCRATCH};
 static const uint32_t buf_keep[CUV_BUF_CLASSES] = {512, 256, 64, 64, 16};
@@ -63,6 +64,11 @@ static void count_allocation(cuv_pool *pool, int64_t change) {
     cuv_trim_heap();
 }
 
+static void count_use(cuv_pool *pool, int64_t bytes) {
+    pool->used += bytes;
+    if (pool->used > pool->peak) pool->peak = pool->used;
+}
+
 static void buf_free(cuv_pool *pool, cuv_buf *buf) {
     count_allocation(pool, -(int64_t)buf->capacity);
     free(buf);
@@ -83,6 +89,7 @@ cuv_buf *cuv_buf_take(cuv_loop *loop, size_t capacity) {
     buf->start = buf->end = 0;
     loop->counts.buffers++;
     loop->counts.buffer_bytes += buf->capacity;
+    count_use(&loop->pool, buf->capacity);
     return buf;
 }
 
@@ -90,6 +97,7 @@ void cuv_buf_give(cuv_loop *loop, cuv_buf *buf) {
     if (!buf) return;
     loop->counts.buffers--;
     loop->counts.buffer_bytes -= buf->capacity;
+    loop->pool.used -= buf->capacity;
     int class = buf_class(buf->capacity);
     if (CUV_NO_POOL || class < 0 || loop->pool.buf_count[class] >= buf_keep[class] || !cuv_buf_is_plentiful()) {
         buf_free(&loop->pool, buf);
@@ -123,6 +131,7 @@ static size_t object_class(size_t size) {
 void *cuv_object_take(cuv_loop *loop, size_t size) {
     size_t class = object_class(size);
     if (class >= CUV_OBJECT_CLASSES) return NULL;
+    count_use(&loop->pool, (int64_t)size);
     struct cuv_free_object *object = loop->pool.objects[class];
     if (!object) return calloc(1, CUV_NO_POOL ? size : SMALLEST_OBJECT + class * CUV_OBJECT_STEP);
     loop->pool.objects[class] = object->next;
@@ -132,6 +141,7 @@ void *cuv_object_take(cuv_loop *loop, size_t size) {
 
 void cuv_object_give(cuv_loop *loop, void *memory, size_t size) {
     size_t class = object_class(size);
+    loop->pool.used -= (int64_t)size;
     if (CUV_NO_POOL || loop->pool.object_count[class] >= OBJECT_KEEP) {
         free(memory);
         return;
@@ -160,5 +170,29 @@ void cuv_pool_clear(cuv_pool *pool) {
             next = object->next;
             free(object);
         }
+        pool->objects[i] = NULL;
+        pool->object_count[i] = 0;
     }
+}
+
+// The free lists and the heap keep the memory of a burst, because the next one often follows. A burst has ended when
+// the use has fallen by BURST. If no other one ends within QUIET_MS, the memory goes back to the system. An idle loop
+// has no timer for this, and a busy one never pays for the trim.
+enum { BURST = 256 * 1024, QUIET_MS = 5000 };
+
+static bool has_burst_ended(const cuv_pool *pool) { return pool->peak - pool->used >= BURST; }
+
+static void on_quiet(uv_timer_t *timer) {
+    cuv_pool *pool = CUV_CONTAINER(timer, cuv_pool, quiet_timer);
+    if (has_burst_ended(pool)) return;   // cuv_pool_watch starts the timer again
+
+    cuv_pool_clear(pool);
+    cuv_tls_memory_trim();
+    cuv_trim_heap();
+}
+
+void cuv_pool_watch(cuv_pool *pool) {
+    if (!has_burst_ended(pool) || uv_is_active((uv_handle_t *)&pool->quiet_timer)) return;
+    pool->peak = pool->used;
+    uv_timer_start(&pool->quiet_timer, on_quiet, QUIET_MS, 0);
 }

@@ -62,11 +62,24 @@ static void *take_slot(slot_region *region) {
     return index < SLOTS ? region->bytes + index * region->size : NULL;
 }
 
+// Returns the memory of all but `warm` free slots. The caller holds the lock.
+static void cool(slot_region *region, uint32_t warm) {
+    while (region->count - region->cold > warm)
+        madvise(region->bytes + region->free[region->cold++] * region->size, region->size, MADV_DONTNEED);
+}
+
+void cuv_tls_memory_trim(void) {
+    for (int i = 0; i < REGIONS; i++) {
+        pthread_mutex_lock(&regions[i].lock);
+        cool(&regions[i], 0);
+        pthread_mutex_unlock(&regions[i].lock);
+    }
+}
+
 static void give_slot(slot_region *region, void *memory) {
     pthread_mutex_lock(&region->lock);
     region->free[region->count++] = (uint32_t)((size_t)((uint8_t *)memory - region->bytes) / region->size);
-    if (region->count - region->cold > WARM)
-        madvise(region->bytes + region->free[region->cold++] * region->size, region->size, MADV_DONTNEED);
+    cool(region, WARM);
     pthread_mutex_unlock(&region->lock);
 }
 

@@ -8,4 +8,7 @@
 /// process uses OpenSSL, and only in a process that belongs to Piko alone. Later calls have no effect.
 void cuv_tls_memory_prepare(void);
 
+/// Returns the memory of all free slots to the system.
+void cuv_tls_memory_trim(void);
+
 #endif
