@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: MIT
 # The audit log of an agent, and `allow_requests`.
 
+import contextlib
 import json
 import re
 import signal
 import socket
+import threading
 import time
 
 import pytest
@@ -83,6 +85,46 @@ def test_after_a_kill_every_session_that_reached_the_service_has_its_line(piko, 
         client.close()
 
 
+def test_requests_that_arrive_together_share_writes_and_none_overtakes_its_line(piko):
+    node, lock, writes, overtaken = piko.server(*AUTH), threading.Lock(), [], []
+    # Each write to the log is one packet.
+    log, standard_error = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    log.setblocking(False)
+    all_connected = threading.Barrier(20, timeout=30)
+
+    def targets(message):
+        with lock, contextlib.suppress(BlockingIOError):
+            while packet := log.recv(65536):
+                writes.append([json.loads(line) for line in packet.splitlines()])
+        return [line["target"] for write in list(writes) for line in write if line["msg"] == message]
+
+    def handler(conn, head):
+        if f"GET {head.target.decode()}" not in targets("session started"):
+            overtaken.append(head.target)
+        all_connected.wait()
+        conn.reply()
+
+    with log, standard_error, Service(handler) as service, contextlib.ExitStack() as stack:
+        customer = Customer(piko, node.upstream_url, [{"endpoint_id": "web", "addr": service.addr}], **QUIET)
+        descriptor = standard_error.fileno()
+        customer.start(node, prefix=["bash", "-c", f'exec "$@" 2>&{descriptor}', "bash"], pass_fds=[descriptor])
+        customer.agent.checked = True
+        stack.callback(customer.agent.kill)
+        clients = [stack.enter_context(Client(node.proxy)) for _ in range(20)]
+        # The second round finds connections to the service, so nothing else delays its requests.
+        for name in ("cold", "warm"):
+            customer.agent.signal(signal.SIGSTOP)
+            for number, client in enumerate(clients):
+                client.request("web", f"/{name}/{number}", headers=[BEARER])
+            time.sleep(0.5)  # nothing shows that the requests wait in the agent's socket
+            customer.agent.signal(signal.SIGCONT)
+            assert [client.response().status for client in clients] == [200] * 20
+        customer.agent.end(signal.SIGTERM)
+        assert sorted(targets("session ended")) == sorted(targets("session started")) and not overtaken
+        assert len(targets("session ended")) == 40
+    assert sum(any(line["msg"] == "session started" for line in write) for write in writes) <= 20
+
+
 def test_a_line_that_cannot_be_written_is_counted(piko, database):
     node, pages = piko.server(*AUTH), f"127.0.0.1:{free_port()}"
     listener = {"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}
@@ -91,6 +133,7 @@ def test_a_line_that_cannot_be_written_is_counted(piko, database):
     assert listening(pages)
     with session(piko.forward(node, "db", *AS_ANN).addr):
         assert b"\npiko_agent_audit_lines_lost_total 1\n" in fetch(pages, "admin", "/metrics").body
+    eventually(lambda: b"\npiko_agent_audit_lines_lost_total 2\n" in fetch(pages, "admin", "/metrics").body)
     customer.kill()
 
 

@@ -51,6 +51,15 @@ public final class EventLoop: @unchecked Sendable {
         letter.takeRetainedValue().body()
     }
 
+    /// Runs `body` before the loop next writes to a TCP socket, or else at the end of this iteration. It may run inside
+    /// that write, so it must not use a connection. Loop thread only.
+    public func beforeNextWrite(_ body: @escaping () -> Void) {
+        let letter = Unmanaged.passRetained(Letter(body))
+        let isScheduled = cuv_loop_before_write(
+            raw, { Unmanaged<Letter>.fromOpaque($0!).takeRetainedValue().body() }, letter.toOpaque())
+        if !isScheduled { letter.takeRetainedValue().body() }
+    }
+
     /// Runs `body` when the loop was asked to stop and only timers are left on it. Loop thread only.
     func atEnd(_ body: @escaping () -> Void) {
         cuv_loop_at_end(

@@ -343,7 +343,8 @@ extension ClientConnection {
         if let node = upstream.pool?.settings.node { head = self.message(message, forNode: node) }
         if upstream.mayRefuse, let grant = request.checked?.grant { head = self.message(message, naming: grant) }
         if request.traits.logsIn, upstream.understandsExpectation { head = writeExpectation(of: head, to: connection) }
-        connection.write(head, more: request.exchange.isUploading)
+        // Audited requests wait for the end of the iteration, so that one write has the lines of all of them.
+        connection.write(head, more: request.exchange.isUploading || request.record.session != nil)
         if request.exchange.isUploading { clocks.uploaded = upload?.bytes ?? request.message.bodyToCome }
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The access log's lines of one loop iteration share a write.
+// The access and audit lines of one loop iteration share a write.
 
 import PikoCore
 import PikoEngine
@@ -29,16 +29,16 @@ struct LogBatchTests {
 
     @Test func linesStayWholeAndInOrder() throws {
         let result = try run { sink, loop in
-            for line in ["one\n", "two\n", "three\n"] { withBytes(line) { sink.write(request: $0, on: loop) } }
+            for line in ["one\n", "two\n", "three\n"] { withBytes(line) { sink.write(batched: $0, on: loop) } }
             withBytes("other\n") { _ = sink.write($0) }
-            withBytes("last\n") { sink.write(request: $0, on: loop) }
+            withBytes("last\n") { sink.write(batched: $0, on: loop) }
         }
         #expect(result.writes == ["one\ntwo\n", "three\n", "other\n", "last\n"])
     }
 
     @Test func eachLineOfAFailedWriteIsCounted() throws {
         let result = try run(accepts: false) { sink, loop in
-            for line in ["one\n", "two\n"] { withBytes(line) { sink.write(request: $0, on: loop) } }
+            for line in ["one\n", "two\n"] { withBytes(line) { sink.write(batched: $0, on: loop) } }
         }
         #expect(result.dropped == 2)
     }

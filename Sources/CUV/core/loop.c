@@ -96,6 +96,7 @@ static void run_hooks(cuv_loop *loop) {
         if (last || cuv_list_is_empty(&loop->soon)) run_list(&loop->flush);
         waiting = !cuv_list_is_empty(&loop->soon) || !cuv_list_is_empty(&loop->flush);
     }
+    run_list(&loop->before_write);
     if (loop->ended) return;
     bool has_turns = !cuv_list_is_empty(&loop->turns) || !cuv_list_is_empty(&loop->begun_turns);
     if (waiting || has_turns) uv_idle_start(&loop->idle, on_idle);
@@ -178,7 +179,7 @@ cuv_loop *cuv_loop_new(void) {
     cuv_loop *loop = calloc(1, sizeof *loop);
     if (!loop) return NULL;
     cuv_link *lists[] = {&loop->soon,    &loop->flush, &loop->turns,  &loop->begun_turns,
-                         &loop->at_stop, &loop->claims, &loop->closing};
+                         &loop->at_stop, &loop->claims, &loop->closing, &loop->before_write};
     for (size_t i = 0; i < sizeof lists / sizeof *lists; i++) cuv_list_init(lists[i]);
     loop->drain_mailbox.run = on_drain_mailbox;
     loop->last.run = on_last;
@@ -295,13 +296,21 @@ static void run_deferred(cuv_hook *hook) {
     cuv_object_give(call->loop, call, sizeof *call);
 }
 
-bool cuv_loop_defer(cuv_loop *loop, void (*fn)(void *ctx), void *ctx) {
+static bool defer(cuv_loop *loop, cuv_link *list, void (*fn)(void *ctx), void *ctx) {
     deferred *call = cuv_object_take(loop, sizeof *call);
     if (!call) return false;
     *call = (deferred){.hook.run = run_deferred, .loop = loop, .fn = fn, .ctx = ctx};
-    cuv_loop_flush(loop, &call->hook);
+    cuv_list_add(list, &call->hook.link);
     return true;
 }
+
+bool cuv_loop_defer(cuv_loop *loop, void (*fn)(void *ctx), void *ctx) { return defer(loop, &loop->flush, fn, ctx); }
+
+bool cuv_loop_before_write(cuv_loop *loop, void (*fn)(void *ctx), void *ctx) {
+    return defer(loop, &loop->before_write, fn, ctx);
+}
+
+void cuv_loop_will_write(cuv_loop *loop) { run_list(&loop->before_write); }
 
 void cuv_loop_in_turn(cuv_loop *loop, cuv_hook *hook, bool begun) {
     cuv_list_add(begun ? &loop->begun_turns : &loop->turns, &hook->link);

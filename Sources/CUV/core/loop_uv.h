@@ -50,6 +50,7 @@ struct cuv_loop {
     uv_idle_t idle;             // active while hooks are scheduled, so that the poll does not block
     cuv_link soon;              // list heads, see loop_core.h
     cuv_link flush;
+    cuv_link before_write;      // hooks that run before the next write to a TCP socket
     cuv_link begun_turns;       // hooks of work that has had a turn before
     cuv_link turns;             // hooks that take long: one runs in each iteration
     cuv_link at_stop;           // hooks that run when the loop is asked to stop
@@ -76,5 +77,8 @@ struct cuv_loop {
     struct cuv_udp_batch *udp;  // UDP packets that were received or wait to be sent; NULL until the first socket
     struct cuv_sealed_port *sealed[2];   // the sockets for sealed packets of sealed.c, or NULL
 };
+
+/// Runs the functions of cuv_loop_before_write.
+void cuv_loop_will_write(cuv_loop *loop);
 
 #endif

@@ -62,6 +62,10 @@ void cuv_loop_at_end(cuv_loop *loop, void (*fn)(void *ctx), void *ctx);
 /// thread only.
 bool cuv_loop_defer(cuv_loop *loop, void (*fn)(void *ctx), void *ctx);
 
+/// Like cuv_loop_defer, but `fn` runs earlier if the loop writes to a TCP socket. It may run inside that write, so it
+/// must not use a stream. Loop thread only.
+bool cuv_loop_before_write(cuv_loop *loop, void (*fn)(void *ctx), void *ctx);
+
 /// Waits until the loop's thread ends. Writes the final counters to `last` (may be NULL). Until cuv_loop_free, other
 /// threads can still call cuv_loop_post, which refuses. Any thread except the loop's own.
 void cuv_loop_wait(cuv_loop *loop, cuv_counts *last);

@@ -465,6 +465,7 @@ static void on_written(uv_write_t *request, int status);
 // Passes the first buffers of the queue to libuv.
 static void start_write(cuv_tcp *tcp) {
     cuv_loop *loop = tcp->stream.loop;
+    cuv_loop_will_write(loop);
     cuv_tcp_request *write = cuv_object_take(loop, sizeof *write);
     if (!write) {
         write_failed(tcp, CUV_E_NO_MEMORY);
@@ -536,6 +537,7 @@ static ssize_t try_write(cuv_tcp *tcp, const cuv_span *spans, int count) {
     for (int i = 0; i < count; i++)
         bufs[used + i] = uv_buf_init((char *)(uintptr_t)spans[i].bytes, (unsigned)spans[i].count);
     unsigned total = (unsigned)(used + count);
+    cuv_loop_will_write(tcp->stream.loop);
     int sent = tcp->is_paced ? cuv_tcp_fd_write_paced(cuv_tcp_fd(tcp), (struct iovec *)bufs, total)
                              : uv_try_write((uv_stream_t *)&tcp->handle, bufs, total);
     return sent == UV_EAGAIN ? 0 : sent;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The audit log of one listener, and its open sessions. The lines obey no log level and no rate limit, and each is
-// written before the call returns, so it survives a kill of the process. Only repeated refusals are summarized.
-// Loop-confined.
+// written before the loop sends anything more over TCP. So after a kill of the process, every session that reached the
+// service has its line. Only repeated refusals are summarized. Loop-confined.
 
 import PikoClient
 import PikoCore
@@ -22,6 +22,8 @@ final class ListenerSessions {
     private var refusals = RefusalTally()
     /// Ends the interval of `refusals`.
     private var summaryTimer: Timer?
+    /// Whether the loop will write the batched lines before it sends anything.
+    private var isFlushDue = false
 
     /// - Parameter lost: counts the lines that could not be written.
     init(endpoint: String, _ speaks: ServiceProtocol, log: Log, lost: Counter, on loop: EventLoop) {
@@ -36,13 +38,25 @@ final class ListenerSessions {
 
     /// Call it before the session reaches the service. `isLogged` is false if its line was lost.
     func begin(_ header: SessionHeader) -> (session: AuditSession, isLogged: Bool) {
+        let session = register(header)
+        return (session, write(.info, .sessionStarted) { add(session.header, to: &$0) })
+    }
+
+    /// The same for an HTTP request. Its line shares a write with those of other requests.
+    func begin(request header: SessionHeader) -> AuditSession {
+        let session = register(header)
+        batch(.sessionStarted) { add(session.header, to: &$0) }
+        return session
+    }
+
+    private func register(_ header: SessionHeader) -> AuditSession {
         var header = header
         // Both lines of a session need an id, even if the server sends none.
         if header.id.isEmpty { header.id = RequestID.new(random.next(), random.next()) }
         if header.caller.utf8.count >= FixedLimit.callerName.value { log.reached(.callerName) }
         let session = AuditSession(header)
         open.insert(session)
-        return (session, write(.info, .sessionStarted) { add(header, to: &$0) })
+        return session
     }
 
     /// - Parameters:
@@ -54,7 +68,7 @@ final class ListenerSessions {
     ) {
         guard open.remove(session) != nil else { return }
         let error = abortReasons.removeValue(forKey: session).map { "\($0)" } ?? error
-        write(.info, .sessionEnded) {
+        batch(.sessionEnded) {
             add(session.header, to: &$0)
             more(&$0)
             $0.add("received", received)
@@ -117,11 +131,29 @@ final class ListenerSessions {
     @discardableResult
     private func write(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void) -> Bool {
         let isWritten = log.record(level, event) {
-            $0.add("endpoint_id", endpoint)
-            $0.add("protocol", speaks.rawValue)
+            addListener(to: &$0)
             fields(&$0)
         }
         if !isWritten { lost.add() }
         return isWritten
+    }
+
+    private func batch(_ event: LogEvent, _ fields: (inout LogLine) -> Void) {
+        log.batch(.info, event, on: loop, lost: lost) {
+            addListener(to: &$0)
+            fields(&$0)
+        }
+
+        guard !isFlushDue else { return }
+        isFlushDue = true
+        loop.beforeNextWrite { [self] in
+            isFlushDue = false
+            log.flush()
+        }
+    }
+
+    private func addListener(to line: inout LogLine) {
+        line.add("endpoint_id", endpoint)
+        line.add("protocol", speaks.rawValue)
     }
 }

@@ -21,7 +21,7 @@ struct RequestAudit {
     /// Call it while the head is read.
     func begin(_ client: ClientConnection) {
         guard coversAll || client.request.traits.isUpgrade || !client.request.user.isEmpty else { return }
-        client.request.record.session = sessions.begin(header(of: client)).session
+        client.request.record.session = sessions.begin(request: header(of: client))
     }
 
     /// Call it while the head is read.

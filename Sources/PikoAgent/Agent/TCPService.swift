@@ -82,7 +82,7 @@ final class TCPService: AgentService {
         outages?.sessionDidEnd(end)
         sessions.end(served.session, end)
         // In a terminal, the audit line has the same text.
-        accessLog.connection(accessLog.isForPeople ? nil : accessLevel, to: endpoint, end)
+        accessLog.connection(accessLog.isForPeople ? nil : accessLevel, to: endpoint, on: owner.loop, end)
     }
 }
 

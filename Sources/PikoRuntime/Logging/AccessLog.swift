@@ -202,7 +202,7 @@ package final class AccessLog {
             }
             let start = Self.prefixRoom - prefix.count
             scratch.baseAddress!.advanced(by: start).copyMemory(from: memory.baseAddress!, byteCount: prefix.count)
-            log.sink.write(request: UnsafeRawBufferPointer(rebasing: scratch[start..<line.count]), on: loop)
+            log.sink.write(batched: UnsafeRawBufferPointer(rebasing: scratch[start..<line.count]), on: loop)
         }
     }
 
@@ -212,7 +212,7 @@ package final class AccessLog {
         connectionTo endpoint: String, by user: String, from client: NumericAddress?, isUDP: Bool, _ end: RelayEnd
     )
     {
-        log.connection(isDisabled ? nil : level, to: endpoint, by: user, from: client, isUDP: isUDP, end)
+        log.connection(isDisabled ? nil : level, to: endpoint, by: user, from: client, isUDP: isUDP, on: loop, end)
     }
 
     // MARK: Header fields

@@ -11,12 +11,13 @@ extension Log {
     ///   - level: nil if the access log is disabled.
     ///   - user: who has opened the connection; empty if unknown.
     ///   - client: where it is; nil if unknown.
+    ///   - loop: writes the lines of each iteration together.
     package func connection(
         _ level: LogLevel?, to endpoint: String, by user: String = "", from client: NumericAddress? = nil,
-        isUDP: Bool = false, _ end: RelayEnd
+        isUDP: Bool = false, on loop: EventLoop? = nil, _ end: RelayEnd
     ) {
-        if let level {
-            write(level, .connection) {
+        if let level, isEnabled(level) {
+            batch(level, .connection, on: loop) {
                 $0.add("endpoint_id", endpoint)
                 if isUDP { $0.add("protocol", "udp") }
                 if let client { $0.add("client", "\(client)") }

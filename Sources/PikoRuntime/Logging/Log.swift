@@ -78,12 +78,20 @@ public struct Log: Sendable {
     /// Writes a line without checking the level. Returns false if it was dropped.
     @discardableResult
     func write(_ level: LogLevel, _ message: UnsafeRawBufferPointer, _ fields: (inout LogLine) -> Void) -> Bool {
+        withLine(level, message, fields) { sink.write($0) }
+    }
+
+    /// Builds a line, which is valid until `body` returns.
+    func withLine<Value>(
+        _ level: LogLevel, _ message: UnsafeRawBufferPointer, _ fields: (inout LogLine) -> Void,
+        body: (UnsafeRawBufferPointer) -> Value
+    ) -> Value {
         withUnsafeTemporaryAllocation(byteCount: LogSink.lineLimit, alignment: 1) { memory in
             var line = LogLine(memory: memory)
             line.begin(level: level, time: .now(), subsystem: subsystem, message: message)
             fields(&line)
             line.end()
-            return sink.write(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
+            return body(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
         }
     }
 }

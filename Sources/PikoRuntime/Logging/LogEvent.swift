@@ -3,6 +3,7 @@
 // the JSON line. All other events are plain texts.
 
 import PikoCore
+import PikoEngine
 
 /// An event with a sentence of its own.
 public enum LogEvent: String, Sendable {
@@ -69,6 +70,23 @@ extension Log {
         var message = event.rawValue
         return message.withUTF8 { write(level, UnsafeRawBufferPointer($0), fields) }
     }
+
+    /// Writes a line regardless of the log level, together with the others of this iteration of `loop`.
+    /// - Parameters:
+    ///   - loop: nil: the line is written at once.
+    ///   - lost: counts the line if it is dropped.
+    package func batch(
+        _ level: LogLevel, _ event: LogEvent, on loop: EventLoop?, lost: Counter? = nil,
+        _ fields: (inout LogLine) -> Void
+    ) {
+        var message = event.rawValue
+        message.withUTF8 { text in
+            withLine(level, UnsafeRawBufferPointer(text), fields) { sink.write(batched: $0, on: loop, lost: lost) }
+        }
+    }
+
+    /// Writes the batched lines of all loops now.
+    package func flush() { sink.flush() }
 
     /// Logs an event that a peer can cause arbitrarily often.
     package func peer(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void = { _ in }) {

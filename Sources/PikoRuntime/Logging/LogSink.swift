@@ -21,7 +21,7 @@ public final class LogSink: Sendable {
     package let limits = LimitReports()
     private let thresholds: Mutex<LogThresholds>
     private let output: Output
-    /// Maximum bytes of access log lines in one write; 0: `output` takes one line at a time.
+    /// Maximum bytes of batched lines in one write; 0: `output` takes one line at a time.
     private let batchLimit: Int
     private let state = Mutex(State())
 
@@ -31,9 +31,11 @@ public final class LogSink: Sendable {
         var unreported: UInt64 = 0
         var dropped: UInt64 = 0
         var allowance = PeerAllowance(rate: LogSink.peerRate, burst: LogSink.peerBurst)
-        /// Lines of the access log that wait for the end of a loop iteration, and their number.
+        /// Lines that wait for the end of a loop iteration, and their number.
         var batch: [UInt8] = []
         var batched: UInt64 = 0
+        /// One for each line of the batch whose loss is counted separately.
+        var lossCounters: [Counter] = []
 
         mutating func count(_ lines: UInt64 = 1) {
             unreported &+= lines
@@ -59,7 +61,7 @@ public final class LogSink: Sendable {
     }
 
     /// Writes to `output`, which is called under a lock with one line at a time, or with up to `batchLimit` bytes of
-    /// the access log.
+    /// batched lines.
     public init(
         configuration: LogConfiguration, isForPeople: Bool = false, batchLimit: Int = 0, output: @escaping Output
     ) {
@@ -112,24 +114,36 @@ public final class LogSink: Sendable {
         }
     }
 
-    /// Writes a line of the access log, which is never one of the recent warnings. A system call costs more than
-    /// formatting the line, so the lines of one iteration of `loop` are written together.
-    func write(request line: UnsafeRawBufferPointer, on loop: EventLoop?) {
-        guard let loop, batchLimit > 0 else { return state.withLock { _ = write(line, lines: 1, &$0) } }
+    /// Writes a line about a request or a session, which is never one of the recent warnings. A system call costs more
+    /// than formatting the line, so the lines of one iteration of `loop` are written together.
+    /// - Parameter lost: counts the line if it is dropped.
+    func write(batched line: UnsafeRawBufferPointer, on loop: EventLoop?, lost: Counter? = nil) {
+        guard let loop, batchLimit > 0 else {
+            let isWritten = state.withLock { write(line, lines: 1, &$0) }
+            if !isWritten { lost?.add() }
+            return
+        }
+
         let isFirst = state.withLock { state in
             let isFirst = state.batched == 0
             if state.batch.count + line.count > batchLimit { writeBatch(&state) }
             state.batch.append(contentsOf: line)
             state.batched += 1
+            if let lost { state.lossCounters.append(lost) }
             return isFirst
         }
-        if isFirst { loop.atEndOfIteration { [self] in state.withLock { writeBatch(&$0) } } }
+        if isFirst { loop.atEndOfIteration { [self] in flush() } }
     }
+
+    /// Writes the batched lines now.
+    func flush() { state.withLock { writeBatch(&$0) } }
 
     private func writeBatch(_ state: inout State) {
         guard state.batched > 0 else { return }
         var batch = exchange(&state.batch, with: [])
-        batch.withUnsafeBytes { _ = write($0, lines: state.batched, &state) }
+        let isWritten = batch.withUnsafeBytes { write($0, lines: state.batched, &state) }
+        for counter in state.lossCounters where !isWritten { counter.add() }
+        state.lossCounters.removeAll(keepingCapacity: true)
         batch.removeAll(keepingCapacity: true)
         (state.batch, state.batched) = (batch, 0)
     }
