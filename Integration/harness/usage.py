@@ -42,6 +42,12 @@ def cpu_time(pid):
     return total / 1e9
 
 
+def wakeups(pid):
+    """How often the threads have gone to sleep."""
+    lines = (line for file in pathlib.Path(f"/proc/{pid}/task").glob("*/status") for line in file.read_text().splitlines())
+    return sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt_switches"))
+
+
 def descriptors(pid):
     return len(os.listdir(f"/proc/{pid}/fd"))
 

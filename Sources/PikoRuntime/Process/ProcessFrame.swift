@@ -155,8 +155,8 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
         _ = mainThread.wait(atMost: .seconds(1), until: isDue)
         EventLoop.releaseStartupPages()
         while true {
-            let interval = tls.isEmpty && file?.isWatched != true ? nil : TLSStore.interval
-            while !mainThread.wait(atMost: interval, until: isDue) {
+            let isWatched = file?.isWatched == true
+            while !mainThread.wait(atMost: isWatched ? TLSStore.interval : tls.nextInterval(), until: isDue) {
                 tls.refresh()
                 if file?.hasChanged == true { break }
             }

@@ -33,6 +33,8 @@ public final class TLSIdentity: Sendable {
         var readAt: Deadline
         /// The secrets of the cluster that protect session tickets; empty: random keys.
         var ticketSecrets: [[UInt8]] = []
+        /// Whether a connection has taken the context since the last check.
+        var isUsed = false
     }
 
     /// The configuration section that errors name. If several sections share the identity, it is the first one.
@@ -56,7 +58,20 @@ public final class TLSIdentity: Sendable {
     }
 
     /// The context for new connections. Any thread.
-    public var context: TLSContext { reading.withLock { $0.context } }
+    public var context: TLSContext {
+        reading.withLock {
+            $0.isUsed = true
+            return $0.context
+        }
+    }
+
+    /// The same for other purposes than a connection.
+    var currentContext: TLSContext { reading.withLock { $0.context } }
+
+    var hasFiles: Bool { (files.certificate ?? files.key ?? files.authorities) != nil }
+
+    /// Whether a connection has taken the context since the last call, or changed files wait to be read.
+    func pollActivity() -> Bool { reading.withLock { exchange(&$0.isUsed, with: false) || $0.seen != $0.stamps } }
 
     /// A closure that returns the current context; called for each connection.
     public var source: @Sendable () -> TLSContext { { self.context } }

@@ -10,6 +10,9 @@ import PikoEngine
 package final class TLSStore {
     /// Time between two checks of the files.
     static let interval: TimeAmount = .seconds(1)
+    /// The same for a process that has no TLS port and has not dialled for `idleAfter`. Each check wakes the machine.
+    private static let idleInterval: TimeAmount = .seconds(10)
+    private static let idleAfter: TimeAmount = .seconds(5)
 
     /// An identity and all configuration sections that use it.
     private struct End {
@@ -39,6 +42,8 @@ package final class TLSStore {
     private var ends: [End] = []
     /// Which part of the host names' files was checked last.
     private var turn = 0
+    /// When an identity was last found in use.
+    private var activeAt = Deadline.now
     /// Identities that were created only to validate their configuration.
     private var unused: [End] = []
     /// While `renew` runs: the identities of the old configuration, which the new one can use again.
@@ -56,8 +61,16 @@ package final class TLSStore {
 
     package init(log: Log) { self.log = log.named("tls") }
 
-    /// Whether there are no files to check.
-    var isEmpty: Bool { ends.isEmpty }
+    /// Returns the time until the next `refresh`; nil if there are no files to check.
+    func nextInterval() -> TimeAmount? {
+        if ends.contains(where: \.identity.files.isServer) { return Self.interval }
+        let watched = ends.filter(\.identity.hasFiles)
+        guard !watched.isEmpty else { return nil }
+
+        let now = Deadline.now
+        for end in watched where end.identity.pollActivity() { activeAt = now }
+        return now - activeAt < Self.idleAfter ? Self.interval : Self.idleInterval
+    }
 
     /// The identity of a port; nil if the port does not use TLS.
     /// - Parameters:
@@ -212,7 +225,7 @@ package final class TLSStore {
         let now = WallTime.now.rounded(.down)
         guard now >= nextLook else { return }
         nextLook = now + .minutes(1)
-        let own = ends.map { CertificateState($0.identity.context, of: "", key: $0.keys("cert")) }
+        let own = ends.map { CertificateState($0.identity.currentContext, of: "", key: $0.keys("cert")) }
         for state in warnings.news(of: own + others(), now: now) {
             let end = state.end ?? .epoch
             log.warn(end <= now ? "certificate has expired" : "certificate expires soon") {
