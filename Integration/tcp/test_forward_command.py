@@ -8,6 +8,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -15,8 +16,9 @@ from harness.piko import Piko, binary, listening
 from harness.ports import free_port
 from harness.terminal import CTRL_C, ForegroundJob
 from harness.tunnel import Tunnel
-from harness.usage import PATIENCE
+from harness.usage import PATIENCE, eventually
 from peer.client import fetch
+from peer.link import Link
 from peer.service import Service, reply
 
 # Asks the service at the address in its variables, and prints the body with its own arguments and variables.
@@ -64,6 +66,42 @@ def test_the_command_gets_a_free_port_in_variables_and_arguments(forward: list) 
     assert {seen[name] for name in ("PGHOST", "PGHOSTADDR", "MYSQL_HOST", "PIKO_HOST")} == {"127.0.0.1"}
     assert seen["PGPORT"] == seen["MYSQL_TCP_PORT"] == port
     assert not listening(f"127.0.0.1:{port}")
+
+
+def test_the_command_uses_the_connection_of_the_probe(piko: Piko, service: Service) -> None:
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    script = CLIENT + "print('started', flush=True)\ninput()\nprint(ask())\n"
+    with Link(node.proxy) as link:
+        flags = ["--connect.url", f"{piko.scheme}://{link.addr}", *piko.dialling]
+        with started(binary("forward"), "forward", "db", *flags, "--", sys.executable, "-c", script) as process:
+            link.refuse()
+            assert process.communicate("\n", PATIENCE)[0] == "hello\n"
+
+
+@pytest.mark.parametrize("size", [3, 200_000])
+def test_the_forward_exits_when_the_agent_has_the_last_bytes(piko: Piko, size: int) -> None:
+    """The service neither reads nor closes before that."""
+    has_exited, received = threading.Event(), []
+
+    def read_later(conn) -> None:
+        has_exited.wait(2 * PATIENCE)
+        received.append(conn.read_exact(size) + conn.sock.recv(1))
+
+    script = CLIENT + (
+        "with socket.create_connection((os.environ['PIKO_HOST'], int(os.environ['PIKO_PORT']))) as client:\n"
+        f"    client.sendall(b'x' * {size})\n"
+    )
+    with Service(read_later, raw=True) as service:
+        node = piko.server()
+        agent = piko.agent("tcp", node, "db", service.addr)
+        flags = ["--connect.url", node.proxy_url, *piko.dialling, "--grace-period", "10m"]
+        done = run(binary("forward"), "forward", "db", *flags, "--", sys.executable, "-c", script)
+        has_exited.set()
+        assert (done.returncode, done.stderr) == (0, b"")
+        assert eventually(lambda: received) == [b"x" * size]
+    for process, message in ((agent, "session ended"), (node, "connection")):
+        assert "error" not in process.wait_line(lambda line, message=message: line["msg"] == message)
 
 
 def test_a_service_file_of_postgresql_gets_a_warning(forward: list) -> None:

@@ -193,6 +193,10 @@ public final class EndpointConnector {
         if lostAt != nil, !isStalled { resumable?.giveUp(.expired) } else { resumable?.leave() }
     }
 
+    /// Ends the connection when the agent has the client's last bytes. Without resumption, only the service's end
+    /// proves that.
+    func endWithClient() { resumable?.endWithOwnDirection() }
+
     /// Runs `body` when the agent has learned that the connection has closed, or cannot be reached for a second. The
     /// process must not end before that.
     func afterFarewell(_ body: @escaping () -> Void) {

@@ -31,6 +31,8 @@ public final class ForwardedConnection: ConnectionHandler {
     /// For the client of a proxy: returns what it gets before the service's bytes, or before the close after a failure.
     public var reply: ((DialFailure?) -> [UInt8])?
     private var rest: Timer?
+    /// The client has exited, so nobody reads what the service sends after the client's end.
+    private var hasClientExited = false
     /// Keeps a connection to the server ready for the next client; nil: none is kept.
     public var spares: SpareDialer?
     /// Called when the connection was interrupted and could not be continued within a second, with the reason if known.
@@ -64,6 +66,7 @@ public final class ForwardedConnection: ConnectionHandler {
                         client.expectDatagrams(at: settings.server.proxy == nil ? socket.peerAddress : nil)
                     }
                     join(socket)
+                    if hasClientExited { drain(hasClientExited: true) }
                 case .failure(let failure): fail(failure)
                 }
             }
@@ -96,7 +99,12 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     /// Ends the connection if it is interrupted, now or later, because this process is about to end.
-    public func drain() { connector?.stopResuming() }
+    /// - Parameter hasClientExited: also ends it as soon as the agent has the client's last bytes.
+    public func drain(hasClientExited: Bool = false) {
+        self.hasClientExited = hasClientExited
+        connector?.stopResuming()
+        if hasClientExited { connector?.endWithClient() }
+    }
 
     private func fail(_ failure: DialFailure) {
         if let reply {

@@ -57,6 +57,8 @@ public final class SpareDialer {
     /// Hands the new connection over, and later makes its request or lets it expire.
     private var timer: Timer?
     private var arrived: Connection?
+    /// Runs when `arrived` was offered to all loops, or was given up.
+    private var onOffered: (() -> Void)?
     private var isStopped = false
     /// Changes when the settings of earlier clients become obsolete.
     private(set) var generation = 0
@@ -87,6 +89,16 @@ public final class SpareDialer {
         cancelDial = dial.cancel
     }
 
+    /// Keeps the connection of a probe as the spare. The completion runs when a client on any loop can take it.
+    func adopt(_ connection: Connection, dialTime: TimeAmount, completion: @escaping () -> Void) {
+        guard !isStopped, shared.beginDial() else {
+            connection.abort()
+            return completion()
+        }
+        onOffered = completion
+        keep(.success(connection), dialTime: dialTime, for: Self.lifetime) { _ in }
+    }
+
     private func send(_ request: WebSocketRequest, on spare: SpareConnection.Spare) {
         guard shared.beginDial() else { return }
         guard let connection = try? spare.connection.land(on: loop) else { return shared.endDial(nil) }
@@ -107,6 +119,7 @@ public final class SpareDialer {
         arrived = connection
         timer = Timer(on: loop) { [unowned self] in
             arrived = nil
+            defer { onOffered.take()?() }
             guard let moving = try? connection.detach(extra: UnsafeRawBufferPointer(start: nil, count: 0)) else {
                 connection.abort()
                 return shared.endDial(nil)
@@ -126,6 +139,7 @@ public final class SpareDialer {
         timer = nil
         generation += 1
         _ = shared.take()
+        onOffered.take()?()
     }
 
     /// Closes the spare, and dials no other one.

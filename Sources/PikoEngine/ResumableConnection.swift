@@ -62,6 +62,9 @@ public final class ResumableConnection {
     /// Tells the peer that this process is about to end. From now on, the peer does not wait if the carrier breaks.
     public func leave() { connection.stream.map { cuv_resume_leave($0) } }
 
+    /// Does not wait for the peer's direction once the peer has acknowledged the end of ours.
+    public func endWithOwnDirection() { connection.stream.map { cuv_resume_end_with_own($0) } }
+
     /// Ends a connection whose peer did not return in time: both sides see a reset.
     public func giveUp(_ reason: Surrender) {
         guard let stream = connection.stream else { return }

@@ -32,6 +32,10 @@ void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier);
 /// instead of waiting. Loop thread only.
 void cuv_resume_leave(cuv_stream *stream);
 
+/// Resets the stream as soon as the peer has acknowledged the end of our direction, unless the peer has ended too. The
+/// peer's reader still gets all bytes and their end. Loop thread only.
+void cuv_resume_end_with_own(cuv_stream *stream);
+
 /// Call it after cuv_yamux_ack: sends what had to wait for the acceptance. Does nothing for other kinds of streams.
 void cuv_resume_accepted(cuv_stream *stream);
 

@@ -11,6 +11,7 @@
 #include "cuv_yamux.h"
 #include "cw_resume.h"
 #include "net/path_watch.h"
+#include "ws/ws_stream.h"
 #include "yamux/yamux_window.h"
 
 enum {
@@ -41,6 +42,7 @@ typedef struct resumable {
     bool is_over;              // nothing more is exchanged with the peer
     bool leaves;               // this end is about to end
     bool has_told;             // the peer knows that, if this carrier does not break before
+    bool ends_with_own;        // the peer's direction is not awaited after the end of ours
 } resumable;
 
 // On all loops.
@@ -67,6 +69,7 @@ typedef struct ending {
     cuv_stream *carrier;
     cuv_timer *timer;
     cuv_hook stop;             // runs when the loop is asked to stop
+    bool is_spent;             // a WebSocket whose bytes the peer has acknowledged, so a stopping loop need not wait
 } ending;
 
 static size_t discard(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_t count) {
@@ -88,12 +91,19 @@ static void ended(void *ctx, cuv_stream *carrier, int status) {
 static const cuv_reader ending_reader = {.on_read = discard};
 static const cuv_owner ending_owner = {.on_closed = ended};
 
-static void on_late_end(void *ctx) { cuv_stream_close(((ending *)ctx)->carrier); }
+static void on_late_end(void *ctx) {
+    ending *e = ctx;
+    if (e->is_spent && cuv_loop_is_stopping(e->carrier->loop)) ws_omit_close_frame(e->carrier);
+    cuv_stream_close(e->carrier);
+}
 
-static void on_stop(cuv_hook *hook) { cuv_timer_arm(CUV_CONTAINER(hook, ending, stop)->timer, STOPPING_MS); }
+static void on_stop(cuv_hook *hook) {
+    ending *e = CUV_CONTAINER(hook, ending, stop);
+    cuv_timer_arm(e->timer, e->is_spent ? 0 : STOPPING_MS);
+}
 
 // Returns NULL when out of memory.
-static ending *ending_new(cuv_stream *carrier) {
+static ending *ending_new(cuv_stream *carrier, bool is_delivered) {
     cuv_loop *loop = carrier->loop;
     ending *e = cuv_object_take(loop, sizeof *e);
     if (!e) return NULL;
@@ -103,17 +113,19 @@ static ending *ending_new(cuv_stream *carrier) {
         return NULL;
     }
     e->carrier = carrier;
+    e->is_spent = is_delivered && ws_is(carrier);
     e->stop.run = on_stop;
     cuv_list_add(&loop->at_stop, &e->stop.link);
-    cuv_timer_arm(e->timer, cuv_loop_is_stopping(loop) ? STOPPING_MS : LINGER_MS);
+    if (cuv_loop_is_stopping(loop)) on_stop(&e->stop);
+    else cuv_timer_arm(e->timer, LINGER_MS);
     return e;
 }
 
 // Half-closes the carrier after its last bytes, and closes it when the peer has ended it too, or after LINGER_MS. If a
 // client closed its WebSocket at once, the node would reset the tunnel's stream, perhaps before it has passed on
 // everything.
-static void end_carrier(cuv_stream *carrier) {
-    ending *e = ending_new(carrier);
+static void end_carrier(cuv_stream *carrier, bool is_delivered) {
+    ending *e = ending_new(carrier, is_delivered);
     cuv_stream_take_over(carrier, &ending_owner, NULL, &ending_reader, e);
     cuv_stream_read_start(carrier);
     if (!e || cuv_stream_shut(carrier) < 0) cuv_stream_close(carrier);
@@ -219,6 +231,11 @@ static void linger(resumable *r) { arm(r, r->kept.count > 0 ? IDLE_MS : LINGER_M
 
 // The end.
 
+// Whether the peer has acknowledged all our bytes and their end, and none of its own are awaited.
+static bool is_delivered(const resumable *r) {
+    return r->end.has_ended && r->end.acked == r->end.written && (r->end.peer_has_ended || r->ends_with_own);
+}
+
 // Nothing more is exchanged. The last ACK is still sent: without it, the peer would ask for a new carrier. A tunnel
 // stream that was not accepted is aborted instead, so that the node knows that nobody has processed it.
 static void end_exchange(resumable *r, int reason) {
@@ -230,14 +247,18 @@ static void end_exchange(resumable *r, int reason) {
     if (is_accepted && r->end.told != r->end.received) send_ack(r);
     r->base.carrier = NULL;
     path_watch_use(r->watch, NULL);
-    if (carrier) (is_accepted ? end_carrier : dismiss)(carrier);
+    if (is_accepted) end_carrier(carrier, is_delivered(r));
+    else if (carrier) dismiss(carrier);
     drop_timer(r);
     cuv_queue_clear(r->base.loop, &r->kept);
 }
 
+static void fail(resumable *r, int error, int reason);
+
 static void settle(resumable *r) {
     if ((r->base.flags & CUV_S_INCOMPLETE) && r->kept.count == 0) end_exchange(r, CW_RESUME_ABORTED);
     if (cw_resume_is_over(&r->end)) end_exchange(r, -1);
+    else if (is_delivered(r)) fail(r, CUV_E_RESET, CW_RESUME_ABORTED);
     if (r->is_over && r->is_closed) cuv_stream_finish_soon(&r->base, 0);
 }
 
@@ -364,7 +385,7 @@ static void lose(resumable *r, int error, bool was_accepted) {
     error = error ? error : CUV_E_CLOSED;
     // The peer of a tunnel stream that was not accepted does not know that the connection exists.
     if (!was_accepted) fail(r, error, -1);
-    else if (r->end.peer_leaves) fail(r, CUV_E_FORGOTTEN, -1);
+    else if (r->end.peer_leaves) take_reset(r, CW_RESUME_UNKNOWN);
     else r->events->on_lost(r->events_ctx, &r->base, error);
 }
 
@@ -426,6 +447,11 @@ void cuv_resume_leave(cuv_stream *stream) {
     tell_leave(r);
 }
 
+void cuv_resume_end_with_own(cuv_stream *stream) {
+    of(stream)->ends_with_own = true;
+    settle(of(stream));
+}
+
 void cuv_resume_give_up(cuv_stream *stream, int error, int reason) { fail(of(stream), error, reason); }
 
 void cuv_resume_watch(cuv_stream *stream, void (*on_stall)(void *ctx, bool is_stalled)) {
@@ -447,7 +473,7 @@ bool cuv_resume_was_heard(const cuv_stream *stream) { return of(stream)->was_hea
 
 void cuv_resume_refuse(cuv_stream *carrier, int reason) {
     send_number(carrier, CW_RESUME_RESET, (uint64_t)reason);
-    end_carrier(carrier);
+    end_carrier(carrier, false);
 }
 
 // The operations of the stream.

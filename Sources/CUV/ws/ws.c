@@ -395,6 +395,8 @@ bool ws_is(const cuv_stream *stream) { return stream->ops == &ws_ops; }
 
 uint32_t ws_pongs(const cuv_stream *stream) { return ((const ws_stream *)stream)->pongs; }
 
+void ws_omit_close_frame(cuv_stream *stream) { ((ws_stream *)stream)->close_sent = true; }
+
 uint32_t ws_ping(cuv_stream *stream) {
     if (!stream->dead) send_frame((ws_stream *)stream, CW_WS_PING, NULL, 0);
     return ws_pongs(stream);

@@ -31,5 +31,8 @@ bool ws_is(const cuv_stream *stream);
 /// Sends a ping. Returns what ws_pongs returns until a pong arrives.
 uint32_t ws_ping(cuv_stream *stream);
 uint32_t ws_pongs(const cuv_stream *stream);
+/// Makes cuv_stream_close send no close frame. Unlike that frame, the end of the carrier after a half-close is no
+/// error for a peer that has not ended its own direction yet.
+void ws_omit_close_frame(cuv_stream *stream);
 
 #endif

@@ -123,7 +123,9 @@ final class ForwardLoop: EndingLoop {
         }
         do throws(DialFailure) {
             let dial = settings(port.protocol, port.target)
-            probe = try dial.ask(about: port.endpointID, on: loop) { [unowned self] in
+            // A command connects next, so it gets the connection of the probe.
+            let keeper = onReachable != nil && port.protocol == .tcp ? spares : nil
+            probe = try dial.ask(about: port.endpointID, keepingIn: keeper, on: loop) { [unowned self] in
                 if probe?.node.exposure != nil { dial.onPublicEndpoint?(port.endpointID) }
                 probe = nil
                 answered($0, about: port.endpointID, isRepeated)
@@ -154,7 +156,7 @@ final class ForwardLoop: EndingLoop {
     func announceStop() {
         isStopping = true
         spares.stop()
-        for connection in forwarded.values { connection.drain() }
+        for connection in forwarded.values { connection.drain(hasClientExited: shared.commandStatus != nil) }
     }
 
     /// Stops accepting connections; open ones continue, except those that are interrupted.
