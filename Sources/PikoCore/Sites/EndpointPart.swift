@@ -64,8 +64,37 @@ struct PartNames: Sendable {
         case past
     }
 
-    /// Who knows each name, by the endpoint.
-    private var names: [String: [String: Set<Source>]] = [:]
+    /// The routes of one endpoint.
+    private struct Routes: Sendable {
+        /// Who knows each name.
+        var sources: [String: Set<Source>] = [:]
+        /// The keys of `sources`, in the order of `precedes`. Lookups are more frequent than changes.
+        var ordered: [String] = []
+
+        mutating func set(_ name: String, _ new: Set<Source>) {
+            // Names that are equal in Unicode can differ in length, so the stored one has the position.
+            if let index = sources.index(forKey: name) {
+                if new.isEmpty { ordered.remove(at: position(of: sources.keys[index])) }
+            } else if !new.isEmpty {
+                ordered.insert(name, at: position(of: name))
+            }
+            sources[name] = new.isEmpty ? nil : new
+        }
+
+        /// The number of names that precede this one.
+        private func position(of name: String) -> Int {
+            var range = ordered.indices
+            while !range.isEmpty {
+                let middle = range.lowerBound + range.count / 2
+                let isBehind = PartNames.precedes(ordered[middle], name)
+                range = isBehind ? (middle + 1)..<range.upperBound : range.lowerBound..<middle
+            }
+            return range.lowerBound
+        }
+    }
+
+    /// By the endpoint.
+    private var names: [String: Routes] = [:]
     /// Parts with a rule that does not let everybody in. They belong to nobody else, even without an agent.
     private var closed = PatternIndex<RuleScope>([]) { _ in [] }
 
@@ -73,11 +102,11 @@ struct PartNames: Sendable {
     mutating func set(_ name: String, _ source: Source, _ isKnown: Bool) -> Bool {
         guard !EndpointName.part(name).isEmpty else { return false }
         let whole = EndpointName.whole(name)
-        var sources = names[whole]?[name] ?? []
+        var sources = names[whole]?.sources[name] ?? []
         guard sources.contains(source) != isKnown else { return false }
         if isKnown { sources.insert(source) } else { sources.remove(source) }
-        names[whole, default: [:]][name] = sources.isEmpty ? nil : sources
-        if names[whole]?.isEmpty == true { names[whole] = nil }
+        names[whole, default: Routes()].set(name, sources)
+        if names[whole]?.sources.isEmpty == true { names[whole] = nil }
         return true
     }
 
@@ -97,12 +126,30 @@ struct PartNames: Sendable {
         let lower = whole.lowercased()
         let ruled = closed.candidates(for: lower).filter { $0.endpoints.matches(lower) }.map { "\(whole)/\($0.part)" }
         // The routes with the spelling of the host name keep all paths below them.
-        let exact = host.flatMap { $0 == whole ? nil : names[$0] }.map { Array($0.keys) } ?? []
-        let own = (ruled + (names[whole] ?? [:]).keys).filter { name in
+        let exact = host.flatMap { $0 == whole ? nil : names[$0]?.ordered } ?? []
+        let own = Self.union(ruled.sorted(by: Self.precedes), names[whole]?.ordered ?? []).filter { name in
             !exact.contains { EndpointName.isPart(EndpointName.part(name), within: EndpointName.part($0)) }
         }
-        return Set(own + exact).filter {
+        return Self.union(own, exact).filter {
             part.isEmpty || $0 != endpoint && EndpointName.isPart(EndpointName.part($0), within: part)
-        }.sorted { ($0.utf8.count, $0) > ($1.utf8.count, $1) }
+        }
+    }
+
+    private static func precedes(_ one: String, _ other: String) -> Bool {
+        (one.utf8.count, one) > (other.utf8.count, other)
+    }
+
+    /// Merges two lists in the order of `precedes`, without duplicates.
+    private static func union(_ one: [String], _ other: [String]) -> [String] {
+        var merged: [String] = []
+        var rest = other[...]
+        for name in one where name != merged.last {
+            while let next = rest.first, !precedes(name, next) {
+                if next != name { merged.append(next) }
+                rest.removeFirst()
+            }
+            merged.append(name)
+        }
+        return merged + rest
     }
 }

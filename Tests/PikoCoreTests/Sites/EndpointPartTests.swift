@@ -31,6 +31,22 @@ struct EndpointPartTests {
         return Resolution(head, at: site).site.endpoint
     }
 
+    @Test("routes stay in order, each once, while agents come and go")
+    func order() {
+        var table = table([], [rule("shop/7", "token")])
+        var random = GossipRandom(seed: 1)
+        var served: Set<String> = []
+        for _ in 0..<500 {
+            let name = "shop/\(random.next() % 120)"
+            let isServed = random.next() % 3 != 0
+            table.set(name, isServedHere: isServed)
+            if isServed { served.insert(name) } else { served.remove(name) }
+
+            let expected = served.union(["shop/7"]).sorted { ($0.count, $0) > ($1.count, $1) }
+            #expect(table.routes(of: "shop") == expected)
+        }
+    }
+
     @Test("the longest name wins, by whole segments, however the path is spelled")
     func names() {
         let table = table(["shop", "shop/api", "shop/api/v2", "other/x"])
