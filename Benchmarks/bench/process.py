@@ -147,7 +147,7 @@ class Meter:
         own = resource.getrusage(resource.RUSAGE_SELF)
         ended = resource.getrusage(resource.RUSAGE_CHILDREN)
         reaped = own.ru_utime + own.ru_stime + ended.ru_utime + ended.ru_stime
-        return reaped + cpu_seconds(self.stage.running)
+        return reaped + cpu_seconds({process.pid: process for process in self.stage.running + self.hops}.values())
 
 
 def machine_busy():

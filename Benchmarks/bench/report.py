@@ -13,11 +13,14 @@ PAGE_HEADINGS = ["workload", "baseline", "piko", "piko ÷ baseline", "Piko 0.9"]
 MEASURED = "Measured {date} on {machine}, {plan}.\nCommit {commit}. {noise}"
 NETWORK = "Over an emulated WAN link"
 LANES = "With and without lanes"
+PRODUCTION = "On the production path"
 DEFAULTS = "With the default settings"
 OTHERS = "CPU, memory and UDP"
 
 
 def section_of(row):
+    if row.startswith("production-"):
+        return PRODUCTION
     return {"wan-lanes": LANES, "defaults": DEFAULTS}.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 

@@ -11,7 +11,7 @@ import time
 import urllib.error
 import urllib.request
 
-from . import load, loss_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows
+from . import load, loss_rows, production_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, haproxy_chain, http_service, nginx_chain,
@@ -494,6 +494,7 @@ def udp(plan):
 
 ROWS = {
     **wan_rows.ROWS,
+    **production_rows.rows(alternate, fill),
     "defaults": defaults,
     "small": small,
     "tokens": tokens,

@@ -52,10 +52,13 @@ def identity(stage, addresses=("127.0.0.1",)):
     return cert, key
 
 
-def nginx_hop(stage, name, to, scheme):
+def nginx_hop(stage, name, to, scheme, logs=False):
     cert, key = stage.path("cert.pem"), stage.path("key.pem")
     (port,) = free_ports(1)
-    return nginx(stage, name, SHIELD.format(cert=cert, key=key, to=to, port=port, scheme=scheme), port), port
+    http = SHIELD.format(cert=cert, key=key, to=to, port=port, scheme=scheme)
+    if logs:
+        http = http.replace("location / {", f"access_log {stage.path(name)}.access; location / {{")
+    return nginx(stage, name, http, port), port
 
 
 def nginx_tls_chain(stage, service):

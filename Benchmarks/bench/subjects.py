@@ -241,11 +241,17 @@ def piko_grpc_chain(stage, service):
 SECRET = "a secret of the benchmarks"
 
 
-def token():
-    """A token with the claims of a usual one, signed with HS256."""
+def signed(claims, secret):
+    """A token that is signed with HS256."""
     def part(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
 
+    text = part(b'{"alg":"HS256","typ":"JWT"}') + b"." + part(json.dumps(claims).encode())
+    return (text + b"." + part(hmac.new(secret.encode(), text, hashlib.sha256).digest())).decode()
+
+
+def token():
+    """A token with the claims of a usual one."""
     now = int(time.time())
     claims = {
         "iss": "https://issuer.example.com/",
@@ -257,8 +263,7 @@ def token():
         "jti": "0b8a4f5e-9d3c-4c51-8b0e-6a52c7b1f0de",
         "piko": {"endpoints": [ENDPOINT, "another-endpoint"]},
     }
-    text = part(b'{"alg":"HS256","typ":"JWT"}') + b"." + part(json.dumps(claims).encode())
-    return (text + b"." + part(hmac.new(SECRET.encode(), text, hashlib.sha256).digest())).decode()
+    return signed(claims, SECRET)
 
 
 def piko_guarded_chain(stage, service, bearer):

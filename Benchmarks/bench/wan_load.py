@@ -156,7 +156,8 @@ def busy(target: Target, count: int = 2, uploads: bool = False, pooled: bool = F
     jobs: list[Callable[[], Any]] = [partial(beside, "/5", 0.05), partial(beside, "/30000", 1.2, False), uploaded]
     jobs += [partial(transfer, target, start, end, uploads, pooled)] * count
     small, pages, *sizes = together(target.space, *jobs)
-    return {"p50": statistics.median(small), "page": statistics.median(pages), "mbit": sum(sizes) * 8 / seconds / 1e6}
+    return {"p50": statistics.median(small), "p90": sorted(small)[len(small) * 9 // 10],
+            "page": statistics.median(pages), "mbit": sum(sizes) * 8 / seconds / 1e6}
 
 
 def crowd(target: Target, clients: int, path: str, pause: float, seconds: int = 10) -> Results:
