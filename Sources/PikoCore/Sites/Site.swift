@@ -165,20 +165,7 @@ public struct RequestNames {
 
         private static func isSame(_ kept: [UInt8]?, _ sent: UnsafeRawBufferPointer?) -> Bool {
             guard let kept, let sent else { return (kept == nil) == (sent == nil) }
-            guard kept.count == sent.count else { return false }
-            return kept.withUnsafeBytes { kept in
-                var at = 0
-                while at &+ 8 <= kept.count {
-                    let one = kept.loadUnaligned(fromByteOffset: at, as: UInt64.self)
-                    if one != sent.loadUnaligned(fromByteOffset: at, as: UInt64.self) { return false }
-                    at &+= 8
-                }
-                while at < kept.count {
-                    if kept[at] != sent[at] { return false }
-                    at &+= 1
-                }
-                return true
-            }
+            return kept.withUnsafeBytes { $0.hasSameBytes(as: sent) }
         }
     }
 }

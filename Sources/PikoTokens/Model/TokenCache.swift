@@ -19,8 +19,8 @@ package struct TokenCache {
         var bytes: Int { token.count + tenant.count }
 
         func isFor(_ token: UnsafeRawBufferPointer, _ tenant: UnsafeRawBufferPointer) -> Bool {
-            self.token.withUnsafeBytes { TokenCache.equal($0, token) }
-                && self.tenant.withUnsafeBytes { TokenCache.equal($0, tenant) }
+            self.token.withUnsafeBytes { $0.hasSameBytes(as: token) }
+                && self.tenant.withUnsafeBytes { $0.hasSameBytes(as: tenant) }
         }
     }
 
@@ -80,10 +80,6 @@ package struct TokenCache {
         }
         if let replaced = young.entries.updateValue(entry, forKey: key) { young.bytes -= replaced.bytes }
         young.bytes += entry.bytes
-    }
-
-    private static func equal(_ one: UnsafeRawBufferPointer, _ other: UnsafeRawBufferPointer) -> Bool {
-        one.count == other.count && one.elementsEqual(other)
     }
 
     private static func key(_ token: UnsafeRawBufferPointer, _ tenant: UnsafeRawBufferPointer) -> Int {
