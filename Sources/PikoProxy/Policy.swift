@@ -98,8 +98,11 @@ extension RequestFacts {
 
     /// What this policy's question has led to; nil if it has not asked yet.
     package func finding<Finding>(_ kind: Finding.Type, of policy: some Policy) -> Finding? {
-        let kind = ObjectIdentifier(type(of: policy))
-        return findings.lazy.filter { $0.policy == kind }.compactMap { $0.value as? Finding }.first
+        // A lazy sequence would look up its generic metadata for each request.
+        for finding in findings where finding.policy == ObjectIdentifier(type(of: policy)) {
+            if let value = finding.value as? Finding { return value }
+        }
+        return nil
     }
 }
 
