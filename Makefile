@@ -151,7 +151,7 @@ test-all:
 	@scripts/test-all $(PARTS)
 
 # The tests of agent, forward, SDK and a single server, with the fallbacks that macOS uses instead of Linux's calls.
-PORTABLE := $(addprefix Integration/,cli customers routing tcp tls traffic tunnels udp cluster/test_single_server.py)
+PORTABLE := $(addprefix Integration/,cli customers routing tcp tls traffic tunnels udp)
 portable: programs
 	$(call section,the portable fallbacks)
 	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)

@@ -173,6 +173,7 @@ def test_a_listener_cannot_publish_a_status_socket(piko, node, customer):
         assert fetch(node.proxy, name, "/status").status == 502
 
 
+@pytest.mark.linux("needs an abstract socket name")
 def test_status_needs_no_writable_folder_and_no_shared_tmp(piko, node, database):
     if not address_of(piko.agent("tcp", node, "probe", database.addr)).startswith("@"):
         pytest.skip("the portable fallback needs /tmp")
