@@ -266,8 +266,11 @@ package final class GossipShell {
     /// - Parameter marks: what else is true of an endpoint.
     package func setListeners(_ changes: [String: Int], marks: (String) -> Set<EndpointMark> = { _ in [] }) {
         for (endpoint, count) in changes {
+            let current = marks(endpoint)
+            // A packet can end after any key. Without the withdrawal, a peer would list the endpoint as offline.
+            if count == 0, !current.isEmpty { handle(.moreMarks(endpoint: endpoint, current)) }
             handle(.listeners(endpoint: endpoint, count))
-            handle(.marks(endpoint: endpoint, marks(endpoint)))
+            handle(.marks(endpoint: endpoint, current))
         }
     }
 

@@ -132,6 +132,7 @@ struct Gossip: Sendable {
         case .seeds(let addresses): ask(seeds: addresses)
         case .listeners(let endpoint, let count): setListeners(endpoint, count)
         case .marks(let endpoint, let marks): setMarks(endpoint, marks)
+        case .moreMarks(let endpoint, let more): setMarks(endpoint, more.union(marks[endpoint] ?? []))
         case .note(let note, let isSet): publish(note, isSet)
         case .table(let mark): own.set(GossipKey.table, mark.text, isInternal: true)
         case .access(let isChecked): _ = own.mark(GossipKey.access, isChecked)

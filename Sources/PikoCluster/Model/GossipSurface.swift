@@ -55,6 +55,8 @@ enum GossipEvent: Sendable {
     case listeners(endpoint: String, Int)
     /// What else is true of an endpoint behind this node.
     case marks(endpoint: String, Set<EndpointMark>)
+    /// The same, but it keeps the endpoint's other marks.
+    case moreMarks(endpoint: String, Set<EndpointMark>)
     /// This node has something to say about a missing agent, or takes it back.
     case note(AgentNote, isSet: Bool)
     /// How far this node's copy of the shared table is.
