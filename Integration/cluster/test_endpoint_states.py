@@ -2,6 +2,7 @@
 # An endpoint has one state, and every list shows it, also on a node that does not have the tunnel.
 
 import json
+import signal
 
 import pytest
 from harness.fleet import OLD, OPERATOR, Server, reload, signed_with
@@ -91,6 +92,32 @@ def test_an_endpoint_is_degraded_then_down_then_offline_and_a_new_node_knows_sin
     assert late.page("/status/endpoints")[0]["state_reason"] == "the agent was stopped"
 
 
+def test_an_offline_endpoint_shows_a_suspension_and_its_end(piko, service):
+    vendor = Vendor(piko)
+    agent = vendor.start([{"endpoint_id": "acme", "addr": service.addr}])
+    vendor.wait({"acme": "online"})
+    seen = set()
+
+    def wait(reason):
+        def agree():
+            reasons = {server.page("/status/endpoints")[0].get("state_reason") for server in (vendor.home, vendor.front)}
+            seen.update(reasons)
+            return reasons == {reason}
+
+        eventually(agree, what=reason)
+
+    # A stopped process cannot reconnect.
+    agent.signal(signal.SIGSTOP)
+    for _ in range(2):
+        vendor.home.command("revoke", "tenant:acme")
+        wait("the agent is revoked")
+        vendor.front.command("revoke", "tenant:acme", "--undo")
+        wait("the agent was restored, and has not reconnected yet")
+    agent.signal(signal.SIGCONT)
+    assert "the agent's connection has closed unexpectedly" not in seen
+    vendor.wait({"acme": "online"})
+
+
 def test_endpoints_that_a_running_agent_gives_up_are_not_offline(piko, service):
     vendor = Vendor(piko)
     front = vendor.front
@@ -102,7 +129,8 @@ def test_endpoints_that_a_running_agent_gives_up_are_not_offline(piko, service):
     with Backend(front.node).events() as events:
         vendor.write(listeners[:1])
         reload(agent)
-        eventually(lambda: events.changes == [("endpoint_removed", "")] * 121)
+        eventually(lambda: events.changes.count(("endpoint_removed", "")) == 121)
+        assert [event for event in events.received[1:] if event["type"] != "endpoint_removed"] == []
 
     vendor.wait({"acme": "online"})
     eventually(lambda: states(front.page("/status/agents")) == {"acme": "online"})

@@ -13,7 +13,10 @@ package struct Departure: Equatable, Sendable {
         /// The agent keeps running, but has removed the listener.
         case withdrawn
         case closedByNode = "closed_by_node"
-        case stopped, silent, broken, revoked
+        case stopped, silent, broken
+        /// Its revocation has ended.
+        case restored
+        case revoked
 
         /// The endpoint is not expected back.
         package var isFinal: Bool { self == .withdrawn || self == .revoked }
@@ -24,6 +27,8 @@ package struct Departure: Equatable, Sendable {
             case .withdrawn, .revoked: .max
             case .stopped, .closedByNode: .seconds(10)
             case .unknown, .silent, .broken: .seconds(5)
+            // A refused agent dials rarely.
+            case .restored: .minutes(1)
             }
         }
 
@@ -40,6 +45,7 @@ package struct Departure: Equatable, Sendable {
             case .silent: "the agent does not respond"
             case .broken: "the agent's connection has closed unexpectedly"
             case .revoked: "the agent is revoked"
+            case .restored: "the agent was restored, and has not reconnected yet"
             }
         }
 

@@ -27,6 +27,7 @@ package struct Directory: Sendable {
         /// All endpoints whose clients fail, whatever their agents report.
         case failing([String: EndpointStatus])
         case agentsRevoked(endpoints: [String])
+        case agentsRestored(endpoints: [String])
         /// Clients request an endpoint whose agent only the shared table remembers.
         case recalled(endpoint: String, lastSeen: WallTime)
         /// This process has taken the sockets of its predecessor, and does not know which agents will reconnect.
@@ -102,6 +103,8 @@ package struct Directory: Sendable {
                 departures[endpoint]?.cause = .revoked
                 refresh(endpoint, now: now)
             }
+        case .agentsRestored(let endpoints):
+            for endpoint in endpoints { restoreAgent(of: endpoint, now: now) }
         case .recalled(let endpoint, let lastSeen):
             if !contains(endpoint) { record(Departure(.unknown, at: now, earliest: lastSeen), of: endpoint, now: now) }
         case .restarted: restartedAt = now
@@ -187,6 +190,12 @@ package struct Directory: Sendable {
             entries[endpoint] = EndpointEntry(firstSeen: now, owner: new.agent?.owner ?? .unknown)
         }
         refresh(endpoint, now: now)
+    }
+
+    /// It is a newer departure, so that it supersedes the revocation in the reports of peers.
+    private mutating func restoreAgent(of endpoint: String, now: WallTime) {
+        guard let last = departures[endpoint], last.cause == .revoked else { return }
+        record(Departure(.restored, of: last.agent, at: max(now, last.time + .seconds(1))), of: endpoint, now: now)
     }
 
     /// Returns whether the departure is now the endpoint's last one. Those on this node arrive in their true order.

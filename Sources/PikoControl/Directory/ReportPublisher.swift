@@ -47,6 +47,8 @@ final class ReportPublisher {
     private var sent: (header: ReportHeader, report: DirectoryReport, at: Deadline)?
     private var sealed: (secrets: SecretFingerprints, key: GossipSecret, text: String?)?
     private var nextRecall = Deadline.distantPast
+    /// The offline endpoints whose agent this node has found revoked. Peers may not know all names of an agent.
+    private var revoked: Set<String> = []
     var hook: ReportHook?
 
     init(_ node: ServerNode, gossip: LoopBound<GossipShell>, on loop: EventLoop) {
@@ -66,11 +68,7 @@ final class ReportPublisher {
         timer?.arm(Self.interval)
         node.directory.handle(.tick)
         recallMisses()
-        let revoked = node.directory.snapshot.outages.filter { _, departure in
-            guard !departure.cause.isFinal, let agent = departure.agent else { return false }
-            return node.revocations.isOffboarded(agent.revocableNames + agent.label.names)
-        }
-        node.directory.handle(.agentsRevoked(endpoints: Array(revoked.keys)))
+        updateRevocations()
 
         var limit = Self.maxElements
         var report = node.directory.snapshot.report(now: WallTime.now).limited(to: limit)
@@ -81,6 +79,17 @@ final class ReportPublisher {
 
         guard let hook else { return publish(report, with: ReportAttachment()) }
         hook(report) { [weak self, report] in self?.publish(report, with: $0) }
+    }
+
+    private func updateRevocations() {
+        let outages = node.directory.snapshot.outages.filter { _, departure in
+            guard departure.cause != .withdrawn, let agent = departure.agent else { return false }
+            return node.revocations.isOffboarded(agent.revocableNames + agent.label.names)
+        }
+        let changed = outages.filter { $0.value.cause != .revoked }
+        node.directory.handle(.agentsRevoked(endpoints: Array(changed.keys)))
+        node.directory.handle(.agentsRestored(endpoints: Array(revoked.subtracting(outages.keys))))
+        revoked = Set(outages.keys)
     }
 
     /// The directory forgets an outage after an hour or a restart. The shared table shows which names are real.

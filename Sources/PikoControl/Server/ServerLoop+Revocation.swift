@@ -56,7 +56,9 @@ extension ServerLoop {
         recordEnd(denial, of: tunnel.agent.grant, \.agents)
         if let listener = tunnel.resumes, tunnel.resumables.count > 0 { node.storedAgents.recordOffline(listener) }
         node.storedAgents.recordRevoked(tunnel.endpoint, timeout: upstreams.queueTimeout)
-        if mayHaveSessions { tunnel.deny(on: loop) } else { tunnel.abort() }
+        // An abort alone would count as a broken tunnel.
+        tunnel.deny(on: loop)
+        if !mayHaveSessions { tunnel.abort() }
     }
 
     private func recordEnd(

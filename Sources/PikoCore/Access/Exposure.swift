@@ -52,6 +52,12 @@ public struct Exposure: Sendable {
 
     /// The same for what the endpoint's agents offer. An agent's own `allow` can keep it private.
     public func kind(of endpoint: String, offers: [ServiceOffer]) -> Kind? {
+        // An offline endpoint has no offers, but its port shows its protocol.
+        guard !offers.isEmpty else {
+            let services = [ServiceProtocol.tcp, .udp].filter { ports.contains(Port(endpoint: endpoint, service: $0)) }
+            return services.compactMap { kind(of: endpoint, $0) }.first
+        }
+
         let kinds = offers.compactMap { offer -> Kind? in
             offer.admits(ServiceOffer.hashes(admitting: nil)) ? kind(of: endpoint, offer.service) : nil
         }

@@ -115,7 +115,7 @@ extension Problems {
             problem.why = agents.count > 1 ? "They were stopped." : "It was stopped."
         } else if agents.count > 1 {
             problem.why = "They disconnected within a minute, so they may share a network or a load balancer."
-        } else if group[0].cause == .closedByNode {
+        } else if group[0].cause == .closedByNode || group[0].cause == .restored {
             problem.why = sentence(group[0].cause.text)
         } else {
             problem.why =

@@ -54,6 +54,8 @@ struct ExposureTests {
         server.ports[0].endpointID = "db"
         #expect(Exposure(server).kind(of: "db", .tcp) == .intended)
         #expect(Exposure(server).kind(of: "db", .udp) == .unprotected)
+        #expect(Exposure(server).kind(of: "db", offers: []) == .intended, "while it is offline")
+        #expect(Exposure(server).kind(of: "other", offers: []) == nil)
 
         server.access = rules("token")
         #expect(Exposure(server).kind(of: "db", .tcp) == nil)
