@@ -20,6 +20,8 @@ final class LinkCheck {
     private var dials: [String: Dialer] = [:]
     private var turn = 0
     var links = NodeLinks()
+    /// The dials for which this node had no free descriptor. They show nothing about the peer.
+    private(set) var exhaustedDials: UInt64 = 0
 
     init(_ tls: (proxy: TLSIdentity?, admin: TLSIdentity?), on loop: EventLoop) {
         self.tls = tls
@@ -51,6 +53,7 @@ final class LinkCheck {
             case .success(let connection):
                 connection.close()
                 self?.links.tried(port, of: node, nil, now: WallTime.now)
+            case .failure(let error) where error.isExhaustion: self?.exhaustedDials += 1
             case .failure(let error):
                 let failure = (error.description, error.nodeHint(port) ?? "")
                 self?.links.tried(port, of: node, failure, now: WallTime.now)

@@ -91,7 +91,7 @@ final class ProblemMonitor {
             check.check(others.filter { $0.status == .active })
         }
         identities.poll(serving: nodes.filter { $0.status == .active }, missing: Set(missing.keys))
-        node.updateReports()
+        node.updateReports(exhaustedDials: check.exhaustedDials)
         tokens.poll()
         node.takeOutcomes { [weak self] outcomes in
             guard let self, !isStopped else { return }

@@ -34,7 +34,9 @@ package final class NodeProbe {
     package var revocationVersion: UInt64? { node.tokens.admin.takesOrders ? node.revocations.version : nil }
 
     /// Adds a report for each limit and key set whose failures have grown since the last call.
-    package func updateReports() {
+    /// - Parameter exhaustedDials: how many of the caller's dials have found no free descriptor so far.
+    package func updateReports(exhaustedDials: UInt64) {
+        limits.failedDials = exhaustedDials
         limits.poll(node, operators: adminRefusals?["503"] ?? 0)
         keySets.poll(node)
         publicReport.poll(node)
@@ -68,7 +70,13 @@ package final class NodeProbe {
 
     /// What happened to requests since the last call.
     package func takeOutcomes(_ completion: @escaping ([OutcomeBatch]) -> Void) {
-        ask({ $0.outcomes.take(tunnels: $0.tunnels) }, completion)
+        let take: @Sendable (ServerLoop) -> (batch: OutcomeBatch, exhausted: UInt64) = { server in
+            (server.outcomes.take(tunnels: server.tunnels), server.exhausted)
+        }
+        ask(take) { [self] parts in
+            limits.refusedByListeners = parts.reduce(0) { $0 &+ $1.exhausted }
+            completion(parts.map { $0.batch })
+        }
     }
 
     /// The counters of each endpoint, by loop. `transform` runs on the worker loops.

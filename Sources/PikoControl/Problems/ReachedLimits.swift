@@ -16,14 +16,19 @@ struct ReachedLimits {
 
     private var counts: [String: UInt64] = [:]
 
+    /// The connections that listeners have closed or that this node could not open, for lack of descriptors.
+    var refusedByListeners: UInt64 = 0
+    var failedDials: UInt64 = 0
+
     /// - Parameter operators: how many connections the admin port has refused.
     mutating func poll(_ node: ServerNode, operators: UInt64) {
         let (refusals, tokens) = (node.refusals, node.tokens.counters.refused)
+        let descriptors = refusals.descriptors.load(ordering: .relaxed) &+ refusedByListeners &+ failedDials
         let limits: [(name: String, refused: String, count: UInt64)] = [
             ("proxy.limits.connections", "clients", refusals.connections["connections"]),
             ("upstream.limits.sessions", "agents", refusals.sessions.load(ordering: .relaxed)),
             ("upstream.limits.streams_per_session", "requests", refusals.streams[]),
-            ("its limit of open files", "connections", refusals.descriptors.load(ordering: .relaxed)),
+            (ProblemReport.openFilesLimit, "connections", descriptors),
             ("its memory for requests", "requests", node.heads.shortages.load(ordering: .relaxed)),
             ("its limit of tokens to check", "clients", tokens["proxy", "overloaded"]),
             ("its limit of agents' tokens to check", "agents", tokens["upstream", "overloaded"]),

@@ -10,7 +10,8 @@ extension Problems {
         let dismissed = Set(nodes.flatMap(\.dismissed))
         let links = nodes.flatMap { node in node.links.map { (from: node.id, link: $0) } }
             .filter { $0.link.port != "gossip" || !dismissed.contains($0.link.node) }
-        let away = Set(nodes.filter { $0.isAway == true }.map(\.id))
+        // A node without free descriptors resets some connections, and has an entry for that.
+        let away = Set(nodes.filter { $0.isAway == true || $0.reports.contains(where: \.isOfOpenFiles) }.map(\.id))
         let silent = Set(links.filter { $0.link.port == "gossip" }.map(\.link.node))
         // Who does not answer at all has no closed ports.
         let shown = links.filter {

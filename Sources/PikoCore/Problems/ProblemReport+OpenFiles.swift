@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: MIT
+// The report of a node without free file descriptors. It explains why connections from and to that node fail.
+
+extension ProblemReport {
+    /// The subject of its `limitReached`.
+    public static let openFilesLimit = "its limit of open files"
+
+    public var isOfOpenFiles: Bool { cause == .limitReached && subject == Self.openFilesLimit }
+}
