@@ -157,7 +157,7 @@ final class OIDCClient {
                 answer(.success(claims))
             }
         // A provider may have replaced a key under its old name.
-        case .unknownKey where isFirst, .refused(.invalid) where isFirst:
+        case .unknownKey where isFirst, .refused(.badSignature) where isFirst:
             fetch(metadata.keys) { [self] in
                 if let text = try? $0.get(), let keys = try? SignatureKeys(keySet: text) { provider.keys = keys }
                 verify(tokens, proof, metadata, isFirst: false, answer)

@@ -685,7 +685,8 @@ extension ClientConnection {
         if !request.attempts.tunnels.isEmpty { request.tcp?.refusals.add(String(response.status)) }
         if response.status >= 400 {
             logFailure(error.source == .client || error == .restarting ? .debug : .warn, response.text, response.cause)
-            proxy.phases.record(.rejected(error, status: response.status, text: response.text), of: self)
+            let reason = response.tokenFault.map { ProxyError($0) } ?? error
+            proxy.phases.record(.rejected(reason, status: response.status, text: response.text), of: self)
         }
         if response.status == 401 || response.status == 403 { proxy.phases.refused(self, response.text) }
         // A node can send a refused request elsewhere.

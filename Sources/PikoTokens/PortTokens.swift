@@ -166,7 +166,7 @@ package struct TokenCounters: Sendable {
 
     package let refused = Counter(
         "piko_auth_rejected_total", "Requests and agents that were refused because of their token, by reason.",
-        by: ["port", "reason"], known: ports.flatMap { port in TokenFault.allCases.map { [port, $0.label] } })
+        by: ["port", "reason"], known: ports.flatMap { port in TokenFault.disclosedCases.map { [port, $0.label] } })
     package let failures = Counter(
         "piko_auth_key_set_failures_total", "Failed JWKS fetches. The old keys stay in use.", by: ["port"],
         known: ports.map { [$0] })

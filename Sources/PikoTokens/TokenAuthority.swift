@@ -34,7 +34,7 @@ final class TokenAuthority: Sendable {
         /// Whether the queue is currently verifying tokens.
         var isJudging = false
 
-        var faultOfUnknownKey: TokenFault { verifier.keys == nil ? .keysUnavailable : .invalid }
+        var faultOfUnknownKey: TokenFault { verifier.keys == nil ? .keysUnavailable : .unknownKey }
 
         /// Decides under one lock whether a token waits, because nothing would release a token that starts waiting
         /// after the source has ended.
@@ -122,7 +122,7 @@ final class TokenAuthority: Sendable {
         }
     }
 
-    /// What a token permitted until it expired; nil if it is refused for another reason, too.
+    /// What a token permits while it is valid; nil if it is refused for another reason, too.
     func formerGrant(of token: [UInt8]) -> TokenGrant? {
         guard case .granted(let grant) = state.withLock({ $0.verifier }).judge(token, now: nil) else { return nil }
         return grant

@@ -148,7 +148,7 @@ package final class TokenGate {
         settle(unverified, unverified.authority.askNow(unverified.token))
     }
 
-    /// What the expired token of a request permitted. Call it only after the token was refused for that reason: this
+    /// What a request's token permits while it is valid. Call it only after the token was refused for its times: this
     /// verifies the signature again, on the loop.
     package func formerGrant(_ head: RequestHead) -> TokenGrant? {
         guard let (token, tenant) = head.sentToken else { return nil }

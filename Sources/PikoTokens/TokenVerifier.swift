@@ -35,9 +35,10 @@ package struct TokenVerifier: Sendable {
             rules.audience = ""
             rules.issuer = ""
         }
-        guard finding != .bad, var claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }
+        guard finding != .bad else { return .refused(.badSignature) }
+        guard var claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }
         // A token for others is refused whatever its key is, so it does not wait for newer keys.
-        if finding == .unknownKey { return rules.fits(claims) ? .unknownKey : .refused(.invalid) }
+        if finding == .unknownKey { return rules.fits(claims) ? .unknownKey : .refused(.otherAudience) }
         claims.bearer.tokenID = TokenID.of(text)
         if case .good(let signer) = finding { claims.bearer.signer = signer }
         switch rules.grant(claims, now: now) {

@@ -13,7 +13,9 @@ import Testing
 
     @Test("a device asks for another token only if the server does not accept its own, or its name")
     func token() {
-        let texts = TokenFault.allCases.filter { DialFailure.refused(status: 401, text: "\($0.text)").concernsToken }
+        let texts = TokenFault.disclosedCases.filter {
+            DialFailure.refused(status: 401, text: "\($0.text)").concernsToken
+        }
         #expect(texts == [.invalid, .expired, .removedTenant])
         #expect(DialFailure.refused(status: 410, text: "").concernsToken)
     }

@@ -67,7 +67,7 @@ struct TokenDecisionTests {
             #expect(
                 ProxyError(fault).text.description == fault.text.description && !fault.text.description.contains("\""))
         }
-        #expect(Set(TokenFault.allCases.map(\.label)).count == TokenFault.allCases.count)
+        #expect(Set(TokenFault.allCases.map(\.label)).count == TokenFault.disclosedCases.count)
     }
 
     // MARK: Claims
@@ -91,11 +91,11 @@ struct TokenDecisionTests {
         #expect(fault(rules()) { $0.expiry = 1000 } == .expired)
         #expect(fault(rules()) { $0.expiry = 1000.5 } == nil)
         #expect(fault(rules()) { $0.notBefore = 1000 } == nil)
-        #expect(fault(rules()) { $0.notBefore = 1001 } == .invalid)
+        #expect(fault(rules()) { $0.notBefore = 1001 } == .notYetValid)
         #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.expiry = 996 } == nil)
         #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.expiry = 995 } == .expired)
         #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.notBefore = 1005 } == nil)
-        #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.notBefore = 1006 } == .invalid)
+        #expect(fault(rules { $0.leeway = .seconds(5) }) { $0.notBefore = 1006 } == .notYetValid)
         #expect(fault(rules()) { _ in } == nil)
     }
 
@@ -103,9 +103,9 @@ struct TokenDecisionTests {
     func people() {
         let strict = rules { ($0.audience, $0.issuer) = ("piko", "idp") }
         #expect(fault(strict) { ($0.audience, $0.issuer) = (["other", "piko"], "idp") } == nil)
-        #expect(fault(strict) { $0.issuer = "idp" } == .invalid)
-        #expect(fault(strict) { ($0.audience, $0.issuer) = (["piko"], "else") } == .invalid)
-        #expect(fault(strict) { $0.audience = ["piko"] } == .invalid)
+        #expect(fault(strict) { $0.issuer = "idp" } == .otherAudience)
+        #expect(fault(strict) { ($0.audience, $0.issuer) = (["piko"], "else") } == .otherAudience)
+        #expect(fault(strict) { $0.audience = ["piko"] } == .otherAudience)
         #expect(fault(strict) { $0.expiry = 1 } == .expired)
         #expect(fault(rules()) { ($0.audience, $0.issuer) = (["x"], "y") } == nil)
     }

@@ -70,6 +70,7 @@ public enum AccessRefusal: Equatable, Sendable {
             return .error(ProxyError(fault))
         }
         var response = ErrorResponse(401, isNobody && people ? "login required" : fault.text)
+        if !isNobody { response.tokenFault = fault }
         response.notice =
             isNobody && people ? names.map { notice(of: visit, $0) } : ProxyError(fault).notice(of: visit.endpoint)
         // Many programs send a password only if they are asked. A browser would ask its user instead.

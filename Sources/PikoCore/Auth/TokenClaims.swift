@@ -57,8 +57,8 @@ public struct TokenRules: Sendable, Equatable {
     public func grant(_ claims: TokenClaims, now: WallTime?) -> Result<TokenGrant, TokenFault> {
         let end = claims.expiry.map { $0 + leeway } ?? .distantFuture
         if let now, now >= end { return .failure(.expired) }
-        if let now, let notBefore = claims.notBefore, now < notBefore - leeway { return .failure(.invalid) }
-        guard fits(claims) else { return .failure(.invalid) }
+        if let now, let notBefore = claims.notBefore, now < notBefore - leeway { return .failure(.notYetValid) }
+        guard fits(claims) else { return .failure(.otherAudience) }
         guard !claims.hasControlCharacter else { return .failure(.controlCharacter) }
         return .success(TokenGrant(claims, end: end, rules: self))
     }

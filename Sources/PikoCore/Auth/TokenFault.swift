@@ -9,8 +9,10 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     case malformed
     /// The scheme is not `Bearer`.
     case unsupportedType
-    /// The token is unreadable, not signed by a configured key, not valid yet, or meant for another audience or issuer.
+    /// The token is unreadable.
     case invalid
+    /// Clients and counters get these four as `invalid`. Only the list of problems shows their `reason`.
+    case badSignature, unknownKey, notYetValid, otherAudience
     case expired
     case unknownTenant
     /// The token is valid, but not for this endpoint.
@@ -28,6 +30,28 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     /// A claim, such as the subject, has a control character.
     case controlCharacter
 
+    /// The faults that clients and counters can tell apart.
+    public static var disclosedCases: [TokenFault] { allCases.filter { $0.disclosed == $0 } }
+
+    /// What a client may learn.
+    public var disclosed: TokenFault {
+        switch self {
+        case .badSignature, .unknownKey, .notYetValid, .otherAudience: .invalid
+        default: self
+        }
+    }
+
+    /// For operators.
+    public var reason: StaticString {
+        switch self {
+        case .badSignature: "invalid token (no configured key matches its signature)"
+        case .unknownKey: "invalid token (its key is not in the JSON Web Key Set)"
+        case .notYetValid: "invalid token (not valid yet: its nbf claim is ahead of the node's clock)"
+        case .otherAudience: "invalid token (wrong audience or issuer)"
+        default: text
+        }
+    }
+
     public var status: UInt16 {
         self == .keysUnavailable || self == .overloaded || self == .tenantsUnavailable ? 503 : 401
     }
@@ -38,7 +62,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .missing: "missing authorization"
         case .malformed: "invalid authorization"
         case .unsupportedType: "unsupported auth type"
-        case .invalid: "invalid token"
+        case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid token"
         case .expired: "expired token"
         case .unknownTenant: "unknown tenant"
         case .notPermitted: "endpoint not permitted"
@@ -63,7 +87,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .missing: "missing"
         case .malformed: "malformed"
         case .unsupportedType: "unsupported_type"
-        case .invalid: "invalid"
+        case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid"
         case .expired: "expired"
         case .unknownTenant: "unknown_tenant"
         case .notPermitted: "not_permitted"

@@ -11,6 +11,8 @@ public struct ErrorResponse {
     public var text: StaticString
     /// What exactly went wrong, if known.
     public var cause: StaticString?
+    /// Why a token was refused, for the list of problems. It is not sent.
+    public var tokenFault: TokenFault?
     /// Empty if the request has none.
     public var requestID = ""
     /// The page to send instead of JSON.

@@ -22,7 +22,7 @@ extension DeviceNaming {
     ///   - request: its agent has no grant.
     ///   - former: what the token permitted until it expired; nil if it is refused for another reason.
     func admission(of request: TokenRequest, fault: TokenFault, former: TokenGrant?) -> DeviceAdmission {
-        guard [.invalid, .expired, .unknownTenant].contains(fault), let text = JOSEText(request.token),
+        guard [.invalid, .expired, .unknownTenant].contains(fault.disclosed), let text = JOSEText(request.token),
             var claims = text.claims.map(TokenClaims.init)
         else { return .refused }
         claims.bearer.tokenID = TokenID.of(text)
