@@ -25,6 +25,7 @@ pytestmark = [
 ]
 
 ADMIN = [bearer(token({}, OPERATOR))]
+BACKEND = [bearer(token({"sub": "backend"}, OLD))]
 
 
 def problems(node):
@@ -122,12 +123,17 @@ def test_clients_that_time_out_are_listed_without_a_guess(piko):
         assert entry(node, "requests_unanswered", "The cause is unknown.")["advice"] == ""
 
 
-def test_a_service_that_throttles_its_clients_is_a_warning(piko):
-    node = piko.server()
+def test_a_service_that_throttles_known_callers_is_listed_but_not_one_that_throttles_strangers(piko, tmp_path):
+    rules = tmp_path / "access.yaml"
+    rules.write_text('access: [{endpoints: [open], allow: [everyone]}, {endpoints: [web], allow: [token]}]\n')
+    node = piko.server("--proxy.auth.hmac-secret-key", OLD, "--config.path", rules)
     with Service(reply(429)) as service:
-        piko.agent("http", node, "web", service.addr)
-        found = entry(node, "requests_refused", "status 429", lambda: fetch(node.proxy, "web"))
-    assert (found["level"], found["advice"], found["endpoints"]) == ("soon", "", ["web"])
+        for name in ("open", "web"):
+            piko.agent("http", node, name, service.addr)
+        assert {fetch(node.proxy, "open").status for _ in range(10)} == {429}
+        found = entry(node, "requests_refused", "status 429", lambda: fetch(node.proxy, "web", headers=BACKEND))
+        assert [one["subject"] for one in problems(node) if one["kind"] == "requests_refused"] == ["web"]
+    assert (found["advice"], found["endpoints"]) == ("", ["web"])
 
 
 def test_an_agent_reports_that_its_service_resets_requests(piko):
@@ -158,17 +164,17 @@ def test_an_agent_reports_dropped_syns_although_its_clients_leave_first(piko):
 )
 def test_an_error_that_replaces_all_successes_is_listed(piko, name, status, error):
     """An ingress begins to rewrite Host, or the service loses its keys."""
-    node = piko.server()
+    node = piko.server("--proxy.auth.hmac-secret-key", OLD)
     with Service(reply()) as service:
         piko.agent("http", node, "web", service.addr)
         for _ in range(50):
-            assert fetch(node.proxy, "web").status == 200
+            assert fetch(node.proxy, "web", headers=BACKEND).status == 200
             time.sleep(0.1)
         service.fresh(reply(status))
-        found = entry(node, "requests_refused", error, lambda: fetch(node.proxy, name))
+        found = entry(node, "requests_refused", error, lambda: fetch(node.proxy, name, headers=BACKEND))
         assert (found["level"], found["advice"]) == ("soon", "")
         service.fresh(reply())
-        eventually(lambda: fetch(node.proxy, "web").status == 200 and problems(node) == [])
+        eventually(lambda: fetch(node.proxy, "web", headers=BACKEND).status == 200 and "requests_refused" not in str(problems(node)))
 
 
 def test_only_refusals_of_known_callers_are_listed_and_those_of_the_main_one_are_critical(piko):

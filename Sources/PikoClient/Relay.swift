@@ -21,6 +21,8 @@ public struct RelayEnd: Sendable {
     public let nanoseconds: UInt64
     /// The second connection ended its direction or broke before the first one did.
     public var secondEndedFirst = false
+    /// The bytes that the second connection sent after the last byte of the first, before it ended.
+    public var lastReply: UInt64 = 0
 }
 
 /// Copies between two connections, which it owns until both have closed.
@@ -71,6 +73,9 @@ public final class Relay: ConnectionHandler, FlowHandler {
     public private(set) var hasSecondEnded = false
     /// nil while both are open.
     private var secondEndedFirst: Bool?
+    private var lastReply: UInt64 = 0
+    /// Called if the first connection ends its direction after bytes that have got no reply, with their number and age.
+    package var onUnansweredEnd: ((_ bytes: UInt64, _ age: TimeAmount) -> Void)?
     private var restTimer: Timer?
     private let startedAt = EventLoop.nanoseconds
     private var open = 2
@@ -157,6 +162,10 @@ public final class Relay: ConnectionHandler, FlowHandler {
     }
 
     public func flowDidEnd(tag: Int, end: FlowEnd, bytes: UInt64) {
+        if let unanswered = flows[tag]?.unanswered, unanswered.bytes > 0 {
+            if tag == Self.back { lastReply = unanswered.bytes }
+            if tag == Self.forth, end == .complete { onUnansweredEnd?(unanswered.bytes, unanswered.age) }
+        }
         flows[tag] = nil
         moved[tag] = bytes
         if secondEndedFirst == nil {
@@ -232,6 +241,6 @@ public final class Relay: ConnectionHandler, FlowHandler {
             RelayEnd(
                 error: leftUnread ? nil : failure, leftUnread: leftUnread, sent: bytes.sent,
                 received: bytes.received, nanoseconds: EventLoop.nanoseconds &- startedAt,
-                secondEndedFirst: secondEndedFirst == true))
+                secondEndedFirst: secondEndedFirst == true, lastReply: lastReply))
     }
 }

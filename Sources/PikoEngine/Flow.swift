@@ -52,6 +52,13 @@ public final class Flow {
     private var finalBytes: UInt64 = 0
     /// Whether the chunked body was malformed and was repaired for the sink. Valid after the flow has ended.
     public private(set) var wasRepaired = false
+    private var unansweredBytes: UInt32 = 0
+    private var unansweredMilliseconds: UInt32 = 0
+
+    /// What an `untilEnd` flow has copied since the sink's last byte, and how long ago that began. Valid after its end.
+    public var unanswered: (bytes: UInt64, age: TimeAmount) {
+        (UInt64(unansweredBytes), .milliseconds(UInt64(unansweredMilliseconds)))
+    }
 
     private init(tag: Int, handler: any FlowHandler, editTrailer: EditTrailer?) {
         self.tag = tag
@@ -128,6 +135,8 @@ public final class Flow {
         raw = nil
         finalBytes = result.bytes
         wasRepaired = result.repaired
+        unansweredBytes = result.unanswered_bytes
+        unansweredMilliseconds = result.unanswered_ms
         let last = handler
         handler = nil
         last?.flowDidEnd(tag: tag, end: FlowEnd(result), bytes: result.bytes)

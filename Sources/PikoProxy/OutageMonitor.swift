@@ -10,8 +10,10 @@ package final class OutageMonitor {
     private static let probeTimeout: TimeAmount = .seconds(2)
     /// Time between two reports of the same error.
     private static let errorInterval: TimeAmount = .seconds(5)
-    /// A later close without a byte is probably an idle timeout.
-    private static let maxRejectionTime: TimeAmount = .seconds(5)
+    /// Time within which a service that is not blocked reacts to a client's close.
+    package static let closeTimeout: TimeAmount = .seconds(3)
+    /// A client with more unanswered bytes may have been uploading, not waiting.
+    private static let maxRequestSize: UInt64 = 16 << 10
 
     private let service: HostPort
     private let loop: EventLoop
@@ -37,6 +39,7 @@ package final class OutageMonitor {
     private var lastError: (error: AgentError, at: Deadline)?
     /// Some services, such as syslog, never send a byte.
     private var hasResponded = false
+    private var rejections = SessionRejections()
 
     package init(_ service: HostPort, on loop: EventLoop, report: @escaping (ServiceOutage) -> Void) {
         self.service = service
@@ -51,14 +54,28 @@ package final class OutageMonitor {
 
     package func didUse() { tracker.didUse(at: loop.now) }
 
-    /// Reports a TCP session that has ended before the service's first byte. The node cannot see which side ended it.
+    /// Whether a client that closes its session was waiting for a reply.
+    /// - Parameters:
+    ///   - bytes: what it has sent since the service's last byte, beginning `age` ago.
+    ///   - received: the service's bytes in this session.
+    package func wasWaiting(bytes: UInt64, age: TimeAmount, received: UInt64) -> Bool {
+        (hasResponded || received > 0) && bytes <= Self.maxRequestSize && age >= RequestOutcomes.minTimeout
+    }
+
+    /// Reports a TCP session that the service has ended early. The node cannot see which side ended it.
     package func sessionDidEnd(_ end: RelayEnd) {
         didUse()
+        let duration = TimeAmount.milliseconds(end.nanoseconds / 1_000_000)
+
         guard end.received == 0 else {
             hasResponded = true
+            // A service that closes without reading resets the connection, whatever the order of the bytes was.
+            let message = end.lastReply == 0 && (end.error != nil || end.leftUnread) ? end.received : end.lastReply
+            let session = SessionRejections.Session(
+                sent: end.sent, closingMessage: end.secondEndedFirst ? message : 0, duration: duration)
+            if rejections.record(session, now: loop.now) { onError(AgentError(.sessionRejected)) }
             return
         }
-        let duration = TimeAmount.milliseconds(end.nanoseconds / 1_000_000)
 
         if !end.secondEndedFirst {
             guard hasResponded, end.sent > 0, end.error != .aborted, duration >= RequestOutcomes.minTimeout else {
@@ -67,7 +84,7 @@ package final class OutageMonitor {
             onError(AgentError(.sessionUnanswered))
         } else if let error = end.error {
             onError(AgentError(.sessionFailed, error: error))
-        } else if duration < Self.maxRejectionTime, hasResponded || end.sent == 0 {
+        } else if duration < SessionRejections.maxDuration, hasResponded || end.sent == 0 {
             onError(AgentError(.sessionClosed))
         }
     }

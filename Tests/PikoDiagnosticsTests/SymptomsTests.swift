@@ -61,7 +61,7 @@ import Testing
     }
 
     /// The reports after 10 s of successes and 20 s without.
-    private static func findings(unrouted: (_ second: UInt64) -> Refusal?) -> [String] {
+    private static func findings(isKnown: Bool = true, unrouted: (_ second: UInt64) -> Refusal?) -> [String] {
         var refusals = SuddenRefusals()
         for second in UInt64(0)..<30 {
             var batch = OutcomeBatch()
@@ -69,6 +69,7 @@ import Testing
                 var outcomes = RequestOutcomes()
                 outcomes.requests = 4
                 outcomes.served = 4
+                outcomes.servedKnown = isKnown ? 4 : 0
                 batch.endpoints["shop"] = outcomes
             }
             if let refusal = unrouted(second) { batch.unrouted.add(refusal, count: 4) }
@@ -84,6 +85,9 @@ import Testing
         #expect(Self.findings { $0 < 10 ? nil : .unknownEndpoint("name\($0)") }.isEmpty, "a scanner")
         #expect(Self.findings { $0 < 22 ? nil : .unknownEndpoint("backend") }.isEmpty, "a stranger who comes later")
         #expect(Self.findings { $0 < 10 ? nil : .unknownEndpoint("shop") }.isEmpty, "a retired endpoint")
+
+        let anonymous = Self.findings(isKnown: false) { $0 < 10 ? nil : .unknownEndpoint("backend") }
+        #expect(anonymous.isEmpty, "a stranger who has made the successes too")
     }
 
     @Test func anOfflineAgentIsListedWithTheHandshakeErrorOfItsAddress() {

@@ -29,6 +29,9 @@ struct cuv_flow {
     uint64_t ungranted;      // bytes consumed from the source whose window credit was not returned yet
     uint64_t timeout_ms;     // idle timeout; 0: none
     uint64_t moved_at;       // when the last bytes moved, in milliseconds of the loop's clock
+    uint64_t sink_read;      // RAW: the sink's bytes_read when the source's turn began
+    uint64_t turn_at;        // when it began
+    uint64_t turn_bytes;     // bytes of that turn
     cw_chunked chunked;
     cuv_queue trailer;       // the trailer section so far, if it is edited
     cuv_span (*edit_trailer)(void *ctx, const uint8_t *bytes, size_t count);
@@ -196,6 +199,16 @@ static size_t overhead(cuv_flow *flow, const uint8_t *bytes, size_t count) {
     return count - payload;
 }
 
+// A turn is what the source sends while the sink sends nothing.
+static void extend_turn(cuv_flow *flow, size_t count) {
+    if (flow->turn_bytes == 0 || flow->sink_read != flow->sink->bytes_read) {
+        flow->sink_read = flow->sink->bytes_read;
+        flow->turn_at = cuv_loop_now_ms(flow->loop);
+        flow->turn_bytes = 0;
+    }
+    flow->turn_bytes += count;
+}
+
 // Writes the part of the bytes that belongs to the message to the sink. Sets *taken to the number of bytes that were
 // consumed, and *error for the last two steps.
 static flow_step pass(cuv_flow *flow, const uint8_t *bytes, size_t count, size_t *taken, int *error) {
@@ -209,6 +222,7 @@ static flow_step pass(cuv_flow *flow, const uint8_t *bytes, size_t count, size_t
     case CUV_FLOW_EMPTY: return STEP_END;
     case CUV_FLOW_RAW: break;
     }
+    extend_turn(flow, count);
     flow_step step = put_one(flow, bytes, count, error);
     if (step != STEP_ON) return step;
     *taken = count;
@@ -269,9 +283,15 @@ static void tell(cuv_flow *flow) {
     release(flow);
 }
 
+static uint32_t clamped(uint64_t number) { return number < UINT32_MAX ? (uint32_t)number : UINT32_MAX; }
+
 static void finish(cuv_flow *flow, cuv_flow_end end, int error) {
-    let_go(flow);
     flow->result = (cuv_flow_result){.end = end, .error = error};
+    if (flow->turn_bytes > 0 && flow->sink && flow->sink_read == flow->sink->bytes_read) {
+        flow->result.unanswered_bytes = clamped(flow->turn_bytes);
+        flow->result.unanswered_ms = clamped(cuv_loop_now_ms(flow->loop) - flow->turn_at);
+    }
+    let_go(flow);
     tell(flow);
 }
 

@@ -43,6 +43,9 @@ typedef struct cuv_flow_result {
     int error;          ///< 0 for MESSAGE_END and STREAM_END
     uint64_t bytes;     ///< bytes that the flow wrote to the sink
     bool repaired;      ///< the chunked body was malformed and the sink got a repaired one
+    /// RAW: the bytes that the flow wrote since the sink last delivered one, and the time since the first of them.
+    uint32_t unanswered_bytes;
+    uint32_t unanswered_ms;
 } cuv_flow_result;
 
 /// The parameters of cuv_flow_start, which copies them.

@@ -79,7 +79,7 @@ final class TCPService: AgentService {
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
         owner.openConnections.remove(served)
         streams.remove(served)
-        outages?.sessionDidEnd(end)
+        if !served.hasStalled { outages?.sessionDidEnd(end) }
         sessions.end(served.session, end)
         // In a terminal, the audit line has the same text.
         accessLog.connection(accessLog.isForPeople ? nil : accessLevel, to: endpoint, on: owner.loop, end)
@@ -94,6 +94,9 @@ private final class ServedStream: ConnectionHandler {
     /// Ends the dial; nil: it is over.
     private var cancelDial: (() -> Void)?
     private var relay: Relay?
+    /// Runs after a waiting client has closed the session.
+    private var stallTimer: Timer?
+    private(set) var hasStalled = false
 
     init(_ stream: Connection, session: AuditSession, service: TCPService) {
         self.session = session
@@ -134,8 +137,24 @@ private final class ServedStream: ConnectionHandler {
         connection.watchPeer()
         relay = Relay.join(stream, connection) { [self] end in
             relay = nil
+            stallTimer = nil
             service.didEnd(self, end)
         }
+        relay?.onUnansweredEnd = { [unowned self] in watchForStall(bytes: $0, age: $1) }
+    }
+
+    /// A service that waits for a lock does not notice that its client has given up, so the session does not end.
+    private func watchForStall(bytes: UInt64, age: TimeAmount) {
+        guard let received = relay?.bytes.received,
+            service.outages?.wasWaiting(bytes: bytes, age: age, received: received) == true
+        else { return }
+
+        stallTimer = Timer(on: stream.loop) { [unowned self] in
+            guard let relay, !relay.hasSecondEnded, relay.bytes.received == received else { return }
+            hasStalled = true
+            service.outages?.onError(AgentError(.sessionStalled))
+        }
+        stallTimer?.arm(OutageMonitor.closeTimeout)
     }
 
     func abort() {

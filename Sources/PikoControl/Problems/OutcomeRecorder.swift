@@ -57,14 +57,14 @@ final class OutcomeRecorder {
         let cause = client.request.record.cause
         let isTCP = client.isTCP
         endpoints.tally(of: client.endpoint).outcomes.add(
-            outcome, cause: cause, isTCP: isTCP, isCounted: !client.isForwarded)
+            outcome, cause: cause, isTCP: isTCP, isCounted: !client.isForwarded, isKnown: client.checked?.grant != nil)
         if let tunnel = client.request.record.tunnel {
             tunnels.tally(of: tunnel.session).outcomes.add(outcome, cause: cause, isTCP: isTCP)
         }
 
         guard !client.isForwarded, let token = client.checked, let grant = token.grant else { return }
         let caller = callers.tally(of: callerName(of: grant))
-        caller.outcomes.add(outcome, cause: cause, isTCP: isTCP)
+        caller.outcomes.add(outcome, cause: cause, isTCP: isTCP, isKnown: true)
         if caller.tokens.count < Self.maxTokens, caller.tokens.last?.grant !== grant { caller.tokens.append(token) }
         if case .answered(let status) = outcome, status < 500, status != 429 { return }
         caller.outcomes.target = client.endpoint
@@ -95,17 +95,18 @@ final class OutcomeRecorder {
 
         guard isEnabled, error != .disabled else { return }
         let isRouted = isKnown()
+        let reason = error.tokenFault?.reason ?? text
         // An ingress that rewrites the host name causes these.
         let isHostError = error == .unknownHost || error == .missingEndpoint
         // A forward gets the 426 when it probes its endpoint.
         guard isRouted || isHostError, status != 426, let name = caller(of: client, error, gate: gate) else {
-            return recordStranger(text, of: client, isRouted: isRouted)
+            return recordStranger(reason, of: client, isRouted: isRouted)
         }
 
         let caller = callers.tally(of: name)
         if !client.isForwarded { caller.outcomes.requests &+= 1 }
         caller.outcomes.refused &+= 1
-        caller.outcomes.refusal = text
+        caller.outcomes.refusal = reason
     }
 
     private func recordStranger(_ text: StaticString, of client: ClientConnection, isRouted: Bool) {
@@ -139,6 +140,10 @@ final class OutcomeRecorder {
         var caller = (head.fields.value(of: .xPikoAuthorization) ?? head.fields.value(of: .authorization)).flatMap {
             node.hooks.knownCaller?(Self.digest(of: Array($0)))
         }
+        // The signature is valid, so this is no stranger.
+        if caller == nil, error.tokenFault == .notYetValid, let grant = gate.formerGrant(head) {
+            caller = Caller(name: callerName(of: grant), names: grant.names.map(\.text))
+        }
         if caller == nil {
             let owner = error.tokenFault == .notPermitted ? gate.owner(of: head, refusedFor: .notPermitted) : nil
             let name = owner ?? client.user
@@ -165,20 +170,24 @@ final class OutcomeRecorder {
             return node.reports.add(.agentOutage, report.agent.text, report.text, owner: tunnel.owner, for: .minutes(5))
         }
 
-        // A healthy service closes on the junk of a scanner, or ignores it.
-        if error.kind == .sessionClosed || error.kind == .sessionUnanswered {
-            let hasPublicPort = node.configuration.ports.contains { $0.endpointID == tunnel.endpoint }
-            if hasPublicPort || tunnel.service.speaks == .tls { return }
-        }
+        // A healthy service closes on a scanner's junk or wrong password, or ignores it.
+        if error.isOfSession, error.kind != .sessionFailed, admitsStrangers(tunnel) { return }
 
         for tally in [endpoints.tally(of: tunnel.endpoint), tunnels.tally(of: tunnel.id.session)] {
-            if error.kind == .sessionUnanswered {
-                tally.outcomes.timedOut &+= 1
-                continue
+            if error.kind != .sessionUnanswered { tally.outcomes.report = report }
+            switch error.kind {
+            case .sessionUnanswered, .sessionStalled: tally.outcomes.timedOut &+= 1
+            case .sessionRejected: tally.outcomes.rejected &+= 1
+            case .sessionFailed, .sessionClosed:
+                tally.outcomes.add(.broken(cause: ProxyError.Cause.closed.text), cause: nil)
+            default: break
             }
-            tally.outcomes.report = report
-            if error.isOfSession { tally.outcomes.add(.broken(cause: ProxyError.Cause.closed.text), cause: nil) }
         }
+    }
+
+    private func admitsStrangers(_ tunnel: ServerTunnel) -> Bool {
+        tunnel.service.speaks == .tls || node.exposure.kind(of: tunnel.endpoint, .tcp) != nil
+            || node.configuration.ports.contains { $0.endpointID == tunnel.endpoint }
     }
 
     /// Returns the outcomes since the last call.
@@ -212,8 +221,10 @@ final class OutcomeRecorder {
 
 extension RequestOutcomes {
     /// - Parameter isCounted: false if a peer counts the request. This node may still know more about its failure.
+    /// - Parameter isKnown: the client has authenticated. A service's refusals of strangers do not count.
     fileprivate mutating func add(
-        _ outcome: ClientOutcome, cause: StaticString?, isTCP: Bool = false, isCounted: Bool = true
+        _ outcome: ClientOutcome, cause: StaticString?, isTCP: Bool = false, isCounted: Bool = true,
+        isKnown: Bool = false
     ) {
         let count: UInt64 = isCounted ? 1 : 0
         switch outcome {
@@ -222,10 +233,12 @@ extension RequestOutcomes {
             hasAnswer = true
             guard status < 500 else { return fail(count, cause: cause, status: status) }
             hasSuccess = true
+            if status < 400 { served &+= count }
+            guard isKnown, isCounted else { return }
             switch status {
-            case ..<400: served &+= count
-            case 429: throttled &+= count
-            default: if isCounted { refusals.add(.ofService(status: status)) }
+            case ..<400: servedKnown &+= 1
+            case 429: throttled &+= 1
+            default: refusals.add(.ofService(status: status))
             }
         case .rejected(_, _, let text):
             requests &+= count

@@ -13,6 +13,8 @@ extension ReportedError {
             case .sessionFailed: "the connection to the service fails before its first byte (\(cause))"
             case .sessionClosed: "the service closes the connection before its first byte"
             case .sessionUnanswered: "the service sends nothing"
+            case .sessionRejected: "the service sends a short message to new sessions and closes them"
+            case .sessionStalled: "the service stops responding in open sessions, and does not close them"
             case .lookupStalls: "DNS lookups of the service's host name get no response"
             case .connectStalls: "TCP connection attempts to the service get no response (timed out)"
             case .handshakeStalls: "TLS handshakes with the service get no response (timed out)"

@@ -16,6 +16,10 @@ public struct AgentError: Hashable, Sendable {
         case responseMissing
         /// An HTTP service has sent a truncated or malformed body.
         case responseBroken
+        /// The service has closed one session after a short message, which it did not do before.
+        case sessionRejected
+        /// One client has given up waiting for a reply, and the service has not even reacted to the close.
+        case sessionStalled
         /// Why the agent could not connect during its last outage: an error number or an HTTP status.
         case serverDial = 16
         case serverStatus, proxyDial, proxyStatus
@@ -45,7 +49,10 @@ public struct AgentError: Hashable, Sendable {
     public var code: UInt32 { (Self.prefix << 24) | (UInt32(kind.rawValue) << 16) | UInt32(number) }
 
     /// Each such note counts as a failure, so only one node gets it.
-    public var isOfSession: Bool { [.sessionFailed, .sessionClosed, .sessionUnanswered].contains(kind) }
+    public var isOfSession: Bool {
+        [.sessionFailed, .sessionClosed, .sessionUnanswered, .sessionRejected, .sessionStalled].contains(kind)
+    }
+
     public var isOfOutage: Bool { kind.rawValue >= Kind.serverDial.rawValue }
 }
 

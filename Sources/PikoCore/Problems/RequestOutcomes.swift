@@ -13,10 +13,14 @@ public struct RequestOutcomes: Sendable {
     /// Those of a caller that a node has refused, and the last reason.
     public var refused: UInt64 = 0
     public var refusal: StaticString?
-    /// Those with a status below 400, and those to which the service has responded with 429.
+    /// Those with a status below 400, of all clients and of known callers.
     public var served: UInt64 = 0
+    public var servedKnown: UInt64 = 0
+    /// Those of known callers to which the service has responded with 429.
     public var throttled: UInt64 = 0
-    /// The service's other 4xx responses, and this node's refusals of unknown callers. Strangers can cause any number.
+    /// TCP sessions that the service has turned away, by its agent's report.
+    public var rejected: UInt64 = 0
+    /// The service's other 4xx responses to known callers, and this node's refusals of clients that it cannot identify.
     public var refusals = RefusalCounts()
     /// Those whose client left before the response, and the longest wait.
     public var abandoned: UInt64 = 0

@@ -15,6 +15,7 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var failed: UInt64
         var refused: UInt64?
         var throttled: UInt64?
+        var rejected: UInt64?
         var timedOut: UInt64?
         var unanswered: UInt64?
         /// Responses became rarer when clients began to give up.
@@ -36,7 +37,8 @@ struct NodeFacts: Codable, Equatable, Sendable {
         var waitingSince: WallTime?
 
         var isAffected: Bool {
-            failed > 0 || abandoned != nil || (refused ?? throttled ?? timedOut ?? unanswered) != nil
+            failed > 0 || abandoned != nil || rejected != nil
+                || (refused ?? throttled ?? timedOut ?? unanswered) != nil
         }
 
         init(endpoint: String, count: UInt64, failed: UInt64, cause: String? = nil) {

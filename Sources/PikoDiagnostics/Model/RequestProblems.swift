@@ -19,6 +19,7 @@ struct EndpointTraffic {
     var failed: UInt64 = 0
     var refused: UInt64 = 0
     var throttled: UInt64 = 0
+    var rejected: UInt64 = 0
     /// Includes unanswered requests, unless they may be long polls.
     var timedOut: UInt64 = 0
     var unanswered: UInt64 = 0
@@ -70,6 +71,7 @@ struct EndpointTraffic {
         agent = row.agent ?? agent
         refused &+= row.refused ?? 0
         throttled &+= row.throttled ?? 0
+        rejected &+= row.rejected ?? 0
         timedOut &+= row.timedOut ?? 0
         unanswered &+= row.unanswered ?? 0
         hasSlowed = hasSlowed || row.hasSlowed == true
@@ -272,22 +274,30 @@ extension Problems {
                 .callerFails, sum.endpoint, sum.isMain ? .critical : .warning,
                 "\(share) of the caller \(sum.endpoint) \(isRefused ? "were refused" : "failed") in the last minute.")
             problem.why = isRefused ? "The latest error: \(sum.refusal)." : sum.explanation
-            if isRefused, TokenFault(text: sum.refusal) == .invalid { problem.why += " It was accepted before." }
+            let hasLostKey = [TokenFault.badSignature, .unknownKey].contains { "\($0.reason)" == sum.refusal }
+            if isRefused, hasLostKey { problem.why += " It was accepted before." }
             return (name: sum.endpoint, problem: problem)
         }
         return Dictionary(grouping: entries, by: \.problem.why).values.flatMap { mergeMany($0) }
     }
 
-    /// A service's 429 is a warning, because one stranger can cause it, unless the main caller gets it.
+    /// A service that turns known callers away, with 429 or in its own protocol. It is a warning, unless the main
+    /// caller gets the 429.
     static func throttling(_ traffic: [EndpointTraffic], callers: [EndpointTraffic], listed: Set<String>) -> [Problem] {
         let critical = Set(callers.filter { $0.isMain && $0.areMany($0.throttled) }.map(\.target))
         return traffic.compactMap { sum in
             let isListed = listed.contains(Problem.name(.requestsRefused, sum.endpoint))
-            guard EndpointTraffic.isFailing(sum.throttled, of: sum.count, isListed: isListed) else { return nil }
+            let refused = sum.throttled &+ sum.rejected
+            guard EndpointTraffic.isFailing(refused, of: sum.count, isListed: isListed) else { return nil }
             var problem = Problem(
                 .requestsRefused, sum.endpoint, critical.contains(sum.endpoint) ? .critical : .warning,
-                "\(share(sum.throttled, of: sum.count)) to \(sum.endpoint) were refused in the last minute.")
-            problem.why = "The service responds with status 429, too many requests."
+                "\(share(refused, of: sum.count)) to \(sum.endpoint) were refused in the last minute.")
+            if sum.rejected > sum.throttled {
+                problem.why = sum.report.map { "The agent \($0.agent.text) reports: \($0.text). " } ?? ""
+                problem.why += "The cause is unknown: only the clients can read that message."
+            } else {
+                problem.why = "The service responds with status 429, too many requests."
+            }
             problem.endpoints = [sum.endpoint]
             return problem
         }

@@ -23,6 +23,7 @@ struct RequestWindow: Sendable {
         var failed: UInt64 = 0
         var refused: UInt64 = 0
         var throttled: UInt64 = 0
+        var rejected: UInt64 = 0
         var timedOut: UInt64 = 0
         var unanswered: UInt64 = 0
         var served: UInt64 = 0
@@ -32,6 +33,7 @@ struct RequestWindow: Sendable {
             failed &+= outcomes.failed
             refused &+= outcomes.refused
             throttled &+= outcomes.throttled
+            rejected &+= outcomes.rejected
             timedOut &+= outcomes.timedOut
             unanswered &+= outcomes.unanswered
             served &+= outcomes.served
@@ -147,6 +149,7 @@ struct RequestWindow: Sendable {
             (requests, failed) = (requests &+ row.count, failed &+ row.failed)
             row.refused = endpoint.total(\.refused)
             row.throttled = endpoint.total(\.throttled)
+            row.rejected = endpoint.total(\.rejected)
             row.timedOut = endpoint.total(\.timedOut)
             row.unanswered = endpoint.total(\.unanswered)
             row.hasSlowed = hasSlowed ? true : nil

@@ -5,8 +5,9 @@ import PikoCore
 
 /// A refusal proves nothing: strangers send wrong tokens, paths and host names all day. But when an ingress rewrites
 /// `Host` or drops a header, or a deployment loses its keys or routes, regular clients look like strangers. What tells
-/// them apart is that strangers cannot stop the successes. So this reports an error only if steady successes have
-/// ended, and one error has at once taken their place. It needs to know neither the error nor its cause.
+/// them apart is that strangers can neither start nor stop the successes of known callers. So this reports an error
+/// only if steady successes, most of them of known callers, have ended, and one error has at once taken their place. It
+/// needs to know neither the error nor its cause.
 struct SuddenRefusals: Sendable {
     /// Successes are steady if they go on for this time, without a longer gap than `maxGap`.
     private static let minSeries: TimeAmount = .seconds(3)
@@ -20,6 +21,7 @@ struct SuddenRefusals: Sendable {
         private var start = WallTime.epoch
         private var lastSuccess = WallTime.epoch
         private var successes: UInt64 = 0
+        private var knownSuccesses: UInt64 = 0
         /// The refusals between the successes, and those since the last one.
         private var usual = RefusalCounts()
         private var recent = RefusalCounts()
@@ -27,7 +29,7 @@ struct SuddenRefusals: Sendable {
         private var candidates: [Refusal: WallTime] = [:]
         private(set) var finding: (refusal: Refusal, since: WallTime)?
 
-        mutating func add(successes count: UInt64, refusals: RefusalCounts, now: WallTime) {
+        mutating func add(successes count: UInt64, known: UInt64, refusals: RefusalCounts, now: WallTime) {
             recent.add(refusals)
             guard count > 0 else {
                 for refusal in refusals.all.keys where recent.all[refusal] != nil {
@@ -45,6 +47,7 @@ struct SuddenRefusals: Sendable {
             candidates = [:]
             finding = nil
             successes &+= count
+            knownSuccesses &+= known
             lastSuccess = now
             if now - start > RequestWindow.length { halve() }
         }
@@ -53,6 +56,7 @@ struct SuddenRefusals: Sendable {
         private mutating func halve() {
             start = lastSuccess - (lastSuccess - start) / 2
             successes /= 2
+            knownSuccesses /= 2
             let counts = usual.all
             usual = RefusalCounts()
             for (refusal, count) in counts where count > 1 { usual.add(refusal, count: count / 2) }
@@ -62,7 +66,9 @@ struct SuddenRefusals: Sendable {
         mutating func check(now: WallTime) -> Bool {
             if let finding { return now - (candidates[finding.refusal] ?? .epoch) < RequestWindow.length }
             let silence = now - lastSuccess
-            guard silence >= delay, lastSuccess - start >= minSeries else { return silence < RequestWindow.length }
+            guard silence >= delay, lastSuccess - start >= minSeries, knownSuccesses > successes / 2 else {
+                return silence < RequestWindow.length
+            }
 
             let length = (lastSuccess - start).seconds + 1
             let replacements = recent.all.filter { refusal, count in
@@ -80,16 +86,19 @@ struct SuddenRefusals: Sendable {
 
     /// Takes the outcomes of one poll.
     mutating func update(_ batches: [OutcomeBatch], now: WallTime) {
-        var sums: [String: (successes: UInt64, refusals: RefusalCounts)] = [:]
+        var sums: [String: (successes: UInt64, known: UInt64, refusals: RefusalCounts)] = [:]
         var routed: UInt64 = 0
+        var known: UInt64 = 0
         var unrouted = RefusalCounts()
         for batch in batches {
             for (name, outcomes) in batch.endpoints {
-                var sum = sums[name] ?? (0, RefusalCounts())
+                var sum = sums[name] ?? (0, 0, RefusalCounts())
                 sum.successes &+= outcomes.served
+                sum.known &+= outcomes.servedKnown
                 sum.refusals.add(outcomes.refusals)
                 sums[name] = sum
                 routed &+= outcomes.requests
+                known &+= outcomes.servedKnown
             }
             for (refusal, count) in batch.unrouted.all {
                 // Its agent has given the endpoint up, or was revoked.
@@ -97,10 +106,11 @@ struct SuddenRefusals: Sendable {
                 unrouted.add(refusal, count: count)
             }
         }
-        sums[""] = (routed, unrouted)
+        sums[""] = (routed, known, unrouted)
 
         for (name, sum) in sums where sum.successes > 0 || series[name] != nil {
-            series[name, default: Series()].add(successes: sum.successes, refusals: sum.refusals, now: now)
+            series[name, default: Series()]
+                .add(successes: sum.successes, known: sum.known, refusals: sum.refusals, now: now)
         }
         for name in Array(series.keys) {
             if series[name]?.check(now: now) == false { series[name] = nil }
