@@ -17,4 +17,6 @@ public enum GoAwayCode: UInt32, Sendable {
     /// The tunnel's token is signed with a key that no longer signs. The tunnel stays. Only for agents that send
     /// `x-piko-key-notes`.
     case oldKey = 20
+    /// The tunnel's token will expire. The tunnel stays. Only for agents that send `x-piko-renewal`.
+    case tokenExpires = 21
 }

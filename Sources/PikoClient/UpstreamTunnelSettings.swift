@@ -93,6 +93,14 @@ public struct UpstreamTunnelSettings: Sendable {
         return request
     }
 
+    /// Builds the request that presents the current token in a stream of an open tunnel.
+    /// - Throws: `DialFailure.token`.
+    func renewalRequest() throws(DialFailure) -> WebSocketRequest {
+        var request = try request("", timeout: attemptTimeout)
+        request.isUpgrade = false
+        return request
+    }
+
     private func request(_ endpointID: String, timeout: TimeAmount) throws(DialFailure) -> WebSocketRequest {
         // Servers that do not know parts of endpoints refuse such a path.
         let names = endpointID.split(separator: "/").map { PercentEncoding.pathSegment(String($0)) }
@@ -118,6 +126,7 @@ public struct UpstreamTunnelSettings: Sendable {
         (handshake.connected, handshake.visited) = (connected, visited)
         (handshake.takesNotes, handshake.takesCertificateNotes) = (true, true)
         handshake.takesKeyNotes = true
+        handshake.renewsToken = true
         if !machineID.isEmpty { handshake.machineID = machineID }
         handshake.isExclusive = isExclusive
         if isSticky { handshake.stickyService = serviceID }
@@ -171,6 +180,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     func tunnelsAreShared(_ tunnels: UpstreamTunnels)
     /// The server has a new signing key, and the token is still the old one.
     func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels)
+    /// A node has not accepted a renewed token. Unless it does so later, its tunnel ends with the old one.
+    func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure)
     /// From now on, clients cannot use HTTPS for the endpoint.
     func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate)
     /// A tunnel was lost or could not be opened.
@@ -205,6 +216,7 @@ extension UpstreamTunnelsHandler {
     ) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels) {}
+    public func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure) {}
     public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificate) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {}

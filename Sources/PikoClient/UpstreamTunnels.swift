@@ -24,7 +24,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let nodes: Int
         /// nil if the tunnel can have no lanes.
         let laneSecret: String?
-        let tokenHash: Int
+        var token: TunnelToken
         var hasAskedForToken = false
         var lanes: TunnelLanes?
         var saidGoAway = false
@@ -332,6 +332,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         }
         lastNumber &+= 1
         var agreed = settings.session
+        agreed.peerServesLate = true
         if node.laneSecret != nil { agreed.maxLanes = UInt8(clamping: lanes) }
         do throws(EngineError) {
             let session = try TunnelSession.start(on: socket, settings: agreed, handler: self)
@@ -341,7 +342,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
                     takesReasons: node.takesReasons, takesAnyNote: node.takesAnyNote,
                     namesCallers: settings.wantsCallers && node.namesCallers,
-                    address: node.address, nodes: node.nodes, laneSecret: node.laneSecret, tokenHash: tokenHash))
+                    address: node.address, nodes: node.nodes, laneSecret: node.laneSecret,
+                    token: TunnelToken(accepted: tokenHash)))
             if wasUnchecked || health != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
             if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutage.began(secondsAgo: .max).code) }
         } catch {
@@ -440,6 +442,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         case .noCertificate?: return handler.tunnels(self, lackCertificate: .refused)
         case .certificateLimit?: return handler.tunnels(self, lackCertificate: .limit)
         case .oldKey?: return renewToken(of: session)
+        case .tokenExpires?: return presentToken(in: session)
         case .nodeLeaves?, .tooManyHere?, nil: break
         }
         guard let tunnel = tunnels.first(where: { $0.session === session }) else { return }
@@ -454,12 +457,31 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             let request = try? settings.server.request("/", timeout: .zero)
         else { return }
 
-        if request.tokenHash != tunnels[index].tokenHash {
+        if request.tokenHash != tunnels[index].token.accepted {
             tunnels[index].wasSilent = true
             take(.fellSilent(tunnels[index].number))
         } else if !tunnels[index].hasAskedForToken {
             tunnels[index].hasAskedForToken = true
             handler.tunnelsNeedNewToken(self)
+        }
+    }
+
+    /// Presents a renewed token in a stream of the tunnel, so that it needs no dial and no particular node.
+    private func presentToken(in session: TunnelSession) {
+        guard let index = tunnels.firstIndex(where: { $0.session === session }),
+            // The token file may be half written. The node repeats its notice.
+            let request = try? settings.renewalRequest(), tunnels[index].token.beginRenewal(with: request.tokenHash)
+        else { return }
+
+        _ = WebSocketDial.dial(request, in: session, localAddress: nil) { [weak self] result in
+            guard let self, let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
+            switch result {
+            case .failure(.refused(status: 200, _)): tunnels[index].token.renewalDidSucceed(with: request.tokenHash)
+            case .failure(let failure):
+                guard tunnels[index].token.renewalDidFail(with: request.tokenHash) else { return }
+                handler.tunnels(self, renewalDidFail: failure)
+            case .success(let stream): stream.abort()
+            }
         }
     }
 

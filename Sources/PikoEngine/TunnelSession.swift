@@ -40,8 +40,8 @@ extension TunnelSessionHandler {
 
 /// Limits and timeouts of a session. 0 selects the engine's default.
 public struct TunnelSettings: Sendable {
-    /// True on the side that dialled. An agent dials nodes and opens no streams; a node that dials another node opens
-    /// all streams, with odd ids.
+    /// True on the side that dialled. An agent opens streams only to renew its token; a node that dials another node
+    /// opens all streams, with odd ids.
     public var isClient: Bool
     public var maxStreams: UInt32 = 0
     public var maxUnacknowledged: UInt32 = 0
@@ -59,7 +59,7 @@ public struct TunnelSettings: Sendable {
     /// the session is lost when a ping times out.
     public var lostTimeout: TimeAmount = .zero
     /// Whether the peer serves streams that were opened before its go away was read (ours do). Otherwise those streams
-    /// count as refused if the session is lost.
+    /// count as refused if the session is lost. A client can then also open streams after the go away.
     public var peerServesLate = false
     /// The maximum number of lanes. 0: the peer does not know lanes.
     public var maxLanes: UInt8 = 0

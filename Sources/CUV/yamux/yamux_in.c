@@ -10,7 +10,9 @@
 
 static int may_open(cuv_yamux *session) {
     if (session->over) return CUV_E_CLOSED;
-    if (session->no_more_opens || session->silent) return CUV_E_GOING_AWAY;
+    // An agent renews its token also in a tunnel that it has been asked to move.
+    bool opens_late = session->client && session->peer_serves_late;
+    if ((session->no_more_opens && !opens_late) || session->silent) return CUV_E_GOING_AWAY;
     if (session->alive >= session->max_streams) return CUV_E_LIMIT;
     if (session->next_id <= YAMUX_LAST_ID) return 0;
     cuv_yamux_go_away(session, CW_YAMUX_NORMAL);

@@ -442,6 +442,14 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
     }
 
+    func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure) {
+        log.warn("renewed token not accepted") {
+            $0.add("endpoint_id", configuration.endpointID)
+            $0.add("error", failure.description)
+            $0.add("hint", "open streams end with the old token; a new one needs the same subject and tenant")
+        }
+    }
+
     func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {
         guard owner.loop.now >= nextLaneReport else { return }
         nextLaneReport = owner.loop.now + .seconds(10)

@@ -126,8 +126,12 @@ final class ServerLoop: EndingLoop {
     private var admitsAgents: Bool { node.readiness.admitsAgents(node.configuration) }
 
     /// Starts the handshake of a tunnel.
-    /// - Parameter shared: the connection that carries this one; nil if the agent opened it directly.
-    func acceptAgent(_ connection: Connection, within shared: SharedConnection? = nil) {
+    /// - Parameters:
+    ///   - shared: the connection that carries this one; nil if the agent opened it directly.
+    ///   - tunnel: instead, the connection is a stream of this tunnel, and presents a renewed token.
+    func acceptAgent(
+        _ connection: Connection, within shared: SharedConnection? = nil, renewing tunnel: ServerTunnel? = nil
+    ) {
         guard admitsAgents else {
             node.refusals.upstreams.add("503")
             return refusedConnections.refuse(connection, 503, "this node has just started")
@@ -140,7 +144,7 @@ final class ServerLoop: EndingLoop {
         case .made: node.refusals.upstreams.add("408")
         case .free: break
         }
-        UpstreamHandshake.begin(connection, within: shared, on: self)
+        UpstreamHandshake.begin(connection, within: shared, renewing: tunnel, on: self)
     }
 
     /// Listens for clients at this address.

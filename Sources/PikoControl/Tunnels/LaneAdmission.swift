@@ -63,11 +63,8 @@ extension ServerLoop {
         guard let tunnel = tunnels[request.secret.tunnel.session], let session = tunnel.session,
             tunnel.lanes?.secret.matches(request.secret) == true
         else { return refuse(409, "the tunnel is not on this node") }
-        guard request.agent.tenant == tunnel.agent.tenant, request.agent.bearer?.subject == tunnel.agent.bearer?.subject
-        else { return refuse(403, "the tunnel has another subject or tenant") }
-        // Tokens without a subject differ in their endpoints.
-        guard request.agent.grant.map({ $0.bearer.subject != nil || $0.permits(tunnel.endpoint) }) ?? true else {
-            return refuse(403, "the token does not permit the tunnel's endpoint")
+        if let refusal = tunnel.agent.holder.refusal(of: request.agent.holder, at: tunnel.endpoint) {
+            return refuse(refusal.status, refusal.text)
         }
         guard !isDraining, session.hasRoomForLane, tunnel.lanes?.enter(for: tunnel.owner, on: self) == true else {
             return refuse(503, "enough lanes")

@@ -105,8 +105,10 @@ final class ServerTunnel: TunnelSessionHandler {
     /// out.
     private var lostTimeout: TimeAmount = .zero
     /// When the agent is disconnected; `.distantFuture`: never.
-    let expiry: WallTime
+    private(set) var expiry: WallTime
     private var expiryWatch: TokenExpiry?
+    /// Takes a stream in which the agent presents a renewed token; nil if the agent does not do that.
+    var onRenewal: ((Connection, ServerTunnel) -> Void)?
     private var successor = Successor.none
     /// Closes the tunnel after `deny`.
     private var denialTimer: Timer?
@@ -138,11 +140,25 @@ final class ServerTunnel: TunnelSessionHandler {
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
         lostTimeout = settings.lostTimeout
         open()
-        expiryWatch = TokenExpiry(at: expiry, on: socket.loop) { [unowned self] in
-            log.peer(.info, "upstream token expired") { $0.add("endpoint_id", endpoint) }
-            end()
-        }
+        expire(at: expiry)
         log.peer(.info, .upstreamConnected) { agent.add(to: &$0, endpoint) }
+    }
+
+    /// Ends the tunnel at that time, and until then reminds the agent to renew its token. Replaces an earlier time.
+    func expire(at end: WallTime) {
+        guard let loop = session?.loop else { return }
+        expiry = end
+
+        let notice = onRenewal == nil ? nil : ExpiryNotices.next(before: end, now: WallTime.now)
+        expiryWatch = TokenExpiry(at: notice ?? end, on: loop) { [unowned self] in
+            if notice == nil {
+                log.peer(.info, "upstream token expired") { $0.add("endpoint_id", endpoint) }
+                self.end()
+            } else {
+                session?.note(code: GoAwayCode.tokenExpires.rawValue)
+                expire(at: end)
+            }
+        }
     }
 
     /// Opens a stream for a request or a TCP connection.
@@ -291,8 +307,11 @@ final class ServerTunnel: TunnelSessionHandler {
 
     var hasSuccessor: Bool { if case .certain = successor { true } else { false } }
 
-    /// Agents must not open streams: refuses it.
-    func session(_ session: TunnelSession, didAccept stream: Connection) { faults.count(.stream) }
+    /// Agents open streams only to renew their token.
+    func session(_ session: TunnelSession, didAccept stream: Connection) {
+        guard let onRenewal else { return faults.count(.stream) }
+        onRenewal(stream, self)
+    }
 
     func sessionDidMeetFault(_ session: TunnelSession) { faults.count(.frame) }
 

@@ -10,8 +10,8 @@ import PikoRuntime
 /// The server's end of a connection that the listeners of an agent share. Loop-confined.
 final class SharedConnection: TunnelSessionHandler {
     let id: TunnelID
-    /// With what the token or login permits that opened the connection.
-    let agent: AgentHandshake
+    /// With the token or login that opened the connection, or that has replaced it in one of its tunnels.
+    var agent: AgentHandshake
     /// Identifies the agent's shared connections, so that a second one goes to another node.
     let name: ListenerName?
     /// The tenant that the agent has named; nil if the node had no tenants.

@@ -68,7 +68,7 @@ struct TunnelOpener {
         (tunnel.resumes, tunnel.agent, tunnel.lanes) = (resumes, agent, lanes)
         tunnel.sharedConnection = shared
         tunnel.permit = TunnelPermit(tenant: tenant, allowed: request.allowedClients)
-        if isOurs { describeService(of: tunnel, listener) }
+        if isOurs { applyExtensions(to: tunnel, listener) }
         var settings = server.node.tunnelSettings
         (settings.maxLanes, settings.peerServesLate) = (lanes?.maxLanes ?? 0, isOurs)
         if isOurs { settings.wait(for: request.lostTimeout, log: server.upstreamLog) }
@@ -99,7 +99,7 @@ struct TunnelOpener {
         }
     }
 
-    private func describeService(of tunnel: ServerTunnel, _ listener: ListenerName?) {
+    private func applyExtensions(to tunnel: ServerTunnel, _ listener: ListenerName?) {
         tunnel.service.returnsSoon = request.resumption == .returnsSoon
         tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
         tunnel.service.speaks = request.service
@@ -108,6 +108,9 @@ struct TunnelOpener {
         tunnel.service.mark = request.stickyService.flatMap { listener?.mark(service: $0) }
         if request.isUnchecked { tunnel.condition.take(.unchecked) }
         tunnel.service.proxyProtocol = request.proxyProtocol
+        if request.renewsToken, agent.grant != nil {
+            tunnel.onRenewal = { [unowned server] in server.acceptAgent($0, renewing: $1) }
+        }
     }
 
     /// Replaces the listener's previous tunnel. That one is dead, and only this node has not noticed: otherwise the

@@ -20,6 +20,8 @@ final class UpstreamHandshake: ConnectionHandler {
     private let server: ServerLoop
     /// The connection that carries this one; nil if the agent opened it directly.
     private let shared: SharedConnection?
+    /// Set if the connection is a stream of this tunnel, in which the agent presents a renewed token.
+    private var renewing: ServerTunnel?
     /// The registry slot of the tunnel, once a loop was chosen.
     private var tunnelID: TunnelID?
     /// What the agent's token grants; nil if no token is required or it is not verified yet.
@@ -39,7 +41,7 @@ final class UpstreamHandshake: ConnectionHandler {
     private var isAccepted = false
     /// Where the agent is. Within a shared connection, no load balancer has seen the head, so the agent could forge it.
     private lazy var client =
-        shared?.agent.client ?? ClientAddress(peer: peer, head.fields, server.proxy.settings.trustedProxies)
+        outer?.client ?? ClientAddress(peer: peer, head.fields, server.proxy.settings.trustedProxies)
 
     private init(server: ServerLoop, tunnelID: TunnelID?, grant: TokenGrant?, within shared: SharedConnection? = nil) {
         self.server = server
@@ -50,9 +52,13 @@ final class UpstreamHandshake: ConnectionHandler {
     }
 
     /// Starts the handshake on a connection that this loop accepted.
-    /// - Parameter shared: the connection that carries this one; nil if the agent opened it directly.
-    static func begin(_ connection: Connection, within shared: SharedConnection? = nil, on server: ServerLoop) {
-        start(connection, UpstreamHandshake(server: server, tunnelID: nil, grant: nil, within: shared))
+    static func begin(
+        _ connection: Connection, within shared: SharedConnection?, renewing tunnel: ServerTunnel?,
+        on server: ServerLoop
+    ) {
+        let handshake = UpstreamHandshake(server: server, tunnelID: nil, grant: nil, within: shared)
+        handshake.renewing = tunnel
+        start(connection, handshake)
     }
 
     private static func start(_ connection: Connection, _ handshake: UpstreamHandshake) {
@@ -100,12 +106,13 @@ final class UpstreamHandshake: ConnectionHandler {
             return refuse(connection, HandshakeRefusal(404, "this port is for agents, not for clients"))
         }
         if let refusal = AgentRequest.validate(head) { return refuse(connection, refusal) }
-        let route = server.node.upstreamRoute(for: head)
+        let route = renewing == nil ? server.node.upstreamRoute(for: head) : nil
         switch authenticate(for: route) {
         case nil: return .waits
         case .failure(let refusal)?: return refuse(connection, refusal)
         case .success?: break
         }
+        if let renewing { return renew(renewing, on: connection) }
         if let route { return respond(connection, by: route) }
         let origins = server.node.configuration.upstream.allowedOrigins
         let target = AgentRequest(head, isWithinAnother: shared != nil, origins: origins)
@@ -173,15 +180,7 @@ final class UpstreamHandshake: ConnectionHandler {
     // MARK: What the decision needs
 
     private var authorization: AgentAuthorization {
-        var principal = Principal(grant, from: client.verified)
-        principal.names = grant.map { grant in
-            server.node.hooks.tunnelGuards.reduce(grant.bearer) { $1.current($0, tenant: tenant) }.names
-        }
-        var authorization = AgentAuthorization(
-            of: principal, tenant: tenantID, server.access.permissions, server.node.revocations,
-            now: WallTime.now)
-        authorization.host = server.node.configuration.proxy.publicURL?.host
-        return authorization
+        server.authorization(of: grant, from: client, tenant: tenant, tenantID: tenantID)
     }
 
     private var facts: HandshakeDecision.Facts {
@@ -221,7 +220,10 @@ final class UpstreamHandshake: ConnectionHandler {
         return agent
     }
 
-    private var peer: SocketAddress? { shared?.agent.address ?? connection?.peerAddress }
+    /// The handshake of the shared connection or the tunnel that carries this connection.
+    private var outer: AgentHandshake? { shared?.agent ?? renewing?.agent }
+
+    private var peer: SocketAddress? { outer?.address ?? connection?.peerAddress }
 
     /// The tenant that the agent or its token names; empty for none. A device may come with a token that only its
     /// tenant's records can vouch for, so the token need not be verified.
@@ -334,6 +336,15 @@ final class UpstreamHandshake: ConnectionHandler {
 
     // MARK: Responses without an upgrade
 
+    private func renew(_ tunnel: ServerTunnel, on connection: Connection) -> Progress {
+        if let refusal = server.refusal(of: agent, toContinue: tunnel) { return refuse(connection, refusal) }
+        server.adoptToken(of: agent, for: tunnel)
+
+        var response = ErrorResponse(200, "ok")
+        response.json = "{}"
+        return send(response, on: connection)
+    }
+
     private func respond(_ connection: Connection, by route: any UpstreamRoute) -> Progress {
         switch authorization.refusalOfRoute().map(UpstreamReply.refuse) ?? route.respond(to: featureRequest) {
         case .wait: return .waits
@@ -361,22 +372,22 @@ final class UpstreamHandshake: ConnectionHandler {
         server.node.refusals.upstreams.add(String(status))
         recordSighting()
         let agent = agent
+        let endpoint = renewing?.endpoint ?? AgentRequest.endpoint(head.pathAndQuery)
         let isAudited = status == 401 || status == 403
         server.upstreamLog.peer(server.isDraining || isAudited ? server.upstreamLog.detail : .info, .upstreamRefused) {
-            agent.add(to: &$0, AgentRequest.endpoint(head.pathAndQuery))
+            agent.add(to: &$0, endpoint)
             $0.add("status", status)
             $0.add("error", String(describing: text))
         }
         let error = String(describing: text)
         let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: error)) : nil
-        // The agent of a refused lane still has its tunnel.
-        if request.lane == nil {
+        // The agent of a refused lane or renewal still has its tunnel.
+        if request.lane == nil, renewing == nil {
             server.node.problems.recordRefusal(of: agent, head, status: status, reason: error, owner: owner)
         }
         if isAudited {
             server.node.audit.refused(
-                AgentRequest.endpoint(head.pathAndQuery) ?? "", error, name: grant?.bearer.name ?? owner,
-                from: agent.client.textWithPort)
+                endpoint ?? "", error, name: grant?.bearer.name ?? owner, from: agent.client.textWithPort)
         }
         var response = ErrorResponse(status, text)
         if let detail = refusal.detail { response.json = JSONValue.object([("error", .text(detail))]).text }

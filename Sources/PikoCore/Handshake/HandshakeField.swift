@@ -35,6 +35,7 @@ struct HandshakeField {
     static let ports = Self("x-piko-ports")
     static let proxyProtocol = Self("x-piko-proxy-protocol")
     static let publicURL = Self("x-piko-public-url")
+    static let renewal = Self("x-piko-renewal")
     static let resume = Self("x-piko-resume")
     static let seenAs = Self("x-piko-seen-as")
     static let service = Self("x-piko-protocol")

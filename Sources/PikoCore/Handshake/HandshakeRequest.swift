@@ -22,6 +22,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var takesCertificateNotes = false
     /// The same for `GoAwayCode.oldKey`.
     public var takesKeyNotes = false
+    /// After `GoAwayCode.tokenExpires`, the agent presents a renewed token in the tunnel.
+    public var renewsToken = false
     /// Distinguishes the machine of a device from others with a copy of its disk.
     public var machineID: String?
     /// The agent refuses to share its endpoint.
@@ -66,6 +68,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         takesNotes = fields.text(.notes) == "1"
         takesCertificateNotes = fields.text(.certificateNotes) == "1"
         takesKeyNotes = fields.has(.keyNotes)
+        renewsToken = fields.has(.renewal)
         machineID = fields.text(.machineID)
         isExclusive = fields.text(.exclusive) == "1"
         stickyService = fields.text(.sticky, limit: 64)
@@ -101,6 +104,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.notes, if: takesNotes)
         writer.add(.certificateNotes, if: takesCertificateNotes)
         writer.add(.keyNotes, if: takesKeyNotes)
+        writer.add(.renewal, if: renewsToken)
         writer.add(.machineID, machineID)
         writer.add(.exclusive, if: isExclusive)
         writer.add(.sticky, stickyService)

@@ -151,3 +151,54 @@ private struct Dial {
         #expect(dial.authorization.refusalOfRoute()?.fault == .revoked)
     }
 }
+
+@Suite struct TokenRenewalTests {
+    private func grant(_ subject: String?, _ endpoints: [String], expiry: Double = 2000) throws -> TokenGrant {
+        var claims = TokenClaims()
+        claims.bearer.subject = subject
+        claims.endpoints = endpoints
+        claims.expiry = WallTime(unixSeconds: expiry)
+        return try TokenRules().grant(claims, now: 0).get()
+    }
+
+    /// The status with which a node refuses a new token for a tunnel of `web`; 0: it accepts the token.
+    private func status(
+        of new: TokenGrant, tenant: String = "", replacing old: TokenGrant, _ change: (inout Dial) -> Void = { _ in }
+    ) throws -> UInt16 {
+        var dial = try Dial()
+        dial.agent = Principal(new)
+        change(&dial)
+        let renewal = TunnelHolder(tenant: tenant, grant: new)
+        return TunnelHolder(tenant: "", grant: old).refusal(ofRenewal: renewal, at: "web", dial.authorization)?.status
+            ?? 0
+    }
+
+    @Test("renewal: the token needs the tunnel's subject and tenant, and must be able to open the tunnel")
+    func checks() throws {
+        let old = try grant("robot", ["web"], expiry: 1000)
+        let new = try grant("robot", ["web", "db"])
+        #expect(try status(of: new, replacing: old) == 0)
+        #expect(try status(of: grant(nil, ["web"]), replacing: grant(nil, ["web"])) == 0)
+        #expect(try status(of: grant("other", ["web"]), replacing: old) == 403)
+        #expect(try status(of: new, tenant: "red", replacing: old) == 403)
+        #expect(try status(of: grant(nil, ["db"]), replacing: grant(nil, ["web"])) == 403)
+        #expect(try status(of: grant("robot", ["db"]), replacing: old) == 401)
+        #expect(try status(of: new, replacing: old) { $0.revoked.names = [BearerName("robot")] } == 401)
+        #expect(try status(of: new, replacing: old) { $0.now = 3000 } == 401)
+    }
+
+    @Test("renewal: each notice leaves half of the remaining time, and a long life needs few")
+    func notices() {
+        let expiry = WallTime.epoch + .days(365)
+        var now = WallTime.epoch
+        var count = 0
+        while let next = ExpiryNotices.next(before: expiry, now: now) {
+            #expect(next > now && expiry - next >= (expiry - now) / 2 - .milliseconds(1))
+            now = next
+            count += 1
+        }
+        #expect(count <= 27 && expiry - now < .milliseconds(400))
+        #expect(ExpiryNotices.next(before: .distantFuture, now: .epoch) == nil)
+        #expect(ExpiryNotices.next(before: .epoch, now: expiry) == nil)
+    }
+}

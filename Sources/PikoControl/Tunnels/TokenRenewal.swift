@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: MIT
+// Replaces the token of an open tunnel. The handshake has verified the new one. Loop-confined.
+
+import PikoCore
+import PikoEngine
+import PikoRuntime
+
+extension AgentHandshake {
+    var holder: TunnelHolder { TunnelHolder(tenant: tenant, grant: grant) }
+
+    fileprivate func with(tokenOf other: AgentHandshake) -> AgentHandshake {
+        var renewed = self
+        renewed.grant = other.grant
+        renewed.device = other.device
+        return renewed
+    }
+}
+
+extension ServerLoop {
+    /// - Parameters:
+    ///   - tenant: the one that the agent or its token names; empty for none.
+    ///   - tenantID: the one that the token names, or whose keys have verified it.
+    func authorization(of grant: TokenGrant?, from client: ClientAddress, tenant: String, tenantID: String?)
+        -> AgentAuthorization
+    {
+        var principal = Principal(grant, from: client.verified)
+        principal.names = grant.map { grant in
+            node.hooks.tunnelGuards.reduce(grant.bearer) { $1.current($0, tenant: tenant) }.names
+        }
+
+        var authorization = AgentAuthorization(
+            of: principal, tenant: tenantID, access.permissions, node.revocations, now: WallTime.now)
+        authorization.host = node.configuration.proxy.publicURL?.host
+        return authorization
+    }
+
+    /// Returns nil if the agent's token may replace that of the tunnel.
+    func refusal(of agent: AgentHandshake, toContinue tunnel: ServerTunnel) -> HandshakeRefusal? {
+        let authorization = authorization(
+            of: agent.grant, from: agent.client, tenant: agent.tenant, tenantID: tunnel.permit.tenant)
+        if let refusal = tunnel.agent.holder.refusal(ofRenewal: agent.holder, at: tunnel.endpoint, authorization) {
+            return refusal
+        }
+
+        let renewed = tunnel.agent.with(tokenOf: agent)
+        let isKept = node.hooks.tunnelGuards.allSatisfy { $0.keepsTunnel(of: renewed, to: tunnel.endpoint) }
+        return isKept && !tunnel.isDenied ? nil : HandshakeRefusal(403, "the tunnel is no longer permitted")
+    }
+
+    /// The same for a shared connection. Each of its tunnels has a token of its own.
+    func refusal(of agent: AgentHandshake, toContinue shared: SharedConnection) -> HandshakeRefusal? {
+        let authorization = authorization(
+            of: agent.grant, from: agent.client, tenant: agent.tenant, tenantID: shared.tenant)
+        return shared.agent.holder.refusal(ofRenewal: agent.holder, at: nil, authorization)
+    }
+
+    /// From now on, the tunnel ends with the expiry or the revocation of this agent's token.
+    func adoptToken(of agent: AgentHandshake, for tunnel: ServerTunnel) {
+        guard agent.bearer?.tokenID != tunnel.agent.bearer?.tokenID || agent.grant?.end != tunnel.agent.grant?.end
+        else { return }
+
+        tunnel.agent = tunnel.agent.with(tokenOf: agent)
+        tunnel.expire(at: agent.grant?.disconnect ?? .distantFuture)
+        // Otherwise a revocation of the old token would still end the tunnel, with its connection.
+        if let shared = tunnel.sharedConnection, refusal(of: agent, toContinue: shared) == nil {
+            shared.agent = shared.agent.with(tokenOf: agent)
+        }
+
+        if agent.bearer != nil { remember(tunnel, isOpen: true) }
+        upstreamLog.peer(.info, "upstream token renewed") { tunnel.agent.add(to: &$0, tunnel.endpoint) }
+    }
+}
