@@ -23,6 +23,7 @@ from peer.client import fetch
 from peer.service import Service, echo
 from peer.websocket import Refused
 from peer.wire import Wire, connect
+from support.gossip_keys import OLD, keys
 from support.revoke import GUARDS, revoke
 
 pytestmark = [pytest.mark.plain("the proxy reads the requests"), pytest.mark.tokenless("it has tokens of its own")]
@@ -146,12 +147,21 @@ class FarProxy(Service):
         self.heads, self.lanes, self.refuses_lanes = [], [], False
         # Without its header, a lane's request means to a node what it means to an older version.
         self.hides_lanes, self.finished = False, []
+        self.slots = threading.Semaphore(1000)
         # The size of each read from the node on a lane. While `drops` is set, these bytes are lost.
         self.carried, self.dropped, self.drops = [], [], False
         super().__init__(self.relay, raw=True, record=False)
 
     def relay(self, near):
         http1.read_head(near)
+        if not self.slots.acquire(blocking=False):
+            return near.send(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n")
+        try:
+            return self.carry(near)
+        finally:
+            self.slots.release()
+
+    def carry(self, near):
         near.send(b"HTTP/1.1 200 OK\r\n\r\n")
         head = near.read_until(b"\r\n\r\n")
         self.heads.append(head)
@@ -249,6 +259,34 @@ def test_long_streams_move_to_lanes_through_a_proxy_and_a_balancer(piko, flags):
             proceed()
         assert len(proxy.lanes) > 2, "some dials have reached the other node"
         assert (node.metric(BROKEN), other.metric(OPENED), other.listeners("far")) == (0, 0, 0)
+
+
+def test_each_lane_takes_one_dial_although_the_balancer_never_picks_its_node(piko):
+    node, other = piko.servers(2, [*QUICK, *keys(OLD)])
+    with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
+        proxy.turns = itertools.repeat(other)
+        far_agent(piko, proxy, node, "tcp", service, "--connect.lanes", "2")
+        with transfers(piko.forward(node, "far", *QUICK).addr) as proceed:
+            eventually(lambda: node.metric(LANES) == 2 and sum(proxy.carried) > 200_000, PATIENCE)
+            assert (len(proxy.lanes), other.metric("piko_upstreams_passed_connections")) == (2, 2)
+            other.stop()
+            proceed()
+        assert service.count == 3
+
+
+@pytest.mark.slow
+def test_lanes_leave_room_for_another_agent_at_a_proxy_with_a_limit(piko):
+    node = piko.server(*QUICK)
+    with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
+        proxy.slots = threading.Semaphore(5)
+        agent = far_agent(piko, proxy, node, "tcp", service)
+        with transfers(piko.forward(node, "far", *QUICK).addr, count=6) as proceed:
+            agent.wait_line(lambda line: line["msg"] == "lane failed" and "403" in line["error"], PATIENCE)
+            eventually(lambda: node.metric(OPENED) == 4 and node.metric(LANES) == 0, PATIENCE)
+            eventually(lambda: node.metric(LANES) == 2, PATIENCE)
+            proceed()
+            far_agent(piko, proxy, node, "tcp", service)
+            assert (node.metric(OPENED), node.metric(BROKEN)) == (6, 0)
 
 
 def test_resumable_connections_continue_when_their_lanes_break(piko):

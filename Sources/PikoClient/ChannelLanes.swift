@@ -12,7 +12,7 @@ public final class ChannelLanes {
 
     /// How long datagrams have to be missing before lanes open, and be back before they close.
     private static let (missing, back): (TimeAmount, TimeAmount) = (.milliseconds(500), .seconds(2))
-    /// A load balancer leads most dials to other nodes, so this many in a row may be refused before there is a pause.
+    /// If nodes do not pass dials on, this many in a row may reach other nodes before there is a pause.
     private static let quickDials = 30
 
     private let channel: PacketChannel
@@ -25,6 +25,8 @@ public final class ChannelLanes {
     /// Where the last dials have reached other nodes.
     private var others: [SocketAddress] = []
     private var refusals = 0
+    private var proxyRefusals = ProxyRefusals()
+    private var yielding = LaneYield()
 
     /// - Parameter onWay: called when packets change between UDP and the tunnel. It may repeat a value.
     public init(
@@ -48,7 +50,15 @@ public final class ChannelLanes {
     private func settle() {
         guard !channel.takesDatagrams else { return channel.closeLanes() }
         onWay(false)
-        guard dial == nil, channel.laneCount < PacketChannel.maxLanes else { return }
+        if proxyRefusals.poll() {
+            yielding.begin(open: channel.laneCount, now: loop.now)
+            channel.closeLanes()
+        }
+
+        guard dial == nil else { return }
+        guard channel.laneCount < min(PacketChannel.maxLanes, yielding.maxLanes(now: loop.now)) else {
+            return timer.arm(ProxyRefusals.pollInterval)
+        }
         guard channel.number != 0, var request = request(channel.number) else { return pause() }
         request.last = others
         dial = WebSocketDial.dial(request, on: loop) { [unowned self] in
@@ -72,6 +82,9 @@ public final class ChannelLanes {
             refusals += 1
             if let address = node.address { others = others.suffix(15) + [address] }
             timer.arm(.milliseconds(50))
+        case .failure(let failure) where failure.isRefusalOfLane:
+            ProxyRefusals.record()
+            timer.arm(.zero)
         case .failure: pause()
         }
     }

@@ -2,6 +2,7 @@
 // Dials the lanes that the session of a tunnel asks for. Exists from the first such request until the tunnel closes.
 // Lives on the tunnel's loop.
 
+import PikoCore
 import PikoEngine
 import Synchronization
 
@@ -16,7 +17,10 @@ final class TunnelLanes {
     private let address: SocketAddress?
     /// Returns nil if no request can be made now.
     private let request: () -> WebSocketRequest?
-    private var plan: LanePlan
+    private var plan = LanePlan()
+    private var refusals = ProxyRefusals()
+    /// Runs while lanes are open.
+    private var timer: Timer?
     private var dials: [Int: WebSocketDial] = [:]
     private var lastDial = 0
     /// Dials that were refused for their token since the last lane opened.
@@ -26,14 +30,13 @@ final class TunnelLanes {
 
     /// - Parameter siblings: where the other tunnels of the listener have reached their nodes.
     init(
-        of session: TunnelSession, at address: SocketAddress?, nodes: Int, siblings: [SocketAddress?],
+        of session: TunnelSession, at address: SocketAddress?, siblings: [SocketAddress?],
         request: @escaping () -> WebSocketRequest?, onFailure: @escaping (DialFailure) -> Void
     ) {
         self.onFailure = onFailure
         self.session = session
         self.address = address
         self.request = request
-        plan = LanePlan(nodes: siblings.contains(address) ? nodes : 1)
         others = siblings.compactMap { $0 == address ? nil : $0 }
     }
 
@@ -41,6 +44,9 @@ final class TunnelLanes {
 
     /// Call it for `session(_:lacksLanes:)`.
     func dial(missing: Int) {
+        // Without lanes, there is nothing to give back, and the refusal may be hours old.
+        if plan.openCount == 0, dials.isEmpty { _ = refusals.poll() }
+
         let room = LanePlan.maxDials - Self.allDials.load(ordering: .relaxed)
         guard let count = plan.dials(missing: missing, room: room, now: session.loop.now) else {
             return session.lanesAreUnavailable()
@@ -60,7 +66,19 @@ final class TunnelLanes {
         dials = [:]
     }
 
-    func laneDidBreak() { plan.laneDidBreak(now: session.loop.now) }
+    func laneDidClose(isBroken: Bool) { plan.laneDidClose(isBroken: isBroken, now: session.loop.now) }
+
+    private func yieldIfNeeded() {
+        if refusals.poll() { plan.proxyDidRefuse(now: session.loop.now) }
+        if plan.mustYield(now: session.loop.now) { session.retireLanes() }
+
+        guard plan.openCount > 0 else {
+            timer = nil
+            return
+        }
+        timer = timer ?? Timer(on: session.loop) { [unowned self] in yieldIfNeeded() }
+        timer?.arm(ProxyRefusals.pollInterval)
+    }
 
     private func dial(_ request: WebSocketRequest) {
         lastDial += 1
@@ -69,29 +87,35 @@ final class TunnelLanes {
             guard let self, let node = dials.removeValue(forKey: number)?.node else { return }
             Self.allDials.subtract(1, ordering: .relaxed)
             record(outcome(of: $0, node))
+            yieldIfNeeded()
         }
     }
 
     private func outcome(of result: Result<Connection, DialFailure>, _ node: AnsweringNode) -> LanePlan.Outcome {
         switch result {
         case .success(let socket) where node.confirmsLane:
-            session.add(lane: socket)
             denials = 0
-            return .opened
+            if node.via != nil { avoid(node) }
+            return session.add(lane: socket) ? .opened(isPassed: node.via != nil) : .surplus
         case .success(let socket):
             socket.abort()  // an older node has taken it for a shared connection
         case .failure(.refused(status: 409, _)): break
-        // Several dials can succeed where one was needed.
-        case .failure(.refused(status: 503, _)) where !session.hasRoomForLane: return .opened
+        case .failure(.refused(status: 503, _)) where !session.hasRoomForLane: return .surplus
         case .failure(let failure):
             onFailure(failure)
+            if failure.isRefusalOfLane { ProxyRefusals.record() }
             // Behind a load balancer, only one node may lack the key.
             guard case .refused(let status, _) = failure, status == 401 || status == 403 else { return .failed }
             denials += 1
-            return denials > LanePlan.maxDials ? .denied : .failed
+            return denials > LanePlan.maxDenials ? .denied : .failed
         }
+        avoid(node)
+        return .otherNode
+    }
+
+    /// If the server's name has several addresses, later dials prefer the others.
+    private func avoid(_ node: AnsweringNode) {
         if let other = node.address, other != address, !others.contains(other) { others = others.suffix(15) + [other] }
-        return .otherNode(nodes: node.nodes, isBalanced: node.address == address)
     }
 
     private func record(_ outcome: LanePlan.Outcome) {

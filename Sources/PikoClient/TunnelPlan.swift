@@ -77,6 +77,8 @@ struct TunnelPlan: Sendable {
     static let rotationFloor: TimeAmount = .milliseconds(500)
     static let rotationCeiling: TimeAmount = .seconds(4)
     static let rotations = 30
+    /// So many of these dials in a row are reported. With two nodes, chance does that once in 65,536 times.
+    static let reportedRotations = 16
     static let stickyCeiling: TimeAmount = .minutes(30)
     /// Delays between dials that check whether the cluster has grown. Each dial costs some kilobytes, which matters to
     /// agents on a mobile plan.
@@ -145,6 +147,11 @@ struct TunnelPlan: Sendable {
 
     /// The number of tunnels that serve and are not about to be closed.
     var servingCount: Int { count(.serving) }
+
+    /// Whether the listener depends on one node, although it wants more and the cluster has more.
+    var reach: NodeReach {
+        rotated >= Self.reportedRotations && servingCount == 1 && goal > 1 ? .oneNodeOnly : .sufficient
+    }
 
     private func count(_ state: State) -> Int { tunnels.reduce(0) { $0 + ($1.state == state ? 1 : 0) } }
 

@@ -86,10 +86,12 @@ public struct UpstreamTunnelSettings: Sendable {
     }
 
     /// Builds the request that opens a lane. It names no endpoint, so that an older node does not take it for a tunnel.
+    /// - Parameter node: the id of the tunnel's node.
     /// - Throws: `DialFailure.token`.
-    func laneRequest(secret: String) throws(DialFailure) -> WebSocketRequest {
+    func laneRequest(secret: String, node: String?) throws(DialFailure) -> WebSocketRequest {
         var request = try request("", timeout: attemptTimeout)
         request.handshake.lane = secret
+        request.handshake.node = node
         return request
     }
 
@@ -171,9 +173,11 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     /// The node has opened a channel for UDP clients.
     /// - Parameters:
     ///   - node: where the tunnel has reached it.
+    ///   - nodeID: its name, for the dials of lanes.
     ///   - namesCallers: the first packet of each client begins with a SessionHeader.
     func tunnels(
-        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, namesCallers: Bool)
+        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
+        namesCallers: Bool)
     /// A tunnel has opened. The `id` is nil for an original node, which does not report its name.
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode)
     /// Another agent has begun to serve the endpoint.
@@ -212,7 +216,8 @@ extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetRequest) { request.refuse(.declined) }
     public func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: SessionHeader) {}
     public func tunnels(
-        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, namesCallers: Bool
+        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
+        namesCallers: Bool
     ) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels) {}

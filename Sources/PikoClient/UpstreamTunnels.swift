@@ -20,8 +20,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let takesAnyNote: Bool
         let namesCallers: Bool
         let address: SocketAddress?
-        /// The number of nodes in the cluster.
-        let nodes: Int
+        /// nil for Piko 0.9.
+        let nodeID: String?
         /// nil if the tunnel can have no lanes.
         let laneSecret: String?
         var token: TunnelToken
@@ -208,6 +208,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         var wait: TimeAmount?
         let wasConnected = plan.servingCount > 0
         defer { if wasConnected != (plan.servingCount > 0) { handler.tunnelsDidChange(self) } }
+        let reach = plan.reach
+        defer { if reach != plan.reach { reportReach() } }
         for directive in plan.handle(event, now: loop.now, random: .random(in: 0...1)) {
             switch directive {
             case .dial: dialInTurn()
@@ -300,10 +302,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     /// The request for a lane of a channel. It says the same as that for a tunnel, so the node checks the same.
-    public func request(forLaneOf channel: UInt32) -> WebSocketRequest? {
+    public func request(forLaneOf channel: UInt32, on node: String?) -> WebSocketRequest? {
         var request = try? settings.request(
             listener: listener, connected: plan.connectedNodes, visited: visited, timeout: settings.attemptTimeout)
         request?.handshake.lane = String(channel)
+        request?.handshake.node = node
         return request
     }
 
@@ -342,7 +345,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
                     takesReasons: node.takesReasons, takesAnyNote: node.takesAnyNote,
                     namesCallers: settings.wantsCallers && node.namesCallers,
-                    address: node.address, nodes: node.nodes, laneSecret: node.laneSecret,
+                    address: node.address, nodeID: node.id, laneSecret: node.laneSecret,
                     token: TunnelToken(accepted: tokenHash)))
             if wasUnchecked || health != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
             if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutage.began(secondsAgo: .max).code) }
@@ -375,6 +378,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         for tunnel in receivers.suffix(error.isOfSession ? 1 : .max) { tunnel.session.note(code: error.code) }
     }
 
+    private func reportReach() {
+        for tunnel in tunnels where tunnel.takesAnyNote { tunnel.session.note(code: plan.reach.rawValue) }
+    }
+
     private func tellHealth(_ tunnel: Tunnel) {
         guard tunnel.takesHealth else { return }
         let stop = isStopAnnounced ? stopReport(for: tunnel) : nil
@@ -390,6 +397,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             return giveUp(lastFailure)
         }
         lastFailure = failure
+        if failure.isRefusalByProxy { ProxyRefusals.record() }
         // While another node serves the listener, the refusal may only be one node's outdated rule.
         if failure.deniesAgent, plan.servingCount == 0, settings.service.hasConnections { resumables.abortWaiting() }
         if hasConnected, plan.servingCount == 0 { dialErrors.record(failure, now: loop.now) }
@@ -423,7 +431,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let (namesCallers, hasPreamble) = (tunnel?.namesCallers == true, tunnel?.sendsPreambles == true)
         let hasHeader = namesCallers && settings.service.hasConnections
         if tunnel?.hasChannels == true {
-            handler.tunnels(self, didAcceptChannel: stream, from: tunnel?.address, namesCallers: namesCallers)
+            handler.tunnels(
+                self, didAcceptChannel: stream, from: tunnel?.address, nodeID: tunnel?.nodeID,
+                namesCallers: namesCallers)
         } else if hasHeader || hasPreamble {
             resumables.take(stream, hasHeader: hasHeader, hasPreamble: hasPreamble)
         } else {
@@ -500,18 +510,16 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let lanes =
             tunnel.lanes
             ?? TunnelLanes(
-                of: session, at: tunnel.address, nodes: tunnel.nodes,
-                siblings: tunnels.filter { $0.session !== session }.map(\.address),
-                request: { [unowned self] in try? settings.laneRequest(secret: secret) },
+                of: session, at: tunnel.address, siblings: tunnels.filter { $0.session !== session }.map(\.address),
+                request: { [unowned self, id = tunnel.nodeID] in try? settings.laneRequest(secret: secret, node: id) },
                 onFailure: { [unowned self] in handler.tunnels(self, laneDidFail: "cannot dial: \($0)") })
         tunnels[index].lanes = lanes
         lanes.dial(missing: count)
     }
 
     public func session(_ session: TunnelSession, laneDidClose error: EngineError?) {
-        guard let error else { return }
-        tunnels.first { $0.session === session }?.lanes?.laneDidBreak()
-        handler.tunnels(self, laneDidFail: error.description)
+        tunnels.first { $0.session === session }?.lanes?.laneDidClose(isBroken: error != nil)
+        if let error { handler.tunnels(self, laneDidFail: error.description) }
     }
 
     public func sessionDidMeetFault(_ session: TunnelSession) { handler.tunnelsDidMeetFault(self) }

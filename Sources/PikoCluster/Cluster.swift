@@ -30,8 +30,13 @@ package struct MemberProofs: Sendable {
         return Array((derived + announced).joined(separator: [UInt8(ascii: ",")]))
     }
 
-    private static func derive(_ secret: GossipSecret, for id: String) -> [UInt8] {
-        let bytes = SealingKey.derive(secret.bytes, Array(id.utf8), "piko member", count: 16)
+    /// The proofs for the text of a PassedDial, one for each gossip key. A sender uses the first.
+    package func dialProofs(for text: String) -> [[UInt8]] {
+        secrets.map { Self.derive($0, for: text, purpose: "piko dial") }
+    }
+
+    private static func derive(_ secret: GossipSecret, for text: String, purpose: String = "piko member") -> [UInt8] {
+        let bytes = SealingKey.derive(secret.bytes, Array(text.utf8), purpose, count: 16)
         return bytes.flatMap { String(UInt16($0) | 0x100, radix: 16).utf8.dropFirst() }
     }
 }

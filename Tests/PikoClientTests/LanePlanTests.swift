@@ -8,49 +8,75 @@ import Testing
 @testable import PikoClient
 
 struct LanePlanTests {
+    private static let opened = LanePlan.Outcome.opened(isPassed: false)
+
     @Test func dialsEachMissingLaneOnce() {
-        var plan = LanePlan(nodes: 1)
+        var plan = LanePlan()
         #expect([3, 3, 4].map { plan.dials(missing: $0, now: 0) } == [3, 0, 1])
     }
 
-    @Test func dialsMoreBehindABalancerButNotForAnotherAddress() {
-        for (isBalanced, expected) in [(false, 1), (true, 6)] {
-            var plan = LanePlan(nodes: 1)
-            _ = plan.dials(missing: 1, now: 0)
-            plan.dialDidEnd(.otherNode(nodes: 3, isBalanced: isBalanced), now: 0, random: 0)
-            #expect(plan.dials(missing: 1, now: 0) == expected)
+    @Test func dialsOneAtATimeUntilNodesPassDialsOn() {
+        var plan = LanePlan()
+        _ = plan.dials(missing: 1, now: 0)
+        let counts = [.otherNode, Self.opened, .opened(isPassed: true)].map { (outcome: LanePlan.Outcome) in
+            plan.dialDidEnd(outcome, now: 0, random: 0)
+            return plan.dials(missing: 8, now: 0)
         }
-        var large = LanePlan(nodes: 100)
-        #expect(large.dials(missing: 16, now: 0) == LanePlan.maxDials)
+        #expect(counts == [1, 1, 8])
     }
 
     @Test func pausesIfTheBalancerNeverPicksTheNode() {
-        var plan = LanePlan(nodes: 3)
+        var plan = LanePlan()
         var total = 0
         while let count = plan.dials(missing: 1, now: 0), total < 100 {
             total += count
-            for _ in 0..<count { plan.dialDidEnd(.otherNode(nodes: 3, isBalanced: true), now: 0, random: 0) }
+            plan.dialDidEnd(.otherNode, now: 0, random: 0)
         }
-        #expect(total == 24)
+        #expect(total == 16)
     }
 
     @Test func pausesLongerEachTimeThatLanesBreak() {
-        var plan = LanePlan(nodes: 1)
+        var plan = LanePlan()
         var now: UInt64 = 0
         for pause: UInt64 in [1000, 2000, 4000] {
-            for _ in 0..<8 { plan.laneDidBreak(now: .at(now)) }
+            for _ in 0..<8 { plan.laneDidClose(isBroken: true, now: .at(now)) }
             now += pause
             #expect([now - 1, now].map { plan.dials(missing: 1, now: .at($0)) } == [nil, 1])
-            plan.dialDidEnd(.opened, now: .at(now), random: 0)
+            plan.dialDidEnd(Self.opened, now: .at(now), random: 0)
         }
     }
 
     @Test func triesOneDialAfterAFailureAndAllAfterASuccess() {
-        var plan = LanePlan(nodes: 1)
+        var plan = LanePlan()
         _ = plan.dials(missing: 1, now: 0)
         plan.dialDidEnd(.failed, now: 0, random: 1)
         #expect(([1999, 2000] as [UInt64]).map { plan.dials(missing: 8, now: .at($0)) } == [nil, 1])
-        plan.dialDidEnd(.opened, now: 2100, random: 1)
+        plan.dialDidEnd(Self.opened, now: 2100, random: 1)
         #expect(plan.dials(missing: 7, now: 2100) == 7)
+    }
+
+    @Test func givesLanesBackAfterARefusalAndThenTakesHalfOfThem() {
+        var plan = LanePlan()
+        _ = plan.dials(missing: 7, now: 0)
+        plan.dialDidEnd(.failed, now: 0, random: 0)
+        plan.proxyDidRefuse(now: 0)
+        for _ in 0..<6 { plan.dialDidEnd(Self.opened, now: 100, random: 0) }
+        #expect(plan.mustYield(now: 100))
+
+        for _ in 0..<6 { plan.laneDidClose(isBroken: false, now: 200) }
+        #expect(([4999, 5000] as [UInt64]).map { plan.dials(missing: 9, now: .at($0)) } == [nil, 3])
+        for _ in 0..<3 { plan.dialDidEnd(Self.opened, now: 5100, random: 0) }
+        #expect(!plan.mustYield(now: 5100))
+        #expect(([304_999, 305_000] as [UInt64]).map { plan.dials(missing: 6, now: .at($0)) } == [nil, 6])
+    }
+
+    @Test func yieldsLongerAfterEachRefusal() {
+        var yielding = LaneYield()
+        var now: UInt64 = 0
+        for seconds: UInt64 in [5, 10, 20, 40, 80, 160, 300, 300] {
+            yielding.begin(open: 4, now: .at(now))
+            now += seconds * 1000
+            #expect([now - 1, now].map { yielding.maxLanes(now: .at($0)) } == [0, 2])
+        }
     }
 }

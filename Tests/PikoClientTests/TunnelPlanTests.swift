@@ -410,3 +410,18 @@ import Testing
         }
     }
 }
+
+struct NodeReachTests {
+    @Test func reportsOneNodeOnlyUntilASecondIsReached() {
+        var plan = TunnelPlan(wanted: 2)
+        let node = AnsweringNode(id: "a", nodes: 3)
+        _ = plan.handle(.connected(1, node), now: 0, random: 0)
+        for _ in 0..<TunnelPlan.reportedRotations {
+            #expect(plan.reach == .sufficient)
+            _ = plan.handle(.alreadyConnected(node), now: 0, random: 0)
+        }
+        #expect(plan.reach == .oneNodeOnly)
+        _ = plan.handle(.connected(2, AnsweringNode(id: "b", nodes: 3)), now: 0, random: 0)
+        #expect(plan.reach == .sufficient)
+    }
+}

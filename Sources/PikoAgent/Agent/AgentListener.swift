@@ -283,10 +283,11 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     func tunnels(
-        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, namesCallers: Bool
+        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
+        namesCallers: Bool
     ) {
         (service as? UDPService)?.serve(channel: stream, from: node, namesCallers: namesCallers) { [weak tunnels] in
-            tunnels?.request(forLaneOf: $0)
+            tunnels?.request(forLaneOf: $0, on: nodeID)
         }
     }
 

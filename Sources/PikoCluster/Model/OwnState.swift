@@ -29,7 +29,7 @@ enum GossipKey {
     static let access = "_internal:access"
     /// The node is shutting down.
     static let draining = "_internal:shutdown"
-    /// The features whose entries of the shared table the node enforces, separated by spaces.
+    /// The features that peers must know of, such as those with entries in the shared table, separated by spaces.
     static let features = "_internal:features"
     /// A part of what the node knows that could be wrong (FactsText), followed by the number of the part.
     static let factsPrefix = "_internal:facts:"

@@ -66,7 +66,7 @@ extension ControlLoop {
             guard let host = HostPort($0)?.host else { return }
             reports.add(.gossipKeysDiffer, host, "", for: .seconds(25))
         }
-        shell.announce(features: node.features.announced)
+        shell.announce(features: node.features.announced + [PassedDial.feature])
         shell.onTableRead = { node.tenants.didReadTable() }
         shell.onIsolation = { isolationDidChange(on: node, seeds: $0) }
         shell.lostPeers = {

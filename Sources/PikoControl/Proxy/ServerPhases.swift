@@ -80,6 +80,7 @@ final class ServerPhases: RequestPhases {
         client.request.use(resolution ?? Resolution(head, at: site))
         guard let server else { return .nowhere(.notFound) }
         if service != nil { return connection(head, client, server) }
+        if client.kind == .direct, server.node.passedDial(in: head) != nil { return .tunnel }
         let isSession = ReservedPath.isNodeSession(head.pathAndQuery) && client.request.isForwarded
         return isSession ? .session : .nowhere(.notFound)
     }

@@ -36,6 +36,7 @@ final class ServerLoop: EndingLoop {
         loop: loop, log: node.log.named("proxy"), tls: node.tls, streamsPerSession: node.tunnelSettings.maxStreams,
         faults: node.refusals.nodeFaults, proof: { [unowned self] in membership.proof(to: $0) })
     private(set) lazy var memberSessions = MemberSessions(server: self)
+    private(set) lazy var passedDials = PassedDials(server: self)
     private lazy var silentPeers = SilentPeers(server: self)
     private(set) var isDraining = false
     var listeners: [Listener] = []
@@ -347,6 +348,13 @@ final class ServerLoop: EndingLoop {
         }
     }
 
+    private func report(_ reach: NodeReach, of tunnel: ServerTunnel) {
+        let key = "\(tunnel.id.session)"
+        guard reach == .oneNodeOnly else { return node.reports.remove(.noSecondNode, key) }
+        let agent = FleetAgent(tunnel.agent, endpoint: tunnel.endpoint).label
+        node.reports.add(.noSecondNode, agent.text, "", key: key, for: .max)
+    }
+
     /// The agent must neither block its replacement nor wait for clients that have closed.
     private func agentWillStop(_ tunnel: ServerTunnel) {
         node.registry.setStopping(tunnel.id)
@@ -368,6 +376,7 @@ final class ServerLoop: EndingLoop {
             if tunnel.condition.isStopping { agentWillStop(tunnel) }
             noteHealth(of: tunnel)
         }
+        tunnel.condition.onReach = { [unowned self, unowned tunnel] in report($0, of: tunnel) }
         tunnel.condition.onError = { [unowned self, unowned tunnel] in outcomes.record($0, of: tunnel) }
         tunnel.condition.onOutage = { [unowned self, unowned tunnel] in
             tunnel.condition.take($0, queueTimeout: upstreams.queueTimeout, on: loop)
@@ -418,6 +427,7 @@ final class ServerLoop: EndingLoop {
         tenantTunnels.remove(tunnel.id.session, from: tunnel.agent.tenant)
         tunnel.usage?.tunnels -= 1
         node.problems.recordClose(of: tunnel)
+        report(.sufficient, of: tunnel)
         upstreams.probeDidEnd(of: tunnel.id)
         // An agent of a node that leaves moves to another one.
         if tunnel.agent.bearer != nil, !isDraining || node.otherNodes.isEmpty { remember(tunnel, isOpen: false) }
@@ -476,6 +486,7 @@ final class ServerLoop: EndingLoop {
         proxy.moveResumables()
         // Not earlier: the tunnel has a small congestion window, so transfers could miss the end of the grace period.
         retireLanes()
+        passedDials.abortAll()
     }
 
     /// Closes each tunnel of a Piko 0.9 agent when its last stream has ended, because these agents cannot be told to
@@ -546,7 +557,7 @@ final class ServerLoop: EndingLoop {
     /// Whether all connections of the loop have closed.
     var isEnded: Bool {
         tunnels.isEmpty && sharedConnections.isEmpty && openConnections.count + dials.count + proxy.connectionCount == 0
-            && otherNodes.sessions.count + memberSessions.count == 0
+            && otherNodes.sessions.count + memberSessions.count == 0 && passedDials.isEmpty
     }
 }
 

@@ -15,6 +15,8 @@ package struct AgentHandshake: Sendable {
     package var client = ClientAddress.unknown
     /// With the port, unless a load balancer is in between.
     var shownAddress: String? { client.host == nil ? nil : client.textWithPort }
+    /// The node that has passed the dial on; nil if the agent has reached this one.
+    var via: String?
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
     /// What its token or login permits; nil if the port asks for none.

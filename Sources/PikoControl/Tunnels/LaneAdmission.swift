@@ -22,15 +22,11 @@ final class LanePermit {
         self.node = node
     }
 
-    private var nextSlot: NodeLanes.Slot { NodeLanes.Slot(tunnel: secret.tunnel, index: count) }
+    private var nextSlot: NodeLanes.Slot { .lane(of: secret.tunnel, index: count) }
 
     /// Counts a lane until `leave`. Returns false if there is no room.
     fileprivate func enter(for owner: ShareOwner, on server: ServerLoop) -> Bool {
-        switch node.enter(nextSlot, of: owner, room: server.roomForLanes, now: server.loop.now) {
-        case .refused: return false
-        case .displaced(let slot): server.node.post(to: slot.tunnel) { $0.session?.retireLanes() }
-        case .added: break
-        }
+        guard server.take(nextSlot, for: owner, isOptional: true) else { return false }
         count += 1
         return true
     }
@@ -71,6 +67,7 @@ extension ServerLoop {
         }
         var response = HandshakeResponse(nodeID: node.id)
         response.confirmsLane = true
+        response.via = request.agent.via
         lane.write(WebSocketUpgrade.answer(to: request.key, response))
         let socket = try? lane.upgradeToWebSocket(client: false, halfClose: false)
         if let socket, session.add(lane: socket) { return }
@@ -78,8 +75,20 @@ extension ServerLoop {
         tunnel.lanes?.leave(isBroken: true)
     }
 
+    /// Returns false if there is no room. It may close lanes of another owner.
+    func take(_ slot: NodeLanes.Slot, for owner: ShareOwner, isOptional: Bool) -> Bool {
+        switch node.lanes.enter(slot, of: owner, room: roomForLanes, isOptional: isOptional, now: loop.now) {
+        case .refused: return false
+        case .displaced(.lane(let tunnel, _)): node.post(to: tunnel) { $0.session?.retireLanes() }
+        case .displaced(.passed(let index, let number)):
+            node.loops.members[index].post { (server: ServerLoop) in server.passedDials.abort(number) }
+        case .added: break
+        }
+        return true
+    }
+
     /// What the tunnels leave of `upstream.limits.sessions`.
-    fileprivate var roomForLanes: Int {
+    private var roomForLanes: Int {
         let limit = node.configuration.upstream.limits.sessions
         return limit == 0 ? .max : limit - node.registry.tunnelCount
     }
@@ -97,5 +106,6 @@ extension ServerLoop {
     /// Moves the streams of this loop's lanes back to their tunnels.
     func retireLanes() {
         for tunnel in tunnels.values { tunnel.session?.retireLanes() }
+        passedDials.abortLanes()
     }
 }

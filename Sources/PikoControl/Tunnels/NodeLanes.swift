@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Counts the lanes of a node's tunnels. Lanes take only what tunnels and clients leave: they are in no limit of those,
-// and close when one is reached. Their owners get fair shares of that room. Any thread.
+// Counts the lanes of a node's tunnels, and the dials that it has passed on. They take only what tunnels and clients
+// leave, and lanes close when a limit of those is reached. Their owners get fair shares of that room. Any thread.
 
 import PikoCore
 import PikoRuntime
@@ -11,10 +11,11 @@ final class NodeLanes: Sendable {
     /// Time without new lanes after they had to give way.
     private static let pause: TimeAmount = .seconds(10)
 
-    /// A tunnel with n lanes has the slots 0..<n, except for those that it has lost to other owners.
-    struct Slot: Hashable, Sendable {
-        let tunnel: TunnelID
-        let index: Int
+    enum Slot: Hashable, Sendable {
+        /// A tunnel with n lanes has the indices 0..<n, except for those that it has lost to other owners.
+        case lane(of: TunnelID, index: Int)
+        /// A connection that this node carries to a peer.
+        case passed(loop: Int, number: UInt64)
     }
 
     private let slots = Mutex(ShareLedger<Slot>())
@@ -23,15 +24,22 @@ final class NodeLanes: Sendable {
     fileprivate let opened = Counter("piko_upstreams_lanes_opened_total", "Lanes that agents have opened to this node.")
     fileprivate let broken = Counter(
         "piko_upstreams_lanes_broken_total", "Lanes that broke or timed out. Their streams continue in the tunnel.")
+    let passed = Counter(
+        "piko_upstreams_dials_passed_total", "Dials that this node has passed on to the node of their tunnel.")
 
     var count: Int { slots.withLock { $0.count } }
+    fileprivate var all: [Slot] { slots.withLock { $0.all } }
 
-    /// Counts a lane until `leave`.
-    /// - Parameter room: how many more tunnels the node accepts.
-    func enter(_ slot: Slot, of owner: ShareOwner, room: Int, now: Deadline) -> ShareLedger<Slot>.Admission {
-        guard now >= pausedUntil.load(ordering: .relaxed) else { return .refused }
+    /// Counts a connection until `leave`.
+    /// - Parameters:
+    ///   - room: how many more tunnels the node accepts.
+    ///   - isOptional: it is refused while lanes give way.
+    func enter(_ slot: Slot, of owner: ShareOwner, room: Int, isOptional: Bool, now: Deadline)
+        -> ShareLedger<Slot>.Admission
+    {
+        guard !isOptional || now >= pausedUntil.load(ordering: .relaxed) else { return .refused }
         let admission = slots.withLock { $0.admit(slot, of: owner, limit: min(room, maxOpen)) }
-        if admission != .refused { opened.add() }
+        if admission != .refused, case .lane = slot { opened.add() }
         return admission
     }
 
@@ -48,8 +56,12 @@ final class NodeLanes: Sendable {
 
 extension PrometheusText {
     mutating func add(_ lanes: NodeLanes) {
+        let slots = lanes.all
+        let own = slots.count { if case .lane = $0 { true } else { false } }
         begin("piko_upstreams_lanes", .gauge, "Open lanes: extra connections for large transfers.")
-        sample(lanes.count)
-        add([lanes.opened, lanes.broken])
+        sample(own)
+        begin("piko_upstreams_passed_connections", .gauge, "Connections of agents that this node carries to a peer.")
+        sample(slots.count - own)
+        add([lanes.opened, lanes.broken, lanes.passed])
     }
 }

@@ -329,6 +329,7 @@ final class ServerTunnel: TunnelSessionHandler {
         if let health = ServiceHealth(code: code) { return condition.take(health) }
         if let outage = ServiceOutage(code: code) { return condition.onOutage(outage) }
         if let error = AgentError(code: code) { return condition.onError(error) }
+        if let reach = NodeReach(rawValue: code) { return condition.onReach(reach) }
         guard code < Self.firstNote else { return }
         retire()
         log.peer(.debug, "upstream going away") {

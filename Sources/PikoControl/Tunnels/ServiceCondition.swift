@@ -15,6 +15,7 @@ final class ServiceCondition {
     /// Called with what the agent reports about a restart.
     var onOutage: (ServiceOutage) -> Void = { _ in }
     var onError: (AgentError) -> Void = { _ in }
+    var onReach: (NodeReach) -> Void = { _ in }
     /// Called when the health of the service or the state of its tunnel changes.
     var onChange: () -> Void = {}
 

@@ -41,7 +41,9 @@ final class UpstreamHandshake: ConnectionHandler {
     private var isAccepted = false
     /// Where the agent is. Within a shared connection, no load balancer has seen the head, so the agent could forge it.
     private lazy var client =
-        outer?.client ?? ClientAddress(peer: peer, head.fields, server.proxy.settings.trustedProxies)
+        outer?.client ?? passed?.client ?? ClientAddress(peer: peer, head.fields, server.proxy.settings.trustedProxies)
+    /// What a member states about a dial that it has passed on; nil for all other dials.
+    private lazy var passed = outer == nil ? server.node.passedDial(in: head) : nil
 
     private init(server: ServerLoop, tunnelID: TunnelID?, grant: TokenGrant?, within shared: SharedConnection? = nil) {
         self.server = server
@@ -95,7 +97,7 @@ final class UpstreamHandshake: ConnectionHandler {
     private enum Progress {
         /// The head stays unread, and is checked again when the connection resumes.
         case waits
-        /// The bytes after the head belong to the tunnel.
+        /// The bytes after the head belong to the tunnel, or to the peer that gets the dial.
         case upgraded
         /// The request was answered, or has moved to another loop.
         case done
@@ -106,6 +108,11 @@ final class UpstreamHandshake: ConnectionHandler {
             return refuse(connection, HandshakeRefusal(404, "this port is for agents, not for clients"))
         }
         if let refusal = AgentRequest.validate(head) { return refuse(connection, refusal) }
+        if PassedDial.isPassed(head.pathAndQuery) {
+            guard let passed, request.continuesTunnel else { return refuse(connection, .notFound) }
+            let isCertified = passed.hasCertificate && connection.isSecure
+            guard isCertified || !server.node.requiresAgentCertificates else { return sendElsewhere(connection) }
+        }
         let route = renewing == nil ? server.node.upstreamRoute(for: head) : nil
         switch authenticate(for: route) {
         case nil: return .waits
@@ -121,6 +128,7 @@ final class UpstreamHandshake: ConnectionHandler {
         case .openSharedConnection: return settle(connection, nil, bytes)
         case .addLane(let secret): return addLane(connection, secret)
         case .addChannelLane(let endpoint, let channel): return addLane(connection, to: endpoint, channel)
+        case .passOn(let node): return pass(connection, to: node)
         case .alreadyConnected: return sendElsewhere(connection)
         case .conflict(let endpoint):
             return conflicts.waits(anyAgent, at: endpoint) ? .waits : refuse(connection, .endpointTaken)
@@ -188,6 +196,7 @@ final class UpstreamHandshake: ConnectionHandler {
         var facts = HandshakeDecision.Facts(nodeID: node.id)
         facts.isDraining = server.isDraining
         facts.conflict = { [self] in node.conflict(of: anyAgent, at: $0) }
+        facts.passing = { [self] in node.conditions(forPassingTo: $0, isDirect: outer == nil && passed == nil) }
         facts.admission = { [self] endpoint in
             for feature in node.hooks.tunnelGuards {
                 let admission = feature.admit(featureRequest, to: endpoint)
@@ -211,7 +220,11 @@ final class UpstreamHandshake: ConnectionHandler {
         ListenerName.named(request.listener, endpoint: endpoint ?? "")
     }
 
-    private var agent: AgentHandshake { AgentHandshake(request, head.fields, grant, from: peer, client: client) }
+    private var agent: AgentHandshake {
+        var agent = AgentHandshake(request, head.fields, grant, from: peer, client: client)
+        agent.via = passed?.via
+        return agent
+    }
 
     /// The agent as it conflicts with all others of an endpoint, not only with duplicates of its device.
     private var anyAgent: AgentHandshake {
@@ -243,6 +256,14 @@ final class UpstreamHandshake: ConnectionHandler {
 
     // MARK: Lanes and tunnels
 
+    private func pass(_ connection: Connection, to node: String) -> Progress {
+        guard server.passedDials.pass(connection, head, of: agent, to: node, isLane: request.lane != nil) else {
+            return sendElsewhere(connection)
+        }
+        finish()
+        return .upgraded
+    }
+
     /// Gives the connection to the channel of the listener's tunnel, if that is on this node.
     private func addLane(_ connection: Connection, to endpoint: String, _ channel: UInt32?) -> Progress {
         guard let channel, let id = listener(endpoint).flatMap(server.node.agents.tunnel(of:)),
@@ -250,6 +271,7 @@ final class UpstreamHandshake: ConnectionHandler {
         else { return sendElsewhere(connection) }
         var response = HandshakeResponse(nodeID: server.node.id)
         response.hasChannels = true
+        response.via = passed?.via
         let answer = WebSocketUpgrade.answer(to: head, response)
         finish()
         server.node.post(to: id) { $0.channel?.add(lane: moving, ofChannel: channel, answer: answer) }
@@ -358,11 +380,8 @@ final class UpstreamHandshake: ConnectionHandler {
     }
 
     private func sendElsewhere(_ connection: Connection) -> Progress {
-        server.node.refusals.upstreams.add("409")
         recordSighting()
-        var response = ErrorResponse(409, "already connected")
-        response.lines = server.node.handshakeResponse.lines
-        return send(response, on: connection)
+        return send(server.node.responseForOtherNode(), on: connection)
     }
 
     @discardableResult
@@ -390,6 +409,8 @@ final class UpstreamHandshake: ConnectionHandler {
                 endpoint ?? "", error, name: grant?.bearer.name ?? owner, from: agent.client.textWithPort)
         }
         var response = ErrorResponse(status, text)
+        // The node that has passed the dial on relays only answers that name this node.
+        if passed != nil { response.lines = server.node.handshakeResponse.lines }
         if let detail = refusal.detail { response.json = JSONValue.object([("error", .text(detail))]).text }
         return send(response, on: connection)
     }

@@ -17,7 +17,7 @@ public enum AgentRequest {
     ///   - origins: web pages that can be agents.
     public init(_ head: RequestHead, isWithinAnother: Bool, origins: [String]) {
         let endpoint = Self.endpoint(head.pathAndQuery)
-        let isConnection = !isWithinAnother && head.pathAndQuery.elementsEqual(Self.prefix.utf8)
+        let isConnection = !isWithinAnother && PassedDial.original(head.pathAndQuery).elementsEqual(Self.prefix.utf8)
         if endpoint == nil, !isConnection {
             self = .refused(status: 404, "not found")
         } else if head.traits.method != .get {
@@ -51,7 +51,7 @@ public enum AgentRequest {
 
     /// The endpoint that the request's target names; nil if it names no valid one.
     public static func endpoint(_ target: UnsafeRawBufferPointer) -> String? {
-        let path = target.prefix { $0 != UInt8(ascii: "?") }
+        let path = PassedDial.original(target).prefix { $0 != UInt8(ascii: "?") }
         guard path.starts(with: prefix.utf8) else { return nil }
         let rest = path.dropFirst(prefix.utf8.count)
         let segments = rest.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)

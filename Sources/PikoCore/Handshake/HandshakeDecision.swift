@@ -15,7 +15,9 @@ public enum HandshakeDecision {
     /// The secret is nil if it is unreadable.
     case addLane(LaneSecret?)
     case addChannelLane(endpoint: String, channel: UInt32?)
-    /// The agent wants a tunnel to another node.
+    /// The dial belongs to a tunnel of this peer.
+    case passOn(node: String)
+    /// The agent wants another node.
     case alreadyConnected
     /// Another agent has this endpoint, and one of the two is exclusive. It may be dead, so the node probes it.
     case conflict(endpoint: String)
@@ -33,6 +35,8 @@ public enum HandshakeDecision {
         /// Whether the listener has a tunnel here that is still selected, or without an endpoint, a shared connection.
         /// nil if the request names no listener.
         public var isConnected: (String?) -> Bool? = { _ in nil }
+        /// Takes the node that the dial names.
+        public var passing: (String) -> PassingConditions = { _ in PassingConditions() }
 
         public init(nodeID: String) { self.nodeID = nodeID }
     }
@@ -51,6 +55,9 @@ public enum HandshakeDecision {
         _ endpoint: String?, _ request: HandshakeRequest, _ authorization: AgentAuthorization, _ facts: Facts
     ) -> Self {
         if let refusal = authorization.refusal(toServe: endpoint) { return .refuse(refusal) }
+        if request.continuesTunnel, let node = request.node, node != facts.nodeID {
+            return !facts.isDraining && facts.passing(node).permitPassing ? .passOn(node: node) : .alreadyConnected
+        }
         if let endpoint {
             let rule = authorization.permissions.access.rule(for: endpoint)
             if let refusal = refusal(of: request, isPublic: rule?.admitsEveryone ?? true) { return .refuse(refusal) }

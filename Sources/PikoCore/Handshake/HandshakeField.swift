@@ -17,6 +17,7 @@ struct HandshakeField {
     static let datagrams = Self("x-piko-datagrams")
     static let exclusive = Self("x-piko-exclusive")
     static let exposure = Self("x-piko-public")
+    static let forNode = Self("x-piko-for-node")
     static let halfClose = Self("x-piko-half-close")
     static let health = Self("x-piko-health")
     static let heartbeat = Self("x-piko-heartbeat")
@@ -32,7 +33,9 @@ struct HandshakeField {
     static let node = Self("x-piko-node")
     static let nodes = Self("x-piko-nodes")
     static let notes = Self("x-piko-notes")
+    static let passed = Self("x-piko-passed")
     static let ports = Self("x-piko-ports")
+    static let proof = Self("x-piko-proof")
     static let proxyProtocol = Self("x-piko-proxy-protocol")
     static let publicURL = Self("x-piko-public-url")
     static let renewal = Self("x-piko-renewal")
@@ -43,6 +46,7 @@ struct HandshakeField {
     static let sticky = Self("x-piko-sticky")
     static let tenant = Self("x-piko-tenant-id")
     static let unchecked = Self("x-piko-unchecked")
+    static let via = Self("x-piko-via")
     static let visited = Self("x-piko-visited")
 }
 

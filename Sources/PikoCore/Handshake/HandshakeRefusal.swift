@@ -22,6 +22,7 @@ public struct HandshakeRefusal: Error, Sendable {
     }
 
     public static let loginRequired = Self(401, "login required")
+    public static let notFound = Self(404, "not found")
     public static let endpointTaken = Self(423, "another agent serves this endpoint")
     public static let shuttingDown = Self(503, "node is shutting down")
 }

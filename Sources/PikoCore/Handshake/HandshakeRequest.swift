@@ -50,6 +50,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var isUnchecked = false
     /// Makes the connection a lane: a LaneSecret, or with an endpoint the number of a UDP channel.
     public var lane: String?
+    /// With `continuesTunnel`: the node that has the tunnel. Any other node passes the dial on to it.
+    public var node: String?
     /// The number of lanes that the agent offers.
     public var lanes = 0
     /// A forward can send UDP packets as datagrams.
@@ -84,6 +86,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         connected = nodes?.map { String(decoding: $0, as: UTF8.self) } ?? []
         isUnchecked = fields.has(.unchecked)
         lane = fields.text(.lane)
+        node = fields.text(.forNode)
         lanes = max(0, fields.text(.lanes, limit: 8).flatMap { Int($0) } ?? 0)
         offersDatagrams = fields.has(.datagrams)
         offersHalfClose = fields.has(.halfClose)
@@ -119,6 +122,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.connected, list: connected)
         writer.add(.unchecked, if: isUnchecked)
         writer.add(.lane, lane)
+        writer.add(.forNode, node)
         writer.add(.lanes, lanes > 0 ? lanes : nil)
         writer.add(.halfClose, if: offersHalfClose)
         writer.add(.heartbeat, if: takesHeartbeats)
@@ -128,6 +132,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     /// nil if the agent sends none, or an unknown one.
     public var service: ServiceProtocol? { serviceName.flatMap(ServiceProtocol.init(rawValue:)) }
     public var allowedClients: AllowedClients? { allow.map { AllowedClients(fieldValue: $0.utf8) } }
+    /// Whether the dial belongs to a tunnel that is open already.
+    public var continuesTunnel: Bool { lane != nil }
     public var usesChannel: Bool { service == .udp && offersChannel }
     /// Without a channel, a UDP session has no room for the caller.
     public var getsCallers: Bool { wantsCallers && (service != .udp || usesChannel) }

@@ -56,6 +56,8 @@ public struct HandshakeResponse: Equatable, Sendable {
     public var laneSecret: String?
     /// The connection has become a lane of a tunnel.
     public var confirmsLane = false
+    /// The node that has passed the dial on, and carries the connection; nil if the agent has reached this one.
+    public var via: String?
     /// To a forward: the listener that holds the session; nil if it cannot be resumed.
     public var listener: String?
     /// To a forward: the agent that serves it, if that is sticky.
@@ -91,6 +93,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         allow = fields.printable(.allow)
         laneSecret = fields.printable(.lanes)
         confirmsLane = fields.printable(.lane) != nil
+        via = fields.text(.via, limit: Self.maxNodeIDLength)
         listener = fields.printable(.listener)
         mark = fields.printable(.mark).flatMap { AgentMark($0) }
     }
@@ -117,6 +120,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         writer.add(.allow, allow)
         writer.add(.lanes, laneSecret)
         writer.add(.lane, if: confirmsLane)
+        writer.add(.via, via)
         writer.add(.listener, listener)
         writer.add(.mark, mark)
         return writer.lines

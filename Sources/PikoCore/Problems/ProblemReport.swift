@@ -28,6 +28,8 @@ public struct ProblemReport: Codable, Equatable, Sendable {
         public static let handshakeFailed = Self(rawValue: "handshake")
         /// Subject: the endpoint, or empty for the node's clients as a whole. Detail: the error.
         public static let suddenRefusals = Self(rawValue: "refusals")
+        /// Subject: the agent.
+        public static let noSecondNode = Self(rawValue: "one node")
         /// Detail: the error.
         public static let webhookFailed = Self(rawValue: "notify")
         /// New certificate files are not used.

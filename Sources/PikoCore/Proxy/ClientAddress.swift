@@ -33,6 +33,13 @@ public struct ClientAddress: Equatable, Sendable {
         isVerified = true
     }
 
+    /// For a dial that another node has passed on, and whose address it has determined.
+    init(stated host: NumericAddress?, port: UInt16, isVerified: Bool) {
+        self.host = host
+        self.port = port
+        self.isVerified = isVerified
+    }
+
     /// The address for rules with `networks`. nil behind a proxy that is not trusted or does not name its client.
     public var verified: NumericAddress? { isVerified ? host : nil }
 

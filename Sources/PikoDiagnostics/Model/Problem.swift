@@ -32,6 +32,7 @@ struct Problem: Equatable, Sendable {
         case callerFails = "caller_fails"
         case reloadRejected = "reload_rejected"
         case agentOutage = "agent_outage"
+        case noSecondNode = "no_second_node"
         case notifyFails = "notify_fails"
         case filesRefused = "files_refused"
         case tokenEnds = "token_ends"

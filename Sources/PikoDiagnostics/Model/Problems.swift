@@ -44,7 +44,7 @@ struct Problems: Sendable {
         causes += Self.agents(nodes, now, isPartitioned: isPartitioned, mass: mass) + Self.pastOutages(nodes)
         causes += Self.reported(nodes) + Self.unhealthyServices(nodes) + Self.settings(nodes, now)
         causes += Self.certificates(nodes, now) + Self.clocks(nodes) + Self.versions(nodes, now)
-        causes += Self.tokens(nodes, now)
+        causes += Self.tokens(nodes, now) + Self.agentsOnOneNode(nodes)
         let traffic = EndpointTraffic.sums(nodes, of: \.failing) {
             listed.contains(Problem.name(.requestsFail, $0)) || listed.contains(Problem.name(.requestsUnanswered, $0))
         }

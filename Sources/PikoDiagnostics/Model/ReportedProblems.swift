@@ -29,7 +29,8 @@ extension Problems {
     }
 
     static func kind(of report: ProblemReport) -> Problem.Kind? {
-        report.service == nil ? problem(report, on: "", .epoch)?.kind : .serviceUnhealthy
+        if report.cause == .noSecondNode { return .noSecondNode }
+        return report.service == nil ? problem(report, on: "", .epoch)?.kind : .serviceUnhealthy
     }
 
     /// Returns nil for the reports of a newer version, and for those that other functions read.
@@ -79,6 +80,23 @@ extension Problems {
             problem.since = group.map(\.since).min()
             return problem
         }
+    }
+
+    /// One entry for all agents that cannot reach a second node.
+    static func agentsOnOneNode(_ nodes: [NodeFacts]) -> [Problem] {
+        let reports = nodes.flatMap(\.reports).filter { $0.cause == .noSecondNode }
+        // An agent may learn only after minutes that the other nodes have left.
+        guard nodes.count > 1, !reports.isEmpty else { return [] }
+
+        let agents = Set(reports.map(\.subject)).sorted()
+        let subject = agents.count == 1 ? "The agent \(agents[0])" : "The agents \(text(agents))"
+        var problem = Problem(.noSecondNode, "", .warning, "\(subject) cannot reach a second node.")
+        problem.why = "Each dial arrives at the same node. If that node fails, requests wait for a new tunnel."
+        problem.advice =
+            "Balance agents by round robin, not by least connections (leastconn), source address or cookie. "
+            + "If an agent dials one node on purpose, set its connect.tunnels to 1."
+        problem.since = reports.map(\.since).min()
+        return [problem]
     }
 
     private static func ofSetup(_ report: ProblemReport, on node: String) -> Problem? {

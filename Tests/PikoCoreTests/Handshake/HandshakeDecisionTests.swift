@@ -48,6 +48,7 @@ private struct Dial {
         case .openSharedConnection: "shared"
         case .addLane(let secret): "lane \(secret?.fieldValue ?? "?")"
         case .addChannelLane(let endpoint, let channel): "lane \(endpoint) \(channel.map { "\($0)" } ?? "?")"
+        case .passOn(let node): "to \(node)"
         case .alreadyConnected: "elsewhere"
         case .conflict(let endpoint): "conflict \(endpoint)"
         case .shuttingDown: "shutting down"
@@ -200,5 +201,38 @@ private struct Dial {
         #expect(count <= 27 && expiry - now < .milliseconds(400))
         #expect(ExpiryNotices.next(before: .distantFuture, now: .epoch) == nil)
         #expect(ExpiryNotices.next(before: .epoch, now: expiry) == nil)
+    }
+}
+
+@Suite struct PassedDialTests {
+    @Test("passed dial: only an authorized lane is passed on, and only if all conditions hold")
+    func conditions() throws {
+        var met = PassingConditions()
+        met.isDirect = true
+        met.hasGossipKeys = true
+        met.peerAccepts = true
+
+        var dial = try Dial()
+        dial.target = .connection
+        dial.request.lane = "0.1.2.3"
+        dial.request.node = "n2"
+        func outcome(_ change: (inout PassingConditions) -> Void) -> String {
+            var conditions = met
+            change(&conditions)
+            return dial.outcome { $0.facts.passing = { [conditions] _ in conditions } }
+        }
+        #expect(outcome { _ in } == "to n2")
+        #expect(outcome { $0.isDirect = false } == "elsewhere")
+        #expect(outcome { $0.hasGossipKeys = false } == "elsewhere")
+        #expect(outcome { $0.peerAccepts = false } == "elsewhere")
+        #expect(outcome { $0.requiresCertificates = true } == "elsewhere")
+        met.proxyHasTLS = true
+        #expect(outcome { $0.requiresCertificates = true } == "to n2")
+
+        dial.facts.passing = { [met] _ in met }
+        #expect(dial.outcome { $0.facts.isDraining = true } == "elsewhere")
+        #expect(dial.outcome { $0.revoked.names = [BearerName("robot")] }.hasPrefix("401"))
+        #expect(dial.outcome { $0.request.node = "n1" } == "lane 0.1.2.3")
+        #expect(dial.outcome { $0.request.lane = nil } == "shared")
     }
 }

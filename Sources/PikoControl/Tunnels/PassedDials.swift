@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: MIT
+// Carries dials to the peers that have their tunnels (see PassedDial). Loop-confined.
+
+import PikoClient
+import PikoCluster
+import PikoCore
+import PikoEngine
+import PikoProxy
+import PikoRuntime
+
+extension ServerNode {
+    /// The statement of a member that passes a dial on; nil for any other request.
+    func passedDial(in head: RequestHead) -> PassedDial? {
+        PassedDial(head, receiver: id) { proof, text in
+            Array(proof.utf8).withUnsafeBytes { proof in
+                cluster.proofs.dialProofs(for: text).contains { Membership.areEqual($0, proof) }
+            }
+        }
+    }
+
+    func conditions(forPassingTo id: String, isDirect: Bool) -> PassingConditions {
+        let peer = cluster.node(id)
+        var conditions = PassingConditions()
+        conditions.isDirect = isDirect
+        conditions.hasGossipKeys = !cluster.proofs.secrets.isEmpty
+        conditions.peerAccepts = peer?.status == .active && peer?.features.contains(PassedDial.feature) == true
+        conditions.requiresCertificates = requiresAgentCertificates
+        conditions.proxyHasTLS = tls.nodes != nil
+        return conditions
+    }
+
+    var requiresAgentCertificates: Bool { !configuration.upstream.tls.clientCAs.isEmpty }
+
+    /// Makes an agent dial again, to reach another node.
+    func responseForOtherNode() -> ErrorResponse {
+        refusals.upstreams.add("409")
+        var response = ErrorResponse(409, "already connected")
+        response.lines = handshakeResponse.lines
+        return response
+    }
+}
+
+/// The connections of agents that one loop carries to peers.
+final class PassedDials {
+    private unowned let server: ServerLoop
+    private var open: [UInt64: DialRelay] = [:]
+    private var lastNumber: UInt64 = 0
+
+    init(server: ServerLoop) { self.server = server }
+
+    var isEmpty: Bool { open.isEmpty }
+
+    /// Takes over the connection of an authenticated agent. The caller consumes the head.
+    /// - Parameter isLane: it gives way to tunnels and clients.
+    /// - Returns: false if the node has no room; the connection is then unchanged.
+    func pass(_ connection: Connection, _ head: RequestHead, of agent: AgentHandshake, to id: String, isLane: Bool)
+        -> Bool
+    {
+        let node = server.node
+        guard let address = node.cluster.node(id).flatMap({ HostPort($0.proxyAddress) }) else { return false }
+
+        lastNumber += 1
+        let number = lastNumber
+        let slot = NodeLanes.Slot.passed(loop: server.index, number: number)
+        let owner = ShareOwner(tenant: agent.tenant, bearer: agent.bearer)
+        guard server.take(slot, for: owner, isOptional: isLane) else {
+            // The agent's next dial finds room.
+            if !isLane { server.lanesGiveWay() }
+            return false
+        }
+
+        let statement = PassedDial(via: node.id, client: agent.client, hasCertificate: node.requiresAgentCertificates)
+        let request = statement.request(passing: head, to: id, at: address.description) {
+            String(decoding: node.cluster.proofs.dialProofs(for: $0).first ?? [], as: UTF8.self)
+        }
+        let relay = DialRelay(connection, of: owner, to: id, isLane: isLane, on: server) { [unowned self] in
+            open[number] = nil
+            node.lanes.leave(slot, isBroken: false)
+            if open.isEmpty, server.isDraining { node.mainThread.wake() }
+        }
+        open[number] = relay
+        relay.send(request, to: address)
+        return true
+    }
+
+    func abort(_ number: UInt64) { open[number]?.abort() }
+
+    /// Their tunnels resend what they lose.
+    func abortLanes() {
+        for relay in Array(open.values) where relay.isLane { relay.abort() }
+    }
+
+    func abortAll() {
+        for relay in Array(open.values) { relay.abort() }
+    }
+}
+
+/// One dial: sends its request to the peer, checks who answers, and then joins both connections.
+private final class DialRelay: ConnectionHandler {
+    /// The peer may have to verify the token.
+    private static let answerTimeout: TimeAmount = .seconds(5)
+    private static let headLimits = HeadLimits(bytes: 16 * 1024, fields: 100)
+
+    let isLane: Bool
+    private let agent: Connection
+    private let owner: ShareOwner
+    private let peerID: String
+    private unowned let server: ServerLoop
+    private let onEnd: () -> Void
+    private var dialer: Dialer?
+    /// Set while its answer is due.
+    private var peer: Connection?
+    private var scanner = HeadScanner()
+    private var timer: Timer?
+    private var relay: Relay?
+
+    /// - Parameter onEnd: runs once, when the agent's connection has closed.
+    init(
+        _ agent: Connection, of owner: ShareOwner, to peerID: String, isLane: Bool, on server: ServerLoop,
+        onEnd: @escaping () -> Void
+    ) {
+        self.agent = agent
+        self.owner = owner
+        self.peerID = peerID
+        self.isLane = isLane
+        self.server = server
+        self.onEnd = onEnd
+        agent.handler = self
+    }
+
+    func send(_ request: HeadText, to address: HostPort) {
+        timer = Timer(on: server.loop) { [unowned self] in fail("no answer") }
+        timer?.arm(Self.answerTimeout)
+
+        let tls = server.node.tls.nodes
+        dialer = Dialer.dial(
+            host: address.host, port: address.port, timeout: NodePool.dialTimeout, tls: tls?.context,
+            serverName: tls?.serverName, on: server.loop
+        ) { [self] result in
+            dialer = nil
+            switch result {
+            case .failure(let error): fail(error.description)
+            case .success(let connection):
+                peer = connection
+                connection.handler = self
+                connection.watchPeer()
+                connection.write(head: request)
+                connection.startReading()
+            }
+        }
+    }
+
+    func abort() {
+        if let relay { relay.abort() } else { agent.abort() }
+    }
+
+    func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        // What the agent sends early stays buffered for the relay.
+        guard connection === peer else { return 0 }
+
+        switch scanner.next(bytes) {
+        case .needsMore where bytes.count <= Self.headLimits.bytes: return 0
+        case .head(let count) where isFromHandshake(UnsafeRawBufferPointer(rebasing: bytes[..<count])):
+            agent.write(bytes)
+            join(connection)
+        default: fail("the proxy port has refused the dial")
+        }
+        return bytes.count
+    }
+
+    /// Other answers, such as a 404 for a wrong proof or a 503 of the proxy port, would mislead the agent.
+    private func isFromHandshake(_ bytes: UnsafeRawBufferPointer) -> Bool {
+        var request = RequestTraits()
+        request.method = .get
+        request.isUpgrade = true
+
+        let head = ResponseHead(limits: Self.headLimits)
+        return head.parse(bytes, answering: request) == nil && HandshakeResponse(head.fields).nodeID == peerID
+    }
+
+    private func join(_ connection: Connection) {
+        peer = nil
+        timer = nil
+        agent.bufferOwner = owner
+        connection.bufferOwner = owner
+        server.node.lanes.passed.add()
+        relay = Relay.join(agent, connection) { [self] _ in
+            relay = nil
+            onEnd()
+        }
+    }
+
+    private func fail(_ reason: String) {
+        dropPeer()
+        server.upstreamLog.peer(.info, "dial not passed on") {
+            $0.add("node_id", peerID)
+            $0.add("error", reason)
+        }
+        agent.write(server.node.responseForOtherNode())
+        agent.close()
+    }
+
+    private func dropPeer() {
+        timer = nil
+        dialer?.cancel()
+        dialer = nil
+        peer?.abort()
+        peer = nil
+    }
+
+    func connectionDidEnd(_ connection: Connection) { connection.abort() }
+
+    func connectionDidClose(_ connection: Connection, error: EngineError?) {
+        if connection === peer { return fail(error?.description ?? "closed") }
+        guard connection === agent else { return }
+        dropPeer()
+        onEnd()
+    }
+}

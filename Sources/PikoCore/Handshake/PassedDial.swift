@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: MIT
+// A dial that one node passes on to the node of its tunnel: when that is allowed, and what the peer is told. Pure.
+
+/// What the node that received a dial states about it.
+///
+/// A load balancer picks any node, but a lane must reach that of its tunnel. So the receiver sends the dial to that
+/// peer's proxy port, below a reserved path, and then only copies bytes. The peer checks the token itself. It cannot
+/// see the agent's address or certificate, so it believes this statement, if a proof from a gossip key covers it. The
+/// proof also covers the receiver, the path, the lane and the token. So a captured proof lends the address to no other
+/// token, and is worthless once its tunnel or token has ended.
+public struct PassedDial: Equatable, Sendable {
+    /// What nodes that accept such dials announce by gossip.
+    public static let feature = "dials"
+    /// Precedes the agent's own path.
+    private static let prefix = "/_piko/v1/dial"
+    /// Besides those that begin with `x-piko-`.
+    private static let copiedFields: Set<String> = [
+        "authorization", "user-agent", "origin", "sec-websocket-key", "sec-websocket-version",
+    ]
+    /// Only nodes may set these.
+    private static let nodeFields: Set<String> = [
+        "x-piko-passed", "x-piko-proof", "x-piko-forward", "x-piko-member", "x-piko-node",
+    ]
+
+    /// The node that passes the dial on.
+    public let via: String
+    public let client: ClientAddress
+    /// Whether that node has verified a client certificate of the agent.
+    public let hasCertificate: Bool
+
+    public init(via: String, client: ClientAddress, hasCertificate: Bool) {
+        self.via = via
+        self.client = client
+        self.hasCertificate = hasCertificate
+    }
+
+    /// Reads the statement of a request. Returns nil unless it has a valid proof.
+    /// - Parameter isValid: gets the proof, and the text that it must cover.
+    public init?(_ head: RequestHead, receiver: String, isValid: (_ proof: String, _ text: String) -> Bool) {
+        guard Self.isPassed(head.pathAndQuery), let statement = head.fields.text(.passed, limit: 512),
+            let proof = head.fields.text(.proof, limit: 64),
+            isValid(proof, Self.provenText(statement, head, receiver: receiver))
+        else { return nil }
+
+        let words = statement.split(separator: " ", maxSplits: 4)
+        guard words.count == 5, let port = UInt16(words[1]) else { return nil }
+        client = ClientAddress(stated: NumericAddress(words[0]), port: port, isVerified: words[2] == "1")
+        hasCertificate = words[3] == "1"
+        via = String(words[4])
+    }
+
+    public static func isPassed(_ target: UnsafeRawBufferPointer) -> Bool {
+        target.starts(with: "\(prefix)\(AgentRequest.prefix)".utf8)
+    }
+
+    /// The target that the agent has sent.
+    static func original(_ target: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+        isPassed(target) ? UnsafeRawBufferPointer(rebasing: target.dropFirst(prefix.utf8.count)) : target
+    }
+
+    /// The request for the peer.
+    /// - Parameters:
+    ///   - head: the agent's request.
+    ///   - authority: the address of the peer's proxy port.
+    ///   - prove: returns the proof for a text.
+    public func request(passing head: RequestHead, to receiver: String, at authority: String, prove: (String) -> String)
+        -> HeadText
+    {
+        let isVerified = client.verified != nil
+        let host = client.host?.description ?? "-"
+        let statement = "\(host) \(client.port) \(isVerified ? 1 : 0) \(hasCertificate ? 1 : 0) \(via)"
+        var writer = HandshakeWriter()
+        writer.add(.passed, statement)
+        writer.add(.proof, prove(Self.provenText(statement, head, receiver: receiver)))
+
+        let target = Self.prefix + String(decoding: head.pathAndQuery, as: UTF8.self)
+        var request: HeadText = "GET \(target) HTTP/1.1\r\nHost: \(authority)\r\n\(writer.lines)"
+        for index in 0..<head.fields.count {
+            let field = head.fields[index]
+            let name = String(decoding: field.name, as: UTF8.self).lowercased()
+            guard Self.copiedFields.contains(name) || name.hasPrefix("x-piko-") && !Self.nodeFields.contains(name)
+            else { continue }
+            request += "\(name): \(String(decoding: field.value, as: UTF8.self))\r\n"
+        }
+        return "\(request)Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+    }
+
+    private static func provenText(_ statement: String, _ head: RequestHead, receiver: String) -> String {
+        // A malformed token is refused by the token check.
+        let token = try? head.presentedToken().token
+        let fields = [
+            original(head.pathAndQuery), head.fields.value(of: .secWebSocketKey),
+            head.fields.value(named: HandshakeField.lane.name), token,
+        ]
+        let lines = fields.map { field in field.map { String(decoding: $0, as: UTF8.self) } ?? "" }
+        return ([receiver, statement] + lines).joined(separator: "\n")
+    }
+}
+
+/// What decides whether a node passes a dial on. If it does not, the agent gets a 409 and dials again.
+public struct PassingConditions {
+    /// The agent has dialled this node itself, with a connection of its own. So a dial is passed on only once.
+    public var isDirect = false
+    public var hasGossipKeys = false
+    /// The named node is an active member, and announces `PassedDial.feature`.
+    public var peerAccepts = false
+    /// The agents' port has `client_cas`.
+    public var requiresCertificates = false
+    public var proxyHasTLS = false
+
+    public init() {}
+
+    /// Without TLS between the nodes, the statement about a certificate would be weaker than the certificate.
+    var permitPassing: Bool { isDirect && hasGossipKeys && peerAccepts && (proxyHasTLS || !requiresCertificates) }
+}
