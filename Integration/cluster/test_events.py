@@ -61,10 +61,7 @@ ROWS = {
     "the forward restarts by Docker": FORWARD_RESTART,
     "the forward restarts by systemd": replace(FORWARD_RESTART, supervisor="systemd"),
     "kill -9 of a node": Row(events.node_crash, pause=5, detection=1, **NODE_FAULT),
-    "kill -9 of the agent": Row(
-        events.agent_crash, pause=10, detection=1, breaks=("websocket", *RESUMABLE),
-        fails_today="behind an ingress, the sessions of a dead agent wait for connect.resume",
-    ),
+    "kill -9 of the agent": Row(events.agent_crash, pause=10, detection=1, breaks=("websocket", *RESUMABLE)),
     "a node loses power": Row(
         events.power_loss, pause=10, paused=RESUMABLE, detection=5, **NODE_FAULT
     ),

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: MIT
 # A TCP connection whose agent is gone for good ends. One whose agent only lost its connections to the nodes continues.
 
-import signal
 import threading
 import time
 
 import pytest
 from harness.durations import timed
+from harness.tokens import SECRET, token
 from harness.usage import eventually
 from peer.balancer import FakeBalancer
 from peer.service import Service
@@ -26,30 +26,99 @@ def session(forward):
     return wire
 
 
-@pytest.mark.parametrize("power_cut", [False, True])
+def kill(agent):
+    agent.kill()
+    agent.checked = True
+
+
+def is_waiting(client, seconds):
+    client.settimeout(seconds)
+    try:
+        client.fill()
+    except TimeoutError:
+        return True
+    finally:
+        client.settimeout(60)
+    return False
+
+
+SHARING = pytest.mark.parametrize(
+    "flags", [[], pytest.param(["--connect.share"], marks=pytest.mark.slow)], ids=["alone", "shared"]
+)
+
+
+@SHARING
 @timed(15)
-def test_a_session_ends_when_its_agent_was_killed(piko, power_cut, limit):
-    """Another agent of the endpoint does not help: it does not know the session. After a power cut, the nodes see that
-    from the agent's next process."""
+def test_a_session_ends_when_the_direct_connection_of_its_agent_closes(piko, flags, limit):
     with Service(raw=True, handler=echo) as service:
         first, second = piko.servers(2)
-        victim = piko.agent("tcp", second, "db", service.addr)
+        victim = piko.agent("tcp", second, "db", service.addr, *flags)
         with session(piko.forward(first, "db")) as client:
-            piko.agent("tcp", first, "db", service.addr)
-            if power_cut:
-                victim.signal(signal.SIGSTOP)
-                piko.until(second, lambda: second.listeners("db") == 0)
-                piko.agent("tcp", second, "db", service.addr)
-            else:
-                victim.kill()
-            victim.checked = True
+            kill(victim)
             start = time.monotonic()
             assert client.ends() == "reset"
-            took = time.monotonic() - start
-            if power_cut:
-                victim.kill()
-            print(f"ended after {took:.1f} s")
-            assert took < limit
+            assert time.monotonic() - start < limit
+
+
+@SHARING
+@timed(10)
+def test_behind_a_proxy_a_session_ends_when_a_successor_connects_to_any_node(piko, flags, limit):
+    with Service(raw=True, handler=echo) as service:
+        nodes = piko.servers(2)
+        forward = piko.forward(nodes[0], "db")
+        with FakeBalancer(nodes[0].upstream) as one, FakeBalancer(nodes[1].upstream) as other:
+            urls = [f"{piko.scheme}://{balancer.addr}" for balancer in (one, other)]
+            agent = piko.agent("tcp", urls[1], "db", service.addr, *flags)
+            for old, new in ((1, 0), (0, 1)):
+                eventually(lambda old=old: nodes[old].listeners("db") == 1)
+                with session(forward) as client:
+                    kill(agent)
+                    start = time.monotonic()
+                    agent = piko.agent("tcp", urls[new], "db", service.addr, *flags)
+                    assert client.ends() == "reset"
+                    assert time.monotonic() - start < limit
+            piko.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.tokenless("it has tokens of its own")
+def test_only_a_successor_with_the_same_subject_ends_a_session(piko):
+    with Service(raw=True, handler=echo) as service:
+        node = piko.server("--upstream.auth.hmac-secret-key", SECRET)
+        with FakeBalancer(node.upstream) as balancer:
+
+            def start(subject):
+                url, before = f"{piko.scheme}://{balancer.addr}", node.listeners("db")
+                agent = piko.agent("tcp", url, "db", service.addr, "--connect.token", token(sub=subject))
+                eventually(lambda: node.listeners("db") > before)
+                return agent
+
+            victim = start("till")
+            with session(piko.forward(node, "db")) as client:
+                start("scale")
+                kill(victim)
+                assert is_waiting(client, 8)
+                start("till")
+                assert client.ends() == "reset"
+            piko.stop()
+
+
+@pytest.mark.slow
+@SHARING
+def test_a_living_agent_keeps_its_sessions_beside_another_on_its_machine(piko, flags):
+    with Service(raw=True, handler=echo) as service:
+        node = piko.server()
+        with FakeBalancer(node.upstream) as balancer:
+            piko.agent("tcp", f"{piko.scheme}://{balancer.addr}", "db", service.addr, *flags)
+            eventually(lambda: node.listeners("db") == 1)
+            client = session(piko.forward(node, "db"))
+            piko.agent("tcp", node, "db", service.addr)
+        assert is_waiting(client, 8)
+        with FakeBalancer(node.upstream, port=address(balancer.addr)[1]):
+            with client:
+                client.send(b"still here")
+                assert client.read_exact(10) == b"still here"
+            piko.stop()
 
 
 @pytest.mark.long
@@ -61,7 +130,6 @@ def test_sessions_continue_after_the_load_balancer_was_away_for_15_seconds(piko)
         url = f"{piko.scheme}://{balancer.addr}"
         for _ in range(2):
             piko.agent("tcp", url, "db", service.addr)
-        # A node that loses its only agent assumes that the agent was killed.
         eventually(lambda: all(node.listeners("db") == 2 for node in nodes), 60)
         # The forwards reach the nodes, and ask them for the agents all the time.
         forwards = [piko.forward(node, "db") for node in nodes]

@@ -66,8 +66,8 @@ struct TunnelPlan: Sendable {
     static let hurry: TimeAmount = .seconds(10)
     /// Maximum retry delay while the only node of the cluster is shutting down: no other node can accept the tunnel.
     static let loneCeiling: TimeAmount = .seconds(4)
-    /// Maximum retry delay while no tunnel is serving and TCP connections wait for their forwards. If an agent dials no
-    /// node for 20 s, the nodes consider it gone (AgentSearch).
+    /// Maximum retry delay while no tunnel is serving and TCP connections wait for their forwards. If a direct
+    /// connection has closed and no dial follows, the nodes conclude that the agent has exited (AgentSearch).
     static let missedCeiling: TimeAmount = .seconds(2)
     /// While another tunnel is serving, the maximum retry delay is at least this long: there is no hurry, and thousands
     /// of agents may have lost a tunnel at the same moment.

@@ -109,6 +109,7 @@ public struct UpstreamTunnelSettings: Sendable {
         let path = AgentRequest.prefix + names.joined(separator: "/")
         var request = try server.request(path, timeout: timeout)
         request.handshake.tenant = tenantID
+        request.statesAddress = true
         return request
     }
 
@@ -129,6 +130,7 @@ public struct UpstreamTunnelSettings: Sendable {
         (handshake.takesNotes, handshake.takesCertificateNotes) = (true, true)
         handshake.takesKeyNotes = true
         handshake.renewsToken = true
+        handshake.lock = LifeLock.own
         if !machineID.isEmpty { handshake.machineID = machineID }
         handshake.isExclusive = isExclusive
         if isSticky { handshake.stickyService = serviceID }

@@ -447,6 +447,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     public func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
+        if let lock = LifeLock.own?.other(noteCode: code) {
+            if LifeLock.isFree(lock) { session.note(code: code) }
+            return
+        }
+
         switch GoAwayCode(rawValue: code) {
         case .shared?: return handler.tunnelsAreShared(self)
         case .noCertificate?: return handler.tunnels(self, lackCertificate: .refused)

@@ -19,6 +19,8 @@ public struct WebSocketRequest: Sendable {
     var isUpgrade = true
     /// Without an upgrade: if the server expects one, the result is the connection, ready for the next request.
     var keepsConnection = false
+    /// Whether to send `HandshakeRequest.dialled`.
+    var statesAddress = false
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
     /// Time for the whole attempt.
@@ -214,6 +216,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         head += HeadText(fields: request.fields)
         var handshake = request.handshake
         if isLoopback { handshake.lanes = 0 }
+        if request.statesAddress, !isStream { handshake.dialled = answer.peerAddress?.description ?? "proxy" }
         if !request.isUpgrade { handshake.offersHalfClose = false }
         head += handshake.lines
         if request.isUpgrade {

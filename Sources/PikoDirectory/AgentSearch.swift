@@ -1,29 +1,27 @@
 // SPDX-License-Identifier: MIT
-// Finds out whether the agent that holds interrupted TCP connections is gone for good. A closed tunnel proves
-// nothing: a load balancer may have restarted, and the agent connects again, perhaps to another node. So a node that
-// misses an agent tells the others, and a node that has the agent, or hears from it, answers. If none does for 20 s,
-// the agent has dialled no node in that time. It is 3 s if a node has seen that the process has ended. A plain
-// value: events in, notes out. No clock, no sockets.
+// Finds out whether the agent that holds interrupted TCP connections has exited. A plain value: events in, notes out.
 
 import PikoCore
 
-/// The agents that somebody misses, as one node knows it: a forward with an interrupted connection, or an agent that
-/// wants the endpoint for itself.
+/// The agents that a forward misses, or that conflict with an exclusive agent, as one node knows them.
+///
+/// A lost tunnel proves nothing: the agent may connect again, perhaps to another node. So forwards wait until their own
+/// timeout, unless `succession` has proof of the exit. There is one shortcut. If the agent's direct connection was
+/// closed, its kernel has probably done that. A node that misses the agent tells the others, and a node that has it, or
+/// gets a dial from it, answers. If none does for 2.5 s, the agent has exited.
 package struct AgentSearch: Sendable {
-    /// How long nobody may hear of an agent until it counts as gone: 20 s, and a second for news from other nodes.
-    static let maxAbsence: TimeAmount = .seconds(21)
-    /// The same if a node has seen the end of its process. An agent that lives dials again within 2 s.
+    /// An agent that lives dials again within 2 s.
     static let absenceOfEnded: TimeAmount = .milliseconds(2500)
-    /// How long a node remembers such an end.
+    /// How long a node remembers that a direct connection was closed.
     private static let memoryOfEnds: TimeAmount = .seconds(30)
     /// A forward usually finds its agent at once through another node. Only then are the others asked.
     static let pause: TimeAmount = .seconds(1)
-    /// A search ends when no forward has asked for that long. They ask every 6 s. Shorter than `maxAbsence`: older
-    /// nodes do not say that they have the agent.
+    /// A search ends when no forward has asked for that long. They ask every 6 s.
     static let memory: TimeAmount = .seconds(15)
     /// The maximum number of searches. Forwards of further listeners wait until their own timeout.
     static let limit = FixedLimit.agentSearches.value
-    /// How long an agent may return that did not close its tunnel itself: as long as forwards wait.
+    /// How long an agent may return that did not close its tunnel itself. Without `has` for that time, an older node
+    /// would give up after 20 s.
     private static let timeToReturn: TimeAmount = .minutes(2)
     /// How long a sign of life counts, so that `update` notices it.
     private static let sign: TimeAmount = .seconds(2)
@@ -54,7 +52,7 @@ package struct AgentSearch: Sendable {
     private var ends: [ListenerName: Deadline] = [:]
     /// Endpoints about which the other nodes are asked: until when, and whether they know.
     private var lookups: [String: (end: Deadline, isPublished: Bool)] = [:]
-    private var cuts = ConnectionCuts()
+    package var succession = Succession()
 
     package init(localID: String) { self.localID = localID }
 
@@ -79,23 +77,16 @@ package struct AgentSearch: Sendable {
         return admission != .refused
     }
 
-    /// Whether the agent is gone for good.
+    /// Whether the shortcut applies.
     package func isGone(_ name: ListenerName, now: Deadline) -> Bool {
         guard let search = searches[name], let since = search.goneSince else { return false }
-        return now - since >= (search.witnesses.isEmpty ? Self.maxAbsence : Self.absenceOfEnded)
+        return !search.witnesses.isEmpty && now - since >= Self.absenceOfEnded
     }
 
-    /// The process of a listener seems to have ended, or it was something else.
-    package mutating func recordEnd(of name: ListenerName, _ hasEnded: Bool = true, now: Deadline) {
-        ends[name] = hasEnded ? now + Self.memoryOfEnds : nil
-        if hasEnded { sightings[name] = nil }
-    }
-
-    /// The connection of an agent has ended. So has its process, unless other agents behind the same address lose
-    /// theirs in the same moment: then there is a load balancer between them.
-    package mutating func recordAbort(_ name: ListenerName, of process: UInt64?, at host: String?, now: Deadline) {
-        let cut = cuts.note(name, of: process, at: host, now: now)
-        for listener in cut.listeners { recordEnd(of: listener, cut.hasEnded, now: now) }
+    /// The agent's connection was closed, and did not come through a proxy.
+    package mutating func recordClose(of name: ListenerName, now: Deadline) {
+        ends[name] = now + Self.memoryOfEnds
+        sightings[name] = nil
     }
 
     /// The agent has dialled this node, but got no tunnel.
@@ -113,6 +104,13 @@ package struct AgentSearch: Sendable {
     package mutating func receive(
         _ note: AgentNote, isSet: Bool, from node: String, owner: ShareOwner = .unknown, now: Deadline
     ) {
+        switch note {
+        case .lost, .exited:
+            if node != localID { succession.receive(note, isSet: isSet, from: node, owner: owner, now: now) }
+            return
+        case .misses, .has, .ended: break
+        }
+
         let name = note.name
         guard !name.id.isEmpty, searches[name] != nil || isSet, takeSlot(for: name, of: owner) else { return }
         var search = searches[name] ?? Search(since: now)
@@ -123,12 +121,14 @@ package struct AgentSearch: Sendable {
         case (.has, false): search.holders.remove(node)
         case (.ended, true): search.witnesses.insert(node)
         case (.ended, false): search.witnesses.remove(node)
+        case (.lost, _), (.exited, _): break
         }
         searches[name] = search
     }
 
     /// Another node was removed from the cluster.
     package mutating func forget(_ node: String) {
+        succession.forget(node)
         for name in searches.keys {
             searches[name]?.seekers.remove(node)
             searches[name]?.holders.remove(node)
@@ -147,17 +147,18 @@ package struct AgentSearch: Sendable {
             if isOpen != lookup.isPublished { notes.append((.misses(ListenerName(endpoint: endpoint)), isOpen)) }
             lookups[endpoint] = isOpen ? (lookup.end, true) : nil
         }
-        cuts.tidy(now: now)
         if !sightings.isEmpty { sightings = sightings.filter { $0.value > now } }
         if !ends.isEmpty { ends = ends.filter { $0.value > now } }
         for (name, search) in searches {
-            let isHere = sightings[name] != nil || isHere(name)
+            // Older nodes learn of a proof as they do of the shortcut.
+            let hasExited = succession.hasExited(name)
+            let isHere = !hasExited && (sightings[name] != nil || isHere(name))
             let isMissed = search.missedAt.map { now - $0 < Self.memory } ?? false
             let misses = isMissed && !isHere && now - search.since >= Self.pause
             let has = isHere && !search.seekers.subtracting([localID]).isEmpty
             if misses != search.seekers.contains(localID) { notes.append((.misses(name), misses)) }
             if has != search.holders.contains(localID) { notes.append((.has(name), has)) }
-            let saw = ends[name] != nil && !isHere && !search.seekers.isEmpty
+            let saw = (hasExited || ends[name] != nil) && !isHere && !search.seekers.isEmpty
             if saw != search.witnesses.contains(localID) { notes.append((.ended(name), saw)) }
             if isHere || search.seekers.isEmpty || !search.holders.isEmpty {
                 searches[name]?.goneSince = nil

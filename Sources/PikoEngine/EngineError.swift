@@ -18,6 +18,7 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
     public static let reset = EngineError(code: Int32(CUV_E_RESET))
     public static let aborted = EngineError(code: Int32(CUV_E_ABORTED))
     public static let limit = EngineError(code: Int32(CUV_E_LIMIT))
+    public static let sessionLost = EngineError(code: Int32(CUV_E_SESSION_LOST))
     public static let goingAway = EngineError(code: Int32(CUV_E_GOING_AWAY))
     public static let closed = EngineError(code: Int32(CUV_E_CLOSED))
     public static let refused = EngineError(code: Int32(CUV_E_REFUSED))

@@ -8,6 +8,7 @@ import Testing
 @testable import PikoDirectory
 
 private let name = ListenerName(id: "Kfh9QIsMVZcl6xEPYxPHzW8SZ8w=", endpoint: "my db")
+private let lost = LostAgent(name, lock: AgentLock(scope: "machine", number: 7))
 
 /// Three nodes. News takes up to a second.
 private struct Nodes {
@@ -15,6 +16,8 @@ private struct Nodes {
     /// The nodes where the agent has a tunnel.
     var holders: Set<Int> = []
     var now: UInt64 = 1000
+    /// The node of another agent on the same machine, and whether that agent finds the lock free.
+    var neighbour: (node: Int, findsFree: Bool)?
     private var news: [(at: UInt64, note: AgentNote, isSet: Bool, from: Int)] = []
 
     /// A forward asks these nodes again and again. Returns how long it took until one said that the agent is gone.
@@ -24,7 +27,8 @@ private struct Nodes {
             now += 100
             for node in asked where !holders.contains(node) {
                 searches[node].miss(name, now: .at(now))
-                if searches[node].isGone(name, now: .at(now)) { return now - start }
+                let hasExited = searches[node].succession.hasExited(name)
+                if hasExited || searches[node].isGone(name, now: .at(now)) { return now - start }
             }
             turn()
         }
@@ -39,7 +43,11 @@ private struct Nodes {
         }
         for node in searches.indices {
             let isHere = holders.contains(node)
-            for (note, isSet) in searches[node].update(now: .at(now), isHere: { _ in isHere }) {
+            let actions = searches[node].succession.update(now: .at(now))
+            if let neighbour, neighbour.node == node, neighbour.findsFree, actions.questions == [lost] {
+                searches[node].succession.recordFree(lost.lock, at: name.endpoint, now: .at(now))
+            }
+            for (note, isSet) in actions.notes + searches[node].update(now: .at(now), isHere: { _ in isHere }) {
                 receive(note, isSet, node, at: node)
                 news.append((now + 1000, note, isSet, node))
             }
@@ -52,39 +60,62 @@ private struct Nodes {
 }
 
 @Suite struct AgentSearchTests {
-    @Test("search: an agent that nobody hears of is gone after 20 s")
-    func gone() {
+    @Test("search: the absence of an agent alone proves nothing")
+    func absent() {
         var nodes = Nodes()
-        let time = nodes.ask([0, 1], milliseconds: 60_000) ?? 0
-        #expect(time >= 20_000 && time < 25_000)
+        #expect(nodes.ask([0, 1], milliseconds: 300_000) == nil)
     }
 
-    @Test("search: an agent that continued a connection through an older node is not gone when it breaks again")
-    func olderNodes() {
+    @Test("search: an agent has exited if its direct connection was closed and no dial follows")
+    func shortcut() {
         var nodes = Nodes()
-        #expect(nodes.ask([0], milliseconds: 3000) == nil)
-        nodes.holders = [0, 1, 2]  // the connection continues, so no forward asks
-        _ = nodes.ask([0], milliseconds: 22_000)
-        nodes.holders = []
-        #expect(nodes.ask([0], milliseconds: 3000) == nil)
+        nodes.searches[2].recordClose(of: name, now: .at(nodes.now))
+        #expect((2500...5000).contains(nodes.ask([0, 1], milliseconds: 60_000) ?? 0))
     }
 
-    @Test("search: an agent with a tunnel to another node is not gone")
+    @Test("search: the shortcut does not apply to an agent with a tunnel to another node")
     func elsewhere() {
         var nodes = Nodes()
         nodes.holders = [2]
+        nodes.searches[0].recordClose(of: name, now: .at(nodes.now))
         #expect(nodes.ask([0, 1], milliseconds: 120_000) == nil)
     }
 
-    @Test("search: an agent that returns after 15 s is not gone, until it ends too")
-    func back() {
+    @Test("search: a neighbour on another node proves the exit once the lock is free, and not before")
+    func proof() {
         var nodes = Nodes()
-        #expect(nodes.ask([0], milliseconds: 15_000) == nil)
-        nodes.holders = [1]
-        #expect(nodes.ask([0, 2], milliseconds: 40_000) == nil)
-        nodes.holders = []  // it ends, too
-        let time = nodes.ask([0, 2], milliseconds: 60_000) ?? 0
-        #expect(time >= 20_000 && time < 25_000)
+        nodes.searches[1].recordSighting(name, hadTunnel: true, now: .at(nodes.now))
+        nodes.searches[1].succession.recordLoss(of: lost, now: .at(nodes.now))
+        nodes.neighbour = (2, false)
+        #expect(nodes.ask([0], milliseconds: 60_000) == nil)
+        nodes.neighbour = (2, true)
+        #expect((1...2000).contains(nodes.ask([0], milliseconds: 60_000) ?? 0))
+        _ = nodes.ask([], milliseconds: 700_000)
+        #expect(nodes.searches.allSatisfy { !$0.succession.hasExited(name) })
+    }
+
+    @Test("search: a free lock of another scope or endpoint is no proof, and questions end")
+    func strangers() {
+        var succession = Succession()
+        succession.recordLoss(of: lost, now: 0)
+        succession.recordFree(AgentLock(scope: "other", number: 7), at: name.endpoint, now: 0)
+        succession.recordFree(lost.lock, at: "other", now: 0)
+        #expect(!succession.hasExited(name))
+        #expect(succession.update(now: 0).notes.map(\.isSet) == [true])
+        let last = succession.update(now: 120_000)
+        #expect(last.notes.map(\.isSet) == [false] && last.questions.isEmpty)
+    }
+
+    @Test("search: after a proof, an older node that misses the agent gets `ended` instead of `has`")
+    func olderNodes() {
+        var search = AgentSearch(localID: "a")
+        search.recordSighting(name, hadTunnel: true, now: 0)
+        search.receive(.misses(name), isSet: true, from: "old", now: 0)
+        #expect(search.update(now: 100) { _ in false }.map(\.note) == [.has(name)])
+        search.receive(.has(name), isSet: true, from: "a", now: 100)
+        search.receive(.exited(lost), isSet: true, from: "b", now: 200)
+        let notes = search.update(now: 300) { _ in false }
+        #expect(notes.map(\.note) == [.has(name), .ended(name)] && notes.map(\.isSet) == [false, true])
     }
 
     @Test("search: it ends when nobody asks")

@@ -16,6 +16,7 @@
 #include "cuv_stream.h"
 #include "cuv_tcp.h"
 #include "cuv_lanes.h"
+#include "cuv_life_lock.h"
 #include "cuv_listener.h"
 #include "cuv_unix.h"
 #include "cuv_status.h"

@@ -10,6 +10,8 @@ extension AgentNote {
         case .misses(let name): GossipKey.missesPrefix + name.text
         case .has(let name): GossipKey.hasPrefix + name.text
         case .ended(let name): GossipKey.endedPrefix + name.text
+        case .lost(let agent): GossipKey.lostPrefix + agent.joinedName.text
+        case .exited(let agent): GossipKey.exitedPrefix + agent.joinedName.text
         }
     }
 
@@ -26,6 +28,10 @@ extension AgentNote {
             self = .has(name)
         } else if let name = name(after: GossipKey.endedPrefix) {
             self = .ended(name)
+        } else if let agent = name(after: GossipKey.lostPrefix).flatMap(LostAgent.init(joinedName:)) {
+            self = .lost(agent)
+        } else if let agent = name(after: GossipKey.exitedPrefix).flatMap(LostAgent.init(joinedName:)) {
+            self = .exited(agent)
         } else {
             return nil
         }

@@ -37,6 +37,8 @@ enum GossipKey {
     static let missesPrefix = "_internal:misses:"
     static let hasPrefix = "_internal:has:"
     static let endedPrefix = "_internal:ended:"
+    static let lostPrefix = "_internal:lost:"
+    static let exitedPrefix = "_internal:exited:"
     static let left = "_internal:left"
     static let compact = "_internal:compact"
     /// Higher versions are an error of the sender: a node could not write any newer ones.

@@ -88,7 +88,8 @@ extension ServerNode {
 
     /// Returns what this node must publish or take back by gossip. Called several times a second.
     func updateSearch(now: Deadline) -> [(note: AgentNote, isSet: Bool)] {
-        directory.search { search in search.update(now: now) { agents.tunnel(toHolder: $0) != nil } }
+        let notes = directory.search { search in search.update(now: now) { agents.tunnel(toHolder: $0) != nil } }
+        return notes + updateSuccession(now: now)
     }
 
     /// What peers have to know about an endpoint.

@@ -377,26 +377,27 @@ final class ServerLoop: EndingLoop {
             noteHealth(of: tunnel)
         }
         tunnel.condition.onReach = { [unowned self, unowned tunnel] in report($0, of: tunnel) }
+        tunnel.condition.onFreeLock = { [unowned self, unowned tunnel] lock in
+            node.directory.search { $0.succession.recordFree(lock, at: tunnel.endpoint, now: loop.now) }
+        }
         tunnel.condition.onError = { [unowned self, unowned tunnel] in outcomes.record($0, of: tunnel) }
         tunnel.condition.onOutage = { [unowned self, unowned tunnel] in
             tunnel.condition.take($0, queueTimeout: upstreams.queueTimeout, on: loop)
         }
         node.storedAgents.recordOnline(ListenerName(endpoint: tunnel.endpoint))
-        tunnel.onSilence = { [unowned self, id = tunnel.id] isSilent in
-            if isSilent { proxy.isSilent(id) }
-            upstreams.probeDidEnd(of: id)
+        tunnel.onSilence = { [unowned self, unowned tunnel] isSilent in
+            if isSilent {
+                seekSuccessor(of: tunnel)
+                proxy.isSilent(tunnel.id)
+            }
+            upstreams.probeDidEnd(of: tunnel.id)
         }
         node.problems.record(.connected, of: tunnel.agent, at: tunnel.endpoint)
         if let bearer = tunnel.agent.bearer {
             remember(tunnel, isOpen: true)
             node.audit.note("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.client.text)
         }
-        if let listener = tunnel.resumes {
-            node.storedAgents.recordOnline(listener)
-            node.loops.post { [agent = tunnel.agent, endpoint = tunnel.endpoint] in
-                $0.endPredecessors(of: agent, at: endpoint)
-            }
-        }
+        if let listener = tunnel.resumes { node.storedAgents.recordOnline(listener) }
         node.note(tunnel.service.speaks, of: tunnel.endpoint)
         if tunnel.service.speaks == .tls,
             let reason = node.configuration.denialOfAnonymousClients(at: tunnel.endpoint, by: access.permissions.access)
@@ -410,17 +411,6 @@ final class ServerLoop: EndingLoop {
         if isDraining { tunnel.end() }
     }
 
-    /// Another process has opened a tunnel from the same address. Silent ones of its predecessor will not answer any
-    /// more, unless they do so soon.
-    func endPredecessors(of agent: AgentHandshake, at endpoint: String) {
-        for tunnel in tunnels(of: endpoint)
-        where tunnel.isSilent && tunnel.agent.process != agent.process
-            && tunnel.agent.address?.host == agent.address?.host
-        {
-            tunnel.awaitSuccessor(on: loop)
-        }
-    }
-
     func didClose(_ tunnel: ServerTunnel, _ error: EngineError?) {
         node.refusals.agentFaults.count(endedBy: error)
         tunnels[tunnel.id.session] = nil
@@ -431,19 +421,7 @@ final class ServerLoop: EndingLoop {
         upstreams.probeDidEnd(of: tunnel.id)
         // An agent of a node that leaves moves to another one.
         if tunnel.agent.bearer != nil, !isDraining || node.otherNodes.isEmpty { remember(tunnel, isOpen: false) }
-        // Unless the agent closed the tunnel itself, it may only have lost its network.
-        let (service, isLost) = (tunnel.service, tunnel.isSilent || error?.cause == .unreachable)
-        let mayReturn = !service.returnsSoon || service.isBehindProxy || isLost
-        if let listener = tunnel.resumes {
-            if mayReturn, !tunnel.hasSuccessor {
-                node.directory.search { $0.recordSighting(listener, hadTunnel: true, now: loop.now) }
-            } else {
-                node.directory.search {
-                    $0.recordAbort(listener, of: tunnel.agent.process, at: tunnel.agent.address?.host, now: loop.now)
-                }
-                if tunnel.hasSuccessor { node.storedAgents.recordOffline(listener) }
-            }
-        }
+        recordLoss(of: tunnel, error: error)
         if tunnels.isEmpty { node.mainThread.wake() }
     }
 

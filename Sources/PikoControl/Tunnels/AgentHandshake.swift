@@ -8,8 +8,8 @@ import PikoRuntime
 
 /// The verified handshake of one connection. It stays on its node; lists and peers get a `FleetAgent`.
 package struct AgentHandshake: Sendable {
-    /// The peer of its connection, which may be a load balancer. The records of devices and the search for lost agents
-    /// compare it, so it must not change with `proxy.trusted_proxies`.
+    /// The peer of its connection, which may be a load balancer. The records of devices compare it, so it must not
+    /// change with `proxy.trusted_proxies`.
     package var address: SocketAddress?
     /// Where the agent is: for rules, logs and status pages.
     package var client = ClientAddress.unknown
@@ -17,6 +17,12 @@ package struct AgentHandshake: Sendable {
     var shownAddress: String? { client.host == nil ? nil : client.textWithPort }
     /// The node that has passed the dial on; nil if the agent has reached this one.
     var via: String?
+    /// A proxy carries the connection, so its close shows nothing about the agent.
+    var isBehindProxy = false
+    /// The connection is a stream of a shared one.
+    var isNested = false
+    /// In the scope of its machine, tenant and subject; nil if the agent holds none.
+    var lock: AgentLock?
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
     /// What its token or login permits; nil if the port asks for none.
@@ -70,6 +76,7 @@ package struct AgentHandshake: Sendable {
         machineID = request.machineID ?? request.process
         device = bearer?.isDevice == true ? bearer?.subject : nil
         visited = request.visited
+        lock = request.lock.flatMap { AgentLock($0, of: self) }
     }
 
     /// `endpoint`: nil if the request names none.

@@ -20,12 +20,8 @@ struct AnnouncedService {
     var proxyProtocol: ProxyProtocol?
     /// Carries the clients of a UDP service; nil if each has a stream of its own.
     var channel: ServerChannel?
-    /// A load balancer stands between the agent and this node, so a closed connection says nothing of the agent.
-    var isBehindProxy = false
     /// Names the agent if clients return to it.
     var mark: AgentMark?
-    /// Whether the agent dials a node every few seconds while resumable connections wait for it.
-    var returnsSoon = false
     /// Whether the agent wants to know the caller of each stream.
     var wantsCallers = false
 }
@@ -46,14 +42,6 @@ final class ServerTunnel: TunnelSessionHandler {
         case told
         /// No longer selected; open streams continue.
         case retired
-    }
-
-    /// Another process that may have taken the agent's place.
-    private enum Successor {
-        case none
-        /// It has come from the agent's address. The agent has until then to answer.
-        case possible(Timer)
-        case certain
     }
 
     /// GOAWAY code.
@@ -94,7 +82,7 @@ final class ServerTunnel: TunnelSessionHandler {
     private var stage = Stage.serving
     /// Whether this node has asked the agent to leave, so that its end is no news.
     private(set) var wasSentAway = false
-    private var wasClosedByNode = false
+    private(set) var wasClosedByNode = false
     private var hasOldKey = false
     /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
     private(set) var isEndAnnounced = false
@@ -109,7 +97,6 @@ final class ServerTunnel: TunnelSessionHandler {
     private var expiryWatch: TokenExpiry?
     /// Takes a stream in which the agent presents a renewed token; nil if the agent does not do that.
     var onRenewal: ((Connection, ServerTunnel) -> Void)?
-    private var successor = Successor.none
     /// Closes the tunnel after `deny`.
     private var denialTimer: Timer?
     /// Called with the result of a ping that requests may wait for: true if the agent is silent.
@@ -291,22 +278,6 @@ final class ServerTunnel: TunnelSessionHandler {
         if condition.isStopping { registry.setStopping(id) }
     }
 
-    /// Time for a silent agent to answer after another process has come from its address.
-    private static let lastChance: TimeAmount = .seconds(2)
-
-    /// Ends the tunnel if the agent stays silent.
-    func awaitSuccessor(on loop: EventLoop) {
-        guard case .none = successor else { return }
-        let timer = Timer(on: loop) { [unowned self] in
-            successor = isSilent ? .certain : .none
-            if isSilent { abort() }
-        }
-        successor = .possible(timer)
-        timer.arm(Self.lastChance)
-    }
-
-    var hasSuccessor: Bool { if case .certain = successor { true } else { false } }
-
     /// Agents open streams only to renew their token.
     func session(_ session: TunnelSession, didAccept stream: Connection) {
         guard let onRenewal else { return faults.count(.stream) }
@@ -330,6 +301,7 @@ final class ServerTunnel: TunnelSessionHandler {
         if let outage = ServiceOutage(code: code) { return condition.onOutage(outage) }
         if let error = AgentError(code: code) { return condition.onError(error) }
         if let reach = NodeReach(rawValue: code) { return condition.onReach(reach) }
+        if let lock = agent.lock?.other(noteCode: code) { return condition.onFreeLock(lock) }
         guard code < Self.firstNote else { return }
         retire()
         log.peer(.debug, "upstream going away") {
@@ -342,7 +314,6 @@ final class ServerTunnel: TunnelSessionHandler {
         self.session = nil
         expiryWatch = nil
         denialTimer = nil
-        if !hasSuccessor { successor = .none }
         condition.end()
         registry.leave(id)
         log.peer(wasSentAway ? log.detail : .info, .upstreamDisconnected) {

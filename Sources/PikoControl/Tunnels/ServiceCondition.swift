@@ -16,6 +16,8 @@ final class ServiceCondition {
     var onOutage: (ServiceOutage) -> Void = { _ in }
     var onError: (AgentError) -> Void = { _ in }
     var onReach: (NodeReach) -> Void = { _ in }
+    /// The agent has found the lock of another process free.
+    var onFreeLock: (AgentLock) -> Void = { _ in }
     /// Called when the health of the service or the state of its tunnel changes.
     var onChange: () -> Void = {}
 

@@ -91,6 +91,10 @@ final class TunnelIndex: Sendable {
         state.withLock { $0.tunnels[ListenerName(endpoint: endpoint)]?.map(\.id) ?? [] }
     }
 
+    func tunnels(of endpoint: String, where isWanted: (AgentHandshake) -> Bool) -> [TunnelID] {
+        state.withLock { $0.tunnels[ListenerName(endpoint: endpoint)] ?? [] }.filter { isWanted($0.agent) }.map(\.id)
+    }
+
     /// The newest tunnel of a listener on this node, even if it is no longer selected.
     func tunnel(of listener: ListenerName) -> TunnelID? {
         state.withLock { $0.tunnels[listener.place]?.last { $0.listener == listener }?.id }

@@ -100,8 +100,6 @@ struct TunnelOpener {
     }
 
     private func applyExtensions(to tunnel: ServerTunnel, _ listener: ListenerName?) {
-        tunnel.service.returnsSoon = request.resumption == .returnsSoon
-        tunnel.service.isBehindProxy = head.fields.value(of: .xForwardedFor) != nil
         tunnel.service.speaks = request.service
         tunnel.service.wantsCallers = request.getsCallers
         if request.usesChannel { tunnel.service.channel = ServerChannel(of: tunnel, on: server) }

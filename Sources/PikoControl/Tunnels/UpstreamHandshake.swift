@@ -223,7 +223,17 @@ final class UpstreamHandshake: ConnectionHandler {
     private var agent: AgentHandshake {
         var agent = AgentHandshake(request, head.fields, grant, from: peer, client: client)
         agent.via = passed?.via
+        agent.isNested = shared != nil
+        agent.isBehindProxy = outer?.isBehindProxy ?? isBehindProxy
         return agent
+    }
+
+    /// A TCP proxy adds no header, and only newer agents state the address that they have dialled.
+    private var isBehindProxy: Bool {
+        if passed != nil || head.fields.value(of: .xForwardedFor) != nil { return true }
+        guard let dialled = request.dialled else { return false }
+        guard let address = HostPort(dialled), let own = connection?.localAddress else { return true }
+        return address.port != own.port || NumericAddress(ignoringZone: address.host) != NumericAddress(own)
     }
 
     /// The agent as it conflicts with all others of an endpoint, not only with duplicates of its device.

@@ -8,12 +8,17 @@ public enum AgentNote: Hashable, Sendable {
     case misses(ListenerName)
     /// The listener that another node misses has a tunnel here, or was heard a moment ago.
     case has(ListenerName)
-    /// The process of the listener that another node misses has ended.
+    /// The direct connection of the listener that another node misses has closed, so its process has probably exited.
     case ended(ListenerName)
+    /// The listener's tunnel to this node was lost. Each node asks possible successors about its lock.
+    case lost(LostAgent)
+    /// A successor has reported that the lock is free.
+    case exited(LostAgent)
 
     public var name: ListenerName {
         switch self {
         case .misses(let name), .has(let name), .ended(let name): name
+        case .lost(let agent), .exited(let agent): agent.listener
         }
     }
 }

@@ -6,7 +6,7 @@ public struct HandshakeRequest: Equatable, Sendable {
     /// How an agent resumes TCP sessions.
     public enum Resumption: String, Sendable {
         case supported = "1"
-        /// The agent also reconnects soon after it has lost a tunnel.
+        /// The agent also reconnects soon after it has lost a tunnel. Only older nodes distinguish that.
         case returnsSoon = "2"
     }
 
@@ -17,6 +17,10 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var listener: String?
     /// Random for each agent process, so that it does not conflict with itself.
     public var process: String?
+    /// What the agent's process holds while it lives; nil if it holds nothing.
+    public var lock: AgentLock?
+    /// The address that the agent's socket is connected to. If it is not the node's, a proxy is in between.
+    public var dialled: String?
     /// Whether the agent understands `GoAwayCode.shared`, and the codes about certificates.
     public var takesNotes = false
     public var takesCertificateNotes = false
@@ -67,6 +71,8 @@ public struct HandshakeRequest: Equatable, Sendable {
         tenant = fields.text(.tenant) ?? ""
         listener = fields.text(.listener)
         process = fields.text(.agent)
+        lock = fields.printable(.lock).flatMap { AgentLock($0) }
+        dialled = fields.text(.dialled, limit: 128)
         takesNotes = fields.text(.notes) == "1"
         takesCertificateNotes = fields.text(.certificateNotes) == "1"
         takesKeyNotes = fields.has(.keyNotes)
@@ -104,6 +110,8 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.datagrams, if: offersDatagrams)
         writer.add(.listener, listener)
         writer.add(.agent, process)
+        writer.add(.lock, lock)
+        writer.add(.dialled, dialled)
         writer.add(.notes, if: takesNotes)
         writer.add(.certificateNotes, if: takesCertificateNotes)
         writer.add(.keyNotes, if: takesKeyNotes)

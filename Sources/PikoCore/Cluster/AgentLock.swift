@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: MIT
+// The lock that an agent's process holds in its kernel for as long as it lives. A plain value.
+
+public struct AgentLock: Hashable, Sendable, CustomStringConvertible {
+    /// A number fits into the code of a go away frame.
+    public static let numbers: Range<UInt32> = 0..<1 << 24
+    private static let notePrefix: UInt32 = 2 << 24
+    private static let maxScopeLength = 64
+
+    /// Only an agent with the same scope can tell whether the lock is free. An agent sends a digest of its machine;
+    /// nodes add the tenant and the subject.
+    public let scope: String
+    public let number: UInt32
+
+    public init(scope: String, number: UInt32) {
+        assert(Self.numbers.contains(number))
+        self.scope = scope
+        self.number = number
+    }
+
+    /// Reads a `description`.
+    public init?(_ text: some StringProtocol) {
+        let parts = text.split(separator: ".")
+        guard parts.count == 2, parts[0].utf8.count <= Self.maxScopeLength, let number = UInt32(parts[1], radix: 16),
+            Self.numbers.contains(number)
+        else { return nil }
+        self.init(scope: String(parts[0]), number: number)
+    }
+
+    public var description: String { "\(scope).\(String(number, radix: 16))" }
+
+    /// Whether the holder of this lock is another process, which can see the other lock.
+    public func canCheck(_ other: AgentLock) -> Bool { scope == other.scope && number != other.number }
+
+    /// The note with which a node asks whether the lock is free. An agent sends the same note back if it is.
+    public var noteCode: UInt32 { Self.notePrefix | number }
+
+    /// The lock of this scope that a note is about; nil for other notes.
+    public func other(noteCode code: UInt32) -> AgentLock? {
+        code >> 24 == Self.notePrefix >> 24 ? AgentLock(scope: scope, number: code ^ Self.notePrefix) : nil
+    }
+}
+
+/// A listener whose tunnel was lost while clients depended on it, and the lock of its process.
+public struct LostAgent: Hashable, Sendable {
+    /// Its public name.
+    public let listener: ListenerName
+    public let lock: AgentLock
+
+    public init(_ listener: ListenerName, lock: AgentLock) {
+        self.listener = listener
+        self.lock = lock
+    }
+
+    /// For gossip: the lock and the listener's id as one id.
+    public var joinedName: ListenerName { ListenerName(id: "\(lock),\(listener.id)", endpoint: listener.endpoint) }
+
+    public init?(joinedName name: ListenerName) {
+        let parts = name.id.split(separator: ",")
+        guard parts.count == 2, let lock = AgentLock(parts[0]) else { return nil }
+        self.init(ListenerName(id: String(parts[1]), endpoint: name.endpoint), lock: lock)
+    }
+}
