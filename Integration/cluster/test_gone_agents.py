@@ -71,6 +71,7 @@ def test_behind_a_proxy_a_session_ends_when_a_successor_connects_to_any_node(pik
             agent = piko.agent("tcp", urls[1], "db", service.addr, *flags)
             for old, new in ((1, 0), (0, 1)):
                 eventually(lambda old=old: nodes[old].listeners("db") == 1)
+                eventually(lambda: any(node["upstreams"] for node in nodes[0].nodes))
                 with session(forward) as client:
                     kill(agent)
                     start = time.monotonic()

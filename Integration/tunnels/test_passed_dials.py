@@ -46,6 +46,7 @@ def test_a_node_checks_the_token_and_passes_the_dial_on_within_its_limit(piko): 
     agent, lane = tunnel(home)
     with agent:
         eventually(lambda: status(front, *lane, OWN) == 101)
+        front.counts(CARRIED, 0)
         assert status(front, *lane) == 401
         assert "upstream refused" not in home.log
         assert status(front, *lane, bearer(token(sub="scale"))) == 403
