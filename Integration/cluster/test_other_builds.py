@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# The core needs no diagnostics, and it shares a cluster with nodes that have no directory of agents.
+# The core needs no diagnostics, and it works with the nodes and agents of an earlier commit.
 
 import json
 import os
@@ -9,8 +9,15 @@ import sys
 import pytest
 from harness import builds, older
 from harness.piko import ROOT
+from harness.tokens import SECRET, soon, token
 from harness.usage import eventually
+from peer.agent import FakeAgent, dial_tunnel
+from peer.balancer import FakeBalancer
 from peer.client import fetch
+from peer.service import Service, echo
+from peer.websocket import Refused
+from peer.wire import Wire, connect
+from support.gossip_keys import OLD, keys
 
 WHY = "the other programs get their own flags"
 pytestmark = [
@@ -58,3 +65,64 @@ def test_a_mixed_cluster_routes_both_ways_and_agrees_on_an_offline_agent(piko, s
         agent.checked = True
     eventually(lambda: states() == dict.fromkeys(homes, "offline"))
     eventually(lambda: offline(new) == offline(old) == sorted(homes), 30)
+
+
+def mixed_cluster(piko, *flags):
+    flags = [*flags, *keys(OLD), "--grace-period", "1s"]
+    new = piko.server("--cluster.node-id", "new", *flags)
+    old = older.start(piko, builds.earlier(), "--cluster.node-id", "old", "--cluster.join", new.gossip, *flags)
+    eventually(lambda: new.active == old.active == 2)
+    return new, old
+
+
+def test_no_dial_is_passed_to_or_by_an_earlier_node(piko):
+    new, old = mixed_cluster(piko)
+    for name, home, front in (("old", old, new), ("new", new, old)):
+        with FakeAgent(home.upstream, "web", echo, headers=[("x-piko-lanes", "4")]) as agent:
+            lane = [("x-piko-lane", agent.ws.head.get("x-piko-lanes").decode()), ("x-piko-for-node", name)]
+            with pytest.raises(Refused) as refusal:
+                dial_tunnel(front.upstream, "", lane)
+            assert refusal.value.status == 409
+            dial_tunnel(home.upstream, "", lane).close()
+    assert "dial not passed on" not in new.log
+
+
+def test_with_an_earlier_node_or_agent_a_renewed_token_opens_a_new_tunnel(piko, service):
+    new, old = mixed_cluster(piko, "--upstream.auth.hmac-secret-key", SECRET, "--upstream.auth.leeway", "0s")
+    file = piko.directory / "agent.token"
+    file.write_text(token(sub="till", exp=soon(4)))
+    flags = ["--connect.token-file", file, "--connect.tunnels", "1"]
+    piko.agent("http", old, "at-old", service.addr, *flags)
+    piko.agent("http", new, "at-new", service.addr, *flags, prefix=older.prefix(builds.earlier()))
+    file.write_text(token(sub="till"))
+
+    for node, name in ((old, "at-old"), (new, "at-new")):
+        node.wait_line(lambda line: line["msg"] == "upstream token expired")
+        eventually(lambda node=node, name=name: fetch(node.proxy, name).status == 200)
+        assert node.log.count("upstream connected") == 2
+
+
+@pytest.mark.parametrize("sign", ["a successor", "the close of an earlier agent"])
+def test_an_earlier_node_learns_that_an_agent_has_exited(piko, sign):
+    def repeat(connection):
+        while data := connection.read_some():
+            connection.send(data)
+
+    new, old = mixed_cluster(piko)
+    with Service(raw=True, handler=repeat) as service, FakeBalancer(new.upstream) as balancer:
+        url = f"http://{balancer.addr}"
+        if sign == "a successor":
+            agent = piko.agent("tcp", url, "db", service.addr)
+        else:
+            agent = piko.agent("tcp", new, "db", service.addr, prefix=older.prefix(builds.earlier()))
+        eventually(lambda: new.listeners("db") == 1)
+
+        with Wire(connect(piko.forward(old, "db").addr, 15)) as client:
+            client.send(b"ping")
+            assert client.read_exact(4) == b"ping"
+            agent.kill()
+            agent.checked = True
+            if sign == "a successor":
+                piko.agent("tcp", url, "db", service.addr)
+            assert client.ends() == "reset"
+        piko.stop()

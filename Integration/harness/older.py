@@ -19,14 +19,17 @@ class OlderNode(Node):
         self.end(signal.SIGTERM, 70)
 
 
+def prefix(program):
+    """Runs another program. The shell drops the program under test, which comes next."""
+    return ["sh", "-c", 'shift; exec "$0" "$@"', program]
+
+
 def start(piko, program, *flags):
     """Starts a node with another program. It gets only flags that every version knows."""
     addresses = {port: f"127.0.0.1:{free_port()}" for port in ("proxy", "upstream", "admin", "gossip")}
     words = [word for port, addr in addresses.items()
              for word in (f"--{'cluster.' if port == 'gossip' else ''}{port}.bind-addr", addr)]
-    # The shell drops the program under test, which comes next.
-    prefix = ["sh", "-c", 'shift; exec "$0" "$@"', program]
-    node = piko.start(OlderNode, "older", ["server", *words, *flags], prefix)
+    node = piko.start(OlderNode, "older", ["server", *words, *flags], prefix(program))
     vars(node).update(addresses)
     piko.until(node, lambda: node.alive)
     return node
