@@ -39,20 +39,25 @@ SIZE = 3
 
 class Deployment:
     """`supervisor`: docker or systemd, for all piko processes. `grace`: their grace period in seconds. `node_env`: more
-    variables for each node, by its number. `ingress`: haproxy or nginx.
+    variables for each node, by its number. `ingress`: haproxy or nginx. Only with nginx: `size`, the number of nodes,
+    and `leastconn`, which balances agents by least connections.
 
     `nodes`, `agent`, `device` and `forward` are daemons. `office`, `plant` and `laptop` are sites."""
 
-    def __init__(self, directory, loops, supervisor="docker", grace=3, node_env=None, ingress="haproxy"):
+    def __init__(
+        self, directory, loops, supervisor="docker", grace=3, node_env=None, ingress="haproxy", size=SIZE,
+        leastconn=False,
+    ):
         self.directory, self.supervisor, self.grace = directory, supervisor, grace
         self.node_env = node_env or {}
+        self.size, self.leastconn = size, leastconn
         self.start_ingress = INGRESSES[ingress]
         self.piko = Piko(directory, loops, tokens=False)
         self.daemons = []
         self.cleanup = contextlib.ExitStack()
 
     def start(self):
-        self.network = Network(self.directory, SIZE)
+        self.network = Network(self.directory, self.size)
         self.cleanup.callback(self.network.close)
         self.office, self.plant, self.laptop = map(self.network.site, ("office", "plant", "laptop"))
         self.start_provider()
@@ -96,18 +101,19 @@ class Deployment:
             self.cleanup.callback(tls.trusted.pop, address)
 
     def start_cluster(self):
-        self.cluster = Cluster(self.piko, self.network, SIZE)
+        self.cluster = Cluster(self.piko, self.network, self.size)
         timeout = float(self.production.compose["x-node"]["stop_grace_period"].removesuffix("s"))
         self.nodes = self.cluster.members = [
             Server(
                 self.cluster, number, self.production, self.supervise("server", timeout), self.grace,
                 {**self.env, **self.node_env.get(number, {})},
             )
-            for number in range(SIZE)
+            for number in range(self.size)
         ]
         self.daemons += self.nodes
         self.start_nodes()
-        self.ingress = self.start_ingress(self.production, self.network)
+        options = {"leastconn": True} if self.leastconn else {}
+        self.ingress = self.start_ingress(self.production, self.network, **options)
         self.cleanup.callback(self.ingress.close)
         self.ingress.wait_up(self.nodes, 30)
 
@@ -231,8 +237,10 @@ class Deployment:
     def settle(self, timeout=60.0):
         """Waits until the ingress uses every running node, and each endpoint has its two tunnels, known to all."""
         self.ingress.wait_up(self.cluster.living, timeout)
+        # Least connections may lead every dial to the same node.
+        enough = {1, 2} if self.leastconn else {2}
         try:
-            eventually(lambda: set(self.tunnels().values()) == {2} and not self.cluster.disagreements(), timeout)
+            eventually(lambda: set(self.tunnels().values()) <= enough and not self.cluster.disagreements(), timeout)
         except AssertionError:
             raise AssertionError(f"not settled: {self.tunnels()}, {self.cluster.disagreements()}") from None
 

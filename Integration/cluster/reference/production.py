@@ -72,10 +72,13 @@ class Server(Daemon, Member):
         network, folder = cluster.place, cluster.piko.directory / self.id
         shutil.copytree(production.directory / "config", folder)
         self.config, self.state = folder / "server.yaml", folder / "state"
-        command = production.compose["services"][self.id]["command"].replace("/etc/piko", str(folder))
+        # Further nodes are like the first one.
+        service = self.id if self.id in production.compose["services"] else "node-1"
+        command = production.compose["services"][service]["command"].replace("/etc/piko", str(folder))
         command = command.replace("/run/secrets/secret", str(production.secret("secret"))).split()
         env = {
-            **production.environment(self.id),
+            **production.environment(service),
+            "NODE_ID": self.id,
             **{f"NODE_{peer + 1}": network.between(peer) for peer in range(cluster.size)},
             "NODE_ADDRESS": network.between(number),
             "INGRESS": network.HUB,
@@ -120,13 +123,15 @@ class Ingress(Balancer):
 class Nginx(Process):
     """docker/ingress/nginx.conf instead of HAProxy, with the changes that its first lines ask for."""
 
-    def __init__(self, production: Production, network: Network) -> None:
+    def __init__(self, production: Production, network: Network, leastconn: bool = False) -> None:
         text, directory = (ROOT / "docker/ingress/nginx.conf").read_text(), network.directory
         for line in re.findall(r"^# +(sysctl .*)", text, re.MULTILINE):
             run("ip", "netns", "exec", network.hub, *line.split())
 
         nodes = [network.front(number) for number in range(len(network.names))]
         text = re.sub(r"server 127.0.0.1(.*)", lambda line: " ".join(f"server {node}{line[1]}" for node in nodes), text)
+        if leastconn:
+            text = text.replace("upstream agents {", "upstream agents { least_conn;")
         text = re.sub(r"/etc/nginx/piko.\w+", str(production.secret("certificate")), text)
         paths = f"access_log off; client_body_temp_path {directory}/body; proxy_temp_path {directory}/proxy;"
         config = directory / "nginx.conf"
