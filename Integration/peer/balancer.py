@@ -25,6 +25,7 @@ class FakeBalancer:
             while True:
                 client, _ = self.listener.accept()
                 node = self.dial()
+                node.settimeout(None)  # the timeout is for the dial, and must not cut an idle tunnel
                 for source, sink in ((client, node), (node, client)):
                     threading.Thread(target=self.copy, args=(source, sink), daemon=True).start()
 
