@@ -83,8 +83,8 @@ def test_the_peer_believes_a_statement_only_with_its_proof_and_checks_the_token_
     home = piko.server(*FLAGS, *keys(NEW, OLD), "--cluster.node-id", "home")
     statement = "192.0.2.7 4711 1 0 front"
 
-    def answer(headers, proven=statement, secret=OLD, receiver="home", captured=None):
-        key, covered = base64.b64encode(os.urandom(16)).decode(), dict(captured or headers)
+    def answer(headers, proven=statement, secret=OLD, receiver="home", captured=None, nonce=None):
+        key, covered = base64.b64encode(nonce or os.urandom(16)).decode(), dict(captured or headers)
         jwt = covered.get(OWN[0], "").removeprefix("Bearer ")
         text = "\n".join([receiver, proven, "/piko/v1/upstream/", key, covered.get("x-piko-lane", ""), jwt])
         proof = derived(bytes.fromhex(secret), text.encode(), b"piko dial", 16).hex()
@@ -97,7 +97,7 @@ def test_the_peer_believes_a_statement_only_with_its_proof_and_checks_the_token_
 
     agent, lane = tunnel(home)
     with agent:
-        assert answer([*lane, OWN]) == 101
+        assert [answer([*lane, OWN], nonce=bytes(16)) for _ in range(2)] == [101, 404], "a replay"
         assert answer([*lane, OWN], proven="192.0.2.8 4711 1 0 front") == 404
         assert answer([*lane, OWN], secret="0c" * 32) == 404
         assert answer([*lane, OWN], receiver="other") == 404
@@ -120,8 +120,9 @@ def test_agents_that_reach_one_node_only_are_one_warning_until_they_reach_a_seco
     with FakeBalancer(home.upstream) as balancer:
         for endpoint in ("web", "shop"):
             piko.agent("http", f"http://{balancer.addr}", endpoint, service.addr)
+        piko.agent("http", home, "direct", service.addr)
         [warning] = eventually(warnings, 70)
         assert warning["level"] == "soon" and "leastconn" in json.dumps(warning)
         balancer.addrs = iter([other.upstream] * 100)
-        eventually(lambda: not warnings(), 60)
+        eventually(lambda: not warnings(), 60, "no warning, although one agent dials its node directly")
         piko.stop()

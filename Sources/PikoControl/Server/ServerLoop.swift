@@ -350,7 +350,8 @@ final class ServerLoop: EndingLoop {
 
     private func report(_ reach: NodeReach, of tunnel: ServerTunnel) {
         let key = "\(tunnel.id.session)"
-        guard reach == .oneNodeOnly else { return node.reports.remove(.noSecondNode, key) }
+        // Without a load balancer in between, the agent's URL names this node on purpose.
+        guard reach == .oneNodeOnly, tunnel.agent.isBehindProxy else { return node.reports.remove(.noSecondNode, key) }
         let agent = FleetAgent(tunnel.agent, endpoint: tunnel.endpoint).label
         node.reports.add(.noSecondNode, agent.text, "", key: key, for: .max)
     }

@@ -18,6 +18,7 @@ final class NodeLanes: Sendable {
         case passed(loop: Int, number: UInt64)
     }
 
+    let usedProofs = Mutex(UsedProofs())
     private let slots = Mutex(ShareLedger<Slot>())
     private let pausedUntil = Atomic(Deadline.distantPast)
     private let maxOpen = Int(clamping: SystemLimits.descriptors / 4)

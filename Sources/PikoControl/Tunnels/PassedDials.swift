@@ -7,6 +7,7 @@ import PikoCore
 import PikoEngine
 import PikoProxy
 import PikoRuntime
+import Synchronization
 
 extension ServerNode {
     /// The statement of a member that passes a dial on; nil for any other request.
@@ -16,6 +17,12 @@ extension ServerNode {
                 cluster.proofs.dialProofs(for: text).contains { Membership.areEqual($0, proof) }
             }
         }
+    }
+
+    /// The same, but only once for each proof.
+    func acceptPassedDial(in head: RequestHead) -> PassedDial? {
+        guard let dial = passedDial(in: head), lanes.usedProofs.withLock({ $0.record(dial) }) else { return nil }
+        return dial
     }
 
     func conditions(forPassingTo id: String, isDirect: Bool) -> PassingConditions {

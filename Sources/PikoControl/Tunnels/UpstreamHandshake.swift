@@ -43,7 +43,7 @@ final class UpstreamHandshake: ConnectionHandler {
     private lazy var client =
         outer?.client ?? passed?.client ?? ClientAddress(peer: peer, head.fields, server.proxy.settings.trustedProxies)
     /// What a member states about a dial that it has passed on; nil for all other dials.
-    private lazy var passed = outer == nil ? server.node.passedDial(in: head) : nil
+    private lazy var passed = outer == nil ? server.node.acceptPassedDial(in: head) : nil
 
     private init(server: ServerLoop, tunnelID: TunnelID?, grant: TokenGrant?, within shared: SharedConnection? = nil) {
         self.server = server

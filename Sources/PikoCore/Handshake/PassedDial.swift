@@ -7,7 +7,7 @@
 /// peer's proxy port, below a reserved path, and then only copies bytes. The peer checks the token itself. It cannot
 /// see the agent's address or certificate, so it believes this statement, if a proof from a gossip key covers it. The
 /// proof also covers the receiver, the path, the lane and the token. So a captured proof lends the address to no other
-/// token, and is worthless once its tunnel or token has ended.
+/// token. The peer accepts each proof once (`UsedProofs`).
 public struct PassedDial: Equatable, Sendable {
     /// What nodes that accept such dials announce by gossip.
     public static let feature = "dials"
@@ -27,6 +27,8 @@ public struct PassedDial: Equatable, Sendable {
     public let client: ClientAddress
     /// Whether that node has verified a client certificate of the agent.
     public let hasCertificate: Bool
+    /// Empty unless the statement was read from a request.
+    fileprivate var proof = ""
 
     public init(via: String, client: ClientAddress, hasCertificate: Bool) {
         self.via = via
@@ -47,6 +49,7 @@ public struct PassedDial: Equatable, Sendable {
         client = ClientAddress(stated: NumericAddress(words[0]), port: port, isVerified: words[2] == "1")
         hasCertificate = words[3] == "1"
         via = String(words[4])
+        self.proof = proof
     }
 
     public static func isPassed(_ target: UnsafeRawBufferPointer) -> Bool {
@@ -94,6 +97,30 @@ public struct PassedDial: Equatable, Sendable {
         ]
         let lines = fields.map { field in field.map { String(decoding: $0, as: UTF8.self) } ?? "" }
         return ([receiver, statement] + lines).joined(separator: "\n")
+    }
+}
+
+/// The proofs of the last passed dials that a node has accepted, so that a captured request cannot be replayed. A time
+/// in the proof would do the same, but would fail when the nodes' clocks differ.
+public struct UsedProofs: Sendable {
+    /// At least so many are remembered.
+    private static let generationSize = 16384
+
+    private var current: Set<Int> = []
+    private var previous: Set<Int> = []
+
+    public init() {}
+
+    /// Returns false if the dial's proof was used before.
+    public mutating func record(_ dial: PassedDial) -> Bool {
+        let key = dial.proof.hashValue
+        guard !previous.contains(key), current.insert(key).inserted else { return false }
+
+        if current.count >= Self.generationSize {
+            previous = current
+            current = []
+        }
+        return true
     }
 }
 

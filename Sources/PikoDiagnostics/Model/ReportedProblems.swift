@@ -94,7 +94,7 @@ extension Problems {
         problem.why = "Each dial arrives at the same node. If that node fails, requests wait for a new tunnel."
         problem.advice =
             "Balance agents by round robin, not by least connections (leastconn), source address or cookie. "
-            + "If an agent dials one node on purpose, set its connect.tunnels to 1."
+            + "If an agent reaches one node on purpose, set its connect.tunnels to 1."
         problem.since = reports.map(\.since).min()
         return [problem]
     }
