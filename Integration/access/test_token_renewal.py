@@ -5,13 +5,17 @@ import os
 import time
 
 import pytest
+from harness.customer import echoes, mirror, session
 from harness.tokens import endpoints, soon
 from peer.client import Client
+from peer.link import Link
 from peer.service import Service
 from support.revoke import GUARDS, revoke
 
 pytestmark = pytest.mark.tokenless("it has tokens of its own")
 RENEWED = "upstream token renewed"
+# One open stream fills a tunnel.
+FULL = ["--upstream.limits.streams-per-session", "1"]
 
 
 def echo_upgrade(conn, head):
@@ -24,7 +28,7 @@ class Stage:
     """A node, an agent whose token expires soon, and an upgraded connection through both."""
 
     def __init__(self, piko, service, *flags):
-        self.node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", "--grace-period", "1s")
+        self.node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", "--grace-period", "1s", *FULL)
         self.path, self.expiry = piko.directory / "agent.token", soon(5)
         self.write(endpoints("web", sub="till", jti="first", exp=self.expiry))
         self.agent = piko.agent(
@@ -91,3 +95,20 @@ def test_a_tunnel_ends_with_its_old_token_if_the_new_one_is_refused(piko, echoin
         assert stage.expiry <= time.time() < stage.expiry + 3
     assert stage.agent.log.count("renewed token not accepted") == 1
     assert RENEWED not in stage.node.log
+
+
+@pytest.mark.slow
+def test_the_revocation_of_a_replaced_token_resets_no_session(piko):
+    node, path = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", "--grace-period", "1s"), piko.directory / "token"
+    path.write_text(endpoints("db", sub="till", jti="first", exp=soon(6)))
+    with Service(mirror, raw=True) as service, Link(node.upstream) as link:
+        piko.agent("tcp", f"{piko.scheme}://{link.addr}", "db", service.addr, "--connect.token-file", path)
+        node.wait_line(lambda line: line["msg"] == "upstream connected")
+        with session(piko.forward(node, "db").addr) as client:
+            path.write_text(endpoints("db", sub="till", jti="second"))
+            node.wait_line(lambda line: line["msg"] == RENEWED)
+            assert revoke(piko, node, "first").child.returncode == 0
+            link.drop()
+            time.sleep(1)
+            assert echoes(client)
+        piko.stop()

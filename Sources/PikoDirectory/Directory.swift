@@ -12,6 +12,8 @@ import PikoCore
 package struct Directory: Sendable {
     package enum Event: Sendable {
         case tunnelOpened(TunnelID, endpoint: String, agent: FleetAgent)
+        /// The names under which the tunnel's agent can be revoked from now on.
+        case tokenRenewed(TunnelID, endpoint: String, names: [BearerName])
         /// Its agent has sent a report, or it has gone silent, drains or has closed.
         case tunnelChanged(TunnelID, endpoint: String, TunnelState)
         /// A node, perhaps this one, announces its number of tunnels.
@@ -81,6 +83,7 @@ package struct Directory: Sendable {
         case .tunnelOpened(let id, let endpoint, let agent):
             local.open(id, endpoint: endpoint, agent: agent)
             effects.append(.announce(endpoint: endpoint))
+        case .tokenRenewed(let id, let endpoint, let names): local.setRevocableNames(names, of: id, endpoint: endpoint)
         case .tunnelChanged(let id, let endpoint, let state): changeTunnel(id, of: endpoint, to: state, now: now)
         case .tunnels(let node, let endpoint, let count): setTunnels(count, of: endpoint, on: node, now: now)
         case .mark(let node, let endpoint, let mark, let isSet): set(mark, to: isSet, of: endpoint, on: node, now: now)

@@ -25,7 +25,7 @@ package struct LocalAgents: Sendable {
     struct Tunnel: Sendable {
         let id: TunnelID
         /// Without endpoints and nodes, which would cost two allocations for each tunnel.
-        let agent: FleetAgent
+        var agent: FleetAgent
         var state = TunnelState.serving(.healthy)
     }
 
@@ -86,6 +86,11 @@ package struct LocalAgents: Sendable {
         agent.nodes = []
         servingCounts.add(1, to: agent.id)
         tunnels[endpoint, default: []].append(Tunnel(id: id, agent: agent))
+    }
+
+    mutating func setRevocableNames(_ names: [BearerName], of id: TunnelID, endpoint: String) {
+        guard let index = tunnels[endpoint]?.firstIndex(where: { $0.id == id }) else { return }
+        tunnels[endpoint]?[index].agent.revocableNames = names
     }
 
     /// Returns the tunnel as it was before; nil if it is unknown.

@@ -76,7 +76,9 @@ static yamux_stream *accept_stream(cuv_yamux *session, const cw_yamux_header *sy
     bool bare = syn->type == CW_YAMUX_WINDOW;
     if (id > session->peer_last_id) session->peer_last_id = id;
     // Streams are accepted after our GO_AWAY too, because the peer may not have read it yet.
-    bool room = session->alive < session->max_streams;
+    // An agent can renew its token even if its tunnel is full.
+    bool is_renewal = !session->client && session->peer_serves_late && session->alive == session->max_streams;
+    bool room = session->alive < session->max_streams || is_renewal;
     yamux_stream *stream = room ? yamux_stream_new(session, id, NULL, NULL) : NULL;
     if (!stream) {
         refuse(session, id);

@@ -287,7 +287,9 @@ final class ServerLoop: EndingLoop {
                 openConnections.remove(relay)
                 resumables?.remove(relay)
                 // An agent ends its direction only when the session is over.
-                if let session, !relay.hasSecondEnded { node.withInterruptedSessions { $0.add(session) } }
+                if !relay.hasSecondEnded, let tunnel, let session = session?.withCurrentAgent(of: tunnel) {
+                    node.withInterruptedSessions { $0.add(session) }
+                }
                 relays[ObjectIdentifier(relay)] = nil
             }
             relay = nil

@@ -13,7 +13,7 @@ struct ResumableSession: Sendable {
     let reset: SessionReset
     let owner: ShareOwner
     private let client: Principal
-    private let agent: Principal
+    private var agent: Principal
     private let tenant: String?
 
     /// Returns nil unless both the forward and the agent can resume.
@@ -22,8 +22,15 @@ struct ResumableSession: Sendable {
         reset = SessionReset(ticket: ticket.next, holder: holder)
         owner = tunnel.owner
         self.client = client
-        agent = Principal(tunnel.agent.grant, from: tunnel.agent.client.verified, isConnected: true)
+        agent = tunnel.agent.principal
         tenant = tunnel.permit.tenant
+    }
+
+    /// The agent may have renewed its token since the session began.
+    func withCurrentAgent(of tunnel: ServerTunnel) -> Self {
+        var session = self
+        session.agent = tunnel.agent.principal
+        return session
     }
 
     /// Ignores expiry and logout, because the session may resume with a renewed token or a new login.

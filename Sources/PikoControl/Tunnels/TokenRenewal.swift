@@ -2,11 +2,13 @@
 // Replaces the token of an open tunnel. The handshake has verified the new one. Loop-confined.
 
 import PikoCore
+import PikoDirectory
 import PikoEngine
 import PikoRuntime
 
 extension AgentHandshake {
     var holder: TunnelHolder { TunnelHolder(tenant: tenant, grant: grant) }
+    var principal: Principal { Principal(grant, from: client.verified, isConnected: true) }
 
     fileprivate func with(tokenOf other: AgentHandshake) -> AgentHandshake {
         var renewed = self
@@ -61,6 +63,7 @@ extension ServerLoop {
 
         tunnel.agent = tunnel.agent.with(tokenOf: agent)
         tunnel.expire(at: agent.grant?.disconnect ?? .distantFuture)
+        node.directory.handle(.tokenRenewed(tunnel.id, endpoint: tunnel.endpoint, names: agent.grant?.names ?? []))
         // Otherwise a revocation of the old token would still end the tunnel, with its connection.
         if let shared = tunnel.sharedConnection, refusal(of: agent, toContinue: shared) == nil {
             shared.agent = shared.agent.with(tokenOf: agent)
