@@ -50,6 +50,8 @@ package struct AgentSearch: Sendable {
     private var sightings: [ListenerName: Deadline] = [:]
     /// Listeners whose processes have ended, as far as this node has seen, with the time until which it remembers them.
     private var ends: [ListenerName: Deadline] = [:]
+    /// The listeners in `ends`, by their shared connection. Its dials name no listener.
+    private var sharers: [ListenerName: Set<ListenerName>] = [:]
     /// Endpoints about which the other nodes are asked: until when, and whether they know.
     private var lookups: [String: (end: Deadline, isPublished: Bool)] = [:]
     package var succession = Succession()
@@ -84,7 +86,9 @@ package struct AgentSearch: Sendable {
     }
 
     /// The agent's connection was closed, and did not come through a proxy.
-    package mutating func recordClose(of name: ListenerName, now: Deadline) {
+    /// - Parameter connection: the name of the shared connection that has carried the tunnel.
+    package mutating func recordClose(of name: ListenerName, within connection: ListenerName? = nil, now: Deadline) {
+        if let connection { sharers[connection, default: []].insert(name) }
         ends[name] = now + Self.memoryOfEnds
         sightings[name] = nil
     }
@@ -93,6 +97,7 @@ package struct AgentSearch: Sendable {
     /// - Parameter hadTunnel: instead, its tunnel has ended in a way that does not show that the agent has ended.
     package mutating func recordSighting(_ name: ListenerName, hadTunnel: Bool = false, now: Deadline) {
         sightings[name] = max(sightings[name] ?? .distantPast, now + (hadTunnel ? Self.timeToReturn : Self.sign))
+        for listener in sharers[name] ?? [] where listener != name { recordSighting(listener, now: now) }
     }
 
     /// Lets the other nodes ask the endpoint's agents whether they are still there.
@@ -149,6 +154,7 @@ package struct AgentSearch: Sendable {
         }
         if !sightings.isEmpty { sightings = sightings.filter { $0.value > now } }
         if !ends.isEmpty { ends = ends.filter { $0.value > now } }
+        if !sharers.isEmpty { sharers = sharers.filter { $0.value.contains { ends[$0] != nil } } }
         for (name, search) in searches {
             // Older nodes learn of a proof as they do of the shortcut.
             let hasExited = succession.hasExited(name)

@@ -8,8 +8,7 @@ import PikoCore
 /// A lost tunnel does not show whether its agent lives, but the agent's kernel knows: it frees the agent's lock. Only
 /// another process on that machine can look, and it may be connected to other nodes. So the node that loses a tunnel
 /// publishes `lost`. Each node then asks its agents of that endpoint with the same scope, again and again, and
-/// publishes `exited` when one finds the lock free. A living agent holds its lock, so `lost` is never harmful, and
-/// need not be withdrawn when the agent returns.
+/// publishes `exited` when one finds the lock free. A living agent holds its lock, so `lost` is never harmful.
 package struct Succession: Sendable {
     /// How long a successor is looked for: as long as forwards wait by default.
     static let searchTime: TimeAmount = .minutes(2)
@@ -46,11 +45,16 @@ package struct Succession: Sendable {
 
     package func hasExited(_ listener: ListenerName) -> Bool { exits[listener] != nil }
 
-    /// This node has lost a tunnel of the agent.
-    package mutating func recordLoss(of agent: LostAgent, owner: ShareOwner = .unknown, now: Deadline) {
-        guard admit(agent, of: owner) else { return }
+    /// This node has lost a tunnel of the agent. Returns false if the limit is reached.
+    @discardableResult
+    package mutating func recordLoss(of agent: LostAgent, owner: ShareOwner = .unknown, now: Deadline) -> Bool {
+        guard admit(agent, of: owner) else { return false }
         entries[agent]?.lostUntil = now + Self.searchTime
+        return true
     }
+
+    /// The tunnel works again. That frees the entry for agents that have really exited.
+    package mutating func recordReturn(of agent: LostAgent) { entries[agent]?.lostUntil = .distantPast }
 
     /// An agent of the endpoint, with the lock's scope, reports that the lock is free.
     package mutating func recordFree(_ lock: AgentLock, at endpoint: String, now: Deadline) {

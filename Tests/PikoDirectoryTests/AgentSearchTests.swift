@@ -81,6 +81,26 @@ private struct Nodes {
         #expect(nodes.ask([0, 1], milliseconds: 120_000) == nil)
     }
 
+    @Test("search: the shortcut does not apply while the agent dials its shared connection")
+    func sharedDials() {
+        var nodes = Nodes()
+        let connection = ListenerName(id: "shared", endpoint: "")
+        nodes.searches[0].recordClose(of: name, within: connection, now: .at(nodes.now))
+        for _ in 0..<10 {
+            #expect(nodes.ask([0], milliseconds: 2000) == nil)
+            nodes.searches[0].recordSighting(connection, now: .at(nodes.now))
+        }
+    }
+
+    @Test("search: a tunnel that works again is no longer published as lost")
+    func returned() {
+        var succession = Succession()
+        succession.recordLoss(of: lost, now: 0)
+        #expect(succession.update(now: 0).notes.map(\.isSet) == [true])
+        succession.recordReturn(of: lost)
+        #expect(succession.update(now: 1000).notes.map(\.isSet) == [false])
+    }
+
     @Test("search: a neighbour on another node proves the exit once the lock is free, and not before")
     func proof() {
         var nodes = Nodes()

@@ -392,6 +392,8 @@ final class ServerLoop: EndingLoop {
             if isSilent {
                 seekSuccessor(of: tunnel)
                 proxy.isSilent(tunnel.id)
+            } else {
+                recordReturn(of: tunnel)
             }
             upstreams.probeDidEnd(of: tunnel.id)
         }

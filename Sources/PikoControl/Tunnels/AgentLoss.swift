@@ -22,13 +22,16 @@ extension ServerLoop {
         if !isDraining, !tunnel.wasClosedByNode, !tunnel.isEndAnnounced { seekSuccessor(of: tunnel) }
         guard let listener = tunnel.resumes else { return }
 
-        let wasClosedByAgent = !tunnel.wasClosedByNode && !tunnel.isSilent && error?.cause != .unreachable
+        let shared = tunnel.sharedConnection
+        let wasClosedByNode = tunnel.wasClosedByNode || shared?.wasAborted == true
+        let wasClosedByAgent = !wasClosedByNode && !tunnel.isSilent && error?.cause != .unreachable
         // The stream of a shared connection can end while the connection stays.
         let isOuter = !tunnel.agent.isNested || error == .sessionLost
-        let isShortcut = wasClosedByAgent && isOuter && !(tunnel.sharedConnection?.agent ?? tunnel.agent).isBehindProxy
+        let isShortcut = wasClosedByAgent && isOuter && !(shared?.agent ?? tunnel.agent).isBehindProxy
+        let connection = shared?.name?.publicName
         node.directory.search {
             if isShortcut {
-                $0.recordClose(of: listener, now: loop.now)
+                $0.recordClose(of: listener, within: connection, now: loop.now)
             } else {
                 $0.recordSighting(listener, hadTunnel: true, now: loop.now)
             }
@@ -37,12 +40,25 @@ extension ServerLoop {
 
     /// Looks for proof that the agent has exited, if streams or interrupted sessions may wait for it.
     func seekSuccessor(of tunnel: ServerTunnel) {
-        guard tunnel.streamCount > 0 || tunnel.resumes != nil && tunnel.requests > 0, let lock = tunnel.agent.lock
+        guard tunnel.streamCount > 0 || tunnel.resumes != nil && tunnel.requests > 0, let lost = LostAgent(tunnel)
         else { return }
+        let isSought = node.directory.search { $0.succession.recordLoss(of: lost, owner: tunnel.owner, now: loop.now) }
+        if !isSought { node.log.reached(.agentSearches) }
+    }
+
+    /// The agent of a silent tunnel is heard again.
+    func recordReturn(of tunnel: ServerTunnel) {
+        guard let lost = LostAgent(tunnel) else { return }
+        node.directory.search { $0.succession.recordReturn(of: lost) }
+    }
+}
+
+extension LostAgent {
+    /// Returns nil if the tunnel's agent holds no lock.
+    fileprivate init?(_ tunnel: ServerTunnel) {
+        guard let lock = tunnel.agent.lock else { return nil }
         // Forwards know no listener without resumable sessions, so any name will do for it.
-        let listener = tunnel.resumes ?? ListenerName(id: "\(lock.number)", endpoint: tunnel.endpoint)
-        let lost = LostAgent(listener, lock: lock)
-        node.directory.search { $0.succession.recordLoss(of: lost, owner: tunnel.owner, now: loop.now) }
+        self.init(tunnel.resumes ?? ListenerName(id: "\(lock.number)", endpoint: tunnel.endpoint), lock: lock)
     }
 }
 
@@ -52,7 +68,7 @@ extension ServerNode {
         let actions = directory.search { $0.succession.update(now: now) }
         for lost in actions.questions {
             for id in agents.tunnels(of: lost.listener.endpoint, where: { $0.lock?.canCheck(lost.lock) == true }) {
-                post(to: id) { if !$0.isSilent { $0.session?.note(code: lost.lock.noteCode) } }
+                post(to: id) { $0.ask(about: lost.lock) }
             }
         }
 

@@ -84,6 +84,8 @@ final class ServerTunnel: TunnelSessionHandler {
     private(set) var wasSentAway = false
     private(set) var wasClosedByNode = false
     private var hasOldKey = false
+    /// Each answer takes the lock of the directory, so the agent gets to send no more of them than it was asked for.
+    private var openQuestions = 0
     /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
     private(set) var isEndAnnounced = false
     let condition = ServiceCondition()
@@ -207,6 +209,13 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Tells the agent that another one serves the endpoint, too.
     func noteSharing() { session?.note(code: GoAwayCode.shared.rawValue) }
 
+    /// Asks the agent whether the lock of another process is free.
+    func ask(about lock: AgentLock) {
+        guard !isSilent else { return }
+        openQuestions += 1
+        session?.note(code: lock.noteCode)
+    }
+
     func reportOldKey() {
         hasOldKey = true
         session?.note(code: GoAwayCode.oldKey.rawValue)
@@ -301,7 +310,10 @@ final class ServerTunnel: TunnelSessionHandler {
         if let outage = ServiceOutage(code: code) { return condition.onOutage(outage) }
         if let error = AgentError(code: code) { return condition.onError(error) }
         if let reach = NodeReach(rawValue: code) { return condition.onReach(reach) }
-        if let lock = agent.lock?.other(noteCode: code) { return condition.onFreeLock(lock) }
+        if openQuestions > 0, let lock = agent.lock?.other(noteCode: code) {
+            openQuestions -= 1
+            return condition.onFreeLock(lock)
+        }
         guard code < Self.firstNote else { return }
         retire()
         log.peer(.debug, "upstream going away") {

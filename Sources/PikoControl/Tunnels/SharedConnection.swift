@@ -18,6 +18,7 @@ final class SharedConnection: TunnelSessionHandler {
     let tenant: String?
     private unowned let server: ServerLoop
     private var session: TunnelSession?
+    private(set) var wasAborted = false
     private var meter = TunnelMeter()
     private var denialTimer: Timer?
 
@@ -45,7 +46,10 @@ final class SharedConnection: TunnelSessionHandler {
         if session?.streamCount == 0 { session?.close() }
     }
 
-    func abort() { session?.abort() }
+    func abort() {
+        wasAborted = true
+        session?.abort()
+    }
 
     /// Aborts the connection when its tunnels have had time to carry the resets of their sessions.
     func deny() {
