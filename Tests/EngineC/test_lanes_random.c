@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: MIT
-// Two sessions whose lanes are delayed, overtake each other, and are retired or cut, all by seed. Every byte arrives
-// once and in order, within the granted window.
+// Two sessions whose lanes are delayed, overtake each other, and are retired or cut, and whose tunnel is resumed, all
+// by seed. Every byte arrives once and in order, within the granted window.
 #include "tunnel_support.h"
 
 #include "yamux/yamux_lanes.h"
 
-enum { SEEDS = 40, STREAMS = 10, LANES = 4, LINKS = 64, CHUNK = 90000 };
+enum { SEEDS = 40, STREAMS = 10, LANES = 4, LINKS = 128, CHUNK = 90000 };
 
 // Two taps. The test carries bytes from one to the other when it likes.
 typedef struct wire {
@@ -13,7 +13,7 @@ typedef struct wire {
     tap_rest rests[2];
     size_t carried[2];
     uint32_t odds;   // it moves bytes in one of so many steps
-    bool is_cut;
+    bool is_cut, is_tunnel;
 } wire;
 
 typedef struct side {
@@ -29,13 +29,14 @@ static struct {
     cuv_loop *loop;
     uint64_t dice;
     cuv_yamux *sessions[2];
-    wire wires[LINKS];   // the first is the tunnel
+    wire wires[LINKS], *tunnel;
     int wire_count, missing;
     side sides[STREAMS][2];
-    bool cuts;
+    bool cuts, resumes;
+    int resumed_ends;   // how many ends use `tunnel`
 } game;
 
-static struct { uint64_t lane_bytes, early, lossy_cuts, complete, retired; } seen;
+static struct { uint64_t lane_bytes, early, lossy_cuts, complete, retired, resumed; } seen;
 
 static uint32_t roll(uint32_t limit) { return (uint32_t)(next_random(&game.dice) % limit); }
 
@@ -69,6 +70,8 @@ static void on_closed(void *ctx, cuv_stream *stream, int status) {
 static const cuv_reader reader = {.on_read = on_read, .on_end = on_end};
 static const cuv_owner owner = {.on_closed = on_closed};
 
+static const cuv_owner anchor_owner = {0};
+
 static void start(side *s, cuv_stream *stream) {
     s->stream = stream;
     s->is_started = true;
@@ -79,7 +82,7 @@ static void start(side *s, cuv_stream *stream) {
 
 static void on_stream(void *ctx, cuv_yamux *session, cuv_stream *stream) {
     (void)ctx;
-    (void)session;
+    if (session == game.sessions[1]) return cuv_stream_set_owner(stream, &anchor_owner, NULL);
     side *s = &game.sides[cuv_yamux_stream_id(stream) / 2 - 1][0];
     cuv_stream_set_owner(stream, &owner, s);
     if (roll(2)) cuv_yamux_hold_ack(stream);
@@ -137,7 +140,7 @@ static void carry(wire *w, int from) {
     if (count == 0) return;
     uint8_t *copy = memcpy(malloc(count), bytes + w->carried[from], count);
     w->carried[from] += count;
-    if (w != game.wires) seen.lane_bytes += count;
+    if (!w->is_tunnel) seen.lane_bytes += count;
     CHECK_EQUAL(cuv_stream_deliver(&w->ends[!from]->base, copy, count), 0);
     free(copy);
 }
@@ -154,7 +157,7 @@ static void step_wire(wire *w) {
 // One end notices it. The other one sends into the void until it gets the note, and may still receive bytes.
 static void cut(wire *w) {
     int end = (int)roll(2);
-    if (w->is_cut || !is_up(w, end)) return;
+    if (w->is_cut || w->is_tunnel || !is_up(w, end)) return;
     w->is_cut = roll(2);
     const yamux_lane *lane = w->ends[end]->base.owner_ctx;
     seen.lossy_cuts += w->is_cut && lane->sent != lane->acked;
@@ -167,6 +170,25 @@ static void add_lane(void) {
     wire *w = wire_new();
     CHECK(cuv_lanes_add(game.sessions[1], &w->ends[1]->base) && cuv_lanes_add(game.sessions[0], &w->ends[0]->base));
     game.missing = 0;
+}
+
+// Each end notices the cut or not. The server continues first, and the new wire can fail before the client has it.
+static void step_tunnel(void) {
+    if (game.resumed_ends < 2 && roll(4) == 0) {
+        int end = 1 - game.resumed_ends++;
+        CHECK(cuv_yamux_resume(game.sessions[end], &game.tunnel->ends[end]->base));
+        seen.resumed += 1;
+    }
+    if (roll(25) || game.wire_count == LINKS) return;
+
+    for (int end = 0; end < 2; end++) {
+        bool is_used = game.resumed_ends > 1 - end;
+        if (is_up(game.tunnel, end) && (!is_used || roll(2))) cuv_stream_abort(&game.tunnel->ends[end]->base);
+    }
+    game.tunnel->is_cut = roll(2);
+    game.tunnel = wire_new();
+    game.tunnel->is_tunnel = true;
+    game.resumed_ends = 0;
 }
 
 // The sessions.
@@ -206,6 +228,7 @@ static void open_stream(side *pair) {
     pair[0].breaks_off = roll(6) == 0;
     int error;
     start(&pair[1], cuv_yamux_open(game.sessions[1], &owner, &pair[1], &error));
+    yamux_speak(game.sessions[1]);   // a cut would refuse a stream whose SYN is not sent
 }
 
 static void step(void) {
@@ -213,6 +236,7 @@ static void step(void) {
     for (int i = 0; i < 2; i++) game.sessions[i]->round_trip_ns = game.sessions[i]->growth.shortest_ns = 20000000;
     for (int i = 0; i < STREAMS; i++) act(&game.sides[i][roll(2)]);
     for (int i = 0; i < game.wire_count; i++) step_wire(&game.wires[i]);
+    if (game.resumes) step_tunnel();
     if (game.missing && roll(4) == 0) add_lane();
     if (roll(150) == 0) cuv_lanes_retire(game.sessions[roll(2)]);
     if (game.cuts && game.wire_count > 1 && roll(20) == 0) cut(&game.wires[1 + roll((uint32_t)game.wire_count - 1)]);
@@ -228,23 +252,35 @@ static void check_outcome(const side *pair) {
     if (!pair[0].breaks_off) CHECK(!is_reset && pair[0].has_ended && pair[1].has_ended);
 }
 
+static bool has_streams(void) { return game.sessions[0]->alive > 1 || game.sessions[1]->alive > 1; }
+
 static void play(uint64_t seed) {
     memset(&game, 0, sizeof game);
     game.loop = cuv_loop_new();
     game.dice = seed;
     game.cuts = seed % 2;
-    wire *tunnel = wire_new();
+    game.resumes = seed / 2 % 2;
+    game.resumed_ends = 2;
+    wire *tunnel = game.tunnel = wire_new();
+    tunnel->is_tunnel = true;
     for (int i = 0; i < 2; i++) {
         cuv_yamux_config config = {.client = i == 0, .max_lanes = LANES, .lost_timeout_ms = 600000};
+        config.resumes = game.resumes;
         game.sessions[i] = cuv_yamux_new(&tunnel->ends[i]->base, &config, &events, &game.sessions[i]);
     }
-    for (int opened = 0, steps = 0; opened < STREAMS || game.sessions[0]->alive || game.sessions[1]->alive; steps++) {
+    // A session without streams would not wait after a cut.
+    int error;
+    CHECK(cuv_yamux_open(game.sessions[0], &anchor_owner, NULL, &error));
+    for (; !game.sessions[1]->alive; turn(game.loop)) step_wire(tunnel);
+
+    for (int opened = 0, steps = 0; opened < STREAMS || has_streams(); steps++) {
         CHECK(steps < 20000);
-        if (opened < STREAMS && roll(10) == 0) open_stream(game.sides[opened++]);
+        if (opened < STREAMS && !game.sessions[1]->silent && roll(10) == 0) open_stream(game.sides[opened++]);
         step();
     }
     for (int i = 0; i < STREAMS; i++) check_outcome(game.sides[i]);
     for (int i = 0; i < 2; i++) cuv_yamux_abort(game.sessions[i]);
+    for (int end = 0; end < 2 - game.resumed_ends; end++) cuv_stream_abort(&game.tunnel->ends[end]->base);
     for (int i = 0; i < 4; i++) turn(game.loop);
     CHECK(!game.sessions[0] && !game.sessions[1]);
     end_loop(game.loop);
@@ -261,5 +297,6 @@ int main(int argc, char **argv) {
         play(seed);
     }
     CHECK(seen.lane_bytes > count * 1000000 && seen.early && seen.lossy_cuts && seen.complete && seen.retired);
+    CHECK(seen.resumed > count);
     return 0;
 }

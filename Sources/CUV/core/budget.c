@@ -128,7 +128,11 @@ static share share_of(const cuv_stream *stream) {
 }
 
 uint32_t cuv_memory_allowance(const cuv_stream *stream) {
-    if (!is_short() || (stream->flags & CUV_S_SHARED)) return UINT32_MAX;
+    return stream->flags & CUV_S_SHARED ? UINT32_MAX : cuv_memory_share(stream);
+}
+
+uint32_t cuv_memory_share(const cuv_stream *stream) {
+    if (!is_short()) return UINT32_MAX;
 
     share own = share_of(stream);
     int64_t bytes = own.is_heavy && load() >= budget.limit ? 0 : own.per_stream;

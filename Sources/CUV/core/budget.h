@@ -24,6 +24,8 @@ void cuv_memory_mark_shared(cuv_stream *carrier);
 
 /// Returns how many bytes the stream may buffer in one direction. UINT32_MAX unless the budget is short.
 uint32_t cuv_memory_allowance(const cuv_stream *stream);
+/// The same, also for the carrier of a session.
+uint32_t cuv_memory_share(const cuv_stream *stream);
 /// Returns the maximum size of the stream's receive window.
 uint32_t cuv_memory_max_window(const cuv_stream *stream);
 /// Returns whether `count` streams of this stream's account could buffer `bytes` each.

@@ -39,7 +39,14 @@ typedef struct cuv_yamux_events {
     /// Called once for each lane, before on_closed. status is 0 unless the lane broke. Use it for counters only: do not
     /// call the session inside this call. May be NULL.
     void (*on_lane_closed)(void *ctx, cuv_yamux *session, int status);
+    /// Called when a session that resumes, or the one that it runs on, has lost its connection and waits for
+    /// cuv_yamux_resume. `error` is 0 if the connection ended without one. on_silence follows, unless the session was
+    /// silent already. If the wait is in vain, on_closed gets the same status. May be NULL.
+    void (*on_cut)(void *ctx, cuv_yamux *session, int error);
 } cuv_yamux_events;
+
+/// How long a cut session waits for a new connection, unless lost_timeout_ms ends it earlier.
+enum { CUV_YAMUX_CUT_MS = 10000 };
 
 /// The parameters of cuv_yamux_new. 0 selects the default.
 typedef struct cuv_yamux_config {
@@ -72,6 +79,8 @@ typedef struct cuv_yamux_config {
     bool peer_serves_late;
     /// Maximum number of lanes (cuv_lanes.h). 0: the peer does not know lanes.
     uint8_t max_lanes;
+    /// Both ends have agreed that the session can continue on another connection. Needs a lost_timeout_ms.
+    bool resumes;
 } cuv_yamux_config;
 
 /// Creates a session that owns `carrier` and replaces its reader, writer and owner. `events` must outlive the session
@@ -117,6 +126,20 @@ void cuv_yamux_abort(cuv_yamux *session);
 /// then follows with the result, unless the session ends. Only for sessions with a lost_timeout_ms; the others notice a
 /// lost peer by themselves. Loop thread only.
 bool cuv_yamux_awaits_answer(cuv_yamux *session);
+
+/// Continues a session that resumes on another connection, and aborts its previous one. The peer does the same. No byte
+/// is lost or repeated. Returns false if the session has ended; the caller then keeps the carrier. Loop thread only.
+bool cuv_yamux_resume(cuv_yamux *session, cuv_stream *carrier);
+/// Ends a session so that the peer discards all of its bytes that have not arrived yet. Call it right after
+/// cuv_yamux_resume of this session, or of the one that it runs on, whose other streams continue. Loop thread only.
+void cuv_yamux_abort_ahead(cuv_yamux *session);
+/// Returns whether the session, or the one that it runs on, waits for a connection. Loop thread only.
+bool cuv_yamux_is_cut(cuv_yamux *session);
+/// Returns whether the session has streams, or on a client that resumes, had some since its last answered ping. Streams
+/// that carry an idle session do not count. Loop thread only.
+bool cuv_yamux_is_in_use(const cuv_yamux *session);
+/// Returns whether `connection` is the lowest session below this one, or this one itself. Loop thread only.
+bool cuv_yamux_runs_on(cuv_yamux *session, const cuv_yamux *connection);
 
 /// Returns the number of streams that were not freed yet. Loop thread only.
 uint32_t cuv_yamux_stream_count(const cuv_yamux *session);

@@ -11,6 +11,7 @@
 #include "cuv_yamux.h"
 #include "cw_resume.h"
 #include "net/path_watch.h"
+#include "resume_frames.h"
 #include "ws/ws_stream.h"
 #include "yamux/yamux_window.h"
 
@@ -21,7 +22,6 @@ enum {
     STOPPING_MS = 1000,        // the same for a carrier, if the loop is stopping
     MEASURE_NS = 1000000000,   // minimum time between two measurements of the round trip
     LARGEST_WINDOW = 16 << 20,
-    SPANS = 24,                // maximum number of buffers in one write
 };
 
 typedef struct resumable {
@@ -51,19 +51,6 @@ static _Atomic uint32_t open_count;
 static resumable *of(const cuv_stream *stream) { return (resumable *)(uintptr_t)stream; }
 
 // Carriers whose work is done.
-
-static void dismissed(void *ctx, cuv_stream *carrier, int status) {
-    (void)ctx;
-    (void)carrier;
-    (void)status;
-}
-
-static const cuv_owner nobody = {.on_closed = dismissed};
-
-static void dismiss(cuv_stream *carrier) {
-    cuv_stream_take_over(carrier, &nobody, NULL, NULL, NULL);
-    cuv_stream_abort(carrier);
-}
 
 typedef struct ending {
     cuv_stream *carrier;
@@ -160,23 +147,11 @@ static void make_room(resumable *r) {
 
 // Sends one batch: an ACK if one is due, data, and the end. Returns false if there was no data.
 static bool send_batch(resumable *r, bool more) {
-    uint8_t ack[CW_RESUME_ACK_SIZE], head[CW_RESUME_HEAD], end[CW_RESUME_HEAD];
-    cuv_span spans[SPANS + 3];
     size_t count = sendable(r);
-    int used = 0;
-    bool has_data = count > 0;
-    if (has_data) {
-        size_t sent = (size_t)(r->end.sent - r->end.acked);   // END is not sent yet
-        if (r->end.received != r->end.told) spans[used++] = (cuv_span){ack, cw_resume_put_ack(&r->end, ack)};
-        int at = used++;
-        used += cuv_queue_spans(&r->kept, sent, &count, spans + used, SPANS);
-        spans[at] = (cuv_span){head, cw_resume_put_data(&r->end, head, (uint32_t)count)};
-    }
-    if (cw_resume_is_end_due(&r->end)) spans[used++] = (cuv_span){end, cw_resume_put_end(&r->end, end)};
-    if (used == 0) return false;
+    if (count == 0 && !cw_resume_is_end_due(&r->end)) return false;
     path_watch_sent(r->watch);
-    cuv_stream_write_spans(r->base.carrier, spans, used, more);
-    return has_data;
+    resume_send_kept(r->base.carrier, &r->end, &r->kept, count, more);
+    return count > 0;
 }
 
 // The first byte on a tunnel stream accepts it, so the peer is told after that.
@@ -187,22 +162,14 @@ static void tell_leave(resumable *r) {
     cuv_stream_write(r->base.carrier, out, cw_resume_put_leave(out), false);
 }
 
-static void send_ack(resumable *r) {
-    uint8_t ack[CW_RESUME_ACK_SIZE];
-    if (r->base.carrier) cuv_stream_write(r->base.carrier, ack, cw_resume_put_ack(&r->end, ack), false);
-}
-
-static void send_number(cuv_stream *carrier, int kind, uint64_t number) {
-    uint8_t out[CW_RESUME_NUMBER_SIZE];
-    if (carrier) cuv_stream_write(carrier, out, cw_resume_put_number(out, kind, number), false);
-}
+static void send_ack(resumable *r) { resume_send_ack(r->base.carrier, &r->end); }
 
 // The peer delays its ACK until a quarter of its window is used, which a small allowance never reaches. A ping gets
 // the ACK at once.
 static void ask_for_ack(resumable *r) {
     if (r->awaits_ack || !r->end.is_ready || r->end.sent - r->end.acked < cuv_memory_allowance(&r->base)) return;
     r->awaits_ack = true;
-    send_number(r->base.carrier, CW_RESUME_PING, cuv_now_ns());
+    resume_send_number(r->base.carrier, CW_RESUME_PING, cuv_now_ns());
 }
 
 static void flush(resumable *r, bool more) {
@@ -243,12 +210,12 @@ static void end_exchange(resumable *r, int reason) {
     r->is_over = true;
     cuv_stream *carrier = r->base.carrier;
     bool is_accepted = carrier && !cuv_yamux_holds_ack(carrier);
-    if (is_accepted && reason >= 0) send_number(carrier, CW_RESUME_RESET, (uint64_t)reason);
+    if (is_accepted && reason >= 0) resume_send_number(carrier, CW_RESUME_RESET, (uint64_t)reason);
     if (is_accepted && r->end.told != r->end.received) send_ack(r);
     r->base.carrier = NULL;
     path_watch_use(r->watch, NULL);
     if (is_accepted) end_carrier(carrier, is_delivered(r));
-    else if (carrier) dismiss(carrier);
+    else if (carrier) resume_dismiss(carrier);
     drop_timer(r);
     cuv_queue_clear(r->base.loop, &r->kept);
 }
@@ -326,7 +293,7 @@ static void take_ack(resumable *r, size_t count) {
 // A peer that sends pings but does not read gets no more answers once the carrier's queue is full.
 static void answer_ping(resumable *r, uint64_t number) {
     if (cuv_stream_queued(r->base.carrier) >= CUV_QUEUE_HIGH) return;
-    send_number(r->base.carrier, CW_RESUME_PONG, number);
+    resume_send_number(r->base.carrier, CW_RESUME_PONG, number);
     if (r->end.told != r->end.received) send_ack(r);
 }
 
@@ -428,7 +395,7 @@ void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier) {
         return;
     }
     cuv_stream *old = r->base.carrier;
-    if (old) dismiss(old);
+    if (old) resume_dismiss(old);
     cw_resume_restart(&r->end);
     yamux_growth_move(&r->growth);
     take_over(r, carrier);
@@ -472,7 +439,7 @@ bool cuv_resume_has_carrier(const cuv_stream *stream) { return stream->carrier !
 bool cuv_resume_was_heard(const cuv_stream *stream) { return of(stream)->was_heard; }
 
 void cuv_resume_refuse(cuv_stream *carrier, int reason) {
-    send_number(carrier, CW_RESUME_RESET, (uint64_t)reason);
+    resume_send_number(carrier, CW_RESUME_RESET, (uint64_t)reason);
     end_carrier(carrier, false);
 }
 
@@ -538,7 +505,7 @@ static void grant(cuv_stream *stream, size_t bytes) {
     uint64_t now = cuv_now_ns();
     if (now - r->measured_ns >= MEASURE_NS) {
         r->measured_ns = now;
-        send_number(r->base.carrier, CW_RESUME_PING, now);
+        resume_send_number(r->base.carrier, CW_RESUME_PING, now);
     }
     r->end.allowed += yamux_window_announce(&r->window, &r->growth, now, max_window(stream));
     cuv_memory_promise(stream, r->window.open);

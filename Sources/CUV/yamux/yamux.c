@@ -4,6 +4,7 @@
 #include "cuv_yamux.h"
 
 #include "cuv_handshake.h"
+#include "resume/resume_session.h"
 #include "yamux_lanes.h"
 
 enum { DEFAULT_STREAMS = 65536, DEFAULT_UNACKNOWLEDGED = 256 };
@@ -49,10 +50,11 @@ static void carrier_closed(void *ctx, cuv_stream *carrier, int status) {
 static const cuv_reader carrier_reader = {
     .on_read = yamux_on_read, .on_end = carrier_ended, .on_broken = carrier_broken};
 static const cuv_writer carrier_writer = {.on_drain = carrier_drained, .on_broken = carrier_write_broke};
-static const cuv_owner carrier_owner = {.on_closed = carrier_closed};
+static const resume_session_owner carrier_owner = {
+    .base = {.on_closed = carrier_closed}, .on_cut = yamux_carrier_was_cut, .on_discard = yamux_take_discard};
 
 cuv_yamux *yamux_carried(const cuv_stream *stream) {
-    return stream->owner == &carrier_owner ? stream->owner_ctx : NULL;
+    return stream->owner == &carrier_owner.base ? stream->owner_ctx : NULL;
 }
 
 static void finish(cuv_hook *hook) {
@@ -105,7 +107,7 @@ static void take_over(cuv_yamux *session, cuv_stream *carrier) {
     cuv_memory_mark_shared(carrier);
     session->account = cuv_stream_account(carrier);
     yamux_growth_set_account(&session->growth, session->account);
-    cuv_stream_take_over(carrier, &carrier_owner, &carrier_writer, &carrier_reader, session);
+    cuv_stream_take_over(carrier, &carrier_owner.base, &carrier_writer, &carrier_reader, session);
     cuv_stream_read_start(carrier);
 }
 
@@ -115,7 +117,10 @@ cuv_yamux *cuv_yamux_new(
     cuv_yamux *session = cuv_object_take(loop, sizeof *session);
     if (!session) return NULL;
     session->timer = cuv_timer_new(loop, yamux_on_timer, session);
-    if (!session->timer) {
+    session->resumes = config->resumes && config->lost_timeout_ms;
+    if (session->timer && session->resumes) carrier = resume_session_new(carrier);
+    if (!session->timer || !carrier) {
+        cuv_timer_free(session->timer);
         cuv_object_give(loop, session, sizeof *session);
         return NULL;
     }
@@ -212,7 +217,7 @@ void cuv_yamux_close(cuv_yamux *session) {
 void cuv_yamux_abort(cuv_yamux *session) {
     if (!session->carrier) return;
     cuv_stream *carrier = session->carrier;
-    yamux_lose(session, CUV_E_ABORTED);
+    yamux_lose(session, session->is_cut ? session->status : CUV_E_ABORTED);
     cuv_stream_abort(carrier);
 }
 

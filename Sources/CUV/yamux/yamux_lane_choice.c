@@ -23,6 +23,7 @@ static bool is_far(const cuv_yamux *session) {
 static void observe(yamux_lanes *lanes, uint64_t now) {
     const cuv_yamux *session = lanes->session, *lowest = session;
     while (lowest->below && lowest->below->carrier) lowest = lowest->below;
+    if (lowest->is_cut) return;
     if (now - (lowest->congested ? lanes->loss.sampled_ms : lanes->observed_ms) < OBSERVE_MS) return;
     lanes->observed_ms = lanes->used_ms = now;
     cuv_path path = cuv_tcp_path(lowest->carrier);

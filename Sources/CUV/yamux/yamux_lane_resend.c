@@ -1,12 +1,17 @@
 // SPDX-License-Identifier: MIT
 // A lane keeps a copy of each data frame until the peer acknowledges it. When a lane has closed, the peer reports how
 // much has arrived, and the rest is resent in the tunnel. So a broken lane resets no stream. Loop thread only.
+#include "resume/resume_session.h"
 #include "yamux_lanes.h"
 
 static void count_copies(const yamux_lane *lane, size_t before) {
     int64_t change = (int64_t)lane->copies.count - (int64_t)before;
     lane->session->lanes->copied_bytes += change;
-    if (lane->session->carrier) cuv_memory_hold(lane->session->carrier, (size_t)lane->session->lanes->copied_bytes);
+
+    cuv_stream *carrier = lane->session->carrier;
+    uint32_t bytes = (uint32_t)lane->session->lanes->copied_bytes;
+    if (carrier && lane->session->resumes) resume_session_hold(carrier, bytes);
+    else if (carrier) cuv_memory_hold(carrier, bytes);
 }
 
 bool lanes_can_copy(const yamux_lanes *lanes) {

@@ -6,6 +6,7 @@
 // copy. On a slow path, a frame holds a few milliseconds of data, and the carrier queues at most one. Loop thread only.
 #include <string.h>
 
+#include "cw_resume.h"
 #include "yamux_lanes.h"
 
 enum { SLICES = 24, FRAMES = 4, PUMP_SPANS = 20 };   // maximum number of spans and of frames per write
@@ -31,6 +32,8 @@ static void pace(cuv_yamux *session) {
     session->paced_ms = now;
     if (session->below) pace(session->below);
     session->frame = session->below ? session->below->frame : cuv_tcp_pace(session->carrier);
+    // These must fit into the same packets.
+    if (session->frame && session->resumes) session->frame -= CW_RESUME_ACK_SIZE + CW_RESUME_HEAD;
 }
 
 static bool has_resends(const cuv_yamux *session) {

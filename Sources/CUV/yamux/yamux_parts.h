@@ -89,6 +89,23 @@ void yamux_confirm_go_away(cuv_yamux *session);
 void yamux_watch_half(yamux_stream *stream);
 void yamux_watch_lingering(yamux_stream *stream);
 
+/// Sends a ping that only measures.
+void yamux_ping_without_timeout(cuv_yamux *session);
+/// Makes the session silent now, with all sessions on its connection. Runs callbacks of the user.
+void yamux_share_silence(cuv_yamux *session);
+/// Calls `visit` for each session on a stream of this session.
+void yamux_each_carried(cuv_yamux *session, void (*visit)(cuv_yamux *));
+
+// yamux_resume.c
+/// The carrier's on_cut and on_discard. `ctx` is the session. They run callbacks of the user.
+void yamux_carrier_was_cut(void *ctx, int error);
+void yamux_take_discard(void *ctx, uint32_t id);
+/// Returns when a cut session stops waiting.
+uint64_t yamux_cut_deadline(const cuv_yamux *session);
+/// Record that both directions of a stream have ended, and that a stream was freed. The latter may end a cut session.
+void yamux_record_complete(cuv_yamux *session);
+void yamux_record_release(cuv_yamux *session);
+
 // yamux.c: the life cycle of a session.
 /// Returns the session that `stream` carries, or NULL.
 cuv_yamux *yamux_carried(const cuv_stream *stream);

@@ -32,7 +32,10 @@ static void finish(yamux_stream *stream, int status) {
 
 void yamux_settle(yamux_stream *stream) {
     uint32_t both = YAMUX_FIN_SENT | YAMUX_PEER_FIN;
-    if ((stream->state & both) == both && !(stream->route && stream->route->unacked)) detach(stream);
+    if ((stream->state & both) == both && !(stream->route && stream->route->unacked)) {
+        detach(stream);
+        yamux_record_complete(stream->session);
+    }
     if ((stream->state & YAMUX_GONE) && (stream->state & YAMUX_CLOSED)) finish(stream, 0);
 }
 
@@ -218,6 +221,7 @@ static void release(cuv_stream *base) {
     if (stream->route) cuv_object_give(base->loop, stream->route, sizeof *stream->route);
     cuv_object_give(base->loop, stream, sizeof *stream);
     yamux_tell_served(session);
+    yamux_record_release(session);
     yamux_finish_when_empty(session);
 }
 

@@ -59,7 +59,7 @@ static void ping(cuv_yamux *session) {
 }
 
 // Sends a ping without a timeout. The peer was just heard, or the session is new.
-static void ping_without_timeout(cuv_yamux *session) {
+void yamux_ping_without_timeout(cuv_yamux *session) {
     session->asked_ms = 0;
     send_ping(session);
 }
@@ -70,7 +70,7 @@ void yamux_confirm_go_away(cuv_yamux *session) {
 }
 
 void yamux_measure(cuv_yamux *session) {
-    if (!session->pinging && cuv_now_ns() - session->ping_sent_ns >= MEASURE_NS) ping_without_timeout(session);
+    if (!session->pinging && cuv_now_ns() - session->ping_sent_ns >= MEASURE_NS) yamux_ping_without_timeout(session);
 }
 
 // Behind an ingress or a proxy, the sender sees no acknowledgements of our system, and its pings wait behind its data.
@@ -81,11 +81,12 @@ void yamux_show_progress(cuv_yamux *session, size_t received) {
     if ((uint32_t)cuv_loop_now_ms(session->loop) - session->wrote_ms < PROGRESS_MS) return;
     // Another ping would discard the measurement of the last one, which takes longest on just such links.
     if (session->pinging && session->sink) yamux_put(session, CW_YAMUX_WINDOW, 0, session->sink->id, 0);
-    else ping_without_timeout(session);
+    else yamux_ping_without_timeout(session);
 }
 
 static void measured(cuv_yamux *session) {
     session->pinging = false;
+    if (session->asked_ms) session->was_used = false;
     uint64_t last_ns = session->round_trip_ns;
     session->round_trip_ns = cuv_now_ns() - session->ping_sent_ns;
     // One late answer is an outage that is over. Two in a row are a slow path.
@@ -170,6 +171,8 @@ static bool is_in_doubt(const cuv_yamux *session) { return session->pinging && h
 // Streams that carry a session do not count: that session sends its own pings while it has streams.
 static uint64_t interval(const cuv_yamux *session) {
     if (session->alive > session->carried || session->probing) return session->ping_interval_ms;
+    // The next stream often follows soon. If the path fails just then, only the client can resume the session.
+    if (session->was_used) return session->ping_interval_ms;
     // If only our direction fails, the node resets the streams. The session then looks idle, but needs a replacement.
     if (session->client && cuv_yamux_stuck_bytes(session) > 0) return session->ping_interval_ms;
     return session->below ? NEVER_MS : session->idle_interval_ms;
@@ -177,7 +180,8 @@ static uint64_t interval(const cuv_yamux *session) {
 
 static uint64_t lost_at(const cuv_yamux *session) {
     uint64_t heard_ms = heard_at(session);
-    return (session->progress_ms > heard_ms ? session->progress_ms : heard_ms) + session->lost_timeout_ms;
+    uint64_t at = (session->progress_ms > heard_ms ? session->progress_ms : heard_ms) + session->lost_timeout_ms;
+    return session->is_cut ? cuv_smaller(at, yamux_cut_deadline(session)) : at;
 }
 
 // Returns when the next ping is due, when the last one times out, or when the session of a silent peer is lost.
@@ -205,12 +209,12 @@ void cuv_yamux_measure(cuv_yamux *session) {
     if (!session->over && !session->silent) yamux_measure(session);
 }
 
-// Calls `tell` for each session on a stream of this session. Callbacks of the user cannot free a stream in between.
-static void tell_carried(cuv_yamux *session, void (*tell)(cuv_yamux *)) {
+// Callbacks of the user cannot free a stream in between.
+void yamux_each_carried(cuv_yamux *session, void (*visit)(cuv_yamux *)) {
     if (!session->carried) return;
     for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next) {
         cuv_yamux *carried = yamux_carried(&CUV_CONTAINER(at, yamux_stream, all)->base);
-        if (carried && !carried->over) tell(carried);
+        if (carried && !carried->over) visit(carried);
     }
 }
 
@@ -222,7 +226,7 @@ void yamux_heard(cuv_yamux *session) {
     cuv_loop_flush(session->loop, &session->flush);
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, false);
-    if (was_silent) tell_carried(session, yamux_heard);
+    if (was_silent) yamux_each_carried(session, yamux_heard);
 }
 
 // A thin uplink can take a minute to send what is queued before the ping. The peer is alive as long as its system
@@ -236,7 +240,7 @@ static bool is_sending(cuv_yamux *session) {
 static void fall_silent(cuv_yamux *session);
 
 // Sessions on the same connection are silent together.
-static void share_silence(cuv_yamux *session) {
+void yamux_share_silence(cuv_yamux *session) {
     if (session->silent || !session->lost_timeout_ms) return;
     read_acknowledged(session);
     fall_silent(session);
@@ -248,8 +252,8 @@ static void fall_silent(cuv_yamux *session) {
     session->probing = false;
     yamux_refuse_unsent(session, CUV_E_GOING_AWAY);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, true);
-    tell_carried(session, share_silence);
-    if (session->below) share_silence(session->below);
+    yamux_each_carried(session, yamux_share_silence);
+    if (session->below) yamux_share_silence(session->below);
 }
 
 static void judge(cuv_yamux *session, uint64_t now) {
@@ -259,7 +263,7 @@ static void judge(cuv_yamux *session, uint64_t now) {
         session->ping_expires_ms = now + ping_timeout(session);
         return;
     }
-    if (!session->looked_once) {
+    if (!session->looked_once && !session->is_cut) {
         // If our own process has stalled, the answer is already waiting in the socket. The timeout is extended only
         // once: on a machine that is always late, the session would otherwise never end.
         bool stood_still = now - session->ping_expires_ms >= STOOD_STILL_MS;
@@ -272,7 +276,7 @@ static void judge(cuv_yamux *session, uint64_t now) {
         return;
     }
     cuv_stream *carrier = session->carrier;
-    yamux_lose(session, CUV_E_TIMEOUT);
+    yamux_lose(session, session->is_cut ? session->status : CUV_E_TIMEOUT);
     cuv_stream_abort(carrier);
 }
 

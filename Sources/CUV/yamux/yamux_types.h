@@ -93,12 +93,19 @@ struct cuv_yamux {
     bool probing;                 // new streams wait until the peer is heard
     bool silent;                  // the last ping timed out, and lost_timeout_ms has not passed yet
     bool looked_once;             // the ping timeout was extended once, to read bytes that have already arrived
+    bool resumes;                 // the carrier is a stream of resume_session.h
+    bool is_cut;                  // that stream has no connection; `status` is the reason
+    bool was_used;                // client that resumes: a stream has ended since the last answered ping
     uint16_t unanswered;          // bytes received since our last write; saturates
 
     // Lanes
     uint8_t max_lanes;            // 0: none were negotiated
     uint16_t last_lane;           // id of the last lane that we dialled
     struct yamux_lanes *lanes;    // NULL while no stream needs them (yamux_lanes.h)
+
+    // Resumption (yamux_resume.c)
+    uint32_t cut_ms;              // when the connection was lost; wraps around
+    uint32_t complete_until;      // position in the carrier when the last stream was complete; wraps around
 
     // Sending
     cuv_hook flush;

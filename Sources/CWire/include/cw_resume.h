@@ -22,6 +22,7 @@ enum {
     CW_RESUME_PING = 5,     ///< value: a number
     CW_RESUME_PONG = 6,     ///< value: the number of the ping
     CW_RESUME_LEAVE = 7,    ///< no value: the sender is about to end, and this carrier is its last one
+    CW_RESUME_DISCARD = 8,  ///< value: a stream of the yamux session in these bytes, to be reset before they are read
 };
 
 /// Reasons of a reset.
@@ -67,7 +68,7 @@ typedef struct cw_resume_event {
     int kind;              ///< CW_RESUME_...; 0: nothing complete yet
     const uint8_t *bytes;  ///< DATA: received bytes, within those that were read
     size_t count;          ///< DATA: number of received bytes; ACK: number of bytes that need not be kept any more
-    uint64_t number;       ///< PING, PONG: the number; RESET: the reason
+    uint64_t number;       ///< PING, PONG: the number; RESET: the reason; DISCARD: the stream
 } cw_resume_event;
 
 /// Begins a connection on its first carrier. Both ends can send immediately.
@@ -93,7 +94,7 @@ size_t cw_resume_put_data(cw_resume *end, uint8_t out[CW_RESUME_HEAD], uint32_t 
 size_t cw_resume_put_end(cw_resume *end, uint8_t out[CW_RESUME_HEAD]);
 size_t cw_resume_put_ack(cw_resume *end, uint8_t out[CW_RESUME_ACK_SIZE]);
 size_t cw_resume_put_leave(uint8_t out[CW_RESUME_HEAD]);
-/// For PING, PONG and RESET.
+/// For PING, PONG, RESET and DISCARD.
 size_t cw_resume_put_number(uint8_t out[CW_RESUME_NUMBER_SIZE], int kind, uint64_t number);
 
 #endif

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: MIT
+// Implements resume_frames.h. Loop thread only.
+#include "resume_frames.h"
+
+void resume_send_kept(cuv_stream *carrier, cw_resume *end, const cuv_queue *kept, size_t count, bool more) {
+    uint8_t ack[CW_RESUME_ACK_SIZE], head[CW_RESUME_HEAD], last[CW_RESUME_HEAD];
+    cuv_span spans[RESUME_SPANS + 3];
+    int used = 0;
+    if (count > 0) {
+        size_t sent = (size_t)(end->sent - end->acked);   // END is not sent yet
+        if (end->received != end->told) spans[used++] = (cuv_span){ack, cw_resume_put_ack(end, ack)};
+        int at = used++;
+        used += cuv_queue_spans(kept, sent, &count, spans + used, RESUME_SPANS);
+        spans[at] = (cuv_span){head, cw_resume_put_data(end, head, (uint32_t)count)};
+    }
+    if (cw_resume_is_end_due(end)) spans[used++] = (cuv_span){last, cw_resume_put_end(end, last)};
+    cuv_stream_write_spans(carrier, spans, used, more);
+}
+
+void resume_send_ack(cuv_stream *carrier, cw_resume *end) {
+    uint8_t ack[CW_RESUME_ACK_SIZE];
+    if (carrier) cuv_stream_write(carrier, ack, cw_resume_put_ack(end, ack), false);
+}
+
+void resume_send_number(cuv_stream *carrier, int kind, uint64_t number) {
+    uint8_t out[CW_RESUME_NUMBER_SIZE];
+    if (carrier) cuv_stream_write(carrier, out, cw_resume_put_number(out, kind, number), false);
+}
+
+void resume_dismiss(cuv_stream *carrier) {
+    cuv_stream_take_over(carrier, NULL, NULL, NULL, NULL);
+    cuv_stream_abort(carrier);
+}

@@ -1,0 +1,320 @@
+// SPDX-License-Identifier: MIT
+// Lets a yamux session outlive its connection. It uses the protocol and the resending of resumable connections, but
+// has no window: the streams of the session have their own, and a ping must never wait behind data. Instead it reports
+// a full queue while it keeps too much, which makes the session hold back data frames only. Closing is final: nothing
+// is resent after it. Loop thread only.
+#include "resume_session.h"
+
+#include <string.h>
+
+#include "cuv_timer.h"
+#include "resume_frames.h"
+
+enum {
+    ACK_MS = 100,                 // an ACK is sent after this time, unless it has left with data
+    ACK_WITH_DATA = 24,           // data carries an ACK if more bytes than this are unacknowledged
+    ACK_AT_ONCE = 1 << 20,
+    MAX_ROOM = 32 << 20,          // unacknowledged bytes at which data waits, if memory is plentiful
+    MAX_KEPT = MAX_ROOM + (2 << 20),   // only a peer that never acknowledges gets here
+};
+
+typedef struct resume_session {
+    cuv_stream base;              // `carrier` is NULL while the session is cut
+    cw_resume end;
+    cuv_queue kept;               // the bytes from end.acked on, unless they are in `few`
+    cuv_timer *timer;             // exists only while an ACK is due
+    uint32_t other_bytes;         // see resume_session_hold
+    bool awaits_ack;              // a ping has asked the peer for an ACK
+    bool is_over;
+    uint8_t few_count;
+    uint8_t few[RESUME_QUIET];    // an idle session would otherwise hold a whole buffer
+} resume_session;
+
+static resume_session *of(const cuv_stream *stream) { return (resume_session *)(uintptr_t)stream; }
+static const resume_session_owner *owner_of(const resume_session *s) { return (const void *)s->base.owner; }
+
+// The unacknowledged bytes.
+
+static int move_few_to_queue(resume_session *s) {
+    int error = cuv_queue_append(s->base.loop, &s->kept, s->few, s->few_count);
+    s->few_count = 0;
+    return error;
+}
+
+static int keep(resume_session *s, const cuv_span *spans, int count, size_t total) {
+    if (s->kept.count + total > MAX_KEPT) return CUV_E_LIMIT;
+    if (s->kept.count > 0 || s->few_count + total > RESUME_QUIET) {
+        int error = move_few_to_queue(s);
+        return error ? error : cuv_queue_append_spans(s->base.loop, &s->kept, spans, count, 0);
+    }
+
+    for (int i = 0; i < count; i++) {
+        if (spans[i].count > 0) memcpy(s->few + s->few_count, spans[i].bytes, spans[i].count);
+        s->few_count += (uint8_t)spans[i].count;
+    }
+    return 0;
+}
+
+static void drop(resume_session *s, size_t count) {
+    if (s->few_count > 0) {
+        s->few_count -= (uint8_t)count;
+        memmove(s->few, s->few + count, s->few_count);
+        return;
+    }
+
+    cuv_queue_drop(s->base.loop, &s->kept, count);
+    if (s->kept.count > RESUME_QUIET) return;
+    s->few_count = (uint8_t)cuv_queue_read(s->base.loop, &s->kept, s->few, RESUME_QUIET);
+}
+
+// The end.
+
+static void drop_timer(resume_session *s) {
+    cuv_timer_free(s->timer);
+    s->timer = NULL;
+}
+
+static void stop(resume_session *s) {
+    s->is_over = true;
+    drop_timer(s);
+    cuv_queue_clear(s->base.loop, &s->kept);
+}
+
+static void drop_carrier(resume_session *s) {
+    if (s->base.carrier) resume_dismiss(s->base.carrier);
+    s->base.carrier = NULL;
+    s->awaits_ack = false;
+    drop_timer(s);
+    cw_resume_restart(&s->end);
+}
+
+// The RESET may get lost. The peer then waits as after a cut.
+static void abort_now(cuv_stream *stream, int error) {
+    resume_session *s = of(stream);
+    if (!s->is_over) resume_send_number(stream->carrier, CW_RESUME_RESET, CW_RESUME_ABORTED);
+    stop(s);
+    drop_carrier(s);
+    cuv_stream_finish_soon(stream, error);
+}
+
+static void fail(resume_session *s, int error) {
+    cuv_stream_break(&s->base, error);
+    abort_now(&s->base, error);
+}
+
+// Sending.
+
+static bool can_send(const resume_session *s) { return s->base.carrier && s->end.is_ready; }
+
+// Sends what waits, until the carrier has queued `limit` bytes.
+static void flush(resume_session *s, size_t limit) {
+    while (can_send(s) && s->end.sent < s->end.written && cuv_stream_queued(s->base.carrier) < limit) {
+        if (move_few_to_queue(s)) return fail(s, CUV_E_NO_MEMORY);
+        size_t count = cuv_smaller(cw_resume_sendable(&s->end), CUV_QUEUE_HIGH);
+        resume_send_kept(s->base.carrier, &s->end, &s->kept, count, false);
+    }
+}
+
+// Sends new bytes from where the session has them, so that a write need not walk through the kept ones.
+static void send_directly(resume_session *s, const cuv_span *spans, int count, size_t total) {
+    uint8_t head[CW_RESUME_ACK_SIZE + CW_RESUME_HEAD];
+    size_t length = s->end.received - s->end.told > ACK_WITH_DATA ? cw_resume_put_ack(&s->end, head) : 0;
+    length += cw_resume_put_data(&s->end, head + length, (uint32_t)total);
+
+    cuv_span parts[RESUME_SPANS + 1];
+    parts[0] = (cuv_span){head, length};
+    memcpy(parts + 1, spans, (size_t)count * sizeof *spans);
+    cuv_stream_write_spans(s->base.carrier, parts, count + 1, false);
+}
+
+static bool is_full(const resume_session *s) {
+    return s->kept.count >= CUV_SMALL_BUFFER && s->kept.count >= cuv_smaller(cuv_memory_share(&s->base), MAX_ROOM);
+}
+
+// Charges the kept bytes to the budget, and returns the length of the queue as the session must see it.
+static size_t account(resume_session *s) {
+    cuv_memory_hold(&s->base, s->kept.count + s->other_bytes);
+    if (!can_send(s)) return CUV_QUEUE_LOW;
+
+    bool must_wait = is_full(s);
+    if (must_wait && !s->awaits_ack) {
+        s->awaits_ack = true;
+        resume_send_number(s->base.carrier, CW_RESUME_PING, 0);
+    }
+    size_t unsent = cuv_smaller(s->end.written - s->end.sent, CUV_QUEUE_HIGH);
+    return cuv_stream_queued(s->base.carrier) + unsent + (must_wait ? CUV_QUEUE_LOW : 0);
+}
+
+static int write_spans(cuv_stream *stream, const cuv_span *spans, int count, bool more) {
+    (void)more;
+    resume_session *s = of(stream);
+    size_t total = cuv_spans_total(spans, count);
+    int error = keep(s, spans, count, total);
+    if (error) {
+        fail(s, error);
+        return error;
+    }
+
+    bool is_next = can_send(s) && s->end.sent == s->end.written && cuv_stream_queued(stream->carrier) < CUV_QUEUE_LOW;
+    s->end.written += total;
+    if (is_next && count <= RESUME_SPANS && total <= CW_RESUME_LONGEST) send_directly(s, spans, count, total);
+    else flush(s, CUV_QUEUE_LOW);
+    stream->queued = account(s);
+    return 0;
+}
+
+static void close_politely(cuv_stream *stream) {
+    resume_session *s = of(stream);
+    if (!can_send(s)) return abort_now(stream, 0);
+
+    s->end.has_ended = true;
+    s->end.written += 1;
+    flush(s, SIZE_MAX);
+    if (s->is_over) return;
+    stop(s);
+    cuv_stream_close(stream->carrier);
+}
+
+// Receiving.
+
+// A peer that does not read gets no more ACKs. Our own data never fills the queue this far.
+static void send_ack(resume_session *s) {
+    if (cuv_stream_queued(s->base.carrier) < 4 * CUV_QUEUE_HIGH) resume_send_ack(s->base.carrier, &s->end);
+}
+
+static void on_timer(void *ctx) {
+    resume_session *s = ctx;
+    drop_timer(s);
+    if (s->end.received - s->end.told > RESUME_QUIET) send_ack(s);
+}
+
+static void acknowledge(resume_session *s) {
+    uint64_t pending = s->end.received - s->end.told;
+    if (pending >= ACK_AT_ONCE) return send_ack(s);
+    if (pending <= RESUME_QUIET || s->timer) return;
+
+    s->timer = cuv_timer_new(s->base.loop, on_timer, s);
+    if (s->timer) cuv_timer_arm(s->timer, ACK_MS);
+    else send_ack(s);
+}
+
+static void carrier_drained(void *ctx, cuv_stream *carrier) {
+    (void)carrier;
+    resume_session *s = ctx;
+    flush(s, CUV_QUEUE_LOW);
+    if (!s->is_over) cuv_stream_set_queued(&s->base, account(s));
+}
+
+static void take(resume_session *s, const cw_resume_event *event) {
+    switch (event->kind) {
+    case CW_RESUME_DATA:
+        if (cuv_stream_deliver(&s->base, event->bytes, event->count)) fail(s, CUV_E_NO_MEMORY);
+        break;
+    case CW_RESUME_ACK:
+        drop(s, event->count);
+        s->awaits_ack = false;
+        carrier_drained(s, s->base.carrier);
+        break;
+    case CW_RESUME_END: cuv_stream_deliver_end(&s->base); break;
+    case CW_RESUME_RESET: fail(s, CUV_E_RESET); break;
+    case CW_RESUME_PING: send_ack(s); break;
+    case CW_RESUME_DISCARD: owner_of(s)->on_discard(s->base.owner_ctx, (uint32_t)event->number); break;
+    default: break;
+    }
+}
+
+// A callback can end the stream or replace its carrier. The rest of the bytes is then discarded.
+static size_t carrier_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_t count) {
+    resume_session *s = ctx;
+    for (size_t used = 0; used < count;) {
+        cw_resume_event event;
+        int part = cw_resume_read(&s->end, bytes + used, count - used, &event);
+        if (part < 0) fail(s, CUV_E_PROTOCOL);
+        else take(s, &event);
+        if (s->is_over || s->base.carrier != carrier) return count;
+        used += (size_t)part;
+    }
+    acknowledge(s);
+    return count;
+}
+
+// Carriers.
+
+static void carrier_broke(void *ctx, cuv_stream *carrier, int error) {
+    (void)carrier;
+    resume_session *s = ctx;
+    if (s->is_over) return;   // it had broken just before our close; its on_closed follows
+    if (error == CUV_E_PROTOCOL) return fail(s, error);
+
+    drop_carrier(s);
+    s->base.queued = account(s);
+    owner_of(s)->on_cut(s->base.owner_ctx, error);
+}
+
+static void carrier_ended(void *ctx, cuv_stream *carrier) { carrier_broke(ctx, carrier, 0); }
+
+static void carrier_closed(void *ctx, cuv_stream *carrier, int status) {
+    resume_session *s = ctx;
+    s->base.carrier = NULL;
+    if (s->is_over) cuv_stream_finish_soon(&s->base, status);
+    else carrier_broke(s, carrier, status);
+}
+
+static const cuv_reader carrier_reader = {.on_read = carrier_read, .on_end = carrier_ended, .on_broken = carrier_broke};
+static const cuv_writer carrier_writer = {.on_drain = carrier_drained, .on_broken = carrier_broke};
+static const cuv_owner carrier_owner = {.on_closed = carrier_closed};
+
+static void take_over(resume_session *s, cuv_stream *carrier) {
+    s->base.carrier = carrier;
+    cuv_stream_take_over(carrier, &carrier_owner, &carrier_writer, &carrier_reader, s);
+    cuv_stream_read_start(carrier);
+}
+
+void resume_session_continue(cuv_stream *stream, cuv_stream *carrier) {
+    resume_session *s = of(stream);
+    drop_carrier(s);
+    take_over(s, carrier);
+    cuv_memory_mark_shared(stream);
+    cuv_stream_set_account(stream, stream->account);
+    stream->queued = account(s);
+    resume_send_ack(carrier, &s->end);
+}
+
+// The stream.
+
+static void release(cuv_stream *stream) { cuv_object_give(stream->loop, stream, sizeof(resume_session)); }
+
+// A session never half-closes its carrier.
+static const cuv_stream_ops session_ops = {
+    .name = "resumable session",
+    .write = write_spans,
+    .close = close_politely,
+    .abort = abort_now,
+    .release = release,
+};
+
+cuv_stream *resume_session_new(cuv_stream *carrier) {
+    resume_session *s = cuv_object_take(carrier->loop, sizeof *s);
+    if (!s) return NULL;
+    cuv_stream_init(&s->base, carrier->loop, &session_ops, NULL, NULL);
+    cuv_stream_mark_open(&s->base);
+    s->base.account = cuv_stream_account(carrier);
+
+    cw_resume_init(&s->end);
+    s->end.limit = INT64_MAX;
+    s->end.allowed = INT64_MAX;
+    take_over(s, carrier);
+    return &s->base;
+}
+
+void resume_session_discard(cuv_stream *stream, uint32_t id) {
+    resume_send_number(stream->carrier, CW_RESUME_DISCARD, id);
+}
+
+void resume_session_hold(cuv_stream *stream, uint32_t bytes) {
+    of(stream)->other_bytes = bytes;
+    cuv_memory_hold(stream, of(stream)->kept.count + bytes);
+}
+
+uint32_t resume_session_written(const cuv_stream *stream) { return (uint32_t)of(stream)->end.written; }
+uint32_t resume_session_acked(const cuv_stream *stream) { return (uint32_t)of(stream)->end.acked; }

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: MIT
+// Decides whether a session that has lost its connection waits for a new one, and continues it there. A cut session is
+// silent, so it opens no streams. It waits only while a stream depends on it. resume_session.c keeps the bytes.
+// Loop thread only.
+#include "resume/resume_session.h"
+#include "yamux_lanes.h"
+
+// A server opens a stream without a ping only this soon after it has received something (yamux_check_quiet).
+enum { RECENT_MS = 3500 };
+
+static cuv_yamux *lowest(cuv_yamux *session) {
+    while (session->below) session = session->below;
+    return session;
+}
+
+// A stream that carries a session counts only if that session has streams.
+static bool has_streams(const cuv_yamux *session) {
+    if (session->alive > session->carried) return true;
+    for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next) {
+        const cuv_yamux *carried = yamux_carried(&CUV_CONTAINER(at, yamux_stream, all)->base);
+        if (carried && has_streams(carried)) return true;
+    }
+    return false;
+}
+
+// Returns the position after the last frame, including the batch.
+static uint32_t position(const cuv_yamux *session) {
+    return resume_session_written(session->carrier) + (session->batch ? session->batch->end : 0);
+}
+
+// The last bytes of a stream that is complete here may still be missing at the peer.
+static bool owes_bytes(const cuv_yamux *session) {
+    uint32_t acked = resume_session_acked(session->carrier);
+    uint32_t owed = session->complete_until - acked;
+    return owed > RESUME_QUIET && owed <= position(session) - acked;
+}
+
+static bool is_needed(const cuv_yamux *session) { return has_streams(session) || owes_bytes(session); }
+
+static void give_up(cuv_yamux *session) {
+    cuv_stream *carrier = session->carrier;
+    yamux_lose(session, session->status);
+    cuv_stream_abort(carrier);
+}
+
+static void report_cut(cuv_yamux *session) {
+    if (session->events->on_cut) session->events->on_cut(session->ctx, session, lowest(session)->status);
+    yamux_each_carried(session, report_cut);
+}
+
+void yamux_carrier_was_cut(void *ctx, int error) {
+    cuv_yamux *session = ctx;
+    if (session->over) return;
+    uint64_t now = cuv_loop_now_ms(session->loop);
+    session->status = error;
+
+    // A client cannot know whether a SYN was on its way.
+    bool may_miss_syn = session->client && (session->was_used || now - session->heard_ms < RECENT_MS);
+    if (!may_miss_syn && !is_needed(session)) return give_up(session);
+
+    session->is_cut = true;
+    session->cut_ms = (uint32_t)now;
+    session->congested = true;
+    report_cut(session);
+    if (!session->over) yamux_share_silence(session);
+    yamux_need_timer(session, now);
+}
+
+uint64_t yamux_cut_deadline(const cuv_yamux *session) {
+    uint64_t now = cuv_loop_now_ms(session->loop);
+    return now - ((uint32_t)now - session->cut_ms) + CUV_YAMUX_CUT_MS;
+}
+
+void yamux_record_complete(cuv_yamux *session) {
+    session = lowest(session);
+    if (session->resumes && !session->over) session->complete_until = position(session);
+}
+
+void yamux_record_release(cuv_yamux *session) {
+    session = lowest(session);
+    if (!session->resumes || session->over) return;
+    if (!session->client) {
+        if (session->is_cut && !is_needed(session)) give_up(session);
+    } else if (!session->was_used) {
+        session->was_used = true;
+        yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
+    }
+}
+
+bool cuv_yamux_resume(cuv_yamux *session, cuv_stream *carrier) {
+    if (!session->resumes || session->over || cuv_stream_is_closing(session->carrier)) return false;
+    resume_session_continue(session->carrier, carrier);
+    session->is_cut = false;
+    session->status = 0;
+
+    // What was measured belongs to the old connection.
+    yamux_growth_move(&session->growth);
+    session->acknowledged = 0;
+    session->paced_ms = 0;
+    if (session->lanes) session->lanes->loss = (lane_loss){0};
+
+    // Perhaps nothing is resent. The answer then ends the silence.
+    yamux_ping_without_timeout(session);
+    return true;
+}
+
+void cuv_yamux_abort_ahead(cuv_yamux *session) {
+    cuv_yamux *below = session->below;
+    if (!below || !below->resumes) return cuv_yamux_abort(session);
+    // The peer's RST ends the session. Until then, the user can repeat this call on the next connection.
+    if (!below->over) resume_session_discard(below->carrier, cuv_yamux_stream_id(session->carrier));
+}
+
+void yamux_take_discard(void *ctx, uint32_t id) {
+    cuv_yamux *session = ctx;
+    yamux_stream *stream = session->over ? NULL : yamux_table_find(&session->table, id);
+    if (stream) yamux_reset(stream, CUV_E_RESET);
+}
+
+bool cuv_yamux_is_cut(cuv_yamux *session) { return lowest(session)->is_cut; }
+
+bool cuv_yamux_is_in_use(const cuv_yamux *session) { return session->was_used || has_streams(session); }
+
+bool cuv_yamux_runs_on(cuv_yamux *session, const cuv_yamux *connection) { return lowest(session) == connection; }
