@@ -37,14 +37,25 @@ class Link(Service):
         finally:
             self.flows.set()
 
+    @contextlib.contextmanager
+    def outage(self):
+        """Closes the open connections, and new ones during the block, as a proxy that restarts."""
+        behind = self.behind
+        self.refuse()
+        self.drop()
+        try:
+            yield
+        finally:
+            self.behind = behind
+
     def refuse(self):
         """Closes new connections. The open ones continue."""
         self.behind = None
 
     def relay(self, near):
-        if self.behind is None:
+        if (behind := self.behind) is None:
             return
-        far = Wire(connect(self.behind, None), keep=False)
+        far = Wire(connect(behind, None), keep=False)
         if self.receive_buffer:
             far.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self.receive_buffer)
         threading.Thread(target=self.copy, args=(far, near, (near, "down")), daemon=True).start()

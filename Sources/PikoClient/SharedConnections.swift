@@ -16,6 +16,7 @@ public final class SharedConnections {
         private(set) var isGoingAway = false
         /// Whether the node accepts new tunnels here, as far as we know.
         var isOpen: Bool { !isSilent && !isGoingAway }
+        private var resumer: SessionResumer?
         private unowned let owner: SharedConnections
 
         init(_ node: AnsweringNode, localAddress: String?, owner: SharedConnections) {
@@ -31,10 +32,34 @@ public final class SharedConnections {
 
         func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) { isGoingAway = true }
 
-        func session(_ session: TunnelSession, isSilent: Bool) { self.isSilent = isSilent }
+        func session(_ session: TunnelSession, isSilent: Bool) {
+            self.isSilent = isSilent
+            if isSilent, session.isInUse { prepareResumer(session) }
+            resumer?.session(isSilent: isSilent)
+        }
+
+        func session(_ session: TunnelSession, wasCut error: EngineError?) {
+            prepareResumer(session)
+            resumer?.sessionWasCut()
+        }
+
+        private func prepareResumer(_ session: TunnelSession) {
+            guard resumer == nil, let secret = node.sessionSecret else { return }
+            resumer = SessionResumer(
+                of: session, to: SessionResumer.Target(id: node.id, address: node.address, secret: secret),
+                settings: { [unowned self] in owner.listeners.values.first?.settings },
+                replace: { [unowned self] reason in
+                    if reason == .indirect { isGoingAway = true }
+                    for tunnels in Array(owner.listeners.values) { tunnels.replaceTunnels(on: session, reason) }
+                },
+                willResend: { [unowned self] in
+                    for tunnels in owner.listeners.values { tunnels.abortDisabledTunnels(on: session) }
+                })
+        }
 
         func sessionDidClose(_ session: TunnelSession, error: EngineError?) {
             self.session = nil
+            resumer = nil
             owner.didClose(self)
         }
     }
@@ -149,7 +174,9 @@ public final class SharedConnections {
     private func didConnect(_ socket: Connection, _ node: AnsweringNode, _ localAddress: String?, _ dial: SharedDial) {
         let member = Member(node, localAddress: localAddress, owner: self)
         do throws(EngineError) {
-            let session = try TunnelSession.start(on: socket, settings: dial.settings.session, handler: member)
+            var agreed = dial.settings.session
+            agreed.resumes = node.sessionSecret != nil
+            let session = try TunnelSession.start(on: socket, settings: agreed, handler: member)
             member.session = session
             members.append(member)
             didChange()

@@ -82,6 +82,19 @@ public struct UpstreamTunnelSettings: Sendable {
         request.handshake.listener = String(id, radix: 16)
         request.handshake.lostTimeout = lostTimeout
         request.handshake.connected = connected
+        request.handshake.session = "1"
+        return request
+    }
+
+    /// Builds the request that resumes a tunnel or a shared connection. Like that of a lane, it names no endpoint.
+    /// - Throws: `DialFailure.token`.
+    func resumeRequest(to node: SessionResumer.Target, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
+        -> WebSocketRequest
+    {
+        var request = try request("", timeout: timeout)
+        request.handshake.session = node.secret
+        request.handshake.attempt = attempt
+        request.handshake.node = node.id
         return request
     }
 
@@ -140,6 +153,8 @@ public struct UpstreamTunnelSettings: Sendable {
         if service.hasConnections, resumeTimeout > .zero { handshake.resumption = .returnsSoon }
         handshake.wantsCallers = wantsCallers
         handshake.proxyProtocol = proxyProtocol
+        // UDP clients are better off in another tunnel than with late packets.
+        if service != .udp { handshake.session = "1" }
         // A channel has lanes of its own kind.
         if service == .udp { handshake.offersChannel = true } else { handshake.lanes = lanes }
         request.handshake = handshake

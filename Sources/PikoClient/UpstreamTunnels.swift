@@ -24,6 +24,15 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let nodeID: String?
         /// nil if the tunnel can have no lanes.
         let laneSecret: String?
+        /// nil if the tunnel cannot be resumed, or only with its shared connection.
+        let sessionSecret: String?
+        var resumer: SessionResumer?
+        /// The connection was cut a moment ago. The plan learns of it only if the resumption is not quick.
+        var delaysReplacement = false
+        /// It was resumed through another node, so it only finishes its streams.
+        var isIndirect = false
+        /// The listener was disabled while the tunnel had streams. Their last bytes must not arrive after a resumption.
+        var hasDisabledStreams = false
         var token: TunnelToken
         var hasAskedForToken = false
         var lanes: TunnelLanes?
@@ -56,7 +65,13 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
     /// Whether the service can answer. The nodes send its requests to others until then.
     public var health = ServiceHealth.healthy {
-        didSet { if health != oldValue { tunnels.forEach(tellHealth) } }
+        didSet {
+            guard health != oldValue else { return }
+            for index in tunnels.indices {
+                tunnels[index].hasDisabledStreams = health == .disabled && tunnels[index].session.streamCount > 0
+            }
+            tunnels.forEach(tellHealth)
+        }
     }
     private let loop: EventLoop
     /// Carries the tunnels; nil if each has a connection of its own.
@@ -161,6 +176,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func goAway() {
         guard beginToStop() else { return }
         for index in tunnels.indices { sayGoAway(index) }
+        // Its node may be dead, and no stream is worth the wait.
+        for tunnel in tunnels where tunnel.session.isCut && tunnel.session.streamCount == 0 {
+            tunnel.session.abort()
+        }
     }
 
     /// Closes all tunnels and stops dialling. tunnelsDidEnd follows, never inside this call.
@@ -336,6 +355,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         lastNumber &+= 1
         var agreed = settings.session
         agreed.peerServesLate = true
+        agreed.resumes = node.sessionSecret != nil
         if node.laneSecret != nil { agreed.maxLanes = UInt8(clamping: lanes) }
         do throws(EngineError) {
             let session = try TunnelSession.start(on: socket, settings: agreed, handler: self)
@@ -346,7 +366,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     takesReasons: node.takesReasons, takesAnyNote: node.takesAnyNote,
                     namesCallers: settings.wantsCallers && node.namesCallers,
                     address: node.address, nodeID: node.id, laneSecret: node.laneSecret,
-                    token: TunnelToken(accepted: tokenHash)))
+                    sessionSecret: node.sessionSecret, token: TunnelToken(accepted: tokenHash)))
             if wasUnchecked || health != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
             if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutage.began(secondsAgo: .max).code) }
         } catch {
@@ -532,10 +552,16 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func session(_ session: TunnelSession, isSilent: Bool) {
         guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
         let number = tunnels[index].number
+        if isSilent, session.isInUse { prepareResumer(index) }
+        tunnels[index].resumer?.session(isSilent: isSilent)
+
         guard isSilent else {
+            tunnels[index].delaysReplacement = false
+            guard !tunnels[index].isIndirect else { return }
             if tunnels[index].wasSilent { settings.server.segmentClamp.didRecover(stuckBytes: session.stuckBytes) }
             return _ = take(.recordSighting(number))
         }
+        guard !tunnels[index].delaysReplacement else { return }
         settings.server.segmentClamp.didStall(stuckBytes: session.stuckBytes)
         tunnels[index].wasSilent = true
         recordFailure("no response from the server", .fellSilent(number))
@@ -555,9 +581,57 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 }
 
+// MARK: Resumption
+
+extension UpstreamTunnels {
+    public func session(_ session: TunnelSession, wasCut error: EngineError?) {
+        guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
+        if stage == .stopping, session.streamCount == 0 { return session.abort() }
+
+        tunnels[index].delaysReplacement = true
+        prepareResumer(index)
+        tunnels[index].resumer?.sessionWasCut()
+    }
+
+    private func prepareResumer(_ index: Int) {
+        let tunnel = tunnels[index]
+        guard tunnel.resumer == nil, let secret = tunnel.sessionSecret else { return }
+
+        let session = tunnel.session
+        tunnels[index].resumer = SessionResumer(
+            of: session, to: SessionResumer.Target(id: tunnel.nodeID, address: tunnel.address, secret: secret),
+            settings: { [unowned self] in settings },
+            replace: { [unowned self] in replaceTunnels(on: session, $0) },
+            willResend: { [unowned self] in abortDisabledTunnels(on: session) })
+    }
+
+    /// The resets of a disabled listener's streams would only arrive behind their unacknowledged bytes.
+    func abortDisabledTunnels(on connection: TunnelSession) {
+        for tunnel in tunnels where tunnel.hasDisabledStreams && tunnel.session.runs(on: connection) {
+            tunnel.session.abortAhead()
+        }
+    }
+
+    /// Dials a replacement for each tunnel that runs on this connection. Its open streams continue.
+    func replaceTunnels(on connection: TunnelSession, _ reason: SessionResumer.Reason) {
+        for index in tunnels.indices where tunnels[index].session.runs(on: connection) {
+            let wasSilent = exchange(&tunnels[index].wasSilent, with: true)
+            tunnels[index].delaysReplacement = false
+            if reason == .indirect { tunnels[index].isIndirect = true }
+
+            let event = TunnelPlan.Event.fellSilent(tunnels[index].number)
+            if reason == .indirect || wasSilent || tunnels[index].saidGoAway {
+                take(event)
+            } else {
+                recordFailure("the connection was cut", event)
+            }
+        }
+    }
+}
+
 extension DialFailure {
     /// Whether an operator has ended the agent's access. An expired token, or a key that one node lacks, is temporary.
-    fileprivate var deniesAgent: Bool {
+    var deniesAgent: Bool {
         guard case .refused(status: 401, let text) = self, let fault = TokenFault(text: text) else { return false }
         return [.revoked, .removedTenant, .notPermitted].contains(fault)
     }

@@ -24,6 +24,9 @@ public protocol TunnelSessionHandler: AnyObject {
     func session(_ session: TunnelSession, lacksLanes count: Int)
     /// `error` is nil unless the lane broke. For counting only: do not call any method of the session from here.
     func session(_ session: TunnelSession, laneDidClose error: EngineError?)
+    /// The session, or the one that it runs on, has lost its connection and waits for `resume(on:)`. `error` is nil if
+    /// the connection ended without one. `session(_:isSilent:)` follows, unless the session was silent already.
+    func session(_ session: TunnelSession, wasCut error: EngineError?)
     /// The last call, after all streams have closed. `error` is nil for a clean close.
     func sessionDidClose(_ session: TunnelSession, error: EngineError?)
 }
@@ -36,6 +39,7 @@ extension TunnelSessionHandler {
     public func session(_ session: TunnelSession, isSilent: Bool) {}
     public func session(_ session: TunnelSession, lacksLanes count: Int) {}
     public func session(_ session: TunnelSession, laneDidClose error: EngineError?) {}
+    public func session(_ session: TunnelSession, wasCut error: EngineError?) {}
 }
 
 /// Limits and timeouts of a session. 0 selects the engine's default.
@@ -63,6 +67,8 @@ public struct TunnelSettings: Sendable {
     public var peerServesLate = false
     /// The maximum number of lanes. 0: the peer does not know lanes.
     public var maxLanes: UInt8 = 0
+    /// Whether both ends have agreed that the session can continue on another connection. Needs a `lostTimeout`.
+    public var resumes = false
 
     public init(isClient: Bool) { self.isClient = isClient }
 
@@ -73,7 +79,8 @@ public struct TunnelSettings: Sendable {
             ping_timeout_ms: pingTimeout.milliseconds,
             idle_ping_interval_ms: idlePingInterval.milliseconds, lost_timeout_ms: lostTimeout.milliseconds,
             peer_serves_late: peerServesLate,
-            max_lanes: maxLanes)
+            max_lanes: maxLanes,
+            resumes: resumes)
     }
 }
 
@@ -219,5 +226,9 @@ nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_yamux_events> = pe
         on_lane_closed: { context, _, status in
             let session = session(context)
             session.handler?.session(session, laneDidClose: EngineError.unlessZero(status))
+        },
+        on_cut: { context, _, status in
+            let session = session(context)
+            session.handler?.session(session, wasCut: EngineError.unlessZero(status))
         }
     ))

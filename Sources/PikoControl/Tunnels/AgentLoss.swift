@@ -24,7 +24,8 @@ extension ServerLoop {
 
         let shared = tunnel.sharedConnection
         let wasClosedByNode = tunnel.wasClosedByNode || shared?.wasAborted == true
-        let wasClosedByAgent = !wasClosedByNode && !tunnel.isSilent && error?.cause != .unreachable
+        let wasHeard = !tunnel.isSilent || tunnel.wasCutWhileHeard
+        let wasClosedByAgent = !wasClosedByNode && wasHeard && error?.cause != .unreachable
         // The stream of a shared connection can end while the connection stays.
         let isOuter = !tunnel.agent.isNested || error == .sessionLost
         let isShortcut = wasClosedByAgent && isOuter && !(shared?.agent ?? tunnel.agent).isBehindProxy

@@ -38,7 +38,7 @@ final class LanePermit {
     }
 }
 
-/// A lane on its way to its tunnel.
+/// A lane, or the dial of a resumption, on its way to its tunnel.
 struct LaneRequest: Sendable {
     let secret: LaneSecret
     let agent: AgentHandshake

@@ -62,13 +62,15 @@ final class ServerTunnel: TunnelSessionHandler {
     /// with a StreamPreamble.
     var resumes: ListenerName?
     /// The TCP connections that continue on another path if they are aborted here.
-    let resumables = OpenConnections()
+    private(set) lazy var resumables = OpenConnections()
     var permit = TunnelPermit()
     var owner: ShareOwner { ShareOwner(tenant: permit.tenant ?? "", bearer: agent.bearer) }
     /// nil without a tenant.
     var usage: TenantCounters?
     /// nil unless the agent has offered lanes.
     var lanes: LanePermit?
+    /// nil if the tunnel cannot be resumed, or only with its shared connection.
+    var resumePermit: ResumePermit?
     /// For logs and the status page.
     var agent = AgentHandshake()
     /// The agent's address as text, which each request needs.
@@ -91,6 +93,8 @@ final class ServerTunnel: TunnelSessionHandler {
     let condition = ServiceCondition()
     /// Whether the agent did not answer the last ping.
     private(set) var isSilent = false
+    /// Whether it is silent only because its connection was closed.
+    private(set) var wasCutWhileHeard = false
     /// How long streams survive while the agent is silent; 0: they end with the first ping that times
     /// out.
     private var lostTimeout: TimeAmount = .zero
@@ -126,6 +130,8 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Starts the session on an upgraded connection. The tunnel can be selected from then on.
     func start(on socket: Connection, settings: TunnelSettings) throws(EngineError) {
         socket.bufferOwner = owner
+        var settings = settings
+        settings.resumes = resumePermit != nil
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
         lostTimeout = settings.lostTimeout
         open()
@@ -267,11 +273,20 @@ final class ServerTunnel: TunnelSessionHandler {
         if lostTimeout > .zero, streamCount > 0 { retire() } else { abort() }
     }
 
+    /// The tunnel falls silent next, and its requests wait for the resumption. UDP clients move at once.
+    func session(_ session: TunnelSession, wasCut error: EngineError?) {
+        wasCutWhileHeard = !isSilent
+        channel?.abort()
+    }
+
     /// Removes a silent tunnel from selection until the agent is heard again.
     func session(_ session: TunnelSession, isSilent: Bool) {
         defer { onSilence(isSilent) }
         guard isSilent != self.isSilent else { return }
-        log.peer(.info, isSilent ? "upstream silent" : "upstream heard again") { $0.add("endpoint_id", endpoint) }
+        if !wasCutWhileHeard {
+            log.peer(.info, isSilent ? "upstream silent" : "upstream heard again") { $0.add("endpoint_id", endpoint) }
+        }
+        if !isSilent { wasCutWhileHeard = false }
         self.isSilent = isSilent
         condition.onChange()
         if isSilent { resumables.abortAll() }

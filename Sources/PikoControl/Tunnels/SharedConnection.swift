@@ -17,7 +17,9 @@ final class SharedConnection: TunnelSessionHandler {
     /// The tenant that the agent has named; nil if the node had no tenants.
     let tenant: String?
     private unowned let server: ServerLoop
-    private var session: TunnelSession?
+    private(set) var session: TunnelSession?
+    /// nil if the connection cannot be resumed.
+    var resumePermit: ResumePermit?
     private(set) var wasAborted = false
     private var meter = TunnelMeter()
     private var denialTimer: Timer?
@@ -50,6 +52,8 @@ final class SharedConnection: TunnelSessionHandler {
         wasAborted = true
         session?.abort()
     }
+
+    var isDenied: Bool { denialTimer != nil }
 
     /// Aborts the connection when its tunnels have had time to carry the resets of their sessions.
     func deny() {

@@ -22,8 +22,12 @@ struct TunnelOpener {
     func openShared(on connection: Connection) {
         let name = ListenerName.named(request.listener, endpoint: "")
         let shared = SharedConnection(id: tunnelID, name: name, agent, tenant: tenant, server: server)
-        connection.write(WebSocketUpgrade.answer(to: head, server.node.handshakeResponse), more: true)
+        shared.resumePermit = ResumePermit(request, for: tunnelID)
+        var response = server.node.handshakeResponse
+        response.sessionSecret = shared.resumePermit?.secret.fieldValue
+        connection.write(WebSocketUpgrade.answer(to: head, response), more: true)
         var settings = server.node.tunnelSettings
+        settings.resumes = shared.resumePermit != nil
         connection.bufferOwner = ShareOwner(tenant: tenant ?? "", bearer: agent.bearer)
         settings.maxStreams = 0  // the limit is for the requests of a tunnel; the registry limits tunnels
         settings.wait(for: request.lostTimeout, log: server.upstreamLog)
@@ -43,11 +47,10 @@ struct TunnelOpener {
         let listener = ListenerName.named(request.listener, endpoint: endpoint)
         let lanes = LanePermit(offered: request.lanes, tunnelID, server.node.lanes)
         let resumes = isOurs && request.resumption != nil ? listener?.publicName : nil
-        var response = server.node.handshakeResponse(for: agent, endpoint)
-        response.confirm(request, isOurAgent: isOurs, rules: server.access.permissions.access)
-        response.exposure = server.access.permissions.exposure.kind(
-            of: endpoint, offers: ServiceOffer.all(of: request.service, allowed: request.allowedClients))
+        var response = makeResponse(for: endpoint, isOurAgent: isOurs)
         (response.sendsPreambles, response.laneSecret) = (resumes != nil, lanes?.secret.fieldValue)
+        let resumePermit = isOurs && shared == nil ? ResumePermit(request, for: tunnelID) : nil
+        response.sessionSecret = resumePermit?.secret.fieldValue
         // Sent at the end of this event loop iteration, when the tunnel is already registered. So once the agent has
         // the answer, its endpoint can be requested.
         guard connection.write(WebSocketUpgrade.answer(to: head, response), more: true) else {
@@ -67,6 +70,7 @@ struct TunnelOpener {
         }
         (tunnel.resumes, tunnel.agent, tunnel.lanes) = (resumes, agent, lanes)
         tunnel.sharedConnection = shared
+        tunnel.resumePermit = resumePermit
         tunnel.permit = TunnelPermit(tenant: tenant, allowed: request.allowedClients)
         if isOurs { applyExtensions(to: tunnel, listener) }
         var settings = server.node.tunnelSettings
@@ -97,6 +101,14 @@ struct TunnelOpener {
             }
             return false
         }
+    }
+
+    private func makeResponse(for endpoint: String, isOurAgent: Bool) -> HandshakeResponse {
+        var response = server.node.handshakeResponse(for: agent, endpoint)
+        response.confirm(request, isOurAgent: isOurAgent, rules: server.access.permissions.access)
+        response.exposure = server.access.permissions.exposure.kind(
+            of: endpoint, offers: ServiceOffer.all(of: request.service, allowed: request.allowedClients))
+        return response
     }
 
     private func applyExtensions(to tunnel: ServerTunnel, _ listener: ListenerName?) {

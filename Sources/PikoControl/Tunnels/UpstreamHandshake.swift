@@ -128,6 +128,7 @@ final class UpstreamHandshake: ConnectionHandler {
         case .openSharedConnection: return settle(connection, nil, bytes)
         case .addLane(let secret): return addLane(connection, secret)
         case .addChannelLane(let endpoint, let channel): return addLane(connection, to: endpoint, channel)
+        case .resume(let secret, let attempt): return resume(connection, secret, attempt: attempt)
         case .passOn(let node): return pass(connection, to: node)
         case .alreadyConnected: return sendElsewhere(connection)
         case .conflict(let endpoint):
@@ -300,6 +301,20 @@ final class UpstreamHandshake: ConnectionHandler {
         return .done
     }
 
+    /// Gives the connection to the loop of the session that the secret names.
+    private func resume(_ connection: Connection, _ secret: LaneSecret, attempt: UInt32) -> Progress {
+        let (loops, agent) = (server.node.loops.members, agent)
+        guard loops.indices.contains(secret.tunnel.loop) else { return refuse(connection, .tunnelEnded) }
+        guard let moving = try? connection.detach(extra: UnsafeRawBufferPointer(start: nil, count: 0)) else {
+            return sendElsewhere(connection)
+        }
+
+        let dial = LaneRequest(secret: secret, agent: agent, key: WebSocketUpgrade.key(of: head))
+        finish()
+        loops[secret.tunnel.loop].post { (server: ServerLoop) in server.resume(on: moving, dial, attempt: attempt) }
+        return .done
+    }
+
     /// Reserves a place for the tunnel, and opens it there.
     private func settle(_ connection: Connection, _ endpoint: String?, _ bytes: UnsafeRawBufferPointer) -> Progress {
         // The streams of a shared connection cannot leave its loop.
@@ -410,8 +425,8 @@ final class UpstreamHandshake: ConnectionHandler {
         }
         let error = String(describing: text)
         let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: error)) : nil
-        // The agent of a refused lane or renewal still has its tunnel.
-        if request.lane == nil, renewing == nil {
+        // The agent of a refused lane, resumption or renewal still has its tunnel.
+        if !request.continuesTunnel, renewing == nil {
             server.node.problems.recordRefusal(of: agent, head, status: status, reason: error, owner: owner)
         }
         if isAudited {

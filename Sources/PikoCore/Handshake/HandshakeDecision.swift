@@ -15,6 +15,7 @@ public enum HandshakeDecision {
     /// The secret is nil if it is unreadable.
     case addLane(LaneSecret?)
     case addChannelLane(endpoint: String, channel: UInt32?)
+    case resume(LaneSecret, attempt: UInt32)
     /// The dial belongs to a tunnel of this peer.
     case passOn(node: String)
     /// The agent wants another node.
@@ -57,6 +58,13 @@ public enum HandshakeDecision {
         if let refusal = authorization.refusal(toServe: endpoint) { return .refuse(refusal) }
         if request.continuesTunnel, let node = request.node, node != facts.nodeID {
             return !facts.isDraining && facts.passing(node).permitPassing ? .passOn(node: node) : .alreadyConnected
+        }
+        // The tunnel has its place already, and its streams may finish while the node drains.
+        if let attempt = request.attempt {
+            guard endpoint == nil, let secret = request.session.flatMap({ LaneSecret(fieldValue: $0.utf8) }) else {
+                return .refuse(.tunnelEnded)
+            }
+            return .resume(secret, attempt: attempt)
         }
         if let endpoint {
             let rule = authorization.permissions.access.rule(for: endpoint)

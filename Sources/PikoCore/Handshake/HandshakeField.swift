@@ -10,6 +10,7 @@ struct HandshakeField {
 
     static let agent = Self("x-piko-agent")
     static let allow = Self("x-piko-allow")
+    static let attempt = Self("x-piko-attempt")
     static let callers = Self("x-piko-callers")
     static let certificateNotes = Self("x-piko-certificate-notes")
     static let channel = Self("x-piko-channel")
@@ -44,6 +45,7 @@ struct HandshakeField {
     static let resume = Self("x-piko-resume")
     static let seenAs = Self("x-piko-seen-as")
     static let service = Self("x-piko-protocol")
+    static let session = Self("x-piko-session")
     static let shared = Self("x-piko-shared")
     static let sticky = Self("x-piko-sticky")
     static let tenant = Self("x-piko-tenant-id")

@@ -56,6 +56,10 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var lane: String?
     /// With `continuesTunnel`: the node that has the tunnel. Any other node passes the dial on to it.
     public var node: String?
+    /// "1": the agent can resume this tunnel or shared connection. With `attempt`: the secret of the one to resume.
+    public var session: String?
+    /// Counts the dials that resume a session, from 1.
+    public var attempt: UInt32?
     /// The number of lanes that the agent offers.
     public var lanes = 0
     /// A forward can send UDP packets as datagrams.
@@ -92,6 +96,8 @@ public struct HandshakeRequest: Equatable, Sendable {
         connected = nodes?.map { String(decoding: $0, as: UTF8.self) } ?? []
         isUnchecked = fields.has(.unchecked)
         lane = fields.text(.lane)
+        session = fields.text(.session, limit: 80)
+        attempt = fields.text(.attempt, limit: 16).map { UInt32($0) ?? 0 }
         node = fields.text(.forNode)
         lanes = max(0, fields.text(.lanes, limit: 8).flatMap { Int($0) } ?? 0)
         offersDatagrams = fields.has(.datagrams)
@@ -130,6 +136,8 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.connected, list: connected)
         writer.add(.unchecked, if: isUnchecked)
         writer.add(.lane, lane)
+        writer.add(.session, session)
+        writer.add(.attempt, attempt)
         writer.add(.forNode, node)
         writer.add(.lanes, lanes > 0 ? lanes : nil)
         writer.add(.halfClose, if: offersHalfClose)
@@ -141,7 +149,7 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var service: ServiceProtocol? { serviceName.flatMap(ServiceProtocol.init(rawValue:)) }
     public var allowedClients: AllowedClients? { allow.map { AllowedClients(fieldValue: $0.utf8) } }
     /// Whether the dial belongs to a tunnel that is open already.
-    public var continuesTunnel: Bool { lane != nil }
+    public var continuesTunnel: Bool { lane != nil || attempt != nil }
     public var usesChannel: Bool { service == .udp && offersChannel }
     /// Without a channel, a UDP session has no room for the caller.
     public var getsCallers: Bool { wantsCallers && (service != .udp || usesChannel) }

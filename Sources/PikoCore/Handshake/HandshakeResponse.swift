@@ -58,6 +58,10 @@ public struct HandshakeResponse: Equatable, Sendable {
     public var confirmsLane = false
     /// The node that has passed the dial on, and carries the connection; nil if the agent has reached this one.
     public var via: String?
+    /// The secret that resumes the tunnel or shared connection; nil: it cannot be resumed.
+    public var sessionSecret: String?
+    /// The connection continues a session.
+    public var confirmsResumption = false
     /// To a forward: the listener that holds the session; nil if it cannot be resumed.
     public var listener: String?
     /// To a forward: the agent that serves it, if that is sticky.
@@ -94,6 +98,8 @@ public struct HandshakeResponse: Equatable, Sendable {
         laneSecret = fields.printable(.lanes)
         confirmsLane = fields.printable(.lane) != nil
         via = fields.text(.via, limit: Self.maxNodeIDLength)
+        sessionSecret = fields.printable(.session)
+        confirmsResumption = fields.has(.attempt)
         listener = fields.printable(.listener)
         mark = fields.printable(.mark).flatMap { AgentMark($0) }
     }
@@ -121,6 +127,8 @@ public struct HandshakeResponse: Equatable, Sendable {
         writer.add(.lanes, laneSecret)
         writer.add(.lane, if: confirmsLane)
         writer.add(.via, via)
+        writer.add(.session, sessionSecret)
+        writer.add(.attempt, if: confirmsResumption)
         writer.add(.listener, listener)
         writer.add(.mark, mark)
         return writer.lines

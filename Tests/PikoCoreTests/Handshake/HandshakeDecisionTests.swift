@@ -48,6 +48,7 @@ private struct Dial {
         case .openSharedConnection: "shared"
         case .addLane(let secret): "lane \(secret?.fieldValue ?? "?")"
         case .addChannelLane(let endpoint, let channel): "lane \(endpoint) \(channel.map { "\($0)" } ?? "?")"
+        case .resume(_, let attempt): "resume \(attempt)"
         case .passOn(let node): "to \(node)"
         case .alreadyConnected: "elsewhere"
         case .conflict(let endpoint): "conflict \(endpoint)"
@@ -65,6 +66,37 @@ private struct Dial {
 }
 
 @Suite struct HandshakeDecisionTests {
+    @Test("handshake decision: a resumption needs a valid token, but no room")
+    func resumption() throws {
+        var dial = try Dial()
+        dial.target = .connection
+        dial.request.session = "0.1.a.b"
+        dial.request.attempt = 3
+        dial.request.connected = ["n1"]
+        dial.facts.isDraining = true
+
+        #expect(dial.outcome == "resume 3")
+        #expect(dial.outcome { $0.request.session = "1" } == "410 the tunnel has ended")
+        #expect(dial.outcome { $0.target = .endpoint("web") } == "410 the tunnel has ended")
+        #expect(dial.outcome { $0.revoked.names = Set($0.agent.grant?.names ?? []) }.hasPrefix("401"))
+    }
+
+    @Test("resume permit: only the secret with a valid token and a newer attempt passes")
+    func permit() {
+        var random = SystemRandomNumberGenerator()
+        let id = TunnelID(loop: 0, session: 1)
+        var permit = ResumePermit(for: id, using: &random)
+        let (secret, guess) = (permit.secret, LaneSecret(for: id, using: &random))
+        let denial = HandshakeRefusal(403, "another subject")
+
+        let dials: [(LaneSecret, UInt32, HandshakeRefusal?)] = [
+            (guess, 9, denial), (secret, 9, denial), (secret, 2, nil), (secret, 1, nil), (secret, 2, nil),
+            (secret, 3, nil),
+        ]
+        let statuses = dials.map { dial in permit.admit(dial.0, attempt: dial.1) { dial.2 }?.status ?? 101 }
+        #expect(statuses == [410, 403, 101, 409, 409, 101])
+    }
+
     @Test("handshake decision: each check comes before all later ones")
     func order() throws {
         let faults: [((inout Dial) -> Void, String)] = [

@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: MIT
+// Decides when an agent dials to resume a session. A value: events in, directives out; the caller passes in the time
+// and the randomness. No sockets.
+
+import PikoCore
+
+/// The dials that resume one tunnel or shared connection.
+///
+/// An interruption lasts from a cut or a silence until the node is heard again. Meanwhile there is one dial at a time,
+/// each with a higher attempt number. The plan has no deadline: the session ends by its own timeout. After a cut, the
+/// tunnel's replacement waits for a moment, because a quick resumption makes it needless.
+struct ResumePlan: Sendable {
+    enum Event: Equatable {
+        case cut
+        case fellSilent
+        case heard
+        /// The session has a new connection, on which the node was not heard yet.
+        case connected
+        case failed(Failure)
+        case due
+    }
+
+    enum Failure: Equatable {
+        /// The load balancer has picked a node that cannot pass the dial on.
+        case otherNode
+        case timeout
+        /// The tunnel has ended on its node, or the agent has lost its access.
+        case final
+        case other
+    }
+
+    enum Directive: Equatable {
+        case dial(attempt: UInt32, timeout: TimeAmount)
+        case cancelDial
+        /// The interruption lasts, so new streams need another tunnel.
+        case replace
+        case giveUp
+    }
+
+    /// These times grow by four round trips, which a dial with TLS needs.
+    private static let replacementDelay: TimeAmount = .milliseconds(500)
+    private static let firstTimeout: TimeAmount = .seconds(2)
+    private static let answerTimeout: TimeAmount = .seconds(3)
+    private static let maxTimeout: TimeAmount = .seconds(10)
+    /// Maximum retry delays. Requests stand still, and a cut session waits only briefly.
+    static let ceilingAfterCut: TimeAmount = .milliseconds(500)
+    static let ceilingInSilence: TimeAmount = .seconds(2)
+    /// So many dials that reach another node are repeated with the shortest delay.
+    private static let quickRotations = 16
+    /// An idle session is given up after so many. A dead node must not cost its peers dozens of handshakes for each.
+    private static let idleRotations = 3
+
+    /// Whether the session has streams, or had some a moment ago.
+    var isInUse = true
+    private let dialTime: TimeAmount
+    private var attempt: UInt32 = 0
+    private var isInterrupted = false
+    private var isCut = false
+    private var isDialling = false
+    private var backoff = Backoff()
+    private var rotations = 0
+    private var timeouts: UInt64 = 0
+    private var dialAt: Deadline?
+    private var replaceAt: Deadline?
+
+    init(roundTrip: TimeAmount) { dialTime = min(roundTrip, .milliseconds(500)) * 4 }
+
+    /// When to send `due`; nil: never.
+    var nextDue: Deadline? { [dialAt, replaceAt].compactMap(\.self).min() }
+
+    /// - Parameter random: 0 to 1.
+    mutating func handle(_ event: Event, now: Deadline, random: Double) -> [Directive] {
+        switch event {
+        case .cut:
+            isCut = true
+            if isInterrupted {
+                if !isDialling { dialAt = min(dialAt ?? .distantFuture, now + nextDelay(random)) }
+            } else {
+                begin(now)
+                replaceAt = now + Self.replacementDelay + dialTime
+            }
+        case .fellSilent:
+            if !isInterrupted { begin(now) }
+        case .heard: return finish()
+        case .connected:
+            isDialling = false
+            isCut = false
+            dialAt = now + Self.answerTimeout + dialTime
+        case .failed(let failure):
+            record(failure, now, random)
+            if failure == .final || !isInUse && rotations >= Self.idleRotations { return finish() + [.giveUp] }
+        case .due: break
+        }
+        return takeDue(now)
+    }
+
+    private mutating func begin(_ now: Deadline) {
+        isInterrupted = true
+        backoff.reset()
+        rotations = 0
+        timeouts = 0
+        dialAt = now
+    }
+
+    private mutating func finish() -> [Directive] {
+        let directives: [Directive] = isDialling ? [.cancelDial] : []
+        isInterrupted = false
+        isCut = false
+        isDialling = false
+        dialAt = nil
+        replaceAt = nil
+        return directives
+    }
+
+    private mutating func record(_ failure: Failure, _ now: Deadline, _ random: Double) {
+        isDialling = false
+        if failure == .timeout { timeouts += 1 }
+        if failure == .otherNode { rotations += 1 }
+        if failure != .otherNode, replaceAt != nil { replaceAt = now }
+
+        let isQuick = failure == .otherNode && rotations <= Self.quickRotations
+        dialAt = now + (isQuick ? Backoff.floor.scaled(by: random) : nextDelay(random))
+    }
+
+    private mutating func nextDelay(_ random: Double) -> TimeAmount {
+        backoff.next(random, atMost: isCut ? Self.ceilingAfterCut : Self.ceilingInSilence)
+    }
+
+    private mutating func takeDue(_ now: Deadline) -> [Directive] {
+        var directives: [Directive] = []
+        if let due = dialAt, due <= now {
+            dialAt = nil
+            isDialling = true
+            attempt += 1
+            // A lost SYN must not cost many seconds, but an overloaded node needs more time for its handshakes.
+            let timeout = min(Self.firstTimeout + dialTime + .seconds(timeouts), Self.maxTimeout)
+            directives.append(.dial(attempt: attempt, timeout: timeout))
+        }
+
+        if let due = replaceAt, due <= now {
+            replaceAt = nil
+            directives.append(.replace)
+        }
+        return directives
+    }
+}

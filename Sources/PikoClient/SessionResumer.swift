@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: MIT
+// Carries out the `ResumePlan` of a tunnel or a shared connection. Exists from its first interruption until it closes,
+// so that idle tunnels need no memory for it. Lives on the session's loop.
+
+import PikoCore
+import PikoEngine
+
+/// The dials that resume one session. Loop-confined.
+final class SessionResumer {
+    /// Why the tunnels on the session's connection need a replacement.
+    enum Reason {
+        /// They may recover before it is there.
+        case interrupted
+        /// The connection now leads through another node. Two tunnels must not depend on one node.
+        case indirect
+    }
+
+    /// The node of the session.
+    struct Target {
+        let id: String?
+        /// nil through a proxy.
+        let address: SocketAddress?
+        let secret: String
+    }
+
+    private let session: TunnelSession
+    private let node: Target
+    private let settings: () -> UpstreamTunnelSettings?
+    private let replace: (Reason) -> Void
+    private let willResend: () -> Void
+    private var plan: ResumePlan
+    private var dial: WebSocketDial?
+    private var timer: Timer?
+    /// Addresses of the server that lead to other nodes.
+    private var others: [SocketAddress] = []
+
+    /// - Parameter settings: the current ones; nil if no listener is left.
+    init(
+        of session: TunnelSession, to node: Target, settings: @escaping () -> UpstreamTunnelSettings?,
+        replace: @escaping (Reason) -> Void, willResend: @escaping () -> Void
+    ) {
+        self.session = session
+        self.node = node
+        self.settings = settings
+        self.replace = replace
+        self.willResend = willResend
+        plan = ResumePlan(roundTrip: .milliseconds(session.roundTrip / 1_000_000))
+    }
+
+    deinit { dial?.cancel() }
+
+    func sessionWasCut() { take(.cut) }
+
+    func session(isSilent: Bool) { take(isSilent ? .fellSilent : .heard) }
+
+    private func take(_ event: ResumePlan.Event) {
+        let loop = session.loop
+        plan.isInUse = session.isInUse
+        let directives = plan.handle(event, now: loop.now, random: .random(in: 0...1))
+        if let due = plan.nextDue {
+            timer = timer ?? Timer(on: loop) { [weak self] in self?.take(.due) }
+            timer?.arm(due - loop.now)
+        } else {
+            timer?.disarm()
+        }
+
+        for directive in directives {
+            switch directive {
+            case .dial(let attempt, let timeout): startDial(attempt, timeout: timeout)
+            case .cancelDial:
+                dial?.cancel()
+                dial = nil
+            case .replace: replace(.interrupted)
+            case .giveUp: session.abort()
+            }
+        }
+    }
+
+    private func startDial(_ attempt: UInt32, timeout: TimeAmount) {
+        // The token file may be half written. The dial of the replacement reports it if that lasts.
+        guard var request = try? settings()?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
+            return take(.failed(.other))
+        }
+
+        request.last = others
+        dial = WebSocketDial.dial(request, on: session.loop) { [weak self] result in
+            guard let self, let answer = dial?.node else { return }
+            dial = nil
+            dialDidEnd(result, answer)
+        }
+    }
+
+    private func dialDidEnd(_ result: Result<Connection, DialFailure>, _ answer: AnsweringNode) {
+        if let other = answer.address, other != node.address, !others.contains(other) {
+            others = others.suffix(15) + [other]
+        }
+
+        switch result {
+        case .success(let socket) where answer.confirmsResumption:
+            guard session.resume(on: socket) else { return }
+            willResend()
+            take(.connected)
+            if answer.via != nil { replace(.indirect) }
+        case .success(let socket):
+            socket.abort()  // an older node has taken it for a shared connection
+            take(.failed(.otherNode))
+        case .failure(let failure): take(.failed(ResumePlan.Failure(failure)))
+        }
+    }
+}
+
+extension ResumePlan.Failure {
+    init(_ failure: DialFailure) {
+        switch failure {
+        case .refused(status: 409, _): self = .otherNode
+        case .refused(status: 410, let text) where text == "\(HandshakeRefusal.tunnelEnded.text)": self = .final
+        case .refused(status: 403, _) where !failure.isForeign: self = .final
+        case .transport(.timeout), .proxy(_, .unreachable(.timeout)): self = .timeout
+        default: self = failure.deniesAgent ? .final : .other
+        }
+    }
+}

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: MIT
+// Continues a tunnel or a shared connection on a new connection of its agent. Runs on the tunnel's loop. The handshake
+// has verified the token.
+
+import PikoCore
+import PikoEngine
+import PikoProxy
+import PikoRuntime
+
+extension ResumePermit {
+    /// Returns nil unless the agent offers to resume. The wait for a cut session is a part of its lost timeout.
+    init?(_ request: HandshakeRequest, for tunnel: TunnelID) {
+        guard request.session != nil, (request.lostTimeout ?? .zero) > .zero else { return nil }
+        var random = SystemRandomNumberGenerator()
+        self.init(for: tunnel, using: &random)
+    }
+}
+
+extension ServerLoop {
+    /// Answers an agent that has dialled to resume. A tunnel keeps its place, so no limit applies.
+    func resume(on moving: MovingConnection, _ request: LaneRequest, attempt: UInt32) {
+        // Without a descriptor on this loop, the agent sees a closed connection and dials again.
+        guard let connection = try? moving.land(on: loop) else { return }
+        let (id, agent) = (request.secret.tunnel.session, request.agent)
+
+        if let tunnel = tunnels[id], var permit = tunnel.resumePermit, !tunnel.wasClosedByNode {
+            let denial = permit.admit(request.secret, attempt: attempt) { refusal(of: agent, toContinue: tunnel) }
+            if let denial { return refuse(connection, denial) }
+            tunnel.resumePermit = permit
+
+            guard upgrade(connection, request, continuing: tunnel.session) else { return }
+            tunnel.agent.isBehindProxy = agent.isBehindProxy
+            adoptToken(of: agent, for: tunnel)
+            logResumption(of: agent, at: tunnel.endpoint)
+        } else if let shared = sharedConnections[id], var permit = shared.resumePermit, !shared.isDenied {
+            let denial = permit.admit(request.secret, attempt: attempt) { refusal(of: agent, toContinue: shared) }
+            if let denial { return refuse(connection, denial) }
+            shared.resumePermit = permit
+
+            guard upgrade(connection, request, continuing: shared.session) else { return }
+            shared.agent.isBehindProxy = agent.isBehindProxy
+            logResumption(of: agent, at: nil)
+        } else {
+            refuse(connection, .tunnelEnded)
+        }
+    }
+
+    private func upgrade(_ connection: Connection, _ request: LaneRequest, continuing session: TunnelSession?) -> Bool {
+        var response = node.handshakeResponse
+        response.confirmsResumption = true
+        response.via = request.agent.via
+        connection.write(WebSocketUpgrade.answer(to: request.key, response), more: true)
+
+        // It fails only if the agent has gone again.
+        guard let session, let socket = try? connection.upgradeToWebSocket(client: false, halfClose: false) else {
+            connection.abort()
+            return false
+        }
+        return session.resume(on: socket)
+    }
+
+    private func refuse(_ connection: Connection, _ refusal: HandshakeRefusal) {
+        var response = ErrorResponse(refusal.status, refusal.text)
+        response.lines = node.handshakeResponse.lines
+        connection.write(response)
+        connection.close()
+    }
+
+    private func logResumption(of agent: AgentHandshake, at endpoint: String?) {
+        upstreamLog.peer(.info, "upstream resumed") {
+            agent.add(to: &$0, endpoint)
+            if let via = agent.via { $0.add("via", via) }
+        }
+    }
+}
