@@ -13,6 +13,7 @@ from harness.usage import eventually
 
 from .faults import Chat
 from .reference import events, outages
+from .reference.network import DOMAIN
 from .reference.outages import Observer
 from .reference.production import INGRESSES
 from .reference.workload import RESUMABLE, Workload
@@ -132,6 +133,43 @@ def test_event(deployment, result, name, ingress):
     missed += [f"{each.name}: {each.failed_starts} failed starts" for each in deployment.daemons if each.failed_starts]
     if missed:
         raise Missed("; ".join(missed))
+
+
+# Clients that do not pass the ingress, and sessions of the forward, which resume through it.
+BYPASSING = ("direct", "direct websocket", "direct events", *RESUMABLE)
+# The event, the longest pause in seconds, and the clients that count; by default all.
+CUTS = {
+    "nginx reloads": (events.nginx_reload, 3, BYPASSING),
+    "nginx restarts": (events.nginx_restart, 3, BYPASSING),
+    "a proxy ends connections at a fixed age": (events.connections_expire, 3, None),
+    "the agent's address changes": (events.address_change, 10, None),
+    "the agent's token expires": (events.token_renewal, 3, None),
+}
+
+
+@pytest.mark.parametrize("name", CUTS)
+def test_requests_survive_a_cut_tunnel(deployment, result, name):
+    event, pause, judged = CUTS[name]
+    deployment = deployment(ingress="nginx", size=5)
+    if event is events.token_renewal:
+        events.write_short_token(deployment, int(time.time()) + 10)
+        deployment.agent.restart()
+        deployment.settle()
+
+    workload = Workload(deployment)
+    node, flags = deployment.nodes[-1].address("proxy"), ("--name", f"web.{DOMAIN}", "--token", workload.token)
+    workload.load("direct", node, 8, 5, *flags)
+    workload.stream("direct websocket", node, "websocket", 4, 0.1, *flags)
+    workload.stream("direct events", node, "events", 4, 0, *flags)
+    for _ in range(2):
+        time.sleep(3)
+        event(deployment)
+    outcome = workload.finish()
+    result.update(outcome.figures)
+
+    assert not outcome.admitted
+    missed = misses(Row(event, pause), outcome, [])
+    assert not [miss for miss in missed if not judged or miss.partition(":")[0] in (*judged, "critical problems")]
 
 
 @dataclass

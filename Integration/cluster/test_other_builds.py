@@ -13,7 +13,8 @@ from harness.tokens import SECRET, soon, token
 from harness.usage import eventually
 from peer.agent import FakeAgent, dial_tunnel
 from peer.balancer import FakeBalancer
-from peer.client import fetch
+from peer.client import Client, fetch
+from peer.link import Link
 from peer.service import Service, echo
 from peer.websocket import Refused
 from peer.wire import Wire, connect
@@ -126,3 +127,36 @@ def test_an_earlier_node_learns_that_an_agent_has_exited(piko, sign):
                 piko.agent("tcp", url, "db", service.addr)
             assert client.ends() == "reset"
         piko.stop()
+
+
+@pytest.mark.parametrize("earlier", ["server", "agent"])
+def test_with_an_earlier_build_a_cut_ends_the_tunnel_at_once(piko, held, monkeypatch, earlier):
+    monkeypatch.setenv(f"PIKO_{earlier.upper()}_BIN", builds.earlier())
+    node = piko.server()
+    with Link(node.upstream) as link:
+        piko.agent("http", f"http://{link.addr}", "web", held.addr)
+        for _ in range(2):
+            eventually(lambda: fetch(node.proxy, "web").status == 200)
+            with Client(node.proxy, timeout=5) as client:
+                client.request("web", "/held", "POST", body=b"order")
+                held.request()
+                link.drop()
+                assert client.response().status == 502
+
+
+def test_a_tunnel_resumes_although_its_first_dials_reach_an_earlier_node(piko, held):
+    new = piko.server()
+    old = older.start(piko, builds.earlier(), "--cluster.join", new.gossip)
+    eventually(lambda: new.active == old.active == 2)
+    with Link(new.upstream) as link, Client(old.proxy) as client:
+        piko.agent("http", f"http://{link.addr}", "web", held.addr, "--connect.tunnels", "1")
+        eventually(lambda: fetch(old.proxy, "web").status == 200)
+        client.request("web", "/held", "POST", body=b"order")
+        held.request()
+
+        link.behind = old.upstream
+        link.drop()
+        eventually(lambda: old.listeners("web") == 1)
+        link.behind = new.upstream
+        held.gate.set()
+        assert client.response().body == b"finished"

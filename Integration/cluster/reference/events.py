@@ -4,6 +4,7 @@
 
 import itertools
 import secrets
+import signal
 import time
 
 from harness.usage import eventually
@@ -121,3 +122,43 @@ def other_key(port, meanwhile=lambda: None):
         return fault
 
     return event
+
+
+def nginx_reload(deployment):
+    deployment.ingress.signal(signal.SIGHUP)
+    time.sleep(4)
+
+
+def nginx_restart(deployment):
+    deployment.ingress.close()
+    time.sleep(0.5)
+    deployment.ingress.start()
+    time.sleep(3)
+
+
+def connections_expire(deployment):
+    """The office's proxy ends each connection at an age of 5 s."""
+    for _ in range(2):
+        for port in deployment.office.ports():
+            deployment.office.reset(port)
+        time.sleep(5)
+
+
+def address_change(deployment):
+    deployment.office.move()
+    time.sleep(10)
+
+
+def write_short_token(deployment, expiry):
+    """The nodes close the agent's tunnels 30 s after `expiry`, their leeway, unless it presents another token."""
+    file = deployment.office.directory / "token"
+    file.with_suffix(".new").write_text(deployment.production.token("upstream", sub="office", exp=expiry))
+    file.with_suffix(".new").replace(file)
+    deployment.token_expiry = expiry
+
+
+def token_renewal(deployment):
+    """Needs an agent that has started with `write_short_token`."""
+    old = deployment.token_expiry
+    write_short_token(deployment, old + 30)
+    time.sleep(max(0, old + 32 - time.time()))

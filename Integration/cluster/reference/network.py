@@ -43,12 +43,43 @@ class Site:
         rename = ["ip", "-n", hub, "link", "set", "far", "name", self.name]
         eventually(lambda: subprocess.run(rename, capture_output=True, check=False).returncode == 0, what="the link")
         run("ip", "-n", self.namespace, "link", "set", "lo", "up")
+        self.take_address()
+
+    def take_address(self):
+        hub = self.network.hub
         run("ip", "-n", self.namespace, "addr", "add", self.address, "dev", "far")
         ends = [(self.namespace, "far", self.address, Namespaces.HUB), (hub, self.name, Namespaces.HUB, self.address)]
         for namespace, device, own, other in ends:
             run("ip", "-n", namespace, "link", "set", device, "txqueuelen", 5000, "up")
             # Users' machines have cubic. bbr, the default of some test machines, hides most effects of loss.
             run("ip", "-n", namespace, "route", "add", other, "dev", device, "src", own, "congctl", "cubic")
+
+    def move(self):
+        """The site gets another address. Packets of its open connections vanish."""
+        run("ip", "-n", self.namespace, "addr", "del", f"{self.address}/32", "dev", "far")
+        *_, subnet, host = self.address.split(".")
+        self.address = f"10.79.{int(subnet) + 1}.{host}"
+        self.take_address()
+
+    def ports(self):
+        """The local ports of its connections to the ingress."""
+        command = [*self.prefix, "ss", "-tnH", "state", "established", "dst", f"{Namespaces.HUB}:443"]
+        lines = subprocess.check_output(command, text=True, timeout=20).splitlines()
+        return sorted(int(line.split()[2].rpartition(":")[2]) for line in lines)
+
+    def reset(self, port):
+        """Resets one of these connections at both ends."""
+        run(*self.prefix, "ss", "-tK", "dst", f"{Namespaces.HUB}:443", "sport", "=", port)
+
+    @contextlib.contextmanager
+    def forgotten(self, port):
+        """A firewall drops what arrives for one of these connections during the block."""
+        rule = ["INPUT", "-p", "tcp", "-s", Namespaces.HUB, "--dport", port, "-j", "DROP"]
+        run(*self.prefix, "iptables", "-w", "-A", *rule)
+        try:
+            yield
+        finally:
+            run(*self.prefix, "iptables", "-w", "-D", *rule)
 
     def entered(self):
         return self.network.entered(self.namespace)

@@ -137,9 +137,14 @@ class Nginx(Process):
         config = directory / "nginx.conf"
         config.write_text(text.replace("http {", f"http {{ {paths}"))
 
-        settings = f"daemon off; pid {directory}/nginx.pid;"
-        super().__init__(["nginx", "-e", "stderr", "-g", settings, "-c", config], directory, "nginx")
-        eventually(lambda: listening(f"{network.HUB}:443"), what="nginx listens")
+        # As in an ingress controller, the workers of the old configuration close their connections after a reload.
+        settings = f"daemon off; pid {directory}/nginx.pid; worker_shutdown_timeout 1s;"
+        self.command, self.directory = ["nginx", "-e", "stderr", "-g", settings, "-c", config], directory
+        self.start()
+
+    def start(self) -> None:
+        super().__init__(self.command, self.directory, "nginx")
+        eventually(lambda: listening(f"{Network.HUB}:443"), what="nginx listens")
 
     def up(self, node: Server) -> bool:
         """nginx has no health checks, so this asks the node."""
