@@ -256,6 +256,18 @@ static void the_agent_notices_a_failure_soon_after_a_request(void) {
     finish();
 }
 
+static void the_node_probes_an_idle_agent_even_right_after_its_ping(void) {
+    begin();
+    complete_request(ends);
+    CHECK(!cuv_yamux_awaits_answer(ends[NODE].session));
+    pass(3000);
+    CHECK(!cuv_yamux_is_in_use(ends[AGENT].session));
+    CHECK(cuv_yamux_awaits_answer(ends[NODE].session));
+    pass(30);
+    CHECK(!cuv_yamux_awaits_answer(ends[NODE].session));
+    finish();
+}
+
 static void closing_and_aborting_are_final(void) {
     for (int way = 0; way < 2; way++) {
         begin();
@@ -354,6 +366,7 @@ int main(void) {
     a_stream_survives_whose_syn_was_lost();
     the_last_bytes_of_a_complete_stream_are_resent();
     the_agent_notices_a_failure_soon_after_a_request();
+    the_node_probes_an_idle_agent_even_right_after_its_ping();
     closing_and_aborting_are_final();
     an_idle_session_holds_no_buffer_and_sends_only_its_pings();
     unacknowledged_bytes_are_limited_by_the_budget();

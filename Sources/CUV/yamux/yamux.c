@@ -134,7 +134,7 @@ cuv_yamux *cuv_yamux_new(
     uint64_t early = session->table.seed % (session->ping_interval_ms / 4 + 1);
     session->tidied_ms = cuv_loop_now_ms(loop);
     session->heard_ms = session->tidied_ms - early;
-    session->wrote_ms = (uint32_t)session->tidied_ms;
+    session->wrote_ms = session->used_ms = (uint32_t)session->tidied_ms;
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     take_over(session, carrier);
     // Later, the answer may wait behind an upload in the buffers of an ingress.

@@ -105,6 +105,11 @@ uint64_t yamux_cut_deadline(const cuv_yamux *session);
 /// Record that both directions of a stream have ended, and that a stream was freed. The latter may end a cut session.
 void yamux_record_complete(cuv_yamux *session);
 void yamux_record_release(cuv_yamux *session);
+/// Records that the peer has just answered, so that a stream may follow.
+void yamux_record_use(cuv_yamux *session);
+/// Returns whether the client of this server pings only rarely by now. It would not notice the loss of a new stream, and
+/// only the client can resume. So its last ping is no reason to open one.
+bool yamux_is_unwatched(cuv_yamux *session);
 
 // yamux.c: the life cycle of a session.
 /// Returns the session that `stream` carries, or NULL.

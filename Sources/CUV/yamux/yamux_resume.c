@@ -5,8 +5,10 @@
 #include "resume/resume_session.h"
 #include "yamux_lanes.h"
 
-// A server opens a stream without a ping only this soon after it has received something (yamux_check_quiet).
-enum { RECENT_MS = 3500 };
+enum {
+    RECENT_MS = 3500,    // a server opens a stream without a ping only this soon after it has received something
+    WATCHED_MS = 2800,   // a client pings this long after its last stream, and rarely from then on
+};
 
 static cuv_yamux *lowest(cuv_yamux *session) {
     while (session->below) session = session->below;
@@ -76,10 +78,22 @@ void yamux_record_complete(cuv_yamux *session) {
     if (session->resumes && !session->over) session->complete_until = position(session);
 }
 
+void yamux_record_use(cuv_yamux *session) { lowest(session)->used_ms = (uint32_t)cuv_loop_now_ms(session->loop); }
+
+bool yamux_is_unwatched(cuv_yamux *session) {
+    session = lowest(session);
+    if (!session->resumes || session->client) return false;
+    if ((uint32_t)cuv_loop_now_ms(session->loop) - session->used_ms <= WATCHED_MS) return false;
+    if (!has_streams(session)) return true;
+    yamux_record_use(session);
+    return false;
+}
+
 void yamux_record_release(cuv_yamux *session) {
     session = lowest(session);
     if (!session->resumes || session->over) return;
     if (!session->client) {
+        yamux_record_use(session);
         if (session->is_cut && !is_needed(session)) give_up(session);
     } else if (!session->was_used) {
         session->was_used = true;

@@ -190,19 +190,26 @@ static uint64_t next_look(const cuv_yamux *session) {
     return is_in_doubt(session) ? session->ping_expires_ms : heard_at(session) + interval(session);
 }
 
+static void probe(cuv_yamux *session) {
+    if (session->probing) return;
+    session->probing = true;
+    if (!is_in_doubt(session)) ping(session);
+}
+
 bool yamux_check_quiet(cuv_yamux *session) {
     uint64_t due = heard_at(session) + session->ping_interval_ms;
     bool quiet = session->lost_timeout_ms && cuv_loop_now_ms(session->loop) > due + QUIET_MS;
-    if (quiet && !session->probing) {
-        session->probing = true;
-        if (!is_in_doubt(session)) ping(session);
-    }
+    if (quiet) probe(session);
     yamux_need_timer(session, due);
     return quiet;
 }
 
 bool cuv_yamux_awaits_answer(cuv_yamux *session) {
-    return !session->over && !session->silent && yamux_check_quiet(session);
+    if (session->over || session->silent) return false;
+    if (yamux_check_quiet(session)) return true;
+    if (!yamux_is_unwatched(session)) return false;
+    probe(session);
+    return true;
 }
 
 void cuv_yamux_measure(cuv_yamux *session) {
@@ -223,6 +230,7 @@ void yamux_heard(cuv_yamux *session) {
     bool was_silent = session->silent;
     if (!session->probing && !was_silent) return;
     session->probing = session->silent = false;
+    yamux_record_use(session);
     cuv_loop_flush(session->loop, &session->flush);
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, false);

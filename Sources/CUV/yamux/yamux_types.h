@@ -105,6 +105,7 @@ struct cuv_yamux {
 
     // Resumption (yamux_resume.c)
     uint32_t cut_ms;              // when the connection was lost; wraps around
+    uint32_t used_ms;             // server: when a stream last ended, or a probe was answered; wraps around
     uint32_t complete_until;      // position in the carrier when the last stream was complete; wraps around
 
     // Sending
