@@ -78,8 +78,13 @@ static void on_cut(void *ctx, cuv_yamux *session, int error) {
     ((end *)ctx)->cuts += 1;
 }
 
+static void on_served(void *ctx, cuv_yamux *session) {
+    (void)ctx;
+    cuv_yamux_close(session);
+}
+
 static const cuv_yamux_events events = {
-    .on_stream = on_stream, .on_closed = on_closed, .on_silence = on_silence, .on_cut = on_cut};
+    .on_stream = on_stream, .on_closed = on_closed, .on_silence = on_silence, .on_cut = on_cut, .on_served = on_served};
 
 static void carry(end *from, end *to) {
     const uint8_t *out = from->rest.gone ? from->rest.out : from->tap->out;
@@ -247,6 +252,24 @@ static void the_last_bytes_of_a_complete_stream_are_resent(void) {
     finish();
 }
 
+static void a_draining_agent_closes_only_after_its_last_bytes_have_arrived(void) {
+    begin();
+    open_stream(&ends[NODE]);
+    cuv_stream_shut(ends[NODE].stream);
+    cuv_yamux_go_away(ends[AGENT].session, CW_YAMUX_NORMAL);
+    pass(50);
+    is_passing[AGENT] = false;
+    write_pattern(&ends[AGENT], 5);
+    cuv_stream_shut(ends[AGENT].stream);
+    pass(30);
+    CHECK(ends[AGENT].session && !ends[AGENT].stream);
+
+    cut();
+    resume();
+    CHECK(ends[NODE].read == 5 && ends[NODE].has_ended && !ends[AGENT].session);
+    finish();
+}
+
 static void the_agent_notices_a_failure_soon_after_a_request(void) {
     begin();
     complete_request(ends);
@@ -365,6 +388,7 @@ int main(void) {
     the_node_stops_waiting_with_its_last_stream();
     a_stream_survives_whose_syn_was_lost();
     the_last_bytes_of_a_complete_stream_are_resent();
+    a_draining_agent_closes_only_after_its_last_bytes_have_arrived();
     the_agent_notices_a_failure_soon_after_a_request();
     the_node_probes_an_idle_agent_even_right_after_its_ping();
     closing_and_aborting_are_final();

@@ -144,6 +144,7 @@ cuv_yamux *cuv_yamux_new(
 
 void yamux_tell_served(cuv_yamux *session) {
     if (session->over || !session->go_away_read || session->alive > 0) return;
+    if (yamux_confirm_last_bytes(session)) return;
     if (session->events->on_served) session->events->on_served(session->ctx, session);
 }
 

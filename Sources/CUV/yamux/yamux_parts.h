@@ -105,6 +105,9 @@ uint64_t yamux_cut_deadline(const cuv_yamux *session);
 /// Record that both directions of a stream have ended, and that a stream was freed. The latter may end a cut session.
 void yamux_record_complete(cuv_yamux *session);
 void yamux_record_release(cuv_yamux *session);
+/// Call it before a client reports that it is served, because closing drops the unacknowledged bytes. Returns true if
+/// there are some; the answer to a ping then leads to the report.
+bool yamux_confirm_last_bytes(cuv_yamux *session);
 /// Records that the peer has just answered, so that a stream may follow.
 void yamux_record_use(cuv_yamux *session);
 /// Returns whether the client of this server pings only rarely by now. It would not notice the loss of a new stream, and

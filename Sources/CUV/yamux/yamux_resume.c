@@ -15,12 +15,12 @@ static cuv_yamux *lowest(cuv_yamux *session) {
     return session;
 }
 
-// A stream that carries a session counts only if that session has streams.
+// A stream that carries a session counts only if that session has streams, or is closing with their last bytes.
 static bool has_streams(const cuv_yamux *session) {
     if (session->alive > session->carried) return true;
     for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next) {
         const cuv_yamux *carried = yamux_carried(&CUV_CONTAINER(at, yamux_stream, all)->base);
-        if (carried && has_streams(carried)) return true;
+        if (carried && (has_streams(carried) || (carried->over && session->client))) return true;
     }
     return false;
 }
@@ -31,13 +31,21 @@ static uint32_t position(const cuv_yamux *session) {
 }
 
 // The last bytes of a stream that is complete here may still be missing at the peer.
-static bool owes_bytes(const cuv_yamux *session) {
+static uint32_t owed_bytes(const cuv_yamux *session) {
     uint32_t acked = resume_session_acked(session->carrier);
     uint32_t owed = session->complete_until - acked;
-    return owed > RESUME_QUIET && owed <= position(session) - acked;
+    return owed <= position(session) - acked ? owed : 0;
 }
 
-static bool is_needed(const cuv_yamux *session) { return has_streams(session) || owes_bytes(session); }
+static bool is_needed(const cuv_yamux *session) { return has_streams(session) || owed_bytes(session) > RESUME_QUIET; }
+
+bool yamux_confirm_last_bytes(cuv_yamux *session) {
+    if (!session->resumes || !session->client || owed_bytes(session) == 0) return false;
+    session->complete_until = resume_session_acked(session->carrier);
+    session->go_away_read = false;
+    yamux_confirm_go_away(session);
+    return true;
+}
 
 static void give_up(cuv_yamux *session) {
     cuv_stream *carrier = session->carrier;
