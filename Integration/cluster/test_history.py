@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
-# Every byte of every stream is verified while seeded faults overlap, behind nginx. No byte is lost, repeated or foreign,
-# no broken stream looks complete, no POST arrives twice, nothing hangs, and no cut tunnel breaks a stream.
+# Every byte of every stream is verified while seeded faults overlap, behind nginx. No byte is lost, repeated or
+# foreign, no broken stream looks complete, no POST arrives twice, nothing hangs, and no cut tunnel breaks a stream.
 # PIKO_HISTORY_SECONDS shortens the run, and `--seed` selects its faults.
 
 import collections

@@ -119,7 +119,7 @@ def test_requests_survive(kubernetes, release, tmp_path, event, max_pause):
         token, host = office.sign("client", "*"), f"{office.machine.name}.{DOMAIN}"
         stack.callback(office.stop)
         office.start(lifetime=5 if event is token_expires else 3600)
-        eventually(lambda: kubernetes.fetch(f"{INGRESS}:443", "/", None, host)[0] == 401, 60, "Traefik knows the release")
+        eventually(lambda: kubernetes.fetch(f"{INGRESS}:443", "/", None, host)[0] == 401, 60, "Traefik has the routes")
 
         server = next(filter(is_ready, kubernetes.pods(NAMESPACE)))["status"]["podIP"]
         routes = {"direct": (f"{server}:8000", [])}
@@ -134,7 +134,8 @@ def test_requests_survive(kubernetes, release, tmp_path, event, max_pause):
                 loads[name] = Load(tmp_path, address, "web", 8, 4, name=name, flags=flags)
                 stack.callback(loads[name].kill)
                 for kind in ("websocket", "events"):
-                    streams[name, kind] = Streams(tmp_path, address, name + kind, 2, 0.1, flags=["--kind", kind, *flags])
+                    words = ["--kind", kind, *flags]
+                    streams[name, kind] = Streams(tmp_path, address, name + kind, 2, 0.1, flags=words)
                     stack.callback(streams[name, kind].kill)
 
         for _ in range(2):

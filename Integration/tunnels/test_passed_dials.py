@@ -86,7 +86,8 @@ def test_the_peer_believes_a_statement_only_with_its_proof_and_checks_the_token_
     def answer(headers, proven=statement, secret=OLD, receiver="home", captured=None, nonce=None):
         key, covered = base64.b64encode(nonce or os.urandom(16)).decode(), dict(captured or headers)
         jwt = covered.get(OWN[0], "").removeprefix("Bearer ")
-        text = "\n".join([receiver, proven, "/piko/v1/upstream/", key, covered.get("x-piko-lane", ""), jwt])
+        names = [covered.get(f"x-piko-{name}", "") for name in ("lane", "session", "attempt")]
+        text = "\n".join([receiver, proven, "/piko/v1/upstream/", key, *names, jwt])
         proof = derived(bytes.fromhex(secret), text.encode(), b"piko dial", 16).hex()
         fields = [
             ("Connection", "Upgrade"), ("Upgrade", "websocket"), ("Sec-WebSocket-Version", "13"),
@@ -103,6 +104,7 @@ def test_the_peer_believes_a_statement_only_with_its_proof_and_checks_the_token_
         assert answer([*lane, OWN], receiver="other") == 404
         assert answer([*lane, bearer(token(sub="till", jti="other"))], captured=[*lane, OWN]) == 404
         assert answer([*lane, OWN], captured=[("x-piko-lane", "other"), OWN]) == 404
+        assert answer([*lane, OWN, ("x-piko-attempt", "9")], captured=[*lane, OWN]) == 404
         assert answer([OWN]) == 404, "a new tunnel must not depend on two nodes"
         assert answer(lane) == 401
         home.wait_line(lambda line: line["msg"] == "refused" and "192.0.2.7:4711" in json.dumps(line))

@@ -359,3 +359,30 @@ def test_a_listener_that_is_disabled_during_a_cut_delivers_nothing_more(piko, sh
             disabled.client.ends()
             assert kept.receive() == b"unacknowledged"
         eventually(lambda: fetch(node.proxy, name).status == 403)
+
+
+def test_a_shared_connection_resumes_only_with_a_token_for_all_its_tunnels(piko):  # noqa: F811
+    node, file = piko.server("--upstream.auth.hmac-secret-key", SECRET), piko.directory / "token"
+    file.write_text(token(sub="till"))
+    with Service(echo_stream) as service, Link(node.upstream) as link:
+        piko.agent("http", f"http://{link.addr}", "web", service.addr, "--connect.share", "--connect.token-file", file)
+        eventually(lambda: node.listeners("web"))
+        with contextlib.closing(Post(node.proxy)):
+            file.write_text(token(sub="till", piko={"endpoints": ["shop"]}))
+            link.drop()
+            node.wait_line(lambda line: line["msg"] == "upstream refused")
+            assert not resumptions(node) and not node.listeners("web")
+
+
+@SHARING
+def test_an_exclusive_endpoint_that_was_taken_during_a_cut_stays_with_its_new_agent(piko, service, share):  # noqa: F811
+    node = piko.server()
+    with Service(echo_stream) as first, Link(node.upstream) as link:
+        piko.agent("http", f"http://{link.addr}", "web", first.addr, "--exclusive", f"--connect.share={share}".lower())
+        eventually(lambda: node.listeners("web"))
+        with contextlib.closing(Post(node.proxy)) as post:
+            with link.outage():
+                eventually(lambda: not node.listeners("web"))
+                piko.agent("http", node, "web", service.addr, "--exclusive")
+            exchange({"old": post})
+            assert [fetch(node.proxy, "web").body for _ in range(4)] == [b"hello"] * 4

@@ -25,7 +25,7 @@ final class SessionResumer {
 
     private let session: TunnelSession
     private let node: Target
-    private let settings: () -> UpstreamTunnelSettings?
+    private let listener: () -> UpstreamTunnels?
     private let replace: (Reason) -> Void
     private let willResend: () -> Void
     private var plan: ResumePlan
@@ -34,14 +34,14 @@ final class SessionResumer {
     /// Addresses of the server that lead to other nodes.
     private var others: [SocketAddress] = []
 
-    /// - Parameter settings: the current ones; nil if no listener is left.
+    /// - Parameter listener: one with a tunnel on the connection; nil if none is left.
     init(
-        of session: TunnelSession, to node: Target, settings: @escaping () -> UpstreamTunnelSettings?,
+        of session: TunnelSession, to node: Target, listener: @escaping () -> UpstreamTunnels?,
         replace: @escaping (Reason) -> Void, willResend: @escaping () -> Void
     ) {
         self.session = session
         self.node = node
-        self.settings = settings
+        self.listener = listener
         self.replace = replace
         self.willResend = willResend
         plan = ResumePlan(roundTrip: .milliseconds(session.roundTrip / 1_000_000))
@@ -78,7 +78,7 @@ final class SessionResumer {
 
     private func startDial(_ attempt: UInt32, timeout: TimeAmount) {
         // The token file may be half written. The dial of the replacement reports it if that lasts.
-        guard var request = try? settings()?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
+        guard var request = try? listener()?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
             return take(.failed(.other))
         }
 
@@ -104,7 +104,9 @@ final class SessionResumer {
         case .success(let socket):
             socket.abort()  // an older node has taken it for a shared connection
             take(.failed(.otherNode))
-        case .failure(let failure): take(.failed(ResumePlan.Failure(failure)))
+        case .failure(let failure):
+            if failure.isRefusalByProxy { ProxyRefusals.record() }
+            take(.failed(ResumePlan.Failure(failure)))
         }
     }
 }

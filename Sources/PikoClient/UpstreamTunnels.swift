@@ -68,7 +68,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         didSet {
             guard health != oldValue else { return }
             for index in tunnels.indices {
-                tunnels[index].hasDisabledStreams = health == .disabled && tunnels[index].session.streamCount > 0
+                let session = tunnels[index].session
+                let isStillCut = tunnels[index].hasDisabledStreams && session.isCut
+                tunnels[index].hasDisabledStreams = isStillCut || health == .disabled && session.streamCount > 0
             }
             tunnels.forEach(tellHealth)
         }
@@ -600,9 +602,18 @@ extension UpstreamTunnels {
         let session = tunnel.session
         tunnels[index].resumer = SessionResumer(
             of: session, to: SessionResumer.Target(id: tunnel.nodeID, address: tunnel.address, secret: secret),
-            settings: { [unowned self] in settings },
+            listener: { [unowned self] in self },
             replace: { [unowned self] in replaceTunnels(on: session, $0) },
             willResend: { [unowned self] in abortDisabledTunnels(on: session) })
+    }
+
+    /// - Throws: `DialFailure.token`.
+    func resumeRequest(to node: SessionResumer.Target, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
+        -> WebSocketRequest
+    {
+        var request = try settings.resumeRequest(to: node, attempt: attempt, timeout: timeout)
+        request.handshake.visited = visited
+        return request
     }
 
     /// The resets of a disabled listener's streams would only arrive behind their unacknowledged bytes.

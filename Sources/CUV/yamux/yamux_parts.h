@@ -110,8 +110,8 @@ void yamux_record_release(cuv_yamux *session);
 bool yamux_confirm_last_bytes(cuv_yamux *session);
 /// Records that the peer has just answered, so that a stream may follow.
 void yamux_record_use(cuv_yamux *session);
-/// Returns whether the client of this server pings only rarely by now. It would not notice the loss of a new stream, and
-/// only the client can resume. So its last ping is no reason to open one.
+/// Returns whether the client of this server pings only rarely by now. It would not notice the loss of a new stream,
+/// and only the client can resume. So its last ping is no reason to open one.
 bool yamux_is_unwatched(cuv_yamux *session);
 
 // yamux.c: the life cycle of a session.

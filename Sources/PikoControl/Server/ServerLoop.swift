@@ -367,6 +367,7 @@ final class ServerLoop: EndingLoop {
 
     func didOpen(_ tunnel: ServerTunnel) {
         tunnels[tunnel.id.session] = tunnel
+        tunnel.sharedConnection?.tunnels.insert(tunnel.id)
         if !tunnel.agent.tenant.isEmpty { tenantTunnels[tunnel.agent.tenant, default: []].insert(tunnel.id.session) }
         node.agents.owners.record(tunnel.owner, of: tunnel.endpoint)
         tunnel.usage = tunnel.permit.tenant.flatMap(usage.counters(of:))
@@ -419,6 +420,7 @@ final class ServerLoop: EndingLoop {
     func didClose(_ tunnel: ServerTunnel, _ error: EngineError?) {
         node.refusals.agentFaults.count(endedBy: error)
         tunnels[tunnel.id.session] = nil
+        tunnel.sharedConnection?.tunnels.remove(tunnel.id)
         tenantTunnels.remove(tunnel.id.session, from: tunnel.agent.tenant)
         tunnel.usage?.tunnels -= 1
         node.problems.recordClose(of: tunnel)

@@ -215,6 +215,12 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Tells the agent that another one serves the endpoint, too.
     func noteSharing() { session?.note(code: GoAwayCode.shared.rawValue) }
 
+    /// The agent has resumed the tunnel, perhaps from another network.
+    func move(to path: AgentHandshake) {
+        agent.takePath(of: path)
+        address = agent.shownAddress
+    }
+
     /// Asks the agent whether the lock of another process is free.
     func ask(about lock: AgentLock) {
         guard !isSilent else { return }

@@ -20,6 +20,8 @@ final class SharedConnection: TunnelSessionHandler {
     private(set) var session: TunnelSession?
     /// nil if the connection cannot be resumed.
     var resumePermit: ResumePermit?
+    /// The open ones.
+    var tunnels: Set<TunnelID> = []
     private(set) var wasAborted = false
     private var meter = TunnelMeter()
     private var denialTimer: Timer?

@@ -16,6 +16,16 @@ extension ResumePermit {
     }
 }
 
+extension AgentHandshake {
+    /// Takes what has changed with the connection from the dial of a resumption.
+    mutating func takePath(of dial: AgentHandshake) {
+        client = dial.client
+        via = dial.via
+        isBehindProxy = dial.isBehindProxy
+        visited = dial.visited
+    }
+}
+
 extension ServerLoop {
     /// Answers an agent that has dialled to resume. A tunnel keeps its place, so no limit applies.
     func resume(on moving: MovingConnection, _ request: LaneRequest, attempt: UInt32) {
@@ -25,24 +35,39 @@ extension ServerLoop {
 
         if let tunnel = tunnels[id], var permit = tunnel.resumePermit, !tunnel.wasClosedByNode {
             let denial = permit.admit(request.secret, attempt: attempt) { refusal(of: agent, toContinue: tunnel) }
-            if let denial { return refuse(connection, denial) }
+            if let denial { return refuse(connection, of: agent, denial) }
             tunnel.resumePermit = permit
 
             guard upgrade(connection, request, continuing: tunnel.session) else { return }
-            tunnel.agent.isBehindProxy = agent.isBehindProxy
-            adoptToken(of: agent, for: tunnel)
+            didResume(tunnel, by: agent)
             logResumption(of: agent, at: tunnel.endpoint)
         } else if let shared = sharedConnections[id], var permit = shared.resumePermit, !shared.isDenied {
-            let denial = permit.admit(request.secret, attempt: attempt) { refusal(of: agent, toContinue: shared) }
-            if let denial { return refuse(connection, denial) }
+            // The bytes of all its tunnels are resent, so the dial must be permitted for each.
+            let carried = shared.tunnels.compactMap { tunnels[$0.session] }.filter { !$0.wasClosedByNode }
+            let denial = permit.admit(request.secret, attempt: attempt) {
+                refusal(of: agent, toContinue: shared)
+                    ?? carried.compactMap { refusal(of: agent, toContinue: $0) }.first
+            }
+            if let denial { return refuse(connection, of: agent, denial) }
             shared.resumePermit = permit
 
             guard upgrade(connection, request, continuing: shared.session) else { return }
-            shared.agent.isBehindProxy = agent.isBehindProxy
+            shared.agent.takePath(of: agent)
+            for tunnel in carried { didResume(tunnel, by: agent) }
             logResumption(of: agent, at: nil)
         } else {
-            refuse(connection, .tunnelEnded)
+            refuse(connection, of: agent, .tunnelEnded)
         }
+    }
+
+    private func didResume(_ tunnel: ServerTunnel, by agent: AgentHandshake) {
+        tunnel.move(to: agent)
+        adoptToken(of: agent, for: tunnel)
+
+        // Another agent may have taken the endpoint during the cut. Then only the open streams continue.
+        guard node.conflict(of: tunnel.agent, at: tunnel.endpoint) != nil else { return }
+        tunnel.askToMove(.tooManyHere)
+        tunnel.retire()
     }
 
     private func upgrade(_ connection: Connection, _ request: LaneRequest, continuing session: TunnelSession?) -> Bool {
@@ -59,7 +84,17 @@ extension ServerLoop {
         return session.resume(on: socket)
     }
 
-    private func refuse(_ connection: Connection, _ refusal: HandshakeRefusal) {
+    private func refuse(_ connection: Connection, of agent: AgentHandshake, _ refusal: HandshakeRefusal) {
+        // An agent cannot know whether its idle tunnel has waited, so that answer is routine.
+        if refusal.status != HandshakeRefusal.tunnelEnded.status {
+            node.refusals.upstreams.add(String(refusal.status))
+            upstreamLog.peer(.info, .upstreamRefused) {
+                agent.add(to: &$0, nil)
+                $0.add("status", refusal.status)
+                $0.add("error", String(describing: refusal.text))
+            }
+        }
+
         var response = ErrorResponse(refusal.status, refusal.text)
         response.lines = node.handshakeResponse.lines
         connection.write(response)

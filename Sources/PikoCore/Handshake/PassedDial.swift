@@ -6,8 +6,8 @@
 /// A load balancer picks any node, but a lane must reach that of its tunnel. So the receiver sends the dial to that
 /// peer's proxy port, below a reserved path, and then only copies bytes. The peer checks the token itself. It cannot
 /// see the agent's address or certificate, so it believes this statement, if a proof from a gossip key covers it. The
-/// proof also covers the receiver, the path, the lane and the token. So a captured proof lends the address to no other
-/// token. The peer accepts each proof once (`UsedProofs`).
+/// proof also covers the receiver, the path, the tunnel's secret and the token. So a captured proof lends the address
+/// to no other dial. The peer accepts each proof once (`UsedProofs`).
 public struct PassedDial: Equatable, Sendable {
     /// What nodes that accept such dials announce by gossip.
     public static let feature = "dials"
@@ -93,7 +93,8 @@ public struct PassedDial: Equatable, Sendable {
         let token = try? head.presentedToken().token
         let fields = [
             original(head.pathAndQuery), head.fields.value(of: .secWebSocketKey),
-            head.fields.value(named: HandshakeField.lane.name), token,
+            head.fields.value(named: HandshakeField.lane.name), head.fields.value(named: HandshakeField.session.name),
+            head.fields.value(named: HandshakeField.attempt.name), token,
         ]
         let lines = fields.map { field in field.map { String(decoding: $0, as: UTF8.self) } ?? "" }
         return ([receiver, statement] + lines).joined(separator: "\n")
