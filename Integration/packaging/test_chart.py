@@ -169,6 +169,10 @@ def test_wrong_values_are_refused_by_name(helm):
     assert "additional properties 'replicas' not allowed" in helm.refuse("replicas: 3")
     assert "additional properties 'cert_file' not allowed" in helm.refuse("tls: {proxy: {cert_file: a}}")
     assert "domain: expected a domain" in helm.refuse("ingress: {enabled: true}")
+    assert 'got "https://a.example"' in helm.refuse("{ingress: {enabled: true}, domain: 'https://a.example'}")
+    assert "at most 52 characters" in helm.refuse(f"fullnameOverride: {'a' * 53}")
+    assert "image.repository: expected no tag" in helm.refuse("image: {repository: 'a.example/piko:1'}")
+    helm.template(values=f"{{image: {{repository: 'a.example:5000/piko'}}, fullnameOverride: {'a' * 52}}}")
     assert "tls.proxy.serverName: expected a name" in helm.refuse("tls: {proxy: {existingSecret: a}}")
     assert "set terminationGracePeriodSeconds instead" in helm.refuse("config: {grace_period: 1h}")
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Default values of the chart, with all names of the chart of Piko 0.9. See docs/use-cases/kubernetes.md.
+# RELEASE is the release name if that contains "piko". Otherwise it is the release name with "-piko" appended.
 
 # Number of nodes. With two or more, restarts and rolling upgrades have zero downtime.
 replicaCount: 3
@@ -156,6 +157,7 @@ persistence:
   enabled: false
   # Instead, also for an old release: a claim for one volume that all nodes can write (ReadWriteMany).
   existingClaim: ""
+  # Kubernetes allows no later change of size and storageClass.
   size: 100Mi
   # Default: that of the Kubernetes cluster.
   storageClass: ""

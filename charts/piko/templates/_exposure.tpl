@@ -71,6 +71,13 @@ gossip.existingSecret: expected a secret, since the nodes get certificates for d
 {{- define "piko.check" -}}
 {{- $isPublic := and (eq .Values.service.type "LoadBalancer") (not (include "piko.isPrivate" .)) }}
 {{- $isNew := and .Release.IsInstall (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piko.fullname" .))) }}
+{{- /* Kubernetes accepts such a StatefulSet, but cannot label its pods. */}}
+{{- if and $isNew (gt (len (include "piko.fullname" .)) 52) }}
+{{- fail (printf "fullnameOverride: expected a name of at most 52 characters instead of %q" (include "piko.fullname" .)) }}
+{{- end }}
+{{- if and (not .Values.image.digest) (regexMatch ":[^/]*$" .Values.image.repository) }}
+{{- fail (printf "image.repository: expected no tag in %q; set image.tag" .Values.image.repository) }}
+{{- end }}
 {{- if and $isPublic $isNew (not (include "piko.knowsAgents" .)) }}
 {{- fail "tokens.upstream: expected a secret, since the load balancer lets any host serve endpoints; or set secret.create, or an IP allowlist in service.spec.loadBalancerSourceRanges" }}
 {{- end }}

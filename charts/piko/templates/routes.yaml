@@ -8,8 +8,8 @@
 {{- if .Values.publicAgents }}
 {{- $routes = append $routes (dict "port" "upstream" "path" "/piko" "hosts" (list .Values.domain)) }}
 {{- end }}
-{{- if and (or .Values.ingress.enabled .Values.gateway.enabled) (not .Values.domain) }}
-{{- fail "domain: expected a domain such as piko.example.com, since ingress or gateway is enabled" }}
+{{- if and (or .Values.ingress.enabled .Values.gateway.enabled) (not (regexMatch "^[^:/]+$" .Values.domain)) }}
+{{- fail (printf "domain: expected a domain such as piko.example.com, since ingress or gateway is enabled; got %q" .Values.domain) }}
 {{- end }}
 {{- $service := include "piko.nameOf" (list . (ternary "internal" "lb" (ne (include "piko.httpsOnly" .) ""))) }}
 {{- if .Values.ingress.enabled }}
