@@ -78,7 +78,9 @@ private struct Dial {
         #expect(dial.outcome == "resume 3")
         #expect(dial.outcome { $0.request.session = "1" } == "410 the tunnel has ended")
         #expect(dial.outcome { $0.target = .endpoint("web") } == "410 the tunnel has ended")
-        #expect(dial.outcome { $0.revoked.names = Set($0.agent.grant?.names ?? []) }.hasPrefix("401"))
+
+        let revoked = dial.outcome { $0.revoked.names = Set($0.agent.grant?.names ?? []) }
+        #expect(revoked.hasPrefix("401"))
     }
 
     @Test("resume permit: only the secret with a valid token and a newer attempt passes")
