@@ -37,11 +37,12 @@ final class Cable: Sendable {
         }
         self.listener = listener
         port = Int(address.sin_port.bigEndian)
-        DispatchQueue(label: "cable").async { [server] in
+        DispatchQueue(label: "cable").async { [server, port] in
             let client = accept(listener, nil, nil)
             guard client >= 0 else { return }
             let back = DispatchQueue(label: "cable back")
             back.async { Self.copy(from: server.descriptor, to: client) }
+            Self.passHead(from: client, to: server.descriptor, replacing: port, with: target)
             Self.copy(from: client, to: server.descriptor)
             back.sync { _ = close(client) }
         }
@@ -54,6 +55,16 @@ final class Cable: Sendable {
     func remove() {
         shutdown(listener, Int32(SHUT_RDWR))
         close(listener)
+    }
+
+    /// A node that reads another port in the handshake would take the cable for a proxy, whose close proves nothing.
+    private static func passHead(from source: Int32, to sink: Int32, replacing port: Int, with target: Int) {
+        var head: [UInt8] = []
+        var byte: UInt8 = 0
+        while !head.suffix(4).elementsEqual("\r\n\r\n".utf8), recv(source, &byte, 1, 0) == 1 { head.append(byte) }
+
+        let text = String(decoding: head, as: UTF8.self).replacing("127.0.0.1:\(port)", with: "127.0.0.1:\(target)")
+        _ = send(sink, text, text.utf8.count, Int32(MSG_NOSIGNAL))
     }
 
     private static func copy(from source: Int32, to sink: Int32) {
