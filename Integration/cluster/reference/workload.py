@@ -133,8 +133,9 @@ class Outcome:
 class Workload:
     """Runs from its creation until `finish`."""
 
-    def __init__(self, deployment, download=1 << 20):
+    def __init__(self, deployment, download=1 << 20, timeout=10):
         self.deployment = deployment
+        self.timeout = timeout
         self.loads, self.streams = {}, {}
         self.watchers = deployment.cleanup.enter_context(contextlib.ExitStack())
         self.intruder = self.watchers.enter_context(Intruder(deployment))
@@ -159,6 +160,7 @@ class Workload:
         return ["--name", f"{endpoint}.{DOMAIN}", "--roots", self.deployment.roots, "--token", self.token]
 
     def load(self, name, address, workers, rate, *flags):
+        flags = [f"--timeout={self.timeout}", *flags]
         self.loads[name] = Load(self.deployment.directory, address, "api", workers, rate, name=name, flags=flags)
         self.deployment.cleanup.callback(self.loads[name].kill)
 
