@@ -182,6 +182,9 @@ double cuv_process_age(void) {
 
 void cuv_trim_heap(void) {
 #ifdef __GLIBC__   // musl returns memory as soon as it is free
+    // malloc_trim skips the top of a thread's heap. glibc shrinks that only when the thread frees 64 KiB or more.
+    void *volatile block = malloc(64 * 1024);
+    free(block);
     malloc_trim(0);
 #endif
 }
