@@ -12,7 +12,8 @@ from peer.service import Service
 from peer.wire import connect
 from support.tls import piko, secure, url  # noqa: F401
 
-pytestmark = [pytest.mark.slow, pytest.mark.linux("it reads /proc")]
+# Alone, because a status command of another test wakes every agent and forward on the machine.
+pytestmark = [pytest.mark.alone, pytest.mark.linux("it reads /proc")]
 SIZE = 4 << 20
 
 
