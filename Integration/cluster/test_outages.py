@@ -42,6 +42,7 @@ class Stage:
 
     def __init__(self, piko, **sections):
         self.piko = piko
+        self.endpoints = set()
         sections = {"proxy": signed_with(OLD), **sections}
         self.home = Server(piko, "home", **sections)
         self.front = Server(piko, "front", self.home, **{**sections, "ports": []})
@@ -49,7 +50,9 @@ class Stage:
     def serve(self, kind, endpoint, addr):
         flags = ["--connect.token", token({"sub": endpoint}, OLD)]
         self.piko.agent(kind, self.home.node.upstream_url, endpoint, addr, *flags)
-        eventually(lambda: self.front.serves(endpoint))
+        # The list of agents asks the peers, so it shows the agent before gossip has brought the route.
+        self.endpoints.add(endpoint)
+        eventually(lambda: sum(node["endpoints"] for node in self.front.node.nodes) == len(self.endpoints))
 
     def forward(self, endpoint, addr):
         """Returns the local port of a TCP service."""
