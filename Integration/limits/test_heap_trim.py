@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from harness.piko import ROOT
 
-# The small blocks fill the thread's cache, so the last one goes to a fast bin. It lies above the buffers, and pins them.
+# The small blocks fill the thread's cache, so the last one goes to a fast bin. It pins the buffers below it.
 PROGRAM = r"""
 #include <pthread.h>
 #include <stdio.h>
@@ -40,7 +40,8 @@ def test_the_heap_of_a_worker_thread_shrinks_after_a_burst(tmp_path):
     (tmp_path / "burst.c").write_text(PROGRAM)
     shim = ROOT / "Sources/CUV"
     options = ["-ffunction-sections", "-Wl,--gc-sections", "-pthread", f"-I{shim}", f"-I{shim}/include"]
-    subprocess.run(["cc", *options, "burst.c", shim / "system/process_linux.c", "-o", "burst"], cwd=tmp_path, check=True)
+    sources = ["burst.c", shim / "system/process_linux.c"]
+    subprocess.run(["cc", *options, *sources, "-o", "burst"], cwd=tmp_path, check=True)
 
     status = subprocess.check_output([tmp_path / "burst"], text=True)
     kibibytes = int(status.partition("RssAnon:")[2].split()[0])
