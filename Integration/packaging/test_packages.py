@@ -20,6 +20,7 @@ import threading
 
 import pytest
 
+from harness.builds import EARLIER
 from harness.guide import steps
 from harness.piko import ROOT, Piko, binary
 from harness.process import Process
@@ -180,19 +181,17 @@ class Machine:
             self.container.kill()
 
 
-@pytest.fixture(scope="module")
-def first():
-    """The checkout of the first version, with its packages. The build takes many minutes, so it is kept."""
-    source = ROOT / ".build" / FIRST
-    with source.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be building it
+def checkout_with_packages(commit):
+    """The checkout of an earlier version, with its packages. The build takes many minutes, so it is kept."""
+    source = ROOT / ".build" / commit
+    with (ROOT / ".build" / "packages.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be building one
         if not list(source.glob(".build/dist/*.deb")):
             shutil.rmtree(source, ignore_errors=True)
             run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
-            run("git", "-C", source, "checkout", "--quiet", FIRST)
+            run("git", "-C", source, "checkout", "--quiet", commit)
             (source / ".venv").symlink_to(ROOT / ".venv")
-            run("make", "-C", source, "build", timeout=5000)
-            run(source / "scripts/dist")
+            run("make", "-C", source, "dist", timeout=5000)
     return source
 
 
@@ -406,10 +405,12 @@ def test_the_deb_runs_as_the_pages_say_and_leaves_nothing_when_purged(machine, a
 
 
 @long
-def test_an_upgrade_from_the_first_version_keeps_what_runs(machine, first):
-    shutil.copy(next(first.glob(".build/dist/*.deb")), machine.root / "root/first.deb")
-    machine.sh("apt-get install -y ./first.deb")
-    request = follow_the_first_pages(machine, first)
+@pytest.mark.parametrize("commit", [FIRST, EARLIER])
+def test_an_upgrade_from_an_earlier_version_keeps_what_runs(machine, commit):
+    package = next(checkout_with_packages(commit).glob(".build/dist/*.deb"))
+    shutil.copy(package, machine.root / "root/earlier.deb")
+    machine.sh("apt-get install -y ./earlier.deb")
+    request = follow_the_first_pages(machine, checkout_with_packages(FIRST))
     before, program = machine.processes(), machine.sh("sha256sum /usr/bin/piko")
     machine.sh("sh dist/install.sh")
     assert machine.sh("sha256sum /usr/bin/piko") != program
