@@ -31,9 +31,11 @@ def agent(piko, place, node, kind, endpoint, addr, *flags):
 
 @pytest.mark.slow
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("seconds", [8, pytest.param(30, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seconds", [8, pytest.param(24, marks=pytest.mark.long)])
 def test_a_connection_survives_a_network_outage(piko, place, seconds):
-    """During the outage the endpoint has no upstream. Afterwards the same connection continues."""
+    """During the outage the endpoint has no upstream. Afterwards the same connection continues.
+
+    The outage also separates the agent from its service, and the agent resets that connection after 30 s."""
     with Service(raw=True, host=place.HUB, handler=echo) as service:
         node = piko.server(host=place.HUB)
         agent(piko, place, node, "tcp", "db", service.addr)
