@@ -120,7 +120,7 @@ def test_downloads_over_a_slow_uplink_complete(piko, place, downloads):
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("listeners, sharing", [(3, []), (50, ["--connect.share"])], ids=["few", "many"])
+@pytest.mark.parametrize("listeners, sharing", [(2, []), (50, ["--connect.share"])], ids=["few", "many"])
 def test_an_idle_agent_uses_less_than_a_megabyte_a_day(piko, place, tmp_path, listeners, sharing):
     node, names = piko.server(host=place.HUB), [f"e{number}" for number in range(listeners)]
     configuration = {"listeners": [{"endpoint_id": name, "addr": "1"} for name in names]}

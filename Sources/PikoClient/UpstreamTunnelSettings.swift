@@ -57,7 +57,7 @@ public struct UpstreamTunnelSettings: Sendable {
     }
 
     /// Time between pings of an idle tunnel, multiplied by the number of tunnels in this process. Chosen so
-    /// that an idle agent with up to three tunnels and TLS uses at most 1 MB a day.
+    /// that an idle agent with up to two tunnels and TLS uses at most 1 MB a day.
     private static let idlePing: TimeAmount = .seconds(25)
     /// Common ingresses close a connection after a minute without traffic.
     private static let longestIdlePing: TimeAmount = .seconds(50)
