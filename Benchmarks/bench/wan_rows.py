@@ -5,6 +5,7 @@
 import http.client
 import multiprocessing
 import resource
+import secrets
 import socket
 import statistics
 import subprocess
@@ -153,12 +154,14 @@ def start_piko(net: Network, row: Row) -> int:
     secured = ["upstream"] * (not row.has_ingress) + ["proxy"] * row.has_forward
     tls = [word for port in secured for word in (f"--{port}.tls.cert", cert, f"--{port}.tls.key", key)]
     ports = f"ports: [{{addr: '{HOME}:{PUBLIC}', endpoint_id: {ENDPOINT}}}]\n" if row.protocol == "tcp" else "{}"
-    piko(net.stage, "server", "server", "--config.path", net.stage.write("server.yaml", ports), *tls,
+    # Without a gossip key, a node cannot pass a lane's dial on, and the agent must dial until it is lucky.
+    keyed = ["--cluster.gossip.keys", secrets.token_hex(32)]
+    piko(net.stage, "server", "server", "--config.path", net.stage.write("server.yaml", ports), *tls, *keyed,
          "--cluster.gossip.bind-addr", f"{HOME}:{GOSSIP}", prefix=within(net.node))
     for step in range(10, 10 * row.nodes, 10):
         binds = {"proxy": PROXY, "upstream": UPSTREAM, "admin": ADMIN, "cluster.gossip": GOSSIP}
         flags = [word for key, port in binds.items() for word in (f"--{key}.bind-addr", f"{HOME}:{port + step}")]
-        piko(net.stage, f"server-{step}", "server", *flags, "--cluster.join", f"{HOME}:{GOSSIP}",
+        piko(net.stage, f"server-{step}", "server", *flags, *keyed, "--cluster.join", f"{HOME}:{GOSSIP}",
              prefix=within(net.node))
     if row.nodes > 1:
         time.sleep(CLUSTER_START)
