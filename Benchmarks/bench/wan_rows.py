@@ -154,7 +154,7 @@ def start_piko(net: Network, row: Row) -> int:
     secured = ["upstream"] * (not row.has_ingress) + ["proxy"] * row.has_forward
     tls = [word for port in secured for word in (f"--{port}.tls.cert", cert, f"--{port}.tls.key", key)]
     ports = f"ports: [{{addr: '{HOME}:{PUBLIC}', endpoint_id: {ENDPOINT}}}]\n" if row.protocol == "tcp" else "{}"
-    # Without a gossip key, a node cannot pass a lane's dial on, and the agent must dial until it is lucky.
+    # Without a gossip key, nodes cannot relay a lane's dial, so the agent retries until it reaches the right node.
     keyed = ["--cluster.gossip.keys", secrets.token_hex(32)]
     piko(net.stage, "server", "server", "--config.path", net.stage.write("server.yaml", ports), *tls, *keyed,
          "--cluster.gossip.bind-addr", f"{HOME}:{GOSSIP}", prefix=within(net.node))
