@@ -52,7 +52,11 @@ class Stage:
         self.piko.agent(kind, self.home.node.upstream_url, endpoint, addr, *flags)
         # The list of agents asks the peers, so it shows the agent before gossip has brought the route.
         self.endpoints.add(endpoint)
-        eventually(lambda: sum(node["endpoints"] for node in self.front.node.nodes) == len(self.endpoints))
+        eventually(lambda: self.routes == len(self.endpoints))
+
+    @property
+    def routes(self):
+        return sum(node["endpoints"] for node in self.front.page("/status/cluster/nodes"))
 
     def forward(self, endpoint, addr):
         """Returns the local port of a TCP service."""
