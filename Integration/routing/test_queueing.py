@@ -10,6 +10,7 @@ import pytest
 from harness.ports import free_port
 from harness.tokens import SECRET, bearer, token
 from harness.usage import eventually
+from peer.agent import FakeAgent
 from peer.client import fetch
 from peer.service import Service, echo, reply
 from peer.wire import Wire, connect
@@ -76,6 +77,35 @@ def test_a_streamed_body_waits_at_the_agents_node_for_an_outage_that_is_known(pi
         time.sleep(0.5)
         with Service(echo, port=port):
             assert first.result().status == 200 and upload.result().body == body
+
+
+def test_a_request_keeps_waiting_while_a_peer_answers_that_it_has_no_agent(piko):
+    """A node passes on its agent's cause, so this one answers as a node whose tunnel is gone before gossip says so."""
+    home, entry = pair(piko, *LONG)
+    no_agent = [("x-piko-refused", "1"), ("x-piko-cause", "no agent is connected for this endpoint")]
+    answers = [reply(502, b"", no_agent)] * 3 + [echo]
+
+    def answer(conn, head):
+        answers.pop(0)(conn, head)
+
+    with FakeAgent(home.upstream, "shop", answer, headers=[("User-Agent", "piko"), ("x-piko-protocol", "http")]):
+        piko.until(entry, lambda: any(peer["upstreams"] for peer in entry.nodes))
+        response = fetch(entry.proxy, "shop", "/", "POST", body=b"order")
+    assert (response.status, response.body, answers) == (200, b"order", [])
+
+
+def test_a_request_keeps_waiting_after_the_node_of_its_agent_has_crashed(piko, service):
+    """Until gossip detects the crash, the entry node dials the other every second."""
+    home, entry = nodes = pair(piko, *LONG, "--cluster.gossip.interval", "500ms")
+    agent = serve(piko, nodes, "http", service.addr)
+    for process in (home, agent):
+        process.checked = True
+        process.kill()
+    with concurrent.futures.ThreadPoolExecutor() as client:
+        response = client.submit(fetch, entry.proxy, "shop", timeout=60)
+        time.sleep(3)
+        piko.agent("http", entry, "shop", service.addr)
+        assert response.result().body == b"hello"
 
 
 def test_a_service_that_was_never_up_gets_its_502_at_once(piko):

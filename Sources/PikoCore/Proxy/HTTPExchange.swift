@@ -51,6 +51,8 @@ public struct HTTPExchange: Sendable {
     /// complete.
     public let isBuffered: Bool
     private var attempts = 0
+    /// How many of `attempts` are failed dials.
+    private var failedDials: UInt8 = 0
     private var isLastUpstream = false
     private var isConfirmed = false
     /// Number of response heads so far, including interim ones. The request is not retried after the first.
@@ -94,6 +96,13 @@ public struct HTTPExchange: Sendable {
 
     /// Makes the client's connection close after this request.
     public mutating func stopKeepingClient() { mayKeepClient = false }
+
+    /// The request has waited for its agent, so failed dials no longer count as attempts. Otherwise the retries at a
+    /// crashed node would end the wait before the queue timeout does.
+    public mutating func didWait() {
+        attempts -= Int(failedDials)
+        failedDials = 0
+    }
 
     /// Returns the first directives.
     public func begin() -> Directives {
@@ -149,6 +158,7 @@ extension HTTPExchange {
     /// A failed dial counts as an attempt, which limits how many dial timeouts a client waits for.
     private mutating func dialFailed(_ error: ProxyError) -> Directives {
         attempts += 1
+        failedDials += 1
         // The service has stopped, and closed a pooled connection as it did. Only an idempotent request gets here after
         // such a loss, so the refusal lets the server try another agent.
         if refusal == nil || error.cause == .refused { refusal = error }
@@ -166,7 +176,7 @@ extension HTTPExchange {
 
     private mutating func lost(_ error: ProxyError) -> Directives {
         // Nothing was sent to an agent. The number of nodes and the queue timeout limit these rounds.
-        if error == .restarting || error == .noUpstreams { attempts -= 1 }
+        if error == .restarting || error.kind == .noUpstreams && error.cause == .noAgent { attempts -= 1 }
         guard canSendAgain(after: error) else { return fail(refusal?.retry == .idempotent ? .lost : error) }
         // Once a service may have seen the request, the error has to say so, whatever happens on later attempts.
         if refusal?.retry != .idempotent { refusal = error }

@@ -292,7 +292,10 @@ extension ClientConnection {
     package func selectAgain() {
         isSelecting = false
         // After a probe, the request only continues with the tunnel that it had selected.
-        if request.attempts.selected == nil { request.attempts.endWait(keeping: silent?.leg.tunnel) }
+        if request.attempts.selected == nil {
+            request.attempts.endWait(keeping: silent?.leg.tunnel)
+            request.exchange.didWait()
+        }
         selectUpstream()
     }
 
