@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 # The instructions of a request and of a new connection, as callgrind counts them in the worker loops of all processes.
-# Unlike times, they do not depend on the machine's load. instruction-budgets.json has the counts of the program of
-# `make dist`, by processor. PIKO_WRITE_BUDGETS=1 records new ones; a commit that raises a count says why.
+# instruction-budgets.json has the counts of the program of `make dist`, by processor. PIKO_WRITE_BUDGETS=1 records new
+# ones; a commit that raises a count says why. Record on an idle machine: on a busy one, a loop handles more events in
+# each iteration, which lowers the counts by a few percent.
 
 import json
 import os
