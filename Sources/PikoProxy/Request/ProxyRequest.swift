@@ -101,6 +101,12 @@ package struct ProxyRequest: Sendable {
     mutating func excludeTCPServices(_ reason: TunnelFilter.TCPExclusionReason) {
         resolution.excludeTCPServices(reason)
     }
+
+    /// Prepares the next selection of a request that leaves the queue.
+    mutating func endWait(keeping silent: TunnelID?) {
+        attempts.endWait(keeping: silent)
+        exchange.didWait()
+    }
 }
 
 /// Where a request was tried.

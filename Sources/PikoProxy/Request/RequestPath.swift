@@ -292,10 +292,7 @@ extension ClientConnection {
     package func selectAgain() {
         isSelecting = false
         // After a probe, the request only continues with the tunnel that it had selected.
-        if request.attempts.selected == nil {
-            request.attempts.endWait(keeping: silent?.leg.tunnel)
-            request.exchange.didWait()
-        }
+        if request.attempts.selected == nil { request.endWait(keeping: silent?.leg.tunnel) }
         selectUpstream()
     }
 
