@@ -334,6 +334,19 @@ def test_a_suspended_machine_keeps_its_tunnels(piko, service):
     assert sum(line["msg"] == "connected to server" for line in agent.lines()) == 1
 
 
+def test_when_a_busy_tunnel_falls_silent_a_dead_idle_one_is_replaced_too(piko, service):
+    """As after a change of the agent's address. The idle tunnel's own ping would come after a minute."""
+    with FakeCluster("a", "b", "c", "d") as cluster:
+        piko.agent("http", cluster.url, "web", service.addr, "--connect.lost-timeout", "5m")
+        busy, idle = cluster.tunnel("a"), cluster.tunnel("b")
+        idle.ping()
+        busy.open().sendall(b"GET")
+        busy.ping()
+        busy.deaf = idle.deaf = True
+        service.fresh(reply())
+        assert [request(cluster.tunnel(name, timeout=20)).status for name in "cd"] == [200, 200]
+
+
 def test_a_busy_tunnel_is_not_pinged(piko):
     def stream(conn, head):
         conn.send(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")

@@ -567,6 +567,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             return _ = take(.recordSighting(number))
         }
         guard !tunnels[index].delaysReplacement else { return }
+        // The cause may be on this side, such as a new address. An idle tunnel would notice that only at its next ping,
+        // and count as serving until then.
+        for tunnel in tunnels { tunnel.session.checkPeer() }
         settings.server.segmentClamp.didStall(stuckBytes: session.stuckBytes)
         tunnels[index].wasSilent = true
         recordFailure("no response from the server", .fellSilent(number))

@@ -172,6 +172,11 @@ public final class TunnelSession {
         if let raw { cuv_yamux_measure(raw) }
     }
 
+    /// Sends a ping. The session falls silent if the peer does not answer in time.
+    public func checkPeer() {
+        if let raw { cuv_yamux_check_peer(raw) }
+    }
+
     /// Bytes in both directions, with the headers of frames, and with the payload of lanes.
     public var bytes: UInt64 {
         guard let raw, let carrier = cuv_yamux_carrier(raw) else { return 0 }

@@ -147,6 +147,8 @@ uint32_t cuv_yamux_stream_count(const cuv_yamux *session);
 uint64_t cuv_yamux_round_trip(const cuv_yamux *session);
 /// Sends a ping to measure the round trip, unless one is under way or was just sent. Loop thread only.
 void cuv_yamux_measure(cuv_yamux *session);
+/// Sends a ping whose timeout makes the peer silent, unless one is under way. Loop thread only.
+void cuv_yamux_check_peer(cuv_yamux *session);
 /// Returns the carrier, or NULL after it has closed. Loop thread only.
 cuv_stream *cuv_yamux_carrier(const cuv_yamux *session);
 /// Returns cuv_tcp_stuck_bytes of the connection below all sessions. Loop thread only.

@@ -223,6 +223,10 @@ void cuv_yamux_measure(cuv_yamux *session) {
     if (!session->over && !session->silent) yamux_measure(session);
 }
 
+void cuv_yamux_check_peer(cuv_yamux *session) {
+    if (!session->over && !session->silent && !is_in_doubt(session)) ping(session);
+}
+
 // Callbacks of the user cannot free a stream in between.
 void yamux_each_carried(cuv_yamux *session, void (*visit)(cuv_yamux *)) {
     if (!session->carried) return;
