@@ -44,6 +44,8 @@ class Row:
     fails_today: str = ""
 
 
+# nginx skips a restarted node for 3 s, which delays the agents' move. The last download then needs up to 3 s more.
+NODE_RESTART = Row(events.rolling_restart, pause=3, grace=8)
 # An idle connection notices only at its next query that its agent or forward has stopped.
 AGENT_RESTART = Row(events.agent_restart, pause=10, detection=0, breaks=("idle pool",), grace=20)
 # The pause of the idle pool is the time of its new logins.
@@ -54,8 +56,8 @@ FORWARD_RESTART = Row(
 NODE_FAULT = {"breaks": WEB_STREAMS, "problem": "node-"}
 
 ROWS = {
-    "nodes restart by Docker": Row(events.rolling_restart, pause=3),
-    "nodes restart by systemd": Row(events.rolling_restart, pause=3, supervisor="systemd"),
+    "nodes restart by Docker": NODE_RESTART,
+    "nodes restart by systemd": replace(NODE_RESTART, supervisor="systemd"),
     # Docker kills the agent before its grace period is over. The nodes learn of that a moment later.
     "the agent restarts by Docker": replace(AGENT_RESTART, detection=1),
     "the agent restarts by systemd": replace(AGENT_RESTART, supervisor="systemd"),

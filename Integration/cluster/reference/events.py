@@ -88,6 +88,8 @@ def stall(site, seconds):
     def event(deployment):
         with getattr(deployment, site).stalled():
             time.sleep(seconds)
+        # TCP's backoff can last as long again. Its retransmission must not fall into the next stall.
+        time.sleep(seconds)
 
     return event
 
