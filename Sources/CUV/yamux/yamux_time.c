@@ -46,7 +46,12 @@ static void send_ping(cuv_yamux *session) {
     yamux_put(session, CW_YAMUX_PING, CW_YAMUX_SYN, 0, session->ping_id);
 }
 
-static uint64_t ping_timeout(const cuv_yamux *session) { return (uint64_t)session->ping_timeout_ms + session->lag_ms; }
+// An idle session on a stream of another session has too few measurements of its own to know a slow path.
+static uint64_t ping_timeout(const cuv_yamux *session) {
+    const cuv_yamux *below = session->below;
+    uint16_t lag_ms = below && below->lag_ms > session->lag_ms ? below->lag_ms : session->lag_ms;
+    return (uint64_t)session->ping_timeout_ms + lag_ms;
+}
 
 // Sends a ping whose timeout makes the peer silent.
 static void ping(cuv_yamux *session) {
