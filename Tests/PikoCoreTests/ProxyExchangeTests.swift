@@ -169,6 +169,15 @@ import Testing
             ])
     }
 
+    @Test("retry: a request that tunnels had not sent yet when they fell silent goes on, however many they are")
+    func unsent() {
+        var run = Run(post(), .whole)
+        for _ in 0...HTTPExchange.maxAttempts {
+            run.on(.upstreamOpened(confirmed: false, isLast: false))
+            #expect(run.on(.upstreamDeclined(.noUpstreams)) == [.abortUpstream, .select])
+        }
+    }
+
     @Test("retry: once a service may have seen the request, later errors do not claim otherwise")
     func neverForgotten() {
         var run = Run(get())

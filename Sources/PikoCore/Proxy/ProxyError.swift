@@ -153,7 +153,7 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
 
 extension ProxyError {
     public static let missingEndpoint = ProxyError(.missingEndpoint, source: .client, cause: .noEndpoint)
-    public static let noUpstreams = ProxyError(.noUpstreams, source: .node, cause: .noAgent)
+    public static let noUpstreams = ProxyError(.noUpstreams, source: .node, retry: .always, cause: .noAgent)
     /// Another node has agents of the endpoint, but cannot be reached.
     public static let noNode = ProxyError(.noUpstreams, source: .node, cause: .noNode)
     /// No node that this one reaches has an agent. One that it does not reach may have some.
