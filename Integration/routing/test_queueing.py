@@ -80,7 +80,7 @@ def test_a_streamed_body_waits_at_the_agents_node_for_an_outage_that_is_known(pi
 
 
 def test_a_request_keeps_waiting_while_a_peer_answers_that_it_has_no_agent(piko):
-    """A node passes on its agent's cause, so this one answers as a node whose tunnel is gone before gossip says so."""
+    """A node passes on its agent's cause. So `home` answers as if it had lost the tunnel before gossip reports it."""
     home, entry = pair(piko, *LONG)
     no_agent = [("x-piko-refused", "1"), ("x-piko-cause", "no agent is connected for this endpoint")]
     answers = [reply(502, b"", no_agent)] * 3 + [echo]
@@ -106,6 +106,17 @@ def test_a_request_keeps_waiting_after_the_node_of_its_agent_has_crashed(piko, s
         time.sleep(3)
         piko.agent("http", entry, "shop", service.addr)
         assert response.result().body == b"hello"
+
+
+def test_a_tcp_connection_that_waits_in_vain_gets_the_real_cause(piko, service):
+    """By default, the queue timeout equals the connect timeout, whose error blames the service."""
+    entry = piko.server()
+    home = piko.server("--cluster.join", entry.gossip, "--proxy.advertise-addr", f"127.0.0.1:{free_port()}")
+    serve(piko, [home, entry], "tcp", service.addr)
+    with Wire(connect(piko.forward(entry, "shop").addr, 60)) as client:
+        assert client.ends() == "reset"
+    line = entry.wait_line(lambda line: line["msg"] == "request failed")
+    assert line.get("cause") == "another node of the cluster could not be reached"
 
 
 def test_a_service_that_was_never_up_gets_its_502_at_once(piko):

@@ -249,6 +249,8 @@ extension ClientConnection {
         case .later(let wait):
             isSelecting = true
             request.attempts.wait = wait
+            // The connect timeout would end the wait with an error that blames the service.
+            if request.tcp != nil { setTimeout(wait.end - proxy.loop.now + responseTimeout) }
         case .probing(let tunnel):
             isSelecting = true
             request.attempts.selected = tunnel
