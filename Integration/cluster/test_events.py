@@ -191,9 +191,10 @@ DIAGNOSES = {
     "the agent is in a crash loop": Diagnosis(outages.crashing("agent"), "The agent token-.* is in a crash loop", ""),
     "a node is in a crash loop": Diagnosis(outages.crashing("node"), "The node node-1 is in a crash loop", "now"),
     "the ingress cuts tunnels": Diagnosis(outages.cut_tunnels, "The agents .* lose their tunnels", ""),
+    # The message is about the caller whose requests that node refuses.
     "a node has another domain": Diagnosis(
         outages.other_setting("domains: $DOMAIN", "domains: other.example"), "node-3 differs .* in proxy.domains",
-        "soon", is_sent=False,
+        "soon",
     ),
     "a node has another rule": Diagnosis(
         outages.other_setting("access:\n", "access:\n  - {endpoints: [web], allow: [everyone]}\n"),
