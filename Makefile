@@ -15,14 +15,18 @@ FAST := PIKO_BIN=$(CURDIR)/.build/tests/debug/piko
 PARALLEL := -n 10 --dist worksteal
 # Debug information would cost half a minute to compile. The index is needed: SwiftPM looks for tests in it.
 DEBUG := -debug-info-format none
+# Compiling whole modules takes 30 % less time than the first incremental build. Once `make changed` has made an
+# incremental build, the other targets use that.
+WHOLE_MODULES := $(patsubst %,-Xswiftc %,-wmo -num-threads 2 -disable-batch-mode -no-emit-module-separately-wmo)
+IS_INCREMENTAL := $(shell grep -sL -e -wmo .build/tests/debug.yaml)
 # A folder of its own, because SwiftPM lets only one build at a time into each.
-TESTS := --scratch-path .build/tests
+TESTS := --scratch-path .build/tests $(if $(IS_INCREMENTAL),,$(WHOLE_MODULES))
 # The XCTest half of a test run has no tests here.
 TEST := $(SWIFT) test --quiet --disable-xctest $(DEBUG)
 # UBSan reaches the C targets only, through -Xcc; its runtime is part of ASan's.
 UBSAN := -Xcc -fsanitize=undefined -Xcc -fno-sanitize-recover=undefined
-ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan
-TSAN := --sanitize=thread --scratch-path .build-tsan
+ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan $(WHOLE_MODULES)
+TSAN := --sanitize=thread --scratch-path .build-tsan $(WHOLE_MODULES)
 
 # The program contains every library, also the C library, so that it runs on every Linux. scripts/static says how.
 # -static-pie keeps its addresses random, and RELR saves 1.7 MB of what that needs. glibc before 2.36, such as that of
@@ -42,6 +46,8 @@ RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdli
 	-Xswiftc -Xclang-linker -Xswiftc -static-pie $(foreach option,$(LINK),-Xlinker $(option))
 
 section = @printf '\n==== %s\n' "$(1)"
+# Builds a product for the tests. The compiler remarks on each whole module that it is not incremental.
+compile = @bash -o pipefail -c '$(SWIFT) build --quiet $(DEBUG) $(TESTS) --product $(1) 2>&1 | sed /^remark:/d'
 
 .PHONY: help run build programs processes test test-processes test-unit test-symbols test-check compiled changed \
 	test-all portable check unit engine integration fuzz sanitizers player docs bench dist dist-program arm64 emulated clean
@@ -74,15 +80,14 @@ else
 	@$(RELEASE) --product piko
 endif
 
-# Integration tests mostly wait, so the unit tests are compiled beside them, with a lower priority. The tests in C start
-# at once, while the program is built.
+# Integration tests mostly wait, so the unit tests are compiled beside them. The tests in C start at once, while the
+# program is built.
 test:
 	@scripts/install-deps build
 	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-symbols engine
 test-processes: programs test-check
 	@$(MAKE) --no-print-directory processes
 test-unit: programs
-	@nice $(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)
 	@$(MAKE) --no-print-directory unit
 test-symbols: test-unit test-check
 	@scripts/check-macos --symbols .build/tests/debug
@@ -120,8 +125,8 @@ check:
 suite = $(TEST) $(1) --skip-build --filter PikoTests && $(TEST) $(1) --skip-build --skip PikoTests
 unit:
 	$(call section,unit tests)
-	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)
-	$(if $(FILTER),$(TEST) $(TESTS) --skip-build --filter '$(FILTER)',$(call suite,$(TESTS)))
+	$(call compile,pikoPackageTests)
+	@$(if $(FILTER),$(TEST) $(TESTS) --skip-build --filter '$(FILTER)',$(call suite,$(TESTS)))
 
 engine:
 	$(call section,the C engine under AddressSanitizer and UndefinedBehaviorSanitizer)
@@ -131,8 +136,8 @@ integration: programs compiled processes
 
 # What the integration tests start, from the build of the unit tests. `make test-all` starts the optimized program.
 programs:
-	@$(SWIFT) build --quiet --product piko $(DEBUG) $(TESTS) --explicit-target-dependency-import-check error
-	@$(SWIFT) build --quiet --product HeadDump $(DEBUG) $(TESTS)
+	$(call compile,piko --explicit-target-dependency-import-check error)
+	$(call compile,HeadDump)
 
 processes:
 	$(call section,whole processes)
@@ -154,7 +159,7 @@ test-all:
 PORTABLE := $(addprefix Integration/,cli customers routing tcp tls traffic tunnels udp)
 portable: programs
 	$(call section,the portable fallbacks)
-	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TESTS)
+	$(call compile,pikoPackageTests)
 	scripts/link-portable pikoPackageTests
 	.build/portable/pikoPackageTests --testing-library swift-testing --filter PikoTests
 	scripts/link-portable piko
