@@ -3,6 +3,8 @@
 // other one is. The peer is a plain stream that answers nothing.
 #include "tunnel_support.h"
 
+#include "yamux/yamux_parts.h"
+
 typedef struct watcher {
     int silences, returns;
     bool closed;
@@ -132,10 +134,26 @@ static void a_session_is_not_silent_while_its_connection_is_heard(void) {
     tear_down(&s);
 }
 
+static bool has_timed_out(void *ctx) { return is_silent(ctx) || is_closed(ctx); }
+
+// The upper session has measured no round trip of its own.
+static void an_idle_session_waits_for_the_round_trip_of_its_connection(void) {
+    stage s;
+    set_up(&s, 60000, 50);
+    turn_for(s.loop, 0.02);
+    s.session->lag_ms = 300;
+    uint64_t asked_ms = cuv_loop_now_ms(s.loop);
+    cuv_yamux_check_peer(s.carried);
+    turn_until(s.loop, has_timed_out, &s.upper, 10);
+    CHECK(cuv_loop_now_ms(s.loop) - asked_ms >= 350);
+    tear_down(&s);
+}
+
 int main(void) {
     an_idle_session_on_a_stream_sends_no_pings();
     silence_is_shared();
     an_unanswered_stream_after_a_long_rest_makes_both_sessions_silent();
     a_session_is_not_silent_while_its_connection_is_heard();
+    an_idle_session_waits_for_the_round_trip_of_its_connection();
     return 0;
 }
