@@ -7,13 +7,16 @@ import os
 
 import pytest
 from harness.usage import eventually
+from peer.agent import FakeAgent
 from peer.client import fetch
 from peer.service import Service
 from peer.wire import Wire, connect
+from peer.yamux import PING, SYN
 
 from .place import Namespaces, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.namespaces]
+NEEDS_HANDSHAKE = pytest.mark.plain("the TLS handshake would stall too")
 
 
 def echo(conn):
@@ -28,7 +31,12 @@ def reasons(node, *kinds):
 
 @pytest.mark.parametrize(
     "role, side, tunnels",
-    [("agent", "dport", 0), ("agent", "dport", 1), ("forward", "dport", 0), ("forward", "sport", 0)],
+    [
+        ("agent", "dport", 0), ("agent", "dport", 1), ("forward", "dport", 0),
+        pytest.param("agent", "sport", 0, marks=NEEDS_HANDSHAKE),
+        pytest.param("agent", "sport", 1, marks=NEEDS_HANDSHAKE),
+        pytest.param("forward", "sport", 0, marks=NEEDS_HANDSHAKE),
+    ],
 )
 def test_large_messages_arrive_after_a_stall(piko, role, side, tunnels):
     """With a limit of one tunnel, the agent cannot replace it, and has to resume it."""
@@ -55,18 +63,20 @@ def test_large_messages_arrive_after_a_stall(piko, role, side, tunnels):
 
 @pytest.mark.timeout(120)
 def test_a_node_reports_that_its_large_packets_do_not_reach_an_agent(piko):
-    with contextlib.closing(Namespaces(0)), Service() as service:
+    """The agent keeps its segment size, as that of Piko 0.9 does. Its pings show that it is not offline."""
+    with contextlib.closing(Namespaces(0)):
         run("ip", "link", "set", "lo", "mtu", 1500, "gso_max_segs", 1)
         node = piko.server("--grace-period", "1s")
-        piko.agent("http", node, "web", service.addr, "--grace-period", "1s")
         port = node.upstream.rpartition(":")[2]
         run(*f"iptables -A INPUT -p tcp --sport {port} -m length --length 1281:65535 -j DROP".split())
 
         def upload():
+            agent.session.send_frame(PING, SYN, 0, 7)
             with contextlib.suppress(TimeoutError):
                 fetch(node.proxy, "web", method="POST", body=bytes(5000), timeout=1.5)
             return reasons(node, "requests_fail", "requests_unanswered", "tunnels_cut")
 
-        why = eventually(upload, 60)
+        with FakeAgent(node.upstream, "web") as agent:
+            why = eventually(upload, 60)
         assert "MTU black hole" in why and "service" not in why
         piko.stop()

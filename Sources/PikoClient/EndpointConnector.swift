@@ -15,8 +15,6 @@ public final class EndpointConnector {
 
     /// How often the first dial or a farewell is repeated after an error that is not a node's own response.
     private static let maxRetries = 5
-    /// A stall is detected within this time.
-    private static let maxDetectionTime: TimeAmount = .seconds(10)
     /// The longest pause between two dials.
     private static let longestPause: TimeAmount = .seconds(1)
 
@@ -364,10 +362,7 @@ public final class EndpointConnector {
 
         isStalled = true
         settings.server.segmentClamp.didStall(stuckBytes: stuckBytes)
-        // If the server's large packets are dropped, none of ours are stuck, but each new carrier stalls at once.
-        if let resumed, loop.now - resumed.at < Self.maxDetectionTime {
-            settings.server.segmentClamp.suspectBlackHole()
-        }
+        if let resumed { settings.server.segmentClamp.didStall(afterResumption: loop.now - resumed.at) }
         beginDialling()
     }
 

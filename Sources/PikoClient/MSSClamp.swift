@@ -13,6 +13,8 @@ package struct MSSClamp {
 
     /// Fits into IPv6's minimum MTU of 1,280.
     package static let size: UInt16 = 1200
+    /// A stall is detected within this time.
+    private static let maxDetectionTime: TimeAmount = .seconds(10)
     private static let states = Mutex<[HostPort: BlackHoleState]>([:])
 
     let server: HostPort
@@ -21,10 +23,13 @@ package struct MSSClamp {
     var maxSegment: UInt16 { Self.states.withLock { $0[server] == nil ? 0 : Self.size } }
 
     func didStall(stuckBytes: Int) {
-        if stuckBytes > Int(Self.size) { suspectBlackHole() }
+        if stuckBytes > Int(Self.size) { transition(from: nil, to: .suspected) }
     }
 
-    func suspectBlackHole() { transition(from: nil, to: .suspected) }
+    /// If the server's large packets are dropped, none of ours are stuck, but each resumed connection stalls at once.
+    func didStall(afterResumption elapsed: TimeAmount) {
+        if elapsed < Self.maxDetectionTime { transition(from: nil, to: .suspected) }
+    }
 
     func didRecover(stuckBytes: Int) {
         if stuckBytes == 0 { transition(from: .suspected, to: nil) }

@@ -42,6 +42,8 @@ final class SessionResumer {
     private var timer: Timer?
     /// Addresses of the server that lead to other nodes.
     private var otherNodes: [SocketAddress] = []
+    /// When the current connection resumed the session. nil after a cut, which is no sign of an MTU black hole.
+    private var resumedAt: Deadline?
 
     /// - Parameters:
     ///   - queue: where the dials of a session without streams wait; nil: they start at once.
@@ -61,7 +63,10 @@ final class SessionResumer {
 
     deinit { cancelDial() }
 
-    func connectionWasLost() { handle(.cut) }
+    func connectionWasLost() {
+        resumedAt = nil
+        handle(.cut)
+    }
 
     func silenceDidChange(isSilent: Bool) { handle(isSilent ? .fellSilent : .peerResponded) }
 
@@ -106,6 +111,10 @@ final class SessionResumer {
     }
 
     private func startDial(_ attempt: UInt32, timeout: TimeAmount) {
+        if let resumedAt = exchange(&resumedAt, with: nil) {
+            listener()?.settings.server.segmentClamp.didStall(afterResumption: session.loop.now - resumedAt)
+        }
+
         // The token file may be half written. If the error persists, the dial of the replacement tunnel reports it.
         guard var request = try? listener()?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
             releaseDialTicket()
@@ -130,6 +139,7 @@ final class SessionResumer {
             // First, because a resumed session looks as if its old connection had recovered.
             listener()?.confirmSegmentClamp()
             guard session.resume(on: socket) else { return }
+            resumedAt = session.loop.now
             willResend()
             handle(.connected)
             if answer.via != nil { replace(.indirect) }
