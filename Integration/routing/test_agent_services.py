@@ -204,15 +204,11 @@ def test_a_tcp_service_receives_the_clients_address(piko, nodes):
     with Service(raw=True, handler=handler) as service:
         first, last = piko.servers(nodes)
         piko.agent("tcp", last, "db", service.addr, "--proxy-protocol", "v1", "--connect.tunnels", "1")
-        eventually(lambda: len(first.nodes) == nodes, 10)
-        forward = piko.forward(first, "db")
+        piko.until(first, lambda: any(node["upstreams"] for node in first.nodes))
 
-        def answer():
-            with socket.create_connection(forward.addr.split(":"), 10) as client:
-                client.sendall(b"hello")
-                return client.recv(100)
-
-        eventually(lambda: answer() == b"hello", 10)
+        with socket.create_connection(piko.forward(first, "db").addr.split(":"), 10) as client:
+            client.sendall(b"hello")
+            assert client.recv(100) == b"hello"
         assert heads[-1][:4] == ["PROXY", "TCP4", "127.0.0.1", "127.0.0.1"]
 
 
