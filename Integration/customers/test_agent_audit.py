@@ -27,7 +27,7 @@ from peer.client import Client, fetch
 from peer.http2 import HTTP2Service
 from peer.server import FakeServer, ask
 from peer.service import Service, echo
-from peer.wire import connect, readable
+from peer.wire import Wire, connect, readable
 
 pytestmark = [
     pytest.mark.usefixtures("own_tokens"),
@@ -67,6 +67,17 @@ def test_a_session_has_a_line_before_it_reaches_the_service_and_one_at_its_end(p
     assert started.items() >= known.items()
     assert ended.items() >= {**known, "received": 4, "sent": 6}.items()
     customer.kill()
+
+
+def test_the_node_marks_the_line_of_a_resumption(piko, database):
+    """A busy session resumes, to move to a connection of its own."""
+    node = piko.server(*AUTH)
+    Customer(piko, node.upstream_url, [{"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}]).start(node)
+    with Wire(connect(piko.forward(node, "db", *AS_ANN).addr)) as client:
+        while len(lines := [line for line in node.lines() if line["msg"] == "connected"]) < 2:
+            client.send(bytes(20_000))
+            client.read_exact(20_000)
+    assert [line.get("resumed") for line in lines] == [None, True]
 
 
 def test_after_a_kill_every_session_that_reached_the_service_has_its_line(piko, database):

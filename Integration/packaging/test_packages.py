@@ -134,6 +134,12 @@ def test_install_refuses_checksums_that_others_have_signed(small_release, web, t
     assert not (tmp_path / "other").exists()
 
 
+@pytest.mark.parametrize("unit", ["piko-server", "piko-agent@", "piko-forward@"])
+def test_journald_does_not_drop_the_audit_lines_of_a_unit(unit):
+    lines = (ROOT / "scripts" / "package" / f"{unit}.service").read_text().splitlines()
+    assert {"LogRateLimitIntervalSec=0", "LogRateLimitBurst=100000000"} <= set(lines)
+
+
 @pytest.mark.parametrize("key", ["", "no key"])
 def test_a_release_without_a_key_is_refused(small_release, key):
     before = sorted(small_release.iterdir())

@@ -125,6 +125,23 @@ struct PermissionsTests {
         #expect(denial(.ann, .serve("x", tenant: nil)) == .closed)
     }
 
+    @Test("revoking a tenant of the file refuses its agents, although their tokens do not name it")
+    func revokedTenant() {
+        var tenant = TenantConfiguration()
+        tenant.id = "a"
+        tenant.endpoints = ["web"]
+        var server = ServerConfiguration()
+        server.upstream.tenants = [tenant]
+
+        func denial(revoking name: String) -> DenialReason? {
+            Permissions(server).denialReason(
+                for: Principal(Who.robot.grant), action: .serve("web", tenant: "a"),
+                revocations: Out(revoked: [PrincipalName(name)]), now: 1)
+        }
+        #expect(denial(revoking: "tenant:a") == .revoked)
+        #expect(denial(revoking: "tenant:b") == nil)
+    }
+
     @Test("a server without rules is open, or asks for the token of each port")
     func withoutRules() {
         var server = ServerConfiguration()
