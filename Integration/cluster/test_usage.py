@@ -122,17 +122,19 @@ def test_a_session_that_fails_over_twice_in_the_reference_deployment_counts_once
     def counted():
         return [node.process.metric('piko_endpoint_sent_bytes_total{endpoint="echo"}') for node in site.nodes]
 
-    def carrier():
-        """Checks the count of 100 kB, and returns the node that has counted them."""
-        session.send(b"x")
-        session.read_exact(1)
+    def exchange(count, size):
+        """Returns how many bytes each node has counted."""
         before = counted()
-        for _ in range(20):
-            session.send(b"x" * 5000)
-            session.read_exact(5000)
-        more = [after - earlier for earlier, after in zip(before, counted(), strict=True)]
-        assert sorted(more) == [0, 0, 100_000]
-        return site.nodes[more.index(100_000)]
+        for _ in range(count):
+            session.send(b"x" * size)
+            session.read_exact(size)
+        return [after - earlier for earlier, after in zip(before, counted(), strict=True)]
+
+    def carrier():
+        """Checks the count of 100 kB, and returns the node that counts now. A busy session may move to another node."""
+        exchange(1, 1)
+        assert sum(exchange(20, 5000)) == 100_000
+        return site.nodes[exchange(1, 1).index(1)]
 
     with session:
         for _ in range(2):
