@@ -111,6 +111,7 @@ private struct Listener {
                 zip(entries, entries.dropFirst()).allSatisfy { $0.version < $1.version }, "entries out of order")
             guard let shown = view.node(state.peer.id) else { continue }
             let live = entries.filter { !$0.isDeleted && $0.key.hasPrefix("endpoint:") && (Int($0.value) ?? 0) > 0 }
+                .filter { !UntrustedText.hasControlCharacter($0.key.utf8) }
             precondition(live.count == shown.endpoints.count, "the view has the wrong number of endpoints")
         }
     }

@@ -24,7 +24,7 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
     if let code = OneTimeLoginCode(text: text), OneTimeLoginCode(text: code.text) != code {
         fatalError("a code changes")
     }
-    if let identity = Identity(text: text), Identity(text: identity.text) != identity {
+    if let identity = SSOIdentity(text: text), SSOIdentity(text: identity.text) != identity {
         fatalError("an identity changes")
     }
     return 0

@@ -10,19 +10,19 @@
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     let bytes = UnsafeRawBufferPointer(start: start, count: size)
-    let reading = ProxyProtocol.read(bytes)
+    let reading = ProxyProtocol.parseHeader(bytes)
     guard case .header(let count, let client) = reading else { return 0 }
-    guard count <= size, ProxyProtocol.read(UnsafeRawBufferPointer(rebasing: bytes[..<count])) == reading else {
+    guard count <= size, ProxyProtocol.parseHeader(.init(rebasing: bytes[..<count])) == reading else {
         fatalError("what follows matters")
     }
-    for part in 0..<count where ProxyProtocol.read(UnsafeRawBufferPointer(rebasing: bytes[..<part])) != .incomplete {
+    for part in 0..<count where ProxyProtocol.parseHeader(UnsafeRawBufferPointer(rebasing: bytes[..<part])) != .incomplete {
         fatalError("complete too early")
     }
     guard let client else { return 0 }
     let end = ProxyProtocol.End(address: client, port: 1)
     for version in ProxyProtocol.allCases {
         let header = version.header(from: end, to: nil)
-        guard header.withUnsafeBytes(ProxyProtocol.read) == .header(count: header.count, client: client) else {
+        guard header.withUnsafeBytes(ProxyProtocol.parseHeader) == .header(count: header.count, client: client) else {
             fatalError("a client changes")
         }
     }

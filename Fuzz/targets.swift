@@ -28,7 +28,7 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
         fatalError("a literal is not permitted")
     }
     _ = TargetAllowList.firstInvalidEntry(in: text)
-    if case .complete(let header, let count) = StreamAuditHeader.read(bytes) {
+    if case .complete(let header, let count) = StreamAuditHeader.parse(bytes) {
         guard count <= size else { fatalError("a header is longer than its input") }
         check(NetworkTarget(header.target))
     }
@@ -39,7 +39,7 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     }
     var (handshake, rest) = (SOCKSHandshake(), bytes[...])
     while true {
-        switch handshake.read(UnsafeRawBufferPointer(rebasing: rest)) {
+        switch handshake.parseNextMessage(UnsafeRawBufferPointer(rebasing: rest)) {
         case .needsMore, .refused: return 0
         case .greeted(_, let count), .credentials(_, _, let count): rest = rest[(rest.startIndex + count)...]
         case .connect(let target, let count):
