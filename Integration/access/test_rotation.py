@@ -160,7 +160,7 @@ def test_exactly_the_recorded_devices_outlive_the_old_key_until_they_are_revoked
         assert server.ask(held, device=secret)[0] == 401
     assert server.dial(key, name) == 401
     assert server.ask(device_key(NEW), device=SECRET)[1]["name"] == name, "a new image keeps the name"
-    stored = "".join(path.read_text(errors="replace") for path in server.state.glob("device-records/*"))
+    stored = "".join(path.read_text(errors="replace") for path in server.state.glob("device-records/[!.]*"))
     assert name in stored and SECRET not in stored and key.rpartition(".")[2] not in stored
 
     for revoked in (name, claims(own["token"])["piko"]["key"]):

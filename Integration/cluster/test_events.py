@@ -76,10 +76,12 @@ ROWS = {
     "the office's link stalls for 3.5 s": Row(events.stall("office", 3.5), pause=8),
     "the laptop's link stalls for 3.5 s": Row(events.stall("laptop", 3.5), pause=8),
     "reload": Row(events.reload, pause=3),
-    "a node has another key for agents": Row(events.other_key("upstream"), pause=5, problem="in upstream.auth."),
+    "a node has another key for agents": replace(
+        NODE_RESTART, event=events.other_key("upstream"), pause=5, problem="in upstream.auth."
+    ),
     # The node refuses the tokens of clients for as long as it has this key.
-    "a node has another key for clients": Row(
-        events.other_key("proxy"), pause=5, detection=events.OUTAGE + 15, problem="in proxy.auth."
+    "a node has another key for clients": replace(
+        NODE_RESTART, event=events.other_key("proxy"), pause=5, detection=events.OUTAGE + 15, problem="in proxy.auth."
     ),
 }
 # nginx has no health checks, so it keeps using a node that is not ready.
