@@ -15,7 +15,8 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     guard count <= size, ProxyProtocol.parseHeader(.init(rebasing: bytes[..<count])) == reading else {
         fatalError("what follows matters")
     }
-    for part in 0..<count where ProxyProtocol.parseHeader(UnsafeRawBufferPointer(rebasing: bytes[..<part])) != .incomplete {
+    for part in 0..<count
+    where ProxyProtocol.parseHeader(UnsafeRawBufferPointer(rebasing: bytes[..<part])) != .incomplete {
         fatalError("complete too early")
     }
     guard let client else { return 0 }
