@@ -4,6 +4,7 @@
 
 import concurrent.futures
 import json
+import signal
 import time
 
 import pytest
@@ -105,6 +106,20 @@ def test_a_request_keeps_waiting_after_the_node_of_its_agent_has_crashed(piko, s
         response = client.submit(fetch, entry.proxy, "shop", timeout=60)
         time.sleep(3)
         piko.agent("http", entry, "shop", service.addr)
+        assert response.result().body == b"hello"
+
+
+def test_a_request_waits_while_its_node_joins_the_cluster(piko, service):
+    """nginx has no health checks, so it sends requests to a restarted node as soon as the port is open."""
+    home = piko.server()
+    piko.agent("http", home, "shop", service.addr)
+    home.signal(signal.SIGSTOP)
+    entry = piko.server("--cluster.join", home.gossip, wait=False)
+    entry.wait_line(lambda line: line["msg"] == "server started")
+    with concurrent.futures.ThreadPoolExecutor() as client:
+        response = client.submit(fetch, entry.proxy, "shop", timeout=60)
+        time.sleep(0.5)
+        home.signal(signal.SIGCONT)
         assert response.result().body == b"hello"
 
 

@@ -77,6 +77,8 @@ extension ServerNode {
     /// Whether a request should wait for the endpoint's agent.
     func agentMayReconnect(to endpoint: String, within timeout: TimeAmount) -> Bool {
         guard !storedAgents.isPermanentlyGone(ClusterListenerID(endpoint: endpoint)) else { return false }
+        // A load balancer without health checks sends requests as soon as the port is open.
+        if readiness.isJoining { return true }
         // The cluster view gets a change a moment before the directory, so both are checked.
         return cluster.isServed(endpoint)
             || directory.read { $0.agentMayReconnect(to: endpoint, within: timeout, now: WallTime.now) }

@@ -24,9 +24,12 @@ final class Readiness: Sendable {
 
     private func hasRunLonger(than time: TimeAmount) -> Bool { Deadline.now - startedAt >= time }
 
+    /// Whether the node has just started, and does not know its peers and their agents yet.
+    var isJoining: Bool { !hasCluster.load(ordering: .relaxed) && !hasRunLonger(than: Self.joinTimeout) }
+
     /// Whether agents can connect. A node that restarts first reads the revocations of its cluster.
     func admitsAgents(_ configuration: @autoclosure () -> ServerConfiguration) -> Bool {
-        if hasCluster.load(ordering: .relaxed) || hasRunLonger(than: Self.joinTimeout) { return true }
+        guard isJoining else { return true }
         let cluster = configuration().cluster
         return cluster.gossip.keys.isEmpty || cluster.join.isEmpty
     }
