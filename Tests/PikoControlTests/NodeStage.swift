@@ -34,6 +34,7 @@ final class NodeStage {
         configure(&configuration)
         let tokens = try NodeTokens(configuration, log: log)
         node = try ServerNode(configuration: configuration, tokens: tokens, log: log, mainThread: MainThread())
+        node.readiness.hasCluster.store(true, ordering: .relaxed)
         port = try TestSocket.listening().port
         let address = SocketAddress(host: "127.0.0.1", port: port)!
         let member = node.loops.members[0]
