@@ -42,6 +42,11 @@ def test_a_session_survives_failovers_and_ends_with_the_switch(deployment):
         with laptop.entered():
             return psycopg.connect(host="127.0.0.1", port=port, user="postgres", sslmode="disable")
 
+    def is_refused_as_disabled():
+        """Until gossip has reported the switch, a node may refuse with another cause."""
+        assert not is_open(connect)
+        return "disabled by its owner" in proxy.process.log
+
     for _ in range(2):
         with connect() as connection:
             process = connection.execute("select pg_backend_pid()").fetchone()
@@ -56,9 +61,7 @@ def test_a_session_survives_failovers_and_ends_with_the_switch(deployment):
             run(binary(), "agent", "disable", name)
             with pytest.raises(psycopg.OperationalError):
                 connection.execute("select 1")
-        with pytest.raises(psycopg.OperationalError):
-            connect()
-        proxy.process.wait_line(lambda line: "disabled by its owner" in line.get("error", ""))
+        eventually(is_refused_as_disabled)
         admin = "--server.token", deployment.production.token("admin")
         assert name not in deployment.run("server", "status", "problems", *admin).stdout
         run(binary(), "agent", "enable", name, "--for", "1h")
