@@ -601,7 +601,8 @@ def test_no_request_fails_while_all_pods_are_replaced(pods, piko, tmp_path):
         service.start()
         balancer.wait_up(pods)
         agent = piko.agent("http", balancer.upstream_url, "web", service.web)
-        piko.until(agent, lambda: fetch(balancer.proxy, "web", headers=[("x-id", "first")]).status == 200)
+        for address in (pod.address("proxy") for pod in pods):
+            piko.until(agent, lambda address=address: fetch(address, "web", headers=[("x-id", "first")]).status == 200)
         load = Load(tmp_path, balancer.proxy, "web")
         for pod in reversed(pods):
             before = load.count()
