@@ -58,25 +58,21 @@ class IdleAgents:
 
 
 def test_views_stay_small_and_one_tenant_stays_cheap_in_a_large_fleet(piko, browser):
-    page, agents = Vendor(piko, browser, None), IdleAgents()
+    page, small, agents = Vendor(piko, browser, None), Vendor(piko, browser, None, prefix="small-"), IdleAgents()
 
-    def grow(start, end):
+    def grow(vendor, count):
         with ThreadPoolExecutor(8) as pool:
-            tokens = list(pool.map(lambda number: page.backend.add(f"customer{number}"), range(start, end)))
-        for number, held in enumerate(tokens, start):
+            tokens = list(pool.map(lambda number: vendor.backend.add(f"customer{number}"), range(count)))
+        for number, held in enumerate(tokens):
             endpoints = [f"customer{number}-service-{index}" for index in range(ENDPOINTS)]
-            agents.connect(page.servers[number % 3].node, number, held, endpoints)
+            agents.connect(vendor.servers[number % 3].node, number, held, endpoints)
             if number % 50 == 49:
-                page.wait_for_endpoints((number + 1) * ENDPOINTS)
-        time.sleep(10)  # gossip spreads the stored rows
+                vendor.wait_for_endpoints((number + 1) * ENDPOINTS)
 
-    def seconds_for_one_tenant():
-        times = []
-        for number in range(90):
-            start = time.monotonic()
-            assert len(page.backend.ask("GET", f"/tenants/customer{number}")[1]["endpoints"]) == ENDPOINTS
-            times.append(time.monotonic() - start)
-        return statistics.median(times)
+    def seconds_for_one_tenant(vendor, number):
+        start = time.monotonic()
+        assert len(vendor.backend.ask("GET", f"/tenants/customer{number}")[1]["endpoints"]) == ENDPOINTS
+        return time.monotonic() - start
 
     def probe(delays):
         start = time.monotonic()
@@ -84,11 +80,13 @@ def test_views_stay_small_and_one_tenant_stays_cheap_in_a_large_fleet(piko, brow
         delays.append(time.monotonic() - start)
 
     try:
-        grow(0, 100)
-        few = seconds_for_one_tenant()
-        grow(100, 1000)
-        many = seconds_for_one_tenant()
-        print(f"GET /tenants/ID: {few * 1e3:.1f} ms with 100 tenants, {many * 1e3:.1f} ms with 1,000")
+        grow(small, 100)
+        grow(page, 1000)
+        time.sleep(10)  # gossip spreads the stored rows
+        # In turn, because the speed of a shared machine drifts by more than the limit.
+        pairs = [[seconds_for_one_tenant(vendor, number % 90) for vendor in (small, page)] for number in range(900)]
+        few, many = map(statistics.median, zip(*pairs, strict=True))
+        print(f"GET /tenants/ID: {few * 1e3:.2f} ms with 100 tenants, {many * 1e3:.2f} ms with 1,000")
 
         page.log_in("all")
         sizes = {}
@@ -109,7 +107,7 @@ def test_views_stay_small_and_one_tenant_stays_cheap_in_a_large_fleet(piko, brow
         assert many < 1.5 * few
     finally:
         browser.get("about:blank")
-        for server in page.servers:
+        for server in page.servers + small.servers:
             server.node.kill()
             server.node.checked = True
         agents.close()

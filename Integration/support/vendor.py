@@ -24,11 +24,11 @@ ACCESS = [
 class Vendor(Page):
     """Three nodes with their agents, and the dashboard of the first."""
 
-    def __init__(self, piko, browser, agents, **upstream):
+    def __init__(self, piko, browser, agents, prefix="", **upstream):
         super().__init__(browser)
         sections = {"access": ACCESS, "proxy": signed_with(OLD), "upstream": {**signed_with(OLD), **upstream}}
-        self.servers = [Server(piko, "one", **sections)]
-        self.servers += [Server(piko, name, self.servers[0], **sections) for name in ("two", "three")]
+        self.servers = [Server(piko, f"{prefix}one", **sections)]
+        self.servers += [Server(piko, prefix + name, self.servers[0], **sections) for name in ("two", "three")]
         self.node, self.agents, self.count = self.servers[0].node, agents, 0
         self.backend = Backend(self.node)
 
