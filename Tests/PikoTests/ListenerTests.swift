@@ -24,7 +24,11 @@ import Testing
             served.cancel()
             await #expect(throws: CancellationError.self) { try await served.value }
             await #expect(throws: PikoError.self) { try await connection.read() }
-            let error = await #expect(throws: PikoError.self) { try await server.piko.connect("echo") }
+            var error = await #expect(throws: PikoError.self) { try await server.piko.connect("echo") }
+            if error?.code == .unreachable {
+                // That dial took the tunnel before the node had read its close.
+                error = await #expect(throws: PikoError.self) { try await server.piko.connect("echo") }
+            }
             #expect(error?.code == .noListener)
         }
     }
