@@ -17,7 +17,7 @@ final class Readiness: Sendable {
     let isInMinority = Atomic<Bool>(false)
     private let startedAt = Deadline.now
 
-    /// Time after which agents are accepted although no peer has responded: all peers may be offline.
+    /// Time after which agents and requests no longer wait for the join: all peers may be offline.
     private static let joinTimeout: TimeAmount = .seconds(10)
     /// Time after which clients are accepted although the keys of their tokens could not be read.
     private static let keySetTimeout: TimeAmount = .seconds(30)
