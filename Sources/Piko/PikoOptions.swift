@@ -44,8 +44,9 @@ public struct PikoOptions: Sendable {
     public var tenant: String?
     /// How many nodes of a cluster each listener has a tunnel to. With two, one node can restart without a gap.
     public var tunnels = 2
-    /// How long an attempt to reach the server may take.
-    public var timeout: Duration = .seconds(10)
+    /// How long an attempt to reach the server may take. ``Piko/connect(_:)`` also waits within this time for a
+    /// listener that restarts, so keep it above the server's `proxy.queue_timeout`.
+    public var timeout: Duration = .seconds(15)
     /// How long a connection waits for its other end after the network or a node failed. It then continues where it
     /// was. Zero ends connections with the first failure.
     public var resume: Duration = .seconds(120)

@@ -24,11 +24,7 @@ import Testing
             served.cancel()
             await #expect(throws: CancellationError.self) { try await served.value }
             await #expect(throws: PikoError.self) { try await connection.read() }
-            var error = await #expect(throws: PikoError.self) { try await server.piko.connect("echo") }
-            if error?.code == .unreachable {
-                // That dial took the tunnel before the node had read its close.
-                error = await #expect(throws: PikoError.self) { try await server.piko.connect("echo") }
-            }
+            let error = await #expect(throws: PikoError.self) { try await server.piko.connect("echo") }
             #expect(error?.code == .noListener)
         }
     }
