@@ -179,7 +179,7 @@ let package = Package(
             name: "PikoRuntimeTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "TestSupport"]),
         .testTarget(name: "PikoTenantsTests", dependencies: ["PikoCore", "PikoTenants", "TestSupport"]),
-        .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoTesting"]),
+        .testTarget(name: "PikoTests", dependencies: ["Piko", "PikoCore", "PikoTesting"]),
         .testTarget(
             name: "PikoTokensTests",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "TestSupport"]),

@@ -8,11 +8,15 @@ import PikoDirectory
 import PikoEngine
 import PikoRuntime
 import PikoTokens
+import Synchronization
 
 /// A node with one event loop.
 package final class EmbeddedNode: Sendable {
     /// Time between two steps of the search for agents.
     private static let searchInterval: TimeAmount = .milliseconds(250)
+    /// Nodes bind one at a time. A process reserves only a few free ports at once (port_reservation.h), so two of many
+    /// nodes that start together could otherwise listen on the same port.
+    private static let binding = Mutex(())
 
     private let node: ServerNode
     /// The one loop is also their control loop.
@@ -48,15 +52,14 @@ package final class EmbeddedNode: Sendable {
             return Result { _ = try features.value?.start(on: host) }
         }
         searchTimer = LoopBound(on: member.loop)
-        let address = HostPort(host: "127.0.0.1", port: 0)
         do {
             try started?.get()
-            proxy = try Binding.listen(at: address, key: "proxy", on: node.loops) {
+            proxy = try Self.listen(key: "proxy", on: node) {
                 server, free throws(EngineError) in try server.listenForClients(at: free)
-            }[0].description
-            upstream = try Binding.listen(at: address, key: "upstream", on: node.loops) {
+            }
+            upstream = try Self.listen(key: "upstream", on: node) {
                 server, free throws(EngineError) in try server.listenForUpstreams(at: free)
-            }[0].description
+            }
         } catch {
             Self.end(node, features)
             throw error
@@ -66,6 +69,17 @@ package final class EmbeddedNode: Sendable {
         member.loop.post { [self] in
             searchTimer.value = Timer(on: searchTimer.loop) { [self] in searchAgents() }
             searchAgents()
+        }
+    }
+
+    /// Listens on a free port, and returns its address.
+    private static func listen(
+        key: String, on node: ServerNode,
+        by listen: @escaping @Sendable (ServerLoop, SocketAddress) throws(EngineError) -> Void
+    ) throws -> String {
+        let address = HostPort(host: "127.0.0.1", port: 0)
+        return try binding.withLock { _ in
+            try Binding.listen(at: address, key: key, on: node.loops, by: listen)[0].description
         }
     }
 
