@@ -159,8 +159,8 @@ static void a_lost_session_refused_what_its_peer_cannot_have_taken(void) {
         cuv_stream_break(&f->t->base, CUV_E_RESET);
         cuv_stream_finish_soon(&f->t->base, 0);
         for (int i = 0; i < 3; i++) turn(f->loop);
-        CHECK_EQUAL(asked->status, said_go_away && !serves_late ? CUV_E_REFUSED : CUV_E_SESSION_LOST);
-        CHECK_EQUAL(waiting->status, CUV_E_REFUSED);
+        CHECK_EQUAL(asked->status, said_go_away && !serves_late ? CUV_E_GOING_AWAY : CUV_E_SESSION_LOST);
+        CHECK_EQUAL(waiting->status, CUV_E_GOING_AWAY);
         end(f);
     }
 }

@@ -159,7 +159,7 @@ static void a_peer_that_goes_away_takes_no_more(void) {
     tap_forget(f->t);
     feed(f, GO_AWAY, 0, 0, 0);
     turn(f->loop);
-    CHECK(f->go_aways == 1 && f->code == 0 && waiting->closed == 1 && waiting->status == CUV_E_REFUSED);
+    CHECK(f->go_aways == 1 && f->code == 0 && waiting->closed == 1 && waiting->status == CUV_E_GOING_AWAY);
     CHECK(cuv_yamux_open(f->session, &owner, a, &error) == NULL && error == CUV_E_GOING_AWAY);
     feed_frame(f, DATA, ACK, 2, 2, "on", 2);
     CHECK(a->count == 2 && a->closed == 0);
@@ -183,7 +183,7 @@ static void a_syn_does_not_leave_behind_the_peers_go_away(void) {
     expect(f, &at, DATA, SYN, 2, 1);
     expect(f, &at, PING, ACK, 0, 9);
     expect_nothing(f, &at);
-    CHECK(a->closed == 0 && b->closed == 1 && b->status == CUV_E_REFUSED);
+    CHECK(a->closed == 0 && b->closed == 1 && b->status == CUV_E_GOING_AWAY);
     end(f);
 }
 

@@ -75,7 +75,7 @@ typedef struct cuv_yamux_config {
     /// 0: the session is lost when a ping times out.
     uint64_t lost_timeout_ms;
     /// The peer still serves streams that we open before we read its GO_AWAY (this implementation does). If false, and
-    /// the session is lost after a GO_AWAY, the streams that the peer has not acknowledged end with CUV_E_REFUSED.
+    /// the session is lost after a GO_AWAY, the streams that the peer has not acknowledged end with CUV_E_GOING_AWAY.
     bool peer_serves_late;
     /// Maximum number of lanes (cuv_lanes.h). 0: the peer does not know lanes.
     uint8_t max_lanes;
@@ -92,9 +92,9 @@ cuv_yamux *cuv_yamux_new(
 
 /// Opens a stream. You can write to it immediately: its SYN is sent with the first data of this loop iteration. Returns
 /// NULL with *error set: CUV_E_GOING_AWAY, CUV_E_LIMIT, CUV_E_CLOSED or CUV_E_NO_MEMORY. Loop thread only.
-/// The owner gets on_open when the peer acknowledges the stream, or on_closed. CUV_E_REFUSED means that the peer has
-/// certainly not processed the stream: it answered with RST first, or it had not accepted the stream when it went away
-/// or the session was lost.
+/// The owner gets on_open when the peer acknowledges the stream, or on_closed. Two statuses mean that the peer has
+/// certainly not processed the stream. CUV_E_REFUSED: it answered with RST first. CUV_E_GOING_AWAY: it had not accepted
+/// the stream when it went away or fell silent, or when the session was lost.
 cuv_stream *cuv_yamux_open(cuv_yamux *session, const cuv_owner *owner, void *ctx, int *error);
 
 /// Delays the acknowledgement of a stream that the peer has opened. Call it inside on_stream. If the stream is aborted

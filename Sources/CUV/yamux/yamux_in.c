@@ -205,7 +205,7 @@ static void handle_ping(cuv_yamux *session, const cw_yamux_header *header) {
 static void handle_go_away(cuv_yamux *session, uint32_t code) {
     if (code < CW_YAMUX_FIRST_NOTE) {
         session->no_more_opens = true;
-        yamux_refuse_unsent(session, CUV_E_REFUSED);
+        yamux_refuse_unsent(session);
     }
     if (session->events->on_go_away) session->events->on_go_away(session->ctx, session, code);
 }

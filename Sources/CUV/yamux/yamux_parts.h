@@ -64,8 +64,8 @@ void yamux_take_reset(yamux_stream *stream);
 void yamux_reset(yamux_stream *stream, int error);
 /// Ends the stream without sending a frame, because the session has ended.
 void yamux_stream_lose(yamux_stream *stream);
-/// Refuses all streams whose SYN was not sent, with `error`, because the peer accepts no new streams.
-void yamux_refuse_unsent(cuv_yamux *session, int error);
+/// Ends all streams whose SYN was not sent with CUV_E_GOING_AWAY, because the peer accepts no new streams.
+void yamux_refuse_unsent(cuv_yamux *session);
 
 // yamux_time.c
 /// Makes sure that the session's timer fires at `at_ms` or earlier.

@@ -127,16 +127,16 @@ static bool is_untaken(const yamux_stream *stream) {
     return session->no_more_opens && !session->peer_serves_late && (stream->state & YAMUX_UNACKED);
 }
 
-void yamux_refuse_unsent(cuv_yamux *session, int error) {
+void yamux_refuse_unsent(cuv_yamux *session) {
     for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next) {
         yamux_stream *stream = CUV_CONTAINER(at, yamux_stream, all);
-        if (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) yamux_reset(stream, error);
+        if (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) yamux_reset(stream, CUV_E_GOING_AWAY);
     }
 }
 
 void yamux_stream_lose(yamux_stream *stream) {
     bool had_closed = (stream->state & YAMUX_CLOSED) && (stream->state & YAMUX_FIN_SENT);
-    int error = is_untaken(stream) ? CUV_E_REFUSED : CUV_E_SESSION_LOST;
+    int error = is_untaken(stream) ? CUV_E_GOING_AWAY : CUV_E_SESSION_LOST;
     detach(stream);
     if (!had_closed) cuv_stream_deliver_break(&stream->base, error);
     finish(stream, 0);

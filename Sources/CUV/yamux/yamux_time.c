@@ -274,7 +274,7 @@ void yamux_share_silence(cuv_yamux *session) {
 static void fall_silent(cuv_yamux *session) {
     session->silent = true;
     session->probing = false;
-    yamux_refuse_unsent(session, CUV_E_GOING_AWAY);
+    yamux_refuse_unsent(session);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, true);
     yamux_each_carried(session, yamux_share_silence);
     if (session->below) yamux_share_silence(session->below);

@@ -216,9 +216,10 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if error == .noMemory { proxy.recordMemoryShortage() }
         if connection === upstream.connection {
             upstream.connection = nil
-            if error == .refused || error == .goingAway { request.attempts.mayHaveDeliveredEarlyBytes = false }
+            let wasNotAccepted = error == .refused || error == .goingAway
+            if wasNotAccepted { request.attempts.mayHaveDeliveredEarlyBytes = false }
             if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }
-            // The tunnel became silent before the stream was sent.
+            // The tunnel ended or became silent before the agent got the stream, so the request may wait for the agent.
             if error == .goingAway, upstream.tunnel != nil { return handle(.upstreamDeclined(.noUpstreams)) }
             if error == .refused, upstream.tunnel != nil {
                 proxy.phases.serviceDidFail(self)
@@ -231,7 +232,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             if let error, error.isTLS { upstream.pool?.didFail(error) }
             // Only a refusal proves that the request was not received: the acknowledgement may have been lost with the
             // tunnel.
-            if error != .refused { handle(.upstreamConfirmed) }
+            if !wasNotAccepted { handle(.upstreamConfirmed) }
             return handleNoResponse(.upstreamClosed)
         }
         if connection === login?.upstream.connection { return pinnedUpstreamDidEnd() }
