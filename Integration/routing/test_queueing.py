@@ -12,9 +12,10 @@ from harness.ports import free_port
 from harness.tokens import SECRET, bearer, token
 from harness.usage import eventually
 from peer.agent import FakeAgent
-from peer.client import fetch
+from peer.client import Client, fetch
 from peer.service import Service, echo, reply
 from peer.wire import Wire, connect
+from support.routing import KEYS, node_id, proof
 
 LONG = ["--proxy.queue-timeout", "5m"]
 AGENTS = "/status/upstream/agents"
@@ -78,6 +79,52 @@ def test_a_streamed_body_waits_at_the_agents_node_for_an_outage_that_is_known(pi
         time.sleep(0.5)
         with Service(echo, port=port):
             assert first.result().status == 200 and upload.result().body == body
+
+
+@pytest.mark.parametrize("new_home", [0, 2], ids=["the entry node", "a third node"])
+def test_a_streamed_body_follows_its_agent_to_another_node(piko, new_home):
+    """The test sends what the entry node sends before gossip reports that `home` has lost the tunnel."""
+    flags = [*KEYS, *LONG, "--grace-period", "1s"]
+    nodes = [piko.server(*flags)]
+    nodes += [piko.server(*flags, "--cluster.join", nodes[0].gossip) for _ in range(2)]
+    entry, home = nodes[:2]
+    piko.until(home, lambda: len(home.nodes) == 3)
+    forwarded = [("x-piko-forward", "true"), proof(home), ("x-piko-node", node_id(home, entry))]
+    with Service(echo) as service, concurrent.futures.ThreadPoolExecutor() as client:
+        agent = serve(piko, [home, entry], "http", service.addr)
+        agent.stop()
+        upload = client.submit(fetch, home.proxy, "shop", "/", "POST", forwarded, [b"first", b" second"], timeout=20)
+        time.sleep(0.3)
+        assert not upload.done()
+        piko.agent("http", nodes[new_home], "shop", service.addr)
+        assert upload.result().body == b"first second"
+
+        # A request that has passed this node before is not forwarded again.
+        looped = [*forwarded[:2], ("x-piko-node", f"{node_id(home, home)}, {node_id(home, entry)}")]
+        with pytest.raises(TimeoutError):
+            fetch(home.proxy, "shop", "/", "POST", looped, [b"third"], timeout=0.5)
+        assert service.requests.qsize() == 1
+
+
+@pytest.mark.parametrize("first", ["request", "close"])
+def test_a_post_waits_if_it_arrives_as_its_tunnel_closes(piko, first):
+    """The node is frozen meanwhile, so it reads both events in one loop iteration."""
+    node = piko.server(*LONG, "--grace-period", "1s", "--engine.loops", "1")
+    with FakeAgent(node.upstream, "shop", echo) as agent, Client(node.proxy) as client:
+        assert client.request("shop", "/", "POST", body=b"first").response().body == b"first"
+        time.sleep(0.1)
+        node.signal(signal.SIGSTOP)
+        if first == "request":
+            client.request("shop", "/", "POST", body=b"second")
+        # GO_AWAY tells the node that the agent has not taken the request.
+        agent.session.go_away()
+        agent.close()
+        if first == "close":
+            client.request("shop", "/", "POST", body=b"second")
+        node.signal(signal.SIGCONT)
+        node.wait_line(lambda line: line["msg"] == "upstream disconnected")
+        with FakeAgent(node.upstream, "shop", echo):
+            assert client.response().body == b"second"
 
 
 def test_a_request_keeps_waiting_while_a_peer_answers_that_it_has_no_agent(piko):

@@ -45,7 +45,8 @@ final class SilentPeerReaper {
     private func abortSilentConnections() {
         var links = server.relays.values.compactMap(\.peer).filter { unreachable.contains($0.node) }
         server.proxy.forEachConnection { client in
-            if let link = client.peerConnection, unreachable.contains(link.node) { links.append(link) }
+            if let link = client.connectionFromPeer, unreachable.contains(link.node) { links.append(link) }
+            if let link = client.connectionToPeer, unreachable.contains(link.node) { links.append(link) }
         }
 
         let silent = links.filter { $0.connection.silence(countsAcks: $0.isSending) >= Self.maxSilence }

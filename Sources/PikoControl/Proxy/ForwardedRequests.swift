@@ -9,11 +9,14 @@ import PikoRuntime
 import PikoTokens
 
 extension ClientConnection {
-    /// The dedicated connection on which the request comes from a peer or goes to one; nil if there is none.
-    var peerConnection: PeerConnection? {
-        if let node = known.node, state != .over {
-            return PeerConnection(node: node, connection: downstream, isSending: true)
-        }
+    /// The dedicated connection on which the request comes from a peer; nil if there is none.
+    var connectionFromPeer: PeerConnection? {
+        guard let node = known.node, state != .over else { return nil }
+        return PeerConnection(node: node, connection: downstream, isSending: true)
+    }
+
+    /// The dedicated connection on which the request goes to a peer; nil if there is none.
+    var connectionToPeer: PeerConnection? {
         guard let node = upstream.pool?.settings.node, !upstream.isShared else { return nil }
         let isUploading = !isUpgraded && request.exchange.isUploading
         return upstream.connection.map { PeerConnection(node: node, connection: $0, isSending: isUploading) }
@@ -21,13 +24,16 @@ extension ClientConnection {
 }
 
 extension ServerPhases {
-    /// Finds out whether another node forwarded the request, and whether it may be forwarded again.
+    /// Finds out whether another node forwarded the request, and whether it may be forwarded again. A forwarded request
+    /// keeps its trail only if its body is streamed: the sender cannot retry it, so this node may have to.
     func detectPeerForwarding(of head: RequestHead, from client: ClientConnection) {
         let isForwarded = head.traits.claimsForward && isSentByPeer(head, on: client)
         client.request.isForwarded = isForwarded
         client.request.localOnly = isForwarded
 
-        guard head.traits.hasTrail, !isForwarded, let list = head.fields.value(of: .xPikoNode) else { return }
+        guard head.traits.hasTrail, !isForwarded || RequestBody.isStreamed(head.traits.framing),
+            let list = head.fields.value(of: .xPikoNode)
+        else { return }
         if NodeTrail.ends(list, at: client.proxy.settings.nodeID) {
             client.request.localOnly = true
         } else {

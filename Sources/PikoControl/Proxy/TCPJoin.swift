@@ -116,7 +116,7 @@ extension ServerPhases {
         // The WebSocket has replaced the client's connection.
         let peer =
             client.known.node.map { PeerConnection(node: $0, connection: socket, isSending: true) }
-            ?? client.peerConnection
+            ?? client.connectionFromPeer ?? client.connectionToPeer
         let request = client.request
         let principal = client.principal
         record(.answered(status: 101), of: client)

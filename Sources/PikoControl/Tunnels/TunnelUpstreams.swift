@@ -97,7 +97,9 @@ final class TunnelUpstreams: UpstreamProvider {
         }
         let answer = acquireHere(request)
         guard case .none(let error) = answer else { return answer }
-        if request.localOnly { return .none(misfit(request) ?? error) }
+        if request.localOnly, !request.mayForwardAgain || error != .noUpstreams {
+            return .none(misfit(request) ?? error)
+        }
         return forward(request, for: receiver, otherwise: misfit(request) ?? error)
     }
 

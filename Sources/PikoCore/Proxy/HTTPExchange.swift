@@ -11,6 +11,16 @@ public enum RequestBody: UInt8, Sendable {
     case held
     /// The body is forwarded without being kept: the request cannot be sent again.
     case streamed
+
+    /// Maximum length of a body that is buffered while it is forwarded, so that the request can be sent again.
+    public static let bufferLimit: UInt64 = 64 * 1024
+
+    /// Whether a body with this framing is too long to be buffered, or of unknown length.
+    @inlinable
+    public static func isStreamed(_ framing: BodyFraming) -> Bool {
+        if case .length(let length) = framing { return length > bufferLimit }
+        return framing != .empty
+    }
 }
 
 /// The state of one request. The caller passes in every event in order, and carries out the returned directives in

@@ -43,7 +43,7 @@ package struct ProxyRequest: Sendable {
     package var localOnly = false
     /// The first X-Forwarded-For as sent, if the client logs in or has logged in (PinnedUpstream.swift).
     var forwardedFor: [UInt8] = []
-    /// The nodes that the request has passed, as an untrusted client claims.
+    /// The nodes that the request has passed, as its sender claims. Empty if it may not be forwarded again.
     package var trail: [UInt8] = []
     package var attempts = Attempts()
     /// The request gets a new connection to the service, which closes after it.

@@ -12,8 +12,6 @@ import PikoTokens
 // MARK: 1. Site and policies
 
 extension ClientConnection {
-    /// Maximum length of a body that is buffered while it is forwarded, so that the request can be sent again.
-    static let bufferedBodyLimit: UInt64 = 64 * 1024
     /// How long a request may outlive its token. Short ones never need to look at the clock.
     private static let tokenGrace: TimeAmount = .seconds(1)
     /// Bytes that rewriting usually adds to a head, at most.
@@ -107,12 +105,12 @@ extension ClientConnection {
         let traits = request.traits
         var body = RequestBody.whole
         var buffered = 0
-        if case .length(let length) = traits.framing, length <= Self.bufferedBodyLimit {
+        if RequestBody.isStreamed(traits.framing) {
+            body = .streamed
+        } else if case .length(let length) = traits.framing {
             buffered = min(Int(length), behind)
             request.message.bodyToCome = length - UInt64(buffered)
             body = request.message.bodyToCome == 0 ? .whole : .held
-        } else if traits.framing != .empty {
-            body = .streamed
         }
         // The peer of a stream has announced that it ends with this request, so the response need not repeat it.
         let knowsEnd = kind.isStream && traits.version == .http11 && !traits.keepAlive
@@ -232,6 +230,7 @@ extension ClientConnection {
         if request.record.tenant != nil { setCountedTenant(nil) }
         let wanted = UpstreamRequest(
             endpoint: request.endpoint, requestID: request.id, localOnly: request.localOnly,
+            mayForwardAgain: request.localOnly && !request.trail.isEmpty,
             preferredLoop: prefersThisLoop ? proxy.index : nil,
             isBound: kind == .nodeStream,
             mayShare: request.exchange.isBuffered && (request.tcp?.mayShare ?? !request.traits.isUpgrade)

@@ -12,6 +12,8 @@ package struct UpstreamRequest {
     var requestID = ""
     /// A node forwarded the request: only tunnels of this node may be used.
     package var localOnly = false
+    /// The exception to `localOnly`: if this node has no tunnel, a request that its sender cannot retry goes to a peer.
+    package var mayForwardAgain = false
     /// The loop to prefer, because the client's connection has already served requests there (UpstreamTable.select);
     /// nil for strict round robin.
     package var preferredLoop: Int?
