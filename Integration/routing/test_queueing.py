@@ -15,7 +15,7 @@ from peer.agent import FakeAgent
 from peer.client import Client, fetch
 from peer.service import Service, echo, reply
 from peer.wire import Wire, connect
-from support.routing import KEYS, node_id, proof
+from support.routing import KEYS, knows, node_id, proof
 
 LONG = ["--proxy.queue-timeout", "5m"]
 AGENTS = "/status/upstream/agents"
@@ -81,15 +81,20 @@ def test_a_streamed_body_waits_at_the_agents_node_for_an_outage_that_is_known(pi
             assert first.result().status == 200 and upload.result().body == body
 
 
-@pytest.mark.parametrize("new_home", [0, 2], ids=["the entry node", "a third node"])
-def test_a_streamed_body_follows_its_agent_to_another_node(piko, new_home):
-    """The test sends what the entry node sends before gossip reports that `home` has lost the tunnel."""
+def stale_route(piko):
+    """Three nodes, and the headers with which the first forwards to the second before it learns of a lost tunnel."""
     flags = [*KEYS, *LONG, "--grace-period", "1s"]
     nodes = [piko.server(*flags)]
     nodes += [piko.server(*flags, "--cluster.join", nodes[0].gossip) for _ in range(2)]
     entry, home = nodes[:2]
     piko.until(home, lambda: len(home.nodes) == 3)
-    forwarded = [("x-piko-forward", "true"), proof(home), ("x-piko-node", node_id(home, entry))]
+    return nodes, [("x-piko-forward", "true"), proof(home), ("x-piko-node", node_id(home, entry))]
+
+
+@pytest.mark.parametrize("new_home", [0, 2], ids=["the entry node", "a third node"])
+def test_a_streamed_body_follows_its_agent_to_another_node(piko, new_home):
+    nodes, forwarded = stale_route(piko)
+    entry, home = nodes[:2]
     with Service(echo) as service, concurrent.futures.ThreadPoolExecutor() as client:
         agent = serve(piko, [home, entry], "http", service.addr)
         agent.stop()
@@ -104,6 +109,15 @@ def test_a_streamed_body_follows_its_agent_to_another_node(piko, new_home):
         with pytest.raises(TimeoutError):
             fetch(home.proxy, "shop", "/", "POST", looped, [b"third"], timeout=0.5)
         assert service.requests.qsize() == 1
+
+
+def test_a_streamed_body_avoids_the_node_that_it_came_from(piko):
+    """An agent with two tunnels loses both at once. For a moment, each of the two nodes counts on the other."""
+    (entry, home, third), forwarded = stale_route(piko)
+    with FakeAgent(entry.upstream, "shop", reply(body=b"stale")), FakeAgent(third.upstream, "shop", echo):
+        piko.until(home, knows(home, 2))
+        for _ in range(10):
+            assert fetch(home.proxy, "shop", "/", "POST", forwarded, [b"upload"]).body == b"upload"
 
 
 @pytest.mark.parametrize("first", ["request", "close"])

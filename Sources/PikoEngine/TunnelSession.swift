@@ -118,7 +118,7 @@ public final class TunnelSession {
     }
 
     /// Opens a stream that can be written to immediately. The handler receives connectionDidOpen when the peer accepts
-    /// it, or connectionDidClose (with `EngineError.refused` if the peer refused it).
+    /// it, or connectionDidClose (with `refused` if the peer refused it, `goingAway` if the session ended first).
     /// - Throws: goingAway, limit or closed.
     public func open(handler: any ConnectionHandler) throws(EngineError) -> Connection {
         guard let raw else { throw .closed }

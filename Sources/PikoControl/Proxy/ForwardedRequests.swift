@@ -38,6 +38,8 @@ extension ServerPhases {
             client.request.localOnly = true
         } else {
             client.request.trail = Array(list)
+            // Those nodes had no agent a moment ago, whatever gossip says, and could not forward the request again.
+            if isForwarded { client.request.attempts.nodes = NodeTrail.nodes(list) }
         }
     }
 

@@ -15,6 +15,14 @@ public enum NodeTrail {
         return last.map { String(decoding: $0, as: UTF8.self) }
     }
 
+    /// The ids of all nodes in the list.
+    public static func nodes(_ list: UnsafeRawBufferPointer) -> [String] {
+        var nodes = TokenList(list)
+        var ids: [String] = []
+        while let node = nodes.next() { ids.append(String(decoding: node, as: UTF8.self)) }
+        return ids
+    }
+
     /// Returns whether node `id` must not forward a request that came through the nodes in the list.
     public static func ends(_ list: UnsafeRawBufferPointer, at id: String) -> Bool {
         if list.count > longest { return true }

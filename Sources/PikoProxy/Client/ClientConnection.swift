@@ -219,7 +219,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             let wasNotAccepted = error == .refused || error == .goingAway
             if wasNotAccepted { request.attempts.mayHaveDeliveredEarlyBytes = false }
             if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }
-            // The tunnel ended or became silent before the agent got the stream, so the request may wait for the agent.
+            // The tunnel ended or became silent before the agent got the stream, so a buffered request may wait.
             if error == .goingAway, upstream.tunnel != nil { return handle(.upstreamDeclined(.noUpstreams)) }
             if error == .refused, upstream.tunnel != nil {
                 proxy.phases.serviceDidFail(self)
