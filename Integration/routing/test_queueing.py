@@ -18,13 +18,14 @@ from peer.wire import Wire, connect
 from support.routing import KEYS, knows, node_id, proof
 
 LONG = ["--proxy.queue-timeout", "5m"]
+PAIR = ["--cluster.gossip.keys", "a5" * 32, "--grace-period", "1s"]
 AGENTS = "/status/upstream/agents"
 REFUSED = b"the service refused the connection"
 
 
 def pair(piko, *flags):
     """A node for the agent, and another one."""
-    return piko.servers(2, ["--cluster.gossip.keys", "a5" * 32, "--grace-period", "1s", *flags])
+    return piko.servers(2, [*PAIR, *flags])
 
 
 def serve(piko, nodes, kind, address, *flags):
@@ -168,6 +169,22 @@ def test_a_request_keeps_waiting_after_the_node_of_its_agent_has_crashed(piko, s
         time.sleep(3)
         piko.agent("http", entry, "shop", service.addr)
         assert response.result().body == b"hello"
+
+
+def test_no_request_goes_to_the_old_id_of_a_node_that_is_back_after_a_crash(piko, service):
+    """The old id would time out after some seconds. Its address leads to the new process, which has no tunnel."""
+    stays, crashes = pair(piko, *LONG)
+    piko.agent("http", stays, "shop", service.addr)
+    proxy = crashes.proxy
+    flags = ["--proxy.bind-addr", proxy, "--cluster.gossip.bind-addr", crashes.gossip]
+    for _ in range(2):
+        with FakeAgent(crashes.upstream, "shop", reply(body=b"hello")):
+            piko.until(stays, lambda: sum(peer["upstreams"] for peer in stays.nodes if peer["status"] == "active") > 1)
+            crashes.checked = True
+            crashes.kill()
+        crashes = piko.server(*PAIR, *LONG, *flags, "--cluster.join", stays.gossip)
+        for body in [None, [b"chunk"]] * 10:
+            assert fetch(proxy, "shop", "/", "POST", body=body).body == b"hello"
 
 
 def test_a_request_waits_while_its_node_joins_the_cluster(piko, service):

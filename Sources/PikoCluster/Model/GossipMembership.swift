@@ -11,13 +11,30 @@ extension Gossip {
     ///   - claims: the version that the node reports for itself.
     ///   - isCertain: the message came over a connection and is current; a packet may be delayed.
     mutating func accept(_ peer: GossipPeer, claims: UInt64?, isCertain: Bool) -> Bool {
-        guard members[peer.id] != nil else {
+        if members[peer.id] == nil {
             tombstones[peer.id] = nil
-            return add(peer)
+            guard add(peer) else { return false }
+        } else {
+            adoptAddress(peer, claims: claims)
+            if let claims { weigh(claims, of: peer, isCertain: isCertain) }
         }
-        adoptAddress(peer, claims: claims)
-        if let claims { weigh(claims, of: peer, isCertain: isCertain) }
+        if members[peer.id]?.hasSpoken == false {
+            members[peer.id]?.hasSpoken = true
+            markPredecessorsUnreachable(of: peer)
+        }
         return true
+    }
+
+    /// A node that crashes returns with a new id, usually at the same address. Until its old id times out, requests for
+    /// that id would reach the new process, which has none of its tunnels. An address belongs to one process, so the
+    /// old id is unreachable as soon as the new one speaks. If the old id is alive, its next message shows it.
+    private mutating func markPredecessorsUnreachable(of successor: GossipPeer) {
+        for id in order where id != successor.id {
+            guard let member = members[id], member.status == .active, member.peer.address == successor.address else {
+                continue
+            }
+            setStatus(id, .unreachable)
+        }
     }
 
     /// Updates the address of a node that restarted elsewhere. A delayed packet of its previous run must not change it
@@ -67,6 +84,7 @@ extension Gossip {
         order.append(peer.id)
         activeCount += 1
         out += [.change(.added(id: peer.id)), .log(.nodeFound(peer))]
+        if peer.address == settings.peer.address { markPredecessorsUnreachable(of: settings.peer) }
         return true
     }
 

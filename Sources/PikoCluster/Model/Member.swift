@@ -14,6 +14,8 @@ struct Member: Sendable {
     var expiry: Deadline?
     /// Since when the node has reported a lower version of itself than this node knows.
     var lowSince: Deadline?
+    /// Whether a message has arrived from the node itself.
+    var hasSpoken = false
     /// When its last packet arrived.
     var lastPacket: Deadline
     /// The node restarted. Until this time, information about it from other nodes is ignored, because they may know
