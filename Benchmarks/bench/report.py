@@ -47,7 +47,7 @@ def write(path, section, figures, plan):
     rows = markdown(PAGE_HEADINGS[:columns], [figure.page_cells()[:columns] for figure in figures])
     with open(path, encoding="utf-8") as file:
         before, heading, rest = file.read().partition(f"\n## {section}\n")
-    rest = re.sub(r"^Measured .*\n.*\n\n(\|.*\n)+", lambda _: f"{measured}\n\n{rows}\n", rest, count=1, flags=re.MULTILINE)
+    rest = re.sub(r"^Measured (.+\n)+\n(\|.*\n)+", lambda _: f"{measured}\n\n{rows}\n", rest, count=1, flags=re.MULTILINE)
     with open(path, "w", encoding="utf-8") as file:
         file.write(before + heading + rest)
 

@@ -2,6 +2,7 @@
 # The manual works as written: links lead somewhere, the program accepts each YAML block in the file that its first line
 # names, and the command line page matches the help.
 
+import importlib
 import os
 import pathlib
 import re
@@ -9,6 +10,7 @@ import shutil
 import socket
 import subprocess
 import textwrap
+import types
 
 import pytest
 from harness.certificates import Authority
@@ -129,6 +131,16 @@ def test_the_summary_and_the_chart_of_the_benchmarks_match_their_tables(tmp_path
     subprocess.run([tmp_path / "Benchmarks/run", "--summary"], check=True, timeout=30)
     for name in files:
         assert (ROOT / "docs" / name).read_text() == (tmp_path / "docs" / name).read_text(), "run Benchmarks/run --summary"
+
+
+def test_a_benchmark_run_rewrites_the_section_of_its_rows_and_no_other(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "Benchmarks")
+    report = importlib.import_module("bench.report")
+    other = "\n## Other\n\nMeasured last year.\nCommit 0.\n\n| kept |\n"
+    page = tmp_path / "benchmarks.md"
+    page.write_text(f"\n## First\n\nMeasured last year, on one line.\n\n| old |\n{other}")
+    report.write(page, "First", [], types.SimpleNamespace(rounds=3, seconds=5))
+    assert "| old |" not in page.read_text() and page.read_text().endswith(other)
 
 
 def test_the_command_line_page_matches_the_help() -> None:
