@@ -90,11 +90,12 @@ def test_no_dial_is_passed_to_or_by_an_earlier_node(piko):
 
 def test_with_an_earlier_node_or_agent_a_renewed_token_opens_a_new_tunnel(piko, service):
     new, old = mixed_cluster(piko, "--upstream.auth.hmac-secret-key", SECRET, "--upstream.auth.leeway", "0s")
+    earlier = older.prefix(builds.earlier())  # This takes seconds, so it comes before the token.
     file = piko.directory / "agent.token"
     file.write_text(token(sub="till", exp=soon(4)))
     flags = ["--connect.token-file", file, "--connect.tunnels", "1"]
     piko.agent("http", old, "at-old", service.addr, *flags)
-    piko.agent("http", new, "at-new", service.addr, *flags, prefix=older.prefix(builds.earlier()))
+    piko.agent("http", new, "at-new", service.addr, *flags, prefix=earlier)
     file.write_text(token(sub="till"))
 
     for node, name in ((old, "at-old"), (new, "at-new")):
