@@ -151,6 +151,8 @@ class FarProxy(Service):
         self.tunnels, self.refuses_first_resumption = [], False
         # The size of each read from the node on a lane. While `drops` is set, these bytes are lost.
         self.carried, self.dropped, self.drops = [], [], False
+        # The agent's connections that get nothing more from the node.
+        self.black_holes = []
         super().__init__(self.relay, raw=True, record=False)
 
     def relay(self, near):
@@ -191,7 +193,7 @@ class FarProxy(Service):
                 is_lost = is_lost or (is_counted and self.drops)
                 if is_counted:
                     (self.dropped if is_lost else self.carried).append(len(data))
-                if not is_lost:
+                if not is_lost and sink not in self.black_holes:
                     sink.sock.sendall(data)
         sink.wake()
 
@@ -327,6 +329,21 @@ def test_resumable_connections_continue_when_their_lanes_break(piko):
             eventually(lambda: node.metric(BROKEN) > 0, PATIENCE)
         assert service.count == 3
         assert "lane failed" in node.log + agent.log
+
+
+@pytest.mark.slow
+def test_a_longer_queue_timeout_covers_a_lost_tunnel_whose_lanes_still_work(piko):
+    node = piko.server(*QUICK, "--proxy.queue-timeout", "20s")
+    with Service(echo_bytes, raw=True, record=False) as service, FarProxy(node) as proxy:
+        far_agent(piko, proxy, node, "tcp", service)
+        forward = piko.forward(node, "far", *QUICK)
+        with transfers(forward.addr) as proceed:
+            eventually(lambda: sum(proxy.carried) > 100_000, PATIENCE)
+            proxy.black_holes = list(proxy.tunnels)
+            with Wire(connect(forward.addr, PATIENCE)) as client:
+                client.send(b"new")
+                assert client.read_exact(3) == b"new"
+            proceed()
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["closed", "silent"])

@@ -15,6 +15,8 @@ from .streams import Stream
 
 # How long a fault can still break streams after its repair.
 AFTERMATH = 10.0
+# How long a node waits for an agent to accept a new session.
+CONNECT_TIMEOUT = 10.0
 # The sites of the agents.
 SITES = ("office", "plant")
 
@@ -35,6 +37,10 @@ class Fault:
             return False
         if self.name == "kill_agent":
             return stream.site == self.site
+        if self.name == "black_hole":
+            # Lanes hide the loss of their tunnel for longer than a new session waits (docs/reference/edge-cases.md).
+            has_timed_out = not stream.was_open and stream.end - stream.begin >= CONNECT_TIMEOUT
+            return stream.kind == "TCP" and stream.site == self.site and has_timed_out
         is_new = stream.arrivals == 0
         if KINDS[self.name].group == "node":
             return stream.kind != "TCP" or is_new

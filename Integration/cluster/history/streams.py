@@ -40,6 +40,8 @@ class Stream:
     begin: float = dataclasses.field(default_factory=time.monotonic)
     end: float = 0.0
     arrivals: int = 0
+    # Whether it reached the service before its client had ended it.
+    was_open: bool = False
     failure: str = ""
 
     def data(self, direction: str) -> bytes:
@@ -118,6 +120,7 @@ class History:
     def arrival(self, number: bytes, site: str) -> Iterator[Stream]:
         stream = self.streams[int(number)]
         stream.arrivals += 1
+        stream.was_open = stream.was_open or not stream.end
         if stream.site != site or (stream.arrivals > 1 and stream.kind in ("POST", "TCP")):
             self.violations.append(f"arrived twice, or at {site}: {stream}")
         name = f"service of stream {stream.number}, arrival {stream.arrivals}"
