@@ -40,14 +40,12 @@ def start_forward(piko: Piko, port: int, url: str, *flags: str) -> PikoProcess:
 def echo() -> Iterator[tuple[str, set[int]]]:
     """A service that sends each packet back. Yields its address and the ports from which packets came."""
     service = udp()
+    service.settimeout(None)  # it may be idle for any time
     seen: set[int] = set()
 
     def serve() -> None:
         while True:
-            try:
-                packet, client = service.recvfrom(65536)
-            except OSError:
-                return
+            packet, client = service.recvfrom(65536)
             if packet == b"end":
                 return
             seen.add(client[1])
@@ -58,8 +56,9 @@ def echo() -> Iterator[tuple[str, set[int]]]:
     try:
         yield f"127.0.0.1:{service.getsockname()[1]}", seen
     finally:
-        service.sendto(b"end", service.getsockname())
-        thread.join()
+        while thread.is_alive():  # a full receive buffer drops the packet
+            service.sendto(b"end", service.getsockname())
+            thread.join(1)
         service.close()
 
 
