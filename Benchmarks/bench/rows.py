@@ -426,15 +426,14 @@ def start(plan):
 
 
 def start_once(stage):
-    """Returns the seconds until a new server answers. The answer is a 502, because there is no tunnel."""
+    """Returns the seconds until a new server answers. The request names no endpoint, because a node that has just
+    started queues requests for an endpoint without a tunnel."""
     proxy, _, binds = server_ports()
     began = time.monotonic()
     piko(stage, "piko-server", "server", *binds)
     while time.monotonic() < began + 10:
         try:
-            urllib.request.urlopen(
-                urllib.request.Request(f"http://127.0.0.1:{proxy}/", headers={"Host": HOST}), timeout=5
-            )
+            urllib.request.urlopen(f"http://127.0.0.1:{proxy}/", timeout=5)
         except urllib.error.HTTPError:
             return time.monotonic() - began
         except OSError:
