@@ -56,6 +56,12 @@ def steps(page: str) -> list[str]:
     return [shell_script(section) for section in sections if section[0].isdigit()]
 
 
+def blocks(page: str, heading: str) -> list[str]:
+    """The code blocks of one section of the manual."""
+    section = (ROOT / f"docs/{page}.md").read_text().split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+    return re.findall(r"^```\w+\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+
+
 def shell_script(section: str) -> str:
     blocks = re.findall(r"^```(sh|yaml)\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
     return "".join(text if kind == "sh" else f"cat > {text.split()[1]} <<'FILE'\n{text}FILE\n" for kind, text in blocks)

@@ -10,7 +10,7 @@ import sys
 import jwt
 import pytest
 import yaml
-from harness.guide import steps
+from harness.guide import blocks, steps
 from harness.piko import ROOT, binary
 from harness.ports import free_port
 from harness.usage import eventually
@@ -98,6 +98,9 @@ def test_the_steps_of_the_page_serve_an_agent_and_keep_a_revocation(containers, 
     def is_ready(port):
         return subprocess.run(["curl", "-fs", "--max-time", "5", f"http://127.0.0.1:{port}/ready"], check=False).returncode == 0
 
+    def revocations(port, token):
+        return containers.run("curl", "-s", "--oauth2-bearer", token, f"http://127.0.0.1:{port}/revoked")
+
     identity = authority.identity(f"DNS:{DOMAIN},DNS:*.{DOMAIN}")
     shutil.copy(identity.cert, folder / "fullchain.pem")
     shutil.copy(identity.key, folder / "privkey.pem")
@@ -111,6 +114,8 @@ def test_the_steps_of_the_page_serve_an_agent_and_keep_a_revocation(containers, 
     env = {"PIKO_IMAGE": image, "SSL_CERT_FILE": authority.roots, "CURL_CA_BUNDLE": authority.roots}
     haproxy = re.search(r"image: (\S+/haproxy:\S+)", (folder / "compose.yaml").read_text())[1]
     containers.pack(haproxy, "/usr/sbin/haproxy", command="haproxy -db -f /usr/local/etc/haproxy/haproxy.cfg")
+    busybox = re.search(r"\S+/busybox:\S+", blocks("operations/backup", "Docker Compose")[0])[0]
+    containers.pack(busybox, "/usr/bin/tar", command="tar")
     try:
         out = containers.run("bash", "-ec", f"trap 'kill -9 $(jobs -p)' EXIT\n{commands}", timeout=300, env=env)
         assert re.search(r'hello\{"error":"login required"', out), out
@@ -119,6 +124,15 @@ def test_the_steps_of_the_page_serve_an_agent_and_keep_a_revocation(containers, 
         compose("up", "-d")
         eventually(lambda: all(is_ready(port) for port in (8002, 8012, 8022)), 60)
         assert "lost-laptop" in in_node("server", "revoke")
+
+        backup, restore = blocks("operations/backup", "Docker Compose")
+        loss = "docker compose down -t 5 --volumes; rm -r .env config secrets"
+        script = f"exec </dev/null; cd {folder}\n{backup}{loss}\n{restore}".replace("piko-production_", f"{PROJECT}_")
+        script = script.replace("docker compose", f"{sys.executable} -m podman_compose -p {PROJECT}")
+        token = in_node("token", "admin")
+        containers.run("bash", "-ec", script.replace("docker run", "podman run"), timeout=300, env=env)
+        for port in (8002, 8012, 8022):
+            eventually(lambda port=port: is_ready(port) and "lost-laptop" in revocations(port, token), 60)
     finally:
         compose("down", "-t", "5", "--volumes")
-        containers.run("podman", "image", "rm", haproxy)
+        containers.run("podman", "image", "rm", haproxy, busybox)
