@@ -29,7 +29,8 @@ COMMANDS = [
     "forward uninstall", "completion", "agent udp", "agent kubernetes", "agent status", "agent install udp",
     "forward udp", "forward status", "forward list", "server status problems", "server tenant add",
     "server tenant list", "server tenant remove", "server routes", "agent network", "agent install network",
-    "agent enable", "agent disable", "forward proxy",
+    "agent enable", "agent disable", "forward proxy", "server init", "server status secrets", "token agent",
+    "token client", "token admin", "agent install",
 ]  # fmt: skip
 
 # What commands end with, without a server.

@@ -32,7 +32,7 @@ pytestmark = [
 ]
 STORED = pathlib.Path(__file__).parents[1] / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
-RELEASES = {"896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852}
+RELEASES = {"896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852, "e0f1efda": 1798596385}
 
 
 @pytest.fixture(params=RELEASES)
@@ -155,3 +155,25 @@ def test_a_forward_proxy_keeps_its_password_and_its_ports(piko, stored):
     piko.until(piko.start(PikoProcess, "proxy", words), lambda: has_listener(port) and has_listener(assigned))
     answer = fetch(f"127.0.0.1:{port}", "admin", "/ports/acme/db.corp:5432", "PUT", [("Authorization", b"Basic " + password)])
     assert json.loads(answer.body)["port"] == assigned
+
+
+since_e0f1efda = pytest.mark.parametrize("stored", list(RELEASES)[3:], indirect=True)
+
+
+@since_e0f1efda
+def test_the_secret_of_init_still_verifies_its_tokens(piko, service, stored):
+    folder = stored[0] / "init"
+    tokens = {name: (folder / name).read_text().strip() for name in ("agent", "client", "admin")}
+    node = piko.server("--secret-file", folder / "secret", env=stored[1])
+    piko.agent("http", node.upstream_url, "web", service.addr, "--connect.token", tokens["agent"], env=stored[1])
+    eventually(lambda: fetch(node.proxy, "web", headers=[bearer(tokens["client"])]).body == b"hello")
+    assert node.ask("/metrics", [bearer(tokens["admin"])]).status == 200
+
+
+@since_e0f1efda
+def test_disable_all_still_holds(piko, stored):
+    config = stored[0] / "all"
+    config.write_text("listeners: [{endpoint_id: ssh, addr: '22'}]")
+    done = piko.start(PikoProcess, "enable", ["agent", "enable", "ssh", "--config.path", config])
+    done.checked = True
+    assert done.wait(30) == 0 and "the whole agent stays disabled" in done.out
