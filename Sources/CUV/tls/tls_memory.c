@@ -13,15 +13,16 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 enum { SLOTS = 64 * 1024 };   // in each region
 enum { WARM = 64 };           // maximum number of free slots that keep their memory
 
 typedef struct slot_region {
     size_t smallest;          // smaller allocations use the heap
-    size_t size;              // of a slot; a multiple of the page size
+    size_t size;              // of a slot; set_up rounds it up to whole pages
     pthread_mutex_t lock;
-    uint8_t *bytes;           // NULL if the system has no address space left
+    uint8_t *bytes;           // NULL if the region is not used
     uint32_t *free;           // a stack of free slots; the first `cold` have returned their memory
     uint32_t count;
     uint32_t cold;
@@ -129,11 +130,16 @@ __attribute__((constructor(101))) static void claim(void) {
     OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
 }
 
-// Reserves 1.75 GiB of address space, but no memory.
+// Reserves about 2 GiB of address space, but no memory. madvise works on whole pages, so no two slots may share one.
+// A buffer that is smaller than a page would waste the rest of it, and stays in the heap.
 static void set_up(void) {
     if (!is_ours) return;
+    const size_t page = (size_t)getpagesize();
     for (int i = 0; i < REGIONS; i++) {
         slot_region *region = &regions[i];
+        if (region->size < page) continue;
+
+        region->size = (region->size + page - 1) / page * page;
         region->free = reserve(SLOTS * sizeof *region->free);
         if (region->free) region->bytes = reserve(region->size * SLOTS);
     }
