@@ -15,6 +15,7 @@ let package = Package(
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1"),
         .systemLibrary(name: "CNGHTTP2", pkgConfig: "libnghttp2"),
         .target(name: "CWire"),
+        .target(name: "CPages", cSettings: [.headerSearchPath("..")]),
         .target(
             name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
         .target(name: "PikoEngine", dependencies: ["CUV", "CWire", "PikoCore"]),
@@ -24,8 +25,8 @@ let package = Package(
         .target(name: "PikoClient", dependencies: ["PikoEngine", "PikoCore"]),
         .target(
             name: "PikoRuntime",
-            dependencies: ["PikoCore", "PikoConfig", "PikoEngine", "PikoClient"],
-            resources: [.embedInCode("Web/icon.svg"), .embedInCode("Web/pages.css")]),
+            dependencies: ["PikoCore", "PikoConfig", "PikoEngine", "PikoClient", "CPages"],
+            exclude: ["Web/icon.svg", "Web/pages.css"]),
         .target(
             name: "PikoTokens",
             dependencies: ["PikoCore", "PikoConfig", "PikoEngine", "PikoRuntime"]),
@@ -62,28 +63,17 @@ let package = Package(
                 "PikoCore", "PikoConfig", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoProxy",
                 "PikoControl", "PikoDirectory",
             ],
-            resources: [
-                .embedInCode("Web/dashboard.html"), .embedInCode("Web/dashboard.css"), .embedInCode("Web/cluster.js"),
-                .embedInCode("Web/dashboard.js"), .embedInCode("Web/details.js"), .embedInCode("Web/elements.js"),
-                .embedInCode("Web/lists.js"), .embedInCode("Web/overview.js"), .embedInCode("Web/revocations.js"),
-                .embedInCode("Web/warnings.js"),
-            ]),
+            exclude: ["Web"]),
         .target(
             name: "PikoTenants",
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoCluster", "PikoControl", "PikoDirectory",
             ],
-            resources: [.embedInCode("openapi.json")]),
+            exclude: ["openapi.json"]),
         .target(
             name: "PikoInspector",
             dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoAgent"],
-            resources: [
-                .embedInCode("Web/agent.js"), .embedInCode("Web/bodies.js"), .embedInCode("Web/compare.js"),
-                .embedInCode("Web/copies.js"), .embedInCode("Web/difference.js"), .embedInCode("Web/edit.js"),
-                .embedInCode("Web/exchange.js"), .embedInCode("Web/inspector.css"), .embedInCode("Web/inspector.html"),
-                .embedInCode("Web/inspector.js"), .embedInCode("Web/json.js"), .embedInCode("Web/messages.js"),
-                .embedInCode("Web/secrets.js"), .embedInCode("Web/signatures.js"), .embedInCode("Web/text.js"),
-            ]),
+            exclude: ["Web"]),
         .target(
             name: "PikoKubernetes",
             dependencies: ["PikoCore", "PikoConfig", "PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),

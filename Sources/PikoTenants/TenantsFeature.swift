@@ -36,7 +36,8 @@ package final class TenantsFeature: ServerFeature {
 
     package func register(in hooks: inout ServerHooks) {
         hooks.tenants = store
-        let description = HTTPResponse(contentType: "application/json", body: PackageResources.openapi_json)
+        let description = HTTPResponse(
+            contentType: "application/json", body: WebFile.content(at: "PikoTenants/openapi.json") ?? [])
         hooks.routes += [
             AdminRoute(.get, ["tenants"], needs: .read, .page(list.listTenants)),
             AdminRoute(.get, ["tenants", "*"], needs: .read, .page(list.getTenant)),

@@ -2,6 +2,7 @@
 // The files of the inspector's page and of the dashboard. They are part of the program and contain no data. A browser
 // runs only these scripts, loads nothing from elsewhere, and treats everything that they insert as text.
 
+internal import CPages
 import PikoCore
 
 /// The static files that the dashboard and the inspector share.
@@ -19,10 +20,21 @@ package enum WebFile {
 
         """
 
-    package static var styles: HTTPResponse { response(type: "text/css", content: PackageResources.pages_css) }
-    package static var icon: HTTPResponse { response(type: "image/svg+xml", content: PackageResources.icon_svg) }
+    private static let mediaTypes = [
+        ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml",
+    ]
 
-    package static func response(type: String, content: [UInt8]) -> HTTPResponse {
+    /// Returns a file that `CPages` lists, by its path below Sources.
+    package static func content(at path: String) -> [UInt8]? {
+        cpages_find(path).map { Array(String(cString: $0).utf8) }
+    }
+
+    /// Returns a file from the folder Web of a module, or one that all pages share.
+    package static func response(for name: String, of module: String) -> HTTPResponse? {
+        guard !name.utf8.contains(0), let type = mediaTypes.first(where: { name.hasSuffix($0.key) })?.value,
+            let content = content(at: "\(module)/Web/\(name)") ?? content(at: "PikoRuntime/Web/\(name)")
+        else { return nil }
+
         var answer = HTTPResponse(contentType: "\(type); charset=utf-8", body: content)
         answer.fields = securityHeaders
         return answer
