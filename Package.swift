@@ -32,7 +32,9 @@ let package = Package(
         .systemLibrary(
             name: "CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"]), .brew(["libnghttp2"])]),
         .target(
-            name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"], cSettings: [.headerSearchPath(".")]),
+            name: "CUV", dependencies: ["CWire", "CLibUV", "COpenSSL", "CNGHTTP2"],
+            // For IPV6_PKTINFO. On macOS, system headers are modules, which a #define in a source file does not reach.
+            cSettings: [.headerSearchPath("."), .define("__APPLE_USE_RFC_3542", .when(platforms: [.macOS]))]),
         .target(name: "PikoEngine", dependencies: ["CUV", "CWire", "PikoCore"]),
         .target(name: "PikoCore"),
         .target(name: "PikoConfig", dependencies: ["PikoCore"]),

@@ -5,7 +5,6 @@
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE 1   // in6_pktinfo
 #endif
-#define __APPLE_USE_RFC_3542 1   // IPV6_PKTINFO
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
