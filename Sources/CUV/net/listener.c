@@ -234,12 +234,26 @@ static int address_of(int fd, cuv_address *out) {
     return cuv_address_from_socket(out, (struct sockaddr *)&address);
 }
 
+static bool is_wildcard_taken(uint8_t family, uint16_t port) {
+    int error;
+    int fd = bound_socket(&(cuv_address){.family = family, .port = port}, false, &error);
+    if (fd >= 0) close(fd);
+    return error == UV_EADDRINUSE;
+}
+
+// A forward on 127.0.0.1:5432 would get the clients of a local database on 0.0.0.0:5432. [::] serves both families.
+static bool would_shadow_listener(const cuv_address *at) {
+    if (!CUV_TCP_SHADOWS_WILDCARD || at->port == 0) return false;
+    return is_wildcard_taken(6, at->port) || (at->family == 4 && is_wildcard_taken(4, at->port));
+}
+
 int cuv_listen_probe(const cuv_address *at, cuv_address *bound) {
     int error;
     if (cuv_fd_store_has(at)) {
         *bound = *at;
         return 0;
     }
+    if (would_shadow_listener(at)) return UV_EADDRINUSE;
     int fd = bound_socket(at, false, &error);
     if (fd < 0) return error;
     error = address_of(fd, bound);

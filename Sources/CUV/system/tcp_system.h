@@ -19,6 +19,13 @@ short cuv_tcp_fd_peer_events(int fd);
 /// Whether accepted sockets have the options of their listening socket.
 enum { CUV_TCP_INHERITS_OPTIONS = CUV_LINUX };
 
+/// Whether SO_REUSEADDR lets a socket bind one address of a port whose wildcard address has a listener.
+#ifdef __APPLE__
+enum { CUV_TCP_SHADOWS_WILDCARD = true };
+#else
+enum { CUV_TCP_SHADOWS_WILDCARD = false };
+#endif
+
 /// Linux sends SIGPIPE to the writing thread, and loops block it. Darwin sends it to the whole process.
 static inline void cuv_socket_suppress_sigpipe(int fd) {
     (void)fd;
