@@ -186,10 +186,8 @@ final class TCPClient: Sendable {
                 connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size))
             }
         }
-        if status != 0 {
-            close(descriptor)
-            throw Refused()
-        }
+        // All properties are set, so deinit runs after this throw, too.
+        if status != 0 { throw Refused() }
     }
 
     deinit { close(descriptor) }
