@@ -128,7 +128,8 @@ let package = Package(
             dependencies: [
                 "PikoCore", "PikoEngine", "PikoTokens", "PikoCluster", "PikoControl", "PikoACME", "TestSupport",
             ]),
-        .testTarget(name: "PikoAgentTests", dependencies: ["PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),
+        .testTarget(
+            name: "PikoAgentTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoAgent"]),
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
             name: "PikoClusterTests",

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+import types
 from collections.abc import Iterator
 
 import pytest
@@ -102,6 +103,63 @@ def test_the_forward_exits_when_the_agent_has_the_last_bytes(piko: Piko, size: i
         assert eventually(lambda: received) == [b"x" * size]
     for process, message in ((agent, "session ended"), (node, "connection")):
         assert "error" not in process.wait_line(lambda line, message=message: line["msg"] == message)
+
+
+UPLOAD = 600_000
+
+
+@pytest.fixture
+def upload(piko: Piko) -> Iterator[types.SimpleNamespace]:
+    """A command has sent UPLOAD bytes and exited, and most of them have yet to cross a slow link."""
+    scene = types.SimpleNamespace(received=0, limit=UPLOAD)
+
+    def count(conn) -> None:
+        while scene.received < scene.limit and (data := conn.read_some()):
+            scene.received += len(data)
+
+    script = CLIENT + (
+        "with socket.create_connection((os.environ['PIKO_HOST'], int(os.environ['PIKO_PORT']))) as client:\n"
+        f"    client.sendall(bytes({UPLOAD}))\n"
+        "print(os.getpid())\n"
+    )
+    node = piko.server()
+    with Service(count, raw=True) as service, Link(node.proxy, rate=20_000) as scene.link:
+        scene.agent = piko.agent("tcp", node, "db", service.addr)
+        flags = ["--connect.url", f"http://{scene.link.addr}", *piko.connect_token, "--grace-period", "1s"]
+        words = [binary("forward"), "forward", "db", *flags, "--", sys.executable, "-c", script]
+        with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as scene.forward:
+            try:
+                command = pathlib.Path("/proc", scene.forward.stdout.readline().strip())
+                eventually(lambda: scene.received and not command.exists())
+                yield scene
+            finally:
+                scene.forward.kill()
+
+
+def test_an_upload_outlasts_the_grace_period_and_a_broken_link(upload) -> None:
+    upload.link.rate = 200_000
+    upload.link.drop()
+    assert upload.forward.wait(3 * PATIENCE) == 0
+    eventually(lambda: upload.received == UPLOAD)
+
+
+@pytest.mark.parametrize("fault", ["ctrl-c", "agent", pytest.param("stall", marks=pytest.mark.slow)])
+def test_a_lost_upload_fails_a_command_that_succeeded(upload, fault: str) -> None:
+    if fault == "ctrl-c":
+        upload.forward.send_signal(signal.SIGINT)
+    elif fault == "agent":
+        upload.agent.kill()
+        upload.agent.check()
+    else:
+        upload.link.refuse()
+        upload.link.forget()
+    assert "has not acknowledged" in upload.forward.communicate(timeout=60)[1]
+    assert upload.forward.returncode == 1 and upload.received < UPLOAD
+
+
+def test_a_service_that_closes_first_is_no_loss(upload) -> None:
+    upload.limit = 0
+    assert upload.forward.wait(PATIENCE) == 0
 
 
 def test_a_service_file_of_postgresql_gets_a_warning(forward: list) -> None:

@@ -33,6 +33,8 @@ public final class ForwardedConnection: ConnectionHandler {
     private var rest: Timer?
     /// The client has exited, so nobody reads what the service sends after the client's end.
     private var hasClientExited = false
+    /// Set if the client belongs to the forward's command.
+    package var upload: UploadTracker?
     /// The connections that this session may share with others; nil: it gets one of its own.
     public var sharedConnections: EndpointConnectionPool?
     /// Whether a copy of the client's first bytes may go out with the request for a stream.
@@ -94,6 +96,7 @@ public final class ForwardedConnection: ConnectionHandler {
             guard let connector else { return end(.closed(result)) }
             connector.afterFarewell { [self] in end(.closed(result)) }
         }
+        if let upload, let relay = relay as? Relay { upload.relayDidStart(relay) }
     }
 
     /// Ends the connection if it is interrupted, now or later, because this process is about to end.
@@ -105,6 +108,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     private func fail(_ failure: DialFailure) {
+        upload?.sessionDidFail()
         if let reply {
             reply(failure).withUnsafeBytes { _ = client.write($0) }
             client.close()
@@ -127,6 +131,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     public func abort() {
+        upload?.sessionDidFail()
         if let relay { return relay.abort() }
         dial?.cancel()
         dial = nil
@@ -135,6 +140,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     public func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        upload?.clientDidSend()
         dial?.send(earlyBytes: Array(bytes.prefix(EarlyBytes.maxCount)))
         if bytes.count >= EarlyBytes.maxCount { connection.stopReading() }
         return 0

@@ -60,7 +60,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private static let flushInterval: TimeAmount = .milliseconds(50)
 
     private let first: Connection
-    private let second: Connection
+    let second: Connection
     private var flows: [Flow?] = [nil, nil]
     private var moved: [UInt64] = [0, 0]
     private var running = 2
@@ -77,6 +77,8 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private var lastReply: UInt64 = 0
     /// Called if the first connection ends its direction after bytes that have got no reply, with their number and age.
     package var onUnansweredEnd: ((_ bytes: UInt64, _ age: TimeAmount) -> Void)?
+    /// Called for the first error, before the relay closes its connections.
+    var onFailure: ((EngineError) -> Void)?
     private var restTimer: Timer?
     private let startedAt = EventLoop.nanoseconds
     private var open = 2
@@ -145,6 +147,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
         guard failure == nil else { return }
         failure = error
         leftUnread = isReset && running < 2
+        onFailure?(error)
     }
 
     private var isReset: Bool { failure == .reset || failure == .truncated }

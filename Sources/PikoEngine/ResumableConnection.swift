@@ -138,6 +138,16 @@ public final class ResumableConnection {
     }
 }
 
+extension Connection {
+    /// The written bytes that are not acknowledged yet; nil once the connection has closed. Only on a resumable
+    /// connection does the far end acknowledge them. Otherwise, the next hop does.
+    public var unacknowledged: (count: Int, isEndToEnd: Bool)? {
+        guard let stream else { return nil }
+        let count = Int(cuv_resume_unacknowledged(stream))
+        return count >= 0 ? (count, true) : (queued + cuv_tcp_unacknowledged(stream), false)
+    }
+}
+
 private func resumable(_ context: UnsafeMutableRawPointer?) -> ResumableConnection {
     Unmanaged<ResumableConnection>.fromOpaque(context!).takeUnretainedValue()
 }

@@ -76,6 +76,9 @@ void cuv_resume_preface(cuv_stream *stream, const uint8_t *bytes, size_t count);
 /// start. Loop thread only.
 void cuv_resume_greet(cuv_stream *stream);
 
+/// Returns how many written bytes the peer has not acknowledged, also after a failure; -1 if the stream is not
+/// resumable. Loop thread only.
+int64_t cuv_resume_unacknowledged(const cuv_stream *stream);
 /// Returns whether the stream has a carrier now. Loop thread only.
 bool cuv_resume_has_carrier(const cuv_stream *stream);
 /// Returns whether the peer has ever sent something besides early bytes. Loop thread only.

@@ -631,6 +631,13 @@ static const cuv_stream_ops resume_ops = {
     .release = free_stream,
 };
 
+int64_t cuv_resume_unacknowledged(const cuv_stream *stream) {
+    if (stream->ops != &resume_ops) return -1;
+    const cw_resume *end = &resumable_of(stream)->end;
+    uint64_t data = end->written - end->has_ended;   // END counts as a byte
+    return data > end->acked ? (int64_t)(data - end->acked) : 0;
+}
+
 void cuv_resume_accepted(cuv_stream *stream) {
     if (stream->ops != &resume_ops) return;
     resumable *r = resumable_of(stream);

@@ -168,6 +168,8 @@ final class ForwardLoop: EndingLoop {
         nextProbe?.arm(Self.pause)
     }
 
+    var uploads: UploadProgress { UploadProgress(of: forwarded.values.compactMap(\.upload)) }
+
     /// Connections no longer resume. A supervisor may kill the process, and the agent must not wait for them then.
     func announceStop() {
         isStopping = true
@@ -232,6 +234,9 @@ final class ForwardLoop: EndingLoop {
         if service == .udp {
             forwarded.restAfterFailure = .seconds(1)
             packetClients.add(forwarded) { forwarded.abort() }
+        }
+        if service == .tcp, configuration.command != nil {
+            forwarded.upload = shared.trackUpload(seesEarlyBytes: forwarded.sendsEarlyBytes)
         }
         logInterruptions(of: forwarded, to: endpoint)
         forwarded.start(endpoint, settings(service, target)) { [unowned self, unowned forwarded] in

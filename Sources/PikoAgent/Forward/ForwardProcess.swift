@@ -2,6 +2,7 @@
 // Runs `piko forward`: listens on local ports, waits for a signal or the end of its command, drains the open
 // connections and exits. Runs on the main thread; everything it starts lives on loops.
 
+import PikoClient
 import PikoConfig
 import PikoCore
 import PikoEngine
@@ -23,7 +24,7 @@ public final class ForwardProcess {
     }
 
     /// Blocks until SIGTERM or SIGINT arrives, then returns 0; with a command, until that ends, and returns its status.
-    /// Returns 1 if it cannot listen on a port.
+    /// Returns 1 if it cannot listen on a port, or has lost bytes of a command that succeeded.
     public func run() -> Int32 {
         let frame = ProcessFrame<ForwardLoop, ForwardControl>(
             failed: .forwardFailed, log: log, gracePeriod: { [live] in live.current.gracePeriod },
@@ -46,6 +47,7 @@ public final class ForwardProcess {
             } reload: { _ in
                 live.reload { plan throws(ConfigurationError) in try reload(plan.configuration, ports, loops) }
             } drain: { _ in
+                if shared.commandStatus == 0 { waitForUploads(on: loops) }
                 // Clients are refused from then until the next process listens, which should be less than a second.
                 frame.finish(loops, interrupted: .milliseconds(500), closing: .milliseconds(500))
                 // Only now, because a short command can end before its connection is accepted.
@@ -54,7 +56,25 @@ public final class ForwardProcess {
                 }
             }
         }
-        return shared.commandStatus ?? status
+        guard shared.commandStatus == 0, shared.lostUploads > 0 else { return shared.commandStatus ?? status }
+        log.write(.error, .forwardFailed) {
+            $0.add("error", "the command succeeded, but the agent has not acknowledged all of its bytes")
+            $0.add("connections", shared.lostUploads)
+        }
+        return 1
+    }
+
+    /// Sessions still resume meanwhile. The command's exit counts as the first signal, so another one ends the wait.
+    private func waitForUploads(on loops: LoopGroup<ForwardLoop>) {
+        var wait = UploadWait<[UploadProgress]>(timeout: TimeAmount(configuration.uploadTimeout), now: .now)
+        while shared.mainThread.signalCount < 2 {
+            let progress = loops.sync { $0.uploads }
+            switch wait.polled(progress, isPending: progress.contains(where: \.isPending), now: .now) {
+            case .poll(let delay): shared.mainThread.rest(atMost: delay)
+            case .finish: return
+            case .giveUp: return shared.mainThread.fail()
+            }
+        }
     }
 
     /// Opens and closes the ports, as `--config.check` promises. Those of a running forward count as free: the file is

@@ -17,6 +17,7 @@ final class ForwardSharedState: Sendable {
     private let hasAccepted = Atomic(false)
     /// Whether the command was started.
     private let hasRunCommand = Atomic(false)
+    private let lostUploadCount = Atomic(0)
     private let reached = Mutex<Set<String>>([])
     private let reportedPublic = Mutex<Set<String>>([])
     private let exitStatus = Mutex<Int32?>(nil)
@@ -53,6 +54,15 @@ final class ForwardSharedState: Sendable {
         guard hasRunCommand.load(ordering: .relaxed) else { return false }
         return !hasAccepted.load(ordering: .relaxed)
     }
+
+    func trackUpload(seesEarlyBytes: Bool) -> UploadTracker {
+        UploadTracker(
+            seesEarlyBytes: seesEarlyBytes, hasClientExited: { self.commandStatus != nil },
+            onLoss: { self.lostUploadCount.add(1, ordering: .relaxed) })
+    }
+
+    /// The number of the command's connections whose last bytes did not reach the agent.
+    var lostUploads: Int { lostUploadCount.load(ordering: .relaxed) }
 
     /// Sets the exit status of a forward with a command. Only the first call has an effect.
     func setExitStatus(_ status: Int32) { exitStatus.withLock { $0 = $0 ?? status } }

@@ -8,7 +8,7 @@ import PikoRuntime
 
 extension Loaded<ForwardConfiguration> {
     /// The default grace period for connections that are still open when the child command exits. It is short, because
-    /// they only have to deliver their last bytes.
+    /// it begins when their last bytes are delivered.
     private static var gracePeriodAfterCommand: Duration { .seconds(5) }
 
     /// Applies the arguments that are not flags. They name the ports to forward, or the endpoint to connect to standard

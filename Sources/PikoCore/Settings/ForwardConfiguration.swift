@@ -19,6 +19,9 @@ public struct ForwardConfiguration: Equatable, Sendable {
     public var log = LogConfiguration()
     /// How long open connections may continue after SIGTERM.
     public var gracePeriod: Duration = .seconds(60)
+    /// How long the last bytes of a command may make no progress. A service can pause for longer than an idle
+    /// connection deserves.
+    public var uploadTimeout: Duration { max(gracePeriod, .seconds(30)) }
 
     public init() {}
 

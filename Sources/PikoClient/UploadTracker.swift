@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: MIT
+// Tracks whether a local client's bytes have reached the agent. Loop-confined.
+
+import PikoEngine
+
+/// How far the bytes of one or more clients have got. A value that has changed means that bytes have moved.
+package struct UploadProgress: Equatable, Sendable {
+    private var read: UInt64 = 0
+    private var unacknowledged = 0
+    private var dials = 0
+
+    package var isPending: Bool { unacknowledged > 0 || dials > 0 }
+
+    package init(of uploads: some Sequence<UploadTracker>) {
+        for upload in uploads {
+            switch upload.state {
+            case .dialing: dials += 1
+            case .relaying(let relay):
+                read &+= relay.bytes.sent
+                unacknowledged += relay.second.unacknowledged?.count ?? 0
+            case .finished: break
+            }
+        }
+    }
+}
+
+/// Detects the loss of bytes that their sender cannot notice.
+///
+/// A client that sends one way closes its socket as soon as its bytes are in the loopback buffers. If the session fails
+/// afterwards, only the forward knows. A client that is still sending gets a reset instead, and may try again.
+package final class UploadTracker {
+    fileprivate enum State {
+        case dialing(hasBytes: Bool)
+        case relaying(Relay)
+        case finished
+    }
+
+    fileprivate var state: State
+    private let hasClientExited: () -> Bool
+    private let onLoss: () -> Void
+
+    /// - Parameter seesEarlyBytes: whether `clientDidSend` is called during the dial.
+    package init(seesEarlyBytes: Bool, hasClientExited: @escaping () -> Bool, onLoss: @escaping () -> Void) {
+        state = .dialing(hasBytes: !seesEarlyBytes)
+        self.hasClientExited = hasClientExited
+        self.onLoss = onLoss
+    }
+
+    func clientDidSend() {
+        if case .dialing = state { state = .dialing(hasBytes: true) }
+    }
+
+    func relayDidStart(_ relay: Relay) {
+        state = .relaying(relay)
+        let isEndToEnd = relay.second.unacknowledged?.isEndToEnd == true
+        relay.onFailure = { [weak self, unowned relay] error in
+            // A resumable session survives resets on its path, so a reset comes from the service or from the client.
+            let isPeersChoice = isEndToEnd ? error == .reset || error == .brokenPipe : relay.hasSecondEnded
+            if !isPeersChoice { self?.sessionDidFail() }
+        }
+    }
+
+    /// Call it before the client's connection is reset.
+    func sessionDidFail() {
+        switch state {
+        case .dialing(let hasBytes):
+            if hasBytes, hasClientExited() { onLoss() }
+        case .relaying(let relay):
+            if relay.second.unacknowledged?.count != 0, relay.hasFirstEnded || hasClientExited() { onLoss() }
+        case .finished: break
+        }
+        state = .finished
+    }
+}
