@@ -17,7 +17,8 @@ enum SecretPlaceholder {
         if templates.contains(where: { text.hasPrefix($0) && text.hasSuffix($1) }) {
             return "an unrendered template"
         }
-        if text.hasPrefix("${"), text.hasSuffix("}") {
+        let isBareVariable = EnvironmentExpansion.variable(in: text).map { text == "$" + $0 } ?? false
+        if isBareVariable || text.hasPrefix("${") && text.hasSuffix("}") {
             return "the name of a variable; add --config.expand-env"
         }
 
