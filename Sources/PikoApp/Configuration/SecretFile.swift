@@ -4,6 +4,7 @@
 import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoTokens
 
 enum SecretFile {
@@ -30,6 +31,22 @@ enum SecretFile {
         } catch {
             throw ConfigurationError("secret_file: \(path): \(error.message)")
         }
+    }
+}
+
+extension Loaded<ServerConfiguration> {
+    /// Throws if the file of `piko server init` has lost its settings, as on a full disk. Its ports would be open.
+    func refuseEmptiedFile() throws {
+        let hasAuthenticationFlag = settings.map(\.path).contains {
+            $0 == "secret_file" || $0.contains(".auth.") || $0.hasSuffix(".client_cas") || $0.hasPrefix("login.")
+        }
+        guard !hasAuthenticationFlag, FileSystem.status(of: file.path)?.kind == .regular else { return }
+
+        let secret = (file.path.lastIndex(of: "/").map { String(file.path[...$0]) } ?? "") + "secret"
+        guard FileSystem.status(of: secret)?.kind == .regular, YAMLFile.hasNoSettings(file.path) else { return }
+        throw ConfigurationError(
+            "\(file.path): expected settings, because \(secret) belongs to a private server; restore the file, or "
+                + "delete it and run 'piko server init', which keeps the secret")
     }
 }
 

@@ -80,6 +80,7 @@ struct ServerRun: KeyedCommand {
     ) throws -> Loaded<ServerConfiguration> {
         var loaded = try read(arguments, keys, help)
         _ = try loaded.arguments()
+        try loaded.refuseEmptiedFile()
         try complete(&loaded, secrets: secrets)
         return loaded
     }

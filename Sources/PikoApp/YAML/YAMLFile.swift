@@ -31,6 +31,11 @@ enum YAMLFile {
         }
     }
 
+    /// Whether the file is valid, but has only comments and empty sections.
+    static func hasNoSettings(_ path: String) -> Bool {
+        (try? YAMLNode.read(text(path))?.hasNoValues ?? true) == true
+    }
+
     private static func expansion(of text: String) -> EnvironmentExpansion {
         // The file is parsed for this, so that a variable in a comment does not count as used.
         let marked = EnvironmentExpansion(text) { _ in nil }
@@ -73,6 +78,11 @@ enum YAMLFile {
 }
 
 extension YAMLNode {
+    fileprivate var hasNoValues: Bool {
+        guard case .mapping(let pairs) = content else { return isNull }
+        return pairs.allSatisfy { $0.value.hasNoValues }
+    }
+
     fileprivate var scalars: [String] {
         switch content {
         case .scalar(let text, _): [text]
