@@ -73,7 +73,9 @@ package final class AuditLog: Sendable {
 
     package let log: Log
     private let minute = Mutex(PerMinuteLogState())
-    private let repetitions = Mutex(RepeatedEventThrottle())
+    private let accesses = Mutex(RepeatedEventThrottle())
+    /// Separate, because an expired or revoked token can be refused for any number of endpoints.
+    private let refusals = Mutex(RepeatedEventThrottle())
     private let owners: EndpointOwners?
 
     init(_ log: Log, owners: EndpointOwners? = nil) {
@@ -96,10 +98,8 @@ package final class AuditLog: Sendable {
     /// Logs that a named client has accessed an endpoint.
     func recordAccess(_ message: StaticString, name: String, at endpoint: String, from address: String) {
         guard log.isEnabled(.info) else { return }
-        guard let count = countOccurrence(of: "\(message)\n\(name)\n\(endpoint)\n\(address)", at: endpoint)
-        else {
-            return
-        }
+        let event = "\(message)\n\(name)\n\(endpoint)\n\(address)"
+        guard let count = countOccurrence(of: event, at: endpoint, in: accesses) else { return }
         log.info(message) {
             $0.add("name", name)
             $0.add("endpoint_id", endpoint)
@@ -108,7 +108,9 @@ package final class AuditLog: Sendable {
         }
     }
 
-    private func countOccurrence(of what: String, at endpoint: String) -> Int? {
+    private func countOccurrence(
+        of what: String, at endpoint: String, in repetitions: borrowing Mutex<RepeatedEventThrottle>
+    ) -> Int? {
         let owner = owners?.owner(of: endpoint) ?? .unknown
         let (count, isDropped) = repetitions.withLock {
             ($0.countOccurrence(what, of: owner, now: WallTime.now.rounded(.down)), $0.isUntracked(what))
@@ -126,7 +128,7 @@ package final class AuditLog: Sendable {
     ) {
         guard log.isEnabled(level) else { return }
         let count =
-            name.map { countOccurrence(of: "refused\n\($0)\n\(what)\n\(reason)", at: what) }
+            name.map { countOccurrence(of: "refused\n\($0)\n\(what)\n\(reason)", at: what, in: refusals) }
             ?? countAnonymousRefusal()
         guard let count else { return }
 

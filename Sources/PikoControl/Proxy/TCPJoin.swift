@@ -134,7 +134,7 @@ extension ServerPhases {
         // Only the node with the agent's tunnel logs this line. A node that forwards an authenticated session to a peer
         // does not reach this code.
         if let name = principal.grant?.bearer.name {
-            server.node.audit.log.peer(.info, "connected") {
+            server.node.audit.log.info("connected") {
                 $0.add("name", name)
                 $0.add("endpoint_id", request.resolution.site.endpoint)
                 $0.add("peer", request.client.host.map { "\($0)" } ?? "")
