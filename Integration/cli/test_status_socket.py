@@ -3,6 +3,7 @@
 # process that does not answer on it. The tests also pass with the portable fallback, whose socket has a path.
 
 import contextlib
+import json
 import os
 import pathlib
 import shutil
@@ -55,7 +56,8 @@ print("listening", flush=True)
 while True:
     with server.accept()[0] as client, contextlib.suppress(ConnectionError):
         client.recv(1000)
-        client.sendall(b'HTTP/1.1 200 OK\\r\\n\\r\\n{"state": "ready", "details": []}')
+        page = sys.argv[3] if sys.argv[3:] else '{"state": "ready", "details": []}'
+        client.sendall(f"HTTP/1.1 200 OK\\r\\n\\r\\n{page}".encode())
 """
 
 
@@ -276,3 +278,42 @@ def test_an_older_agent_follows_disable_but_confirms_nothing(piko, node, custome
         assert wire.ends() == "reset"
     assert run(piko, "agent", "enable", customer.name)[0] == 1
     eventually(lambda: is_served(forward.addr))
+
+
+@pytest.mark.linux("the socket has an abstract name")
+@pytest.mark.parametrize(
+    ("command", "configured", "mode", "is_written"),
+    [
+        ("enable", "db-*", 0o644, True),
+        ("enable", "ssh", 0o644, False),
+        ("enable", "db-*", 0o600, False),
+        ("disable", "NAME", 0o600, False),
+        ("disable", "NAME/$(id)", 0o644, False),
+    ],
+)
+def test_another_user_cannot_steer_what_root_writes(piko, customer, command, configured, mode, is_written):
+    customer.file.write_text("text")
+    customer.file.chmod(mode)
+    customer.file.parent.chmod(0o755)
+    folder = customer.file.parent.stat()
+    location = {"path": str(customer.file), "file_id": "", "folder_id": f"{folder.st_dev}:{folder.st_ino}"}
+    listener = {"configured": configured.replace("NAME", customer.name), "endpoint": customer.name}
+    listener["enabled"] = command == "enable"
+    page = json.dumps({"configuration": location, "all_disabled": False, "listeners": [listener]})
+    words = [sys.executable, "-c", IMPOSTOR, f"@piko-agent.1.{os.urandom(8).hex()}", str(OTHER.pw_uid), page]
+    with subprocess.Popen(words, stdout=subprocess.PIPE) as impostor:
+        try:
+            assert impostor.stdout.readline()
+            run(piko, "agent", command, customer.name, user=None)
+        finally:
+            impostor.kill()
+    assert customer.switch.exists() == is_written
+
+
+def test_root_disables_an_agent_that_can_no_longer_read_its_file(piko, node, customer):
+    customer.start(node, user=OWNER)
+    forward = piko.forward(node, customer.name)
+    assert is_served(forward.addr)
+    customer.file.chmod(0o600)
+    assert run(piko, "agent", "disable", customer.name, user=None)[0] == 0
+    assert not is_served(forward.addr)

@@ -48,16 +48,16 @@ public struct StatusSocket: Sendable {
     /// The process id in the socket's name. It is not verified: any user can bind such a name.
     public var claimedProcess: Int? { name.split(separator: ".").dropFirst().first.flatMap { Int($0) } }
 
-    /// Returns an open connection without a handler, and the id of the process at its other end.
+    /// Returns an open connection without a handler, and the ids of the process and the user at its other end.
     /// - Throws: `limit` if the backlog is full; `refused` if the process is of another user or another container.
-    public func dial(on loop: EventLoop) throws(EngineError) -> (connection: Connection, process: Int) {
+    public func dial(on loop: EventLoop) throws(EngineError) -> (connection: Connection, process: Int, user: UInt32) {
         loop.assertCurrent()
-        var process: Int32 = 0
+        var peer = cuv_status_peer()
         var error: Int32 = 0
-        guard let stream = cuv_status_dial(loop.raw, name, near, &process, &error) else {
+        guard let stream = cuv_status_dial(loop.raw, name, near, &peer, &error) else {
             throw EngineError(code: error)
         }
-        return (Connection(accepted: stream, loop: loop), Int(process))
+        return (Connection(accepted: stream, loop: loop), Int(peer.process), peer.user)
     }
 
     /// Deletes the socket's file, on systems where it has one. Call it after the socket's listener has closed.

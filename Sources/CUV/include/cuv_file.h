@@ -32,6 +32,10 @@ typedef enum cuv_access { CUV_ACCESS_FIND, CUV_ACCESS_READ, CUV_ACCESS_WRITE } c
 /// Returns 0 if the user of the process has this access.
 int cuv_file_check_access(const char *path, cuv_access access);
 
+/// Returns whether `user` can read a file. Needs root. It forks, so only
+/// short-lived commands may call it.
+bool cuv_file_is_readable_by(const char *path, uint32_t user);
+
 /// Passes the first 16 KiB of a file to `out`, as one item. The item is empty if the file opens but cannot be read.
 int cuv_file_read_prefix(const char *path, cuv_item_collector out);
 

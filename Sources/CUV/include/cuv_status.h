@@ -24,9 +24,15 @@ void cuv_status_remove(const char *name);
 /// root and only if it is not our own namespace. Blocks; any thread.
 void cuv_status_list(int32_t namespace_pid, void (*on_name)(void *ctx, const char *name), void *ctx);
 
-/// Connects to a socket of cuv_status_list, and sets *peer_pid to the id of its process. The stream is open and has no
+typedef struct cuv_status_peer {
+    int32_t process;
+    uint32_t user;
+} cuv_status_peer;
+
+/// Connects to a socket of cuv_status_list, and sets *peer to the ids of its owner. The stream is open and has no
 /// owner yet. Returns NULL with *error set on failure: CUV_E_LIMIT if the socket's backlog is full, and CUV_E_REFUSED
 /// if the process belongs to another user or is invisible, as in another container of the pod. Loop thread only.
-cuv_stream *cuv_status_dial(cuv_loop *loop, const char *name, int32_t namespace_pid, int32_t *peer_pid, int *error);
+cuv_stream *cuv_status_dial(
+    cuv_loop *loop, const char *name, int32_t namespace_pid, cuv_status_peer *peer, int *error);
 
 #endif

@@ -56,7 +56,7 @@ bool cuv_status_allows_peer(const cuv_stream *stream) {
     return may_query(user, geteuid());
 }
 
-static int connect_and_check_peer(int fd, const char *name, int32_t *process) {
+static int connect_and_check_peer(int fd, const char *name, cuv_status_peer *out) {
     struct sockaddr_un address;
     socklen_t length = cuv_status_address(name, &address);
     if (length == 0) return UV_ENAMETOOLONG;
@@ -65,13 +65,14 @@ static int connect_and_check_peer(int fd, const char *name, int32_t *process) {
     uid_t user;
     pid_t peer;
     if (!cuv_peer_credentials(fd, &user, &peer) || peer == 0 || !may_query(geteuid(), user)) return CUV_E_REFUSED;
-    *process = peer;
+    *out = (cuv_status_peer){.process = peer, .user = user};
     return 0;
 }
 
-cuv_stream *cuv_status_dial(cuv_loop *loop, const char *name, int32_t namespace_pid, int32_t *peer_pid, int *error) {
+cuv_stream *cuv_status_dial(
+    cuv_loop *loop, const char *name, int32_t namespace_pid, cuv_status_peer *peer, int *error) {
     int fd = cuv_status_new_client_socket(namespace_pid);
-    *error = fd < 0 ? fd : connect_and_check_peer(fd, name, peer_pid);
+    *error = fd < 0 ? fd : connect_and_check_peer(fd, name, peer);
     if (*error == 0) return cuv_unix_stream(loop, fd, error);
     if (fd >= 0) close(fd);
     return NULL;

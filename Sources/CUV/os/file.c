@@ -4,12 +4,16 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <grp.h>
 #include <limits.h>
 #include <poll.h>
+#include <pwd.h>
+#include <signal.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -60,6 +64,27 @@ int cuv_file_stat(const char *path, bool follows_links, cuv_file_status *out) {
 int cuv_file_check_access(const char *path, cuv_access access) {
     static const int modes[] = {[CUV_ACCESS_FIND] = F_OK, [CUV_ACCESS_READ] = R_OK, [CUV_ACCESS_WRITE] = W_OK};
     return RUN(uv_fs_access, path, modes[access]);
+}
+
+static bool become_user(uid_t user) {
+    enum { NO_GROUP = 65534 };
+    const struct passwd *entry = getpwuid(user);
+    gid_t group = entry ? entry->pw_gid : NO_GROUP;
+    int status = entry ? initgroups(entry->pw_name, group) : setgroups(1, &group);
+    return status == 0 && setgid(group) == 0 && setuid(user) == 0;
+}
+
+// A child with the user's ids asks the kernel, which also applies ACLs and the permissions of the folders.
+bool cuv_file_is_readable_by(const char *path, uint32_t user) {
+    pid_t child = fork();
+    if (child < 0) return false;
+    if (child == 0) _exit(become_user(user) && access(path, R_OK) == 0 ? 0 : 1);
+
+    int status = -1;
+    // The user can stop a process that has their id.
+    while (waitpid(child, &status, WUNTRACED) < 0 && errno == EINTR) {}
+    if (WIFSTOPPED(status)) kill(child, SIGKILL);
+    return status == 0;
 }
 
 int cuv_file_read_prefix(const char *path, cuv_item_collector out) {

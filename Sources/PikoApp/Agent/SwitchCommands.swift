@@ -164,9 +164,8 @@ private struct EnableDisableOperation {
         for reply in replies {
             guard let report = reply.page.flatMap({ ListenerSwitchReport($0) }) else { continue }
             silent.remove(reply.process)
-            addAgent(
-                reply.process, at: report.location, endpoints: matchingListeners(in: report).map(\.configured),
-                to: &plan)
+            let endpoints = matchingListeners(in: report).map(\.configured)
+            addAgent(reply.process, of: reply.user, at: report.location, endpoints: endpoints, to: &plan)
         }
         for process in silent.sorted() { addUnresponsiveAgent(RunningProcess(id: process), to: &plan) }
         return plan
@@ -206,7 +205,13 @@ private struct EnableDisableOperation {
     }
 
     private func matchingListeners(in report: ListenerSwitchReport) -> [ListenerSwitchReport.Listener] {
-        report.listeners.filter { applies(toEndpoint: $0.configured) || applies(toEndpoint: $0.endpoint) }
+        report.listeners.filter { listener in
+            if applies(toEndpoint: listener.configured) { return true }
+            // Any user can report any pair, so the configured name must be a pattern of the endpoint.
+            let parts = listener.configured.split(separator: "*", omittingEmptySubsequences: false)
+            return applies(toEndpoint: listener.endpoint) && parts.count == 2 && listener.endpoint.hasPrefix(parts[0])
+                && listener.endpoint.dropFirst(parts[0].count).hasSuffix(parts[1])
+        }
     }
 
     /// Adds an agent that does not respond on its status socket, because it is suspended or an older version. Such an
@@ -220,7 +225,7 @@ private struct EnableDisableOperation {
         let names = command.endpointWords ?? configured
         let endpoints = names.filter(applies)
         guard let endpoint, endpoints.isEmpty, setting == .disabled else {
-            return addAgent(process.id, at: location, endpoints: endpoints, to: &plan)
+            return addAgent(process.id, of: process.userID, at: location, endpoints: endpoints, to: &plan)
         }
 
         // Only the agent knows what a `*` or a variable in an endpoint name expands to, and what an unreadable
@@ -231,7 +236,7 @@ private struct EnableDisableOperation {
 
         // These endpoints are a guess, so they are written only to a file that the user has named.
         if explicitFile != nil {
-            addAgent(process.id, at: location, endpoints: candidates, to: &plan)
+            addAgent(process.id, of: process.userID, at: location, endpoints: candidates, to: &plan)
         } else if !candidates.isEmpty, !command.isInContainer {
             plan.uncertain.insert(process.id)
         }
@@ -245,7 +250,8 @@ private struct EnableDisableOperation {
     }
 
     private func addAgent(
-        _ process: Int, at location: ConfigurationLocation?, endpoints: [String], to plan: inout ChangePlan
+        _ process: Int, of user: UInt32?, at location: ConfigurationLocation?, endpoints: [String],
+        to plan: inout ChangePlan
     ) {
         guard endpoint == nil || !endpoints.isEmpty else { return }
         if let explicitFile, location?.matchesConfigurationFile(of: explicitFile) != true { return }
@@ -260,8 +266,30 @@ private struct EnableDisableOperation {
         guard let file = location.isShared ? location.file : explicitFile else {
             return plan.failures.append("\(agent) runs in a container: run this there, or set 'enabled' in its file")
         }
+        guard isCredible(file, endpoints: endpoints, reportedBy: user, in: plan) else {
+            guard setting == .disabled else { return }
+            return plan.failures.append("cannot verify the configuration file of \(agent): use its --config.path")
+        }
         plan.files[file, default: []].formUnion(endpoints)
         plan.awaited[process] = file
+    }
+
+    /// Whether to write what a process has reported. Root gets reports from all users, and must not lend them its
+    /// rights. `disable` accepts any file with listeners, because a running agent can lose access to its file.
+    private func isCredible(_ file: SwitchFile, endpoints: [String], reportedBy user: UInt32?, in plan: ChangePlan)
+        -> Bool
+    {
+        guard ThisProcess.isRoot, user != 0, file != explicitFile else { return true }
+        if let planned = plan.files[file], endpoint == nil || planned.isSuperset(of: endpoints) { return true }
+        guard FileSystem.status(of: file.configuration)?.kind == .regular else { return false }
+
+        let configured = Set(Self.endpoints(inConfigurationFile: file.configuration))
+        if setting == .disabled, !configured.isEmpty { return true }
+
+        // Beside another program's file, as in /etc/bash_completion.d, a reported name could be a command.
+        let isPlainText = endpoints.joined().allSatisfy { $0.isLetter || $0.isNumber || "-_./*".contains($0) }
+        guard let user, isPlainText || !configured.isEmpty else { return false }
+        return FileSystem.isReadable(file.configuration, by: user)
     }
 
     private static func describeAgent(_ process: Int) -> String { "the agent with process id \(process)" }

@@ -47,6 +47,9 @@ public enum FileSystem {
     public static func isReadable(_ path: String) -> Bool { accessError(path, for: .read) == nil }
     public static func isWritable(_ path: String) -> Bool { accessError(path, for: .write) == nil }
 
+    /// Needs root, and starts a process.
+    public static func isReadable(_ path: String, by user: UInt32) -> Bool { cuv_file_is_readable_by(path, user) }
+
     /// The content of a regular file. A pipe is refused, because reading it could block, and works only once.
     /// - Throws: `.limit` for another kind of file, or more than `maxCount` bytes.
     public static func read(_ path: String, atMost maxCount: Int = 64 << 20) throws(EngineError) -> [UInt8] {

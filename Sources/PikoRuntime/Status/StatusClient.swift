@@ -11,6 +11,8 @@ import Synchronization
 package struct StatusClient: Sendable {
     package struct Reply: Sendable {
         package let process: Int
+        /// The socket's user, as the kernel reports it; nil if the dial failed.
+        package var user: UInt32?
         /// nil if the process has a socket but gave no answer, for example because it is stopped.
         package var page: JSONValue?
 
@@ -86,7 +88,7 @@ private final class StatusRequestBatch {
         for socket in sockets {
             do throws(EngineError) {
                 let peer = try socket.dial(on: loop)
-                requestPage(from: peer.process, on: peer.connection)
+                requestPage(from: peer.process, of: peer.user, on: peer.connection)
             } catch {
                 // Report a failed dial only for a known process. The socket's owner is unverified, and another user's
                 // socket must not fail a health check.
@@ -106,9 +108,9 @@ private final class StatusRequestBatch {
         finishIfDone()
     }
 
-    private func requestPage(from process: Int, on connection: Connection) {
+    private func requestPage(from process: Int, of user: UInt32, on connection: Connection) {
         guard !onlyKnown || known.contains(process), asked.insert(process).inserted else { return connection.abort() }
-        replies[process] = StatusClient.Reply(process: process)
+        replies[process] = StatusClient.Reply(process: process, user: user)
 
         let url = ConfiguredURL(host: "localhost", port: 80)
         var request = HTTPClientRequest(url: url, target: "/\(page)", timeout: deadline - min(loop.now, deadline))
