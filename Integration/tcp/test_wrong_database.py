@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from harness.customer import AS_ANN, AUTH, Customer, unique
 from harness.piko import Node, binary
+from harness.ports import free_port
 from harness.real import Redis
 from harness.real_servers import MariaDB
 from harness.usage import PATIENCE, eventually
@@ -69,6 +70,24 @@ def test_only_an_address_in_the_arguments_lets_a_tool_start(piko, service):
     assert advice(forward(node, "db", "--", "/nowhere/redis-cli", "-h", "{host}", "flushall"))
     for line in ("mysql shop", "mysqldump -h{host}", "mysqladmin --socket=s", "redis-cli -p 1", "mongosh mongodb://a"):
         assert forward(node, "db", "--", *f"/nowhere/{line}".split()).returncode == 127
+
+
+def test_with_a_fixed_port_a_tool_may_have_its_host_from_a_file(piko, service, tmp_path):
+    node, port = piko.server(), str(free_port())
+    piko.agent("tcp", node, "db", service.addr)
+
+    def starts(line: str, address: str = port) -> bool:
+        done = forward(node, address, "db", "--", *f"/nowhere/{line}".split(), HOME=str(tmp_path))
+        assert "add the options" in done.stderr
+        return done.returncode == 127
+
+    assert starts("mysqldump --defaults-extra-file=backup.cnf shop") and starts("mongodump --config backup.yaml")
+    assert not starts("mysqldump --defaults-extra-file=backup.cnf shop", address="0")
+    (tmp_path / ".my.cnf").write_text("[client]\n# host=127.0.0.1\nuser=ann\n")
+    assert not starts("mysqldump shop")
+    (tmp_path / ".my.cnf").write_bytes(b"[client]\r\n host = 127.0.0.1\r\n")
+    assert starts("mysqldump shop")
+    assert not starts("mysqldump --no-defaults shop") and not starts("redis-cli FLUSHALL")
 
 
 def test_the_command_does_not_run_if_the_endpoint_is_disabled_or_needs_a_target(piko, service):

@@ -2,8 +2,10 @@
 // The arguments of `piko forward` that are not flags: pairs of ADDR and ENDPOINT, or `-` and ENDPOINT, and a COMMAND
 // after "--". Main thread.
 
+import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoRuntime
 
 extension Loaded<ForwardConfiguration> {
@@ -38,7 +40,10 @@ extension Loaded<ForwardConfiguration> {
                 "ADDR: expected a port or host:port for a command, got \"\(ShownText.value(words[0]))\"")
         }
         if let address = configuration.ports.first?.listen {
-            try configuration.command?.checkDoesNotBypassForward(at: address)
+            let warning = try configuration.command?.checkDoesNotBypassForward(at: address) {
+                Environment["HOME"].flatMap { FileSystem.readLeadingText(of: "\($0)/.my.cnf") }
+            }
+            if let warning { warnings.append(ConfigurationWarning(.hostFromFile, warning)) }
         }
         applyDefaultsForStdioOrChildCommand()
     }

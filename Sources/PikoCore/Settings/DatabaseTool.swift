@@ -42,6 +42,22 @@ enum DatabaseTool {
         }
     }
 
+    /// Whether the tool may read its host from a file.
+    /// - Parameter userOptions: returns the text of ~/.my.cnf.
+    func mayReadHostFromFile(arguments: [String], userOptions: () -> String?) -> Bool {
+        let options = Set(arguments.map { $0.prefix { $0 != "=" } })
+        switch self {
+        case .redis: return false
+        case .mongo: return options.contains("--config")
+        case .mysql:
+            if !options.isDisjoint(with: ["--defaults-file", "--defaults-extra-file", "--login-path"]) { return true }
+            guard !options.contains("--no-defaults"), let text = userOptions() else { return false }
+            return text.split(whereSeparator: \.isNewline).contains { line in
+                line.filter { !$0.isWhitespace }.hasPrefix("host=")
+            }
+        }
+    }
+
     /// Whether an argument is an option for a host, port or socket, or a URI.
     func isAddressArgument(_ argument: String) -> Bool {
         let option = String(argument.prefix { $0 != "=" })

@@ -19,21 +19,31 @@ public struct ForwardChildCommand: Equatable, Sendable {
     /// Throws if the command is a well-known database tool that would connect to the local database instead of the
     /// forward. The error omits the arguments, because one may be a password.
     /// - Parameter address: where the forward listens, as configured.
-    public func checkDoesNotBypassForward(at address: HostPort) throws(ConfigurationError) {
-        guard let tool = DatabaseTool(program: name), !hasPlaceholder else { return }
+    /// - Parameter userOptions: returns the text of ~/.my.cnf.
+    /// - Returns: a warning, if it depends on a file where the tool connects.
+    public func checkDoesNotBypassForward(at address: HostPort, userOptions: () -> String?)
+        throws(ConfigurationError) -> String?
+    {
+        guard let tool = DatabaseTool(program: name), !hasPlaceholder else { return nil }
         let arguments = words.dropFirst().map { String(decoding: $0, as: UTF8.self) }
 
         if arguments.contains(where: { $0.contains("{host}") }) {
             // Without a port, the tool dials its default one. Only MySQL's tools read the port from a variable.
-            if tool.defaultPort == nil { return }
-            if address.port != 0, arguments.contains(where: { $0.contains(String(address.port)) }) { return }
-            if address.port == tool.defaultPort { return }
+            if tool.defaultPort == nil { return nil }
+            if address.port != 0, arguments.contains(where: { $0.contains(String(address.port)) }) { return nil }
+            if address.port == tool.defaultPort { return nil }
         } else if arguments.contains(where: tool.isAddressArgument) {
-            return
+            return nil
         }
 
         if address.port == tool.defaultPort, HostClassifier.isWildcardOrLocalhost(address.host), address.host != "::1" {
-            return
+            return nil
+        }
+
+        // No file can know a port that the forward has yet to choose.
+        if address.port != 0, tool.mayReadHostFromFile(arguments: arguments, userOptions: userOptions) {
+            return "\(name) bypasses the forward unless its option file has the forward's address: "
+                + "to be sure, add the options \(tool.addressArguments)"
         }
 
         throw ConfigurationError(
