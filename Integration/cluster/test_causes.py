@@ -85,6 +85,14 @@ def test_a_refused_agent_is_named_with_the_reason_and_a_scanner_is_not(piko, ser
     eventually(lambda: summary() == [("now", "The agent till at 127.0.0.1 is refused: expired token.")], 40)
 
 
+def test_a_stranger_is_a_warning_without_their_text_beside_the_true_cause(piko, service):
+    node = piko.server("--upstream.auth.hmac-secret-key", SECRET)
+    kill(piko.agent("http", node, "shop", service.addr, "--connect.token", token(sub="till")))
+    start_agent(piko, node, [{"endpoint_id": name, "addr": service.addr} for name in ("shop", "call-me")])
+    eventually(lambda: sorted(kinds(node)) == ["agent_gone", "agents_refused"], 30)
+    assert {one["level"] for one in problems(node)} == {"soon"} and "call-me" not in str(problems(node))
+
+
 def test_unhealthy_services_do_not_hide_a_reached_limit(piko):
     node = piko.server("--proxy.limits.connections", "1")
     with Service(lambda conn, head: conn.reply(503)) as service:

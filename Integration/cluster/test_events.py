@@ -189,7 +189,8 @@ class Diagnosis:
 DIAGNOSES = {
     "a service hangs": Diagnosis(outages.hanging_service, "Requests to web get no response", "soon"),
     "the agent is dead": Diagnosis(outages.dead_agent, "The agent token-.* is offline: api, db-orders, echo", "now"),
-    "the agent is refused": Diagnosis(outages.refused_agent, "The agent at .* is refused: invalid token", "now"),
+    # A new process without a valid signature is a stranger. The message is about the agent that is offline.
+    "the agent is refused": Diagnosis(outages.refused_agent, "The agent at .* is refused: invalid token", "soon"),
     "the agent is in a crash loop": Diagnosis(outages.crashing("agent"), "The agent token-.* is in a crash loop", ""),
     "a node is in a crash loop": Diagnosis(outages.crashing("node"), "The node node-1 is in a crash loop", "now"),
     "the ingress cuts tunnels": Diagnosis(outages.cut_tunnels, "The agents .* lose their tunnels", ""),

@@ -87,8 +87,22 @@ import Testing
         let refusals = [UInt64(5), 1].map { Self.event(.refused(reason: "expired token"), ago: $0) }
         let list = Self.list([Self.event(.broke(opened: 0))] + refusals, failing: ["shop"])
         #expect(list.map(\.what) == ["The agent acme is refused: expired token."] && list[0].level == .critical)
-        #expect(Self.list(refusals).map(\.level) == [.warning], "it may be a stranger")
+        #expect(Self.list(refusals).map(\.level) == [.warning], "no endpoint has lost its agent")
         #expect(Self.list([refusals[0]]).isEmpty && Self.list(refusals + [Self.event(.connected, ago: 0)]).isEmpty)
+    }
+
+    @Test func aRefusalWithoutASignatureExplainsAnOutageOnlyIfItsProcessIsKnown() {
+        func list(process: String) -> [Problem] {
+            let refusals = zip(["shop", "foreign"], [UInt64(5), 1]).map {
+                Self.event(.refused(reason: "invalid token"), $0, ago: $1, name: "", tenant: "foreign", process: process)
+            }
+            return Self.list([Self.event(.broke(opened: 0))] + refusals, failing: ["shop"])
+        }
+        #expect(list(process: "1").map(\.kind) == [.agentsRefused] && list(process: "1")[0].level == .critical)
+
+        let withStranger = list(process: "2")
+        #expect(withStranger.map(\.kind) == [.agentGone, .agentsRefused])
+        #expect(withStranger.map(\.level) == [.critical, .warning] && !"\(withStranger)".contains("foreign"))
     }
 
     @Test func aRefusalNamesDifferentKeysAndIsResolvedWhenItsEndpointIsServed() throws {

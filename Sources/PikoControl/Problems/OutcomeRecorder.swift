@@ -124,8 +124,11 @@ final class OutcomeRecorder {
 
         if isRouted {
             endpoints.findOrCreateTally(of: client.endpoint).outcomes.refusals.add(.ofNode(error: error))
+        } else if client.endpoint.isEmpty {
+            unrouted.add(.ofNode(error: error))
         } else {
-            unrouted.add(client.endpoint.isEmpty ? .ofNode(error: error) : .unknownEndpoint(client.endpoint))
+            let isOfStranger = client.checked?.grant == nil && client.user.isEmpty
+            unrouted.add(.unknownEndpoint(client.endpoint, isOfStranger: isOfStranger))
         }
     }
 

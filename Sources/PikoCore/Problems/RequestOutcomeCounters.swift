@@ -51,7 +51,8 @@ public struct RequestOutcomeCounters: Sendable {
 public enum ClientRefusalReason: Hashable, Sendable {
     case ofService(status: UInt16)
     case ofNode(error: String)
-    case unknownEndpoint(String)
+    /// A stranger's name for the endpoint is never quoted.
+    case unknownEndpoint(String, isOfStranger: Bool = false)
     case handshake(error: String)
 }
 

@@ -83,6 +83,12 @@ struct AgentFailureHistory: Sendable {
         guard slot != .refused else { return }
         if case .displaced(let other) = slot { refusals[other] = nil }
 
+        // A stranger can share the address of a Piko 0.9 agent, but must not share its row.
+        if event.agent.process.isEmpty, let name = refusals[dialer]?.row.agent.name {
+            if event.agent.name.isEmpty, !name.isEmpty { return }
+            if name.isEmpty, !event.agent.name.isEmpty { refusals[dialer] = nil }
+        }
+
         let new = NodeDiagnosticFacts.RefusedAgent(
             agent: event.agent.label, process: event.agent.process, reason: reason, endpoints: [], attempts: 1,
             since: event.time)

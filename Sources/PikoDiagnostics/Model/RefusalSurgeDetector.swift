@@ -118,7 +118,7 @@ struct RefusalSurgeDetector: Sendable {
             for (refusal, count) in batch.unrouted.all {
                 // Skip an unknown endpoint that was served a moment ago: its agent has left or was revoked, so the
                 // requests are not misrouted.
-                if case .unknownEndpoint(let name) = refusal, series[name] != nil { continue }
+                if case .unknownEndpoint(let name, _) = refusal, series[name] != nil { continue }
                 unrouted.add(refusal, count: count)
             }
         }
@@ -149,9 +149,10 @@ extension ClientRefusalReason {
         case .ofService(let status): "the service responds with status \(status)"
         case .ofNode(let error): "the node's error: \(error)"
         case .handshake(let error): "their TLS handshakes fail: \(error)"
-        case .unknownEndpoint(let name) where UntrustedText.hasControlCharacter(name.utf8):
+        case .unknownEndpoint(let name, let isOfStranger)
+        where isOfStranger || UntrustedText.hasControlCharacter(name.utf8):
             "their Host header or x-piko-endpoint names an unknown endpoint"
-        case .unknownEndpoint(let name):
+        case .unknownEndpoint(let name, _):
             "their Host header or x-piko-endpoint names the unknown endpoint "
                 + FleetAgent.StableIdentity.truncatedToMaxLength(name)
         }

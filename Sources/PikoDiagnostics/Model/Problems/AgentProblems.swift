@@ -21,14 +21,18 @@ extension ClusterProblemList {
     private static let commonCauseWindow: TimeAmount = .minutes(1)
 
     static func findAgentProblems(
-        in nodes: [NodeDiagnosticFacts], now: WallTime, isPartitioned: Bool, massOutage mass: MassOutage?
+        in nodes: [NodeDiagnosticFacts], now: WallTime, isPartitioned: Bool, massOutage mass: MassOutage?,
+        isServed: (String) -> Bool
     )
         -> [Problem]
     {
         var outages = findOutages(in: nodes, now: now, isPartitioned: isPartitioned)
         let isEmpty = nodes.compactMap(\.tunnels).max() == 0
 
-        var problems = findRefusedAgentProblems(in: nodes, claiming: &outages, isClusterEmpty: isEmpty)
+        let refusals = findRepeatedRefusals(in: nodes)
+        let offline = Set(outages.flatMap(\.endpoints))
+        let strangers = findStrangerProblems(refusals.strangers, in: nodes) { offline.contains($0) || isServed($0) }
+        var problems = findRefusedAgentProblems(refusals.known, in: nodes, claiming: &outages, isClusterEmpty: isEmpty)
         problems += findReconnectLoopProblems(in: nodes, claiming: &outages, now: now)
         if let mass { problems += findMassOutageProblems(mass, claiming: &outages, explained: problems) }
         let groups = Dictionary(grouping: outages) { $0.agent?.tenant }.values.flatMap(groupedByStartTime)
@@ -38,7 +42,12 @@ extension ClusterProblemList {
         }
         addHandshakeErrors(to: &problems, from: nodes)
 
-        guard isEmpty else { return problems }
+        // Of two problems with one name, the list keeps the first.
+        return (isEmpty ? describeEmptyCluster(nodes, problems: problems) : problems) + strangers
+    }
+
+    private static func describeEmptyCluster(_ nodes: [NodeDiagnosticFacts], problems: [Problem]) -> [Problem] {
+        var problems = problems
         guard problems.isEmpty else {
             for index in problems.indices {
                 problems[index].covered.append(Problem.makeProblemName(.noAgents, subject: ""))
@@ -204,53 +213,93 @@ extension ClusterProblemList {
 
     // MARK: Refused
 
-    private static func findRefusedAgentProblems(
-        in nodes: [NodeDiagnosticFacts], claiming outages: inout [UnservedEndpointGroup], isClusterEmpty: Bool
-    ) -> [Problem] {
+    private typealias RefusalRow = (node: String, row: NodeDiagnosticFacts.RefusedAgent)
+
+    /// An agent is known if its token has a valid signature, which gives it a name, or if its process has had a tunnel.
+    private static func findRepeatedRefusals(in nodes: [NodeDiagnosticFacts])
+        -> (known: [RefusalRow], strangers: [RefusalRow])
+    {
         let all = nodes.flatMap { node in node.refused.map { (node: node.id, row: $0) } }
         let repeated = Dictionary(grouping: all) { [$0.row.process, $0.row.agent.address] }.values.filter { rows in
             rows.reduce(0) { $0 + min(max($1.row.attempts, 0), 9) } >= NodeDiagnosticFacts.RefusedAgent.minAttempts
         }
 
-        // Group the refusals by the error that the agents receive, which becomes the problem's subject. Several
-        // internal reasons can lead to the same error.
-        let byError = Dictionary(grouping: repeated.joined()) { refusal in
+        let processes = Set(nodes.flatMap(\.offline).map(\.process)).subtracting([""])
+        let groups = Dictionary(grouping: repeated.joined()) {
+            !$0.row.agent.name.isEmpty || processes.contains($0.row.process)
+        }
+        return (groups[true] ?? [], groups[false] ?? [])
+    }
+
+    /// Groups the refusals by the error that the agents receive, which becomes the problem's subject. Several internal
+    /// reasons can lead to the same error.
+    private static func groupedByError(_ rows: [RefusalRow]) -> [(key: String, value: [RefusalRow])] {
+        let byError = Dictionary(grouping: rows) { refusal in
             TokenFault(reason: refusal.row.reason).map { "\($0.text)" } ?? refusal.row.reason
         }
-        return byError.sorted { $0.key < $1.key }.map { error, rows in
-            // Older nodes report only the error and no detailed reason, so leave those rows out.
-            let reasons = Set(rows.map(\.row.reason)).subtracting([error]).sorted()
-            let reason = reasons.count == 1 ? reasons[0] : error
+        return byError.sorted { $0.key < $1.key }
+    }
 
-            let endpoints = Set(rows.flatMap(\.row.endpoints))
+    private static func findRefusedAgentProblems(
+        _ refusals: [RefusalRow], in nodes: [NodeDiagnosticFacts], claiming outages: inout [UnservedEndpointGroup],
+        isClusterEmpty: Bool
+    ) -> [Problem] {
+        groupedByError(refusals).map { error, rows in
+            let named = Set(rows.flatMap(\.row.endpoints))
             let processes = Set(rows.map(\.row.process)).subtracting([""])
             // A connection that several listeners share names no endpoint when it is refused. So the outages of its
             // agent are matched by address.
             let addresses = Set(rows.filter(\.row.endpoints.isEmpty).map(\.row.agent.address))
             let lost = takeOutageEndpoints(from: &outages) { outage in
-                if processes.contains(outage.process) || !endpoints.isDisjoint(with: outage.endpoints) { return true }
+                if processes.contains(outage.process) || !named.isDisjoint(with: outage.endpoints) { return true }
                 return outage.agent.map { addresses.contains($0.address) } ?? false
             }
 
-            let agents = Set(rows.map(\.row.agent))
-            // Any host on the network can cause a refusal. So the problem is critical only if an endpoint has lost its
-            // agent, or the cluster has no agent at all.
-            var problem = Problem(
-                .agentsRefused, subject: error, level: isClusterEmpty || !lost.isEmpty ? .critical : .warning,
-                what: "\(describeAgents(Array(agents))) \(agents.count == 1 ? "is" : "are") refused: \(reason).")
-            problem.endpoints = endpoints.union(lost).sorted()
-            problem.since = rows.map(\.row.since).min()
-
-            let names = problem.endpoints.isEmpty ? "" : " for \(formatNameList(problem.endpoints))"
-            problem.why = "Connection attempts\(names) fail at \(formatNameList(Set(rows.map(\.node)).sorted()))."
-            if reasons.count > 1 { problem.why += " The reasons differ: \(reasons.joined(separator: "; "))." }
-            problem.advice = advice(forRefusal: reason)
-            if TokenFault(text: error) == .invalid, nodes.contains(where: { $0.differing?["upstream.auth"] != nil }) {
-                problem.advice =
-                    "The token may be valid: the nodes differ in upstream.auth or secret_file. Give all the same keys."
-            }
+            let endpoints = named.union(lost).sorted()
+            var problem = makeRefusalWarning(error: error, rows: rows, quoting: endpoints, in: nodes)
+            problem.endpoints = endpoints
+            if isClusterEmpty || !lost.isEmpty { problem.level = .critical }
             return problem
         }
+    }
+
+    /// Any host on the network can cause these refusals, with any endpoint and tenant. So they stay warnings, and quote
+    /// none of its text. They have no `endpoints`, so they explain no outage and no failed request.
+    private static func findStrangerProblems(
+        _ refusals: [RefusalRow], in nodes: [NodeDiagnosticFacts], isKnown: (_ endpoint: String) -> Bool
+    ) -> [Problem] {
+        var anonymous = refusals
+        for index in anonymous.indices {
+            anonymous[index].row.agent = FleetAgent.StableIdentity(address: refusals[index].row.agent.address)
+        }
+        return groupedByError(anonymous).map { error, rows in
+            let endpoints = Set(rows.flatMap(\.row.endpoints)).filter(isKnown).sorted()
+            return makeRefusalWarning(error: error, rows: rows, quoting: endpoints, in: nodes)
+        }
+    }
+
+    private static func makeRefusalWarning(
+        error: String, rows: [RefusalRow], quoting endpoints: [String], in nodes: [NodeDiagnosticFacts]
+    ) -> Problem {
+        // Older nodes report only the error and no detailed reason, so leave those rows out.
+        let reasons = Set(rows.map(\.row.reason)).subtracting([error]).sorted()
+        let reason = reasons.count == 1 ? reasons[0] : error
+
+        let agents = Set(rows.map(\.row.agent))
+        var problem = Problem(
+            .agentsRefused, subject: error, level: .warning,
+            what: "\(describeAgents(Array(agents))) \(agents.count == 1 ? "is" : "are") refused: \(reason).")
+        problem.since = rows.map(\.row.since).min()
+
+        let names = endpoints.isEmpty ? "" : " for \(formatNameList(endpoints))"
+        problem.why = "Connection attempts\(names) fail at \(formatNameList(Set(rows.map(\.node)).sorted()))."
+        if reasons.count > 1 { problem.why += " The reasons differ: \(reasons.joined(separator: "; "))." }
+        problem.advice = advice(forRefusal: reason)
+        if TokenFault(text: error) == .invalid, nodes.contains(where: { $0.differing?["upstream.auth"] != nil }) {
+            problem.advice =
+                "The token may be valid: the nodes differ in upstream.auth or secret_file. Give all the same keys."
+        }
+        return problem
     }
 
     private static func advice(forRefusal reason: String) -> String {

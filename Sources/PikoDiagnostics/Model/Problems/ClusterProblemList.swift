@@ -50,7 +50,8 @@ struct ClusterProblemList: Sendable {
         let covered = Set(crashes.problems.flatMap(\.covered))
         var causes = crashes.problems
         causes += Self.mergePeerProblemsByPort(links.filter { !covered.contains($0.name) })
-        causes += Self.findAgentProblems(in: nodes, now: now, isPartitioned: isPartitioned, massOutage: mass)
+        causes += Self.findAgentProblems(
+            in: nodes, now: now, isPartitioned: isPartitioned, massOutage: mass, isServed: isServed)
         causes += Self.findStandaloneProblems(in: nodes, now: now)
 
         let traffic = AggregatedRequestCounts.aggregate(nodes, of: \.failing) {
