@@ -35,8 +35,8 @@ BLOCKS = [
 
 SSO = """\
 proxy: {public_url: "https://*.piko.example.com"}
-upstream: {auth: {hmac_secret_key: $AGENT_SECRET}}
-login: {issuer: https://accounts.google.com, client_id: piko, client_secret: $LOGIN_SECRET}
+secret_file: /etc/piko/secret
+login: {issuer: https://accounts.google.com, client_id: piko, client_secret: <your client secret>}
 access: [{endpoints: ["*"], allow: ["*@example.com"]}]
 """
 # By the first line of a block: the command that reads the file, and what the file has before the block is pasted.
@@ -91,8 +91,10 @@ def paste(block: str, file: str) -> str:
 def test_the_program_accepts_the_yaml_block(block: str, tmp_path: pathlib.Path, authority: Authority) -> None:
     name = block.partition("\n")[0]
     assert name in FILES, "begin the block with a comment that names its file"
-    command = f"{FILES[name][0]} --config.path piko.yaml --config.expand-env"
-    text = paste(block, FILES[name][1])
+    command = f"{FILES[name][0]} --config.path piko.yaml"
+    if "--config.expand-env" in block:  # the systemd units lack this flag
+        command += " --config.expand-env"
+    text = re.sub(r"<[\w' ]+ secret>", os.urandom(32).hex(), paste(block, FILES[name][1]))
     (tmp_path / "secret").write_text(os.urandom(32).hex())
     text = text.replace("/etc/piko/secret", "secret")
     identity = authority.identity("DNS:localhost,DNS:piko.example.com,DNS:*.piko.example.com,DNS:shop.example.com")

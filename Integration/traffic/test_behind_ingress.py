@@ -46,11 +46,23 @@ def test_an_open_upstream_port_is_in_the_log_and_among_the_problems(piko):
     assert [one["level"] for one in eventually(problems)] == ["soon"]
 
 
-def test_the_example_for_an_ingress_has_no_warning(piko):
-    secrets = {"CLIENT_SECRET": f"{SECRET} 1", "AGENT_SECRET": f"{SECRET} 2"}
-    example = ROOT / "docker/ingress/piko.yaml"
-    check = piko.run("server", "--config.path", example, "--config.expand-env", "--config.check", env=secrets)
+@pytest.mark.plain("the example has no certificates")
+@pytest.mark.tokenless("the example has its own secret")
+def test_the_example_for_an_ingress_is_private_and_adds_a_tenant(piko, service, tmp_path):
+    """As the systemd unit starts it: without variables."""
+    assert piko.run("server", "init", tmp_path).child.returncode == 0
+    text = (ROOT / "docker/ingress/piko.yaml").read_text()
+    config = ["--config.path", tmp_path / "server.yaml"]
+    config[1].write_text(text.replace("/etc/piko", str(tmp_path)).replace("/var/lib/piko", f"{tmp_path}/state"))
+    check = piko.run("server", *config, "--config.check")
     assert (check.child.returncode, check.log) == (0, "")
+
+    node = piko.server(*config)
+    admin, client = (piko.run("token", *words, *config).out.strip() for words in (["admin"], ["client", "acme-*"]))
+    added = fetch(node.admin, "admin", "/tenants/acme", "PUT", [bearer(admin)], b"{}")
+    piko.agent("http", node.upstream_url, "acme-web", service.addr, "--connect.token", json.loads(added.body)["token"])
+    eventually(lambda: fetch(node.proxy, "acme-web", headers=[bearer(client)]).body == b"hello")
+    assert fetch(node.proxy, "acme-web").status == 401
 
 
 def test_a_device_keeps_its_name_when_its_load_balancer_becomes_trusted(piko, tmp_path):
