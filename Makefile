@@ -209,7 +209,7 @@ dist-program: RELR := --pack-dyn-relocs=relr
 dist-program:
 	@scripts/install-deps sysroot
 	@scripts/static/sysroot $(NATIVE) $(DIST)/sysroot
-	@CC=clang scripts/static/libraries $(STATIC) $(DIST)/sysroot
+	@scripts/static/libraries $(STATIC) $(DIST)/sysroot
 	@rm -f $(DIST)/build/release/piko
 	@$(RELEASE) --product piko --scratch-path $(DIST)/build --sdk $(DIST)/sysroot \
 		-Xswiftc -sysroot -Xswiftc $(DIST)/sysroot -Xlinker --reproduce=$(DIST)/link.tar
