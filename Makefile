@@ -2,6 +2,8 @@
 # The project's commands. Each installs what it needs first. CI runs exactly `make test`.
 
 SWIFT ?= swift
+# Swift 6.4 has another default. The scripts rely on the folders of this one, and on its static linking.
+BUILD := $(SWIFT) build --build-system native
 PIKO := .build/release/piko
 STATIC := .build/static
 # The program of a release for this machine's processor, and what it is made from.
@@ -22,7 +24,7 @@ IS_INCREMENTAL := $(shell grep -sL -e -wmo .build/tests/debug.yaml)
 # A folder of its own, because SwiftPM lets only one build at a time into each.
 TESTS := --scratch-path .build/tests $(if $(IS_INCREMENTAL),,$(WHOLE_MODULES))
 # The XCTest half of a test run has no tests here.
-TEST := $(SWIFT) test --quiet --disable-xctest $(DEBUG)
+TEST := $(SWIFT) test --build-system native --quiet --disable-xctest $(DEBUG)
 # UBSan reaches the C targets only, through -Xcc; its runtime is part of ASan's.
 UBSAN := -Xcc -fsanitize=undefined -Xcc -fno-sanitize-recover=undefined
 ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan $(WHOLE_MODULES)
@@ -40,14 +42,14 @@ LINK = --gc-sections --icf=all $(RELR) --no-export-dynamic --wrap=getaddrinfo \
 	--no-warn-symbol-ordering \
 	-T$(CURDIR)/scripts/static/sections.ld \
 	$(foreach name,program resolver openssl,$(CURDIR)/$(STATIC)/$(name).o)
-RELEASE = $(SWIFT) build -c release -debug-info-format none --static-swift-stdlib --disable-local-rpath \
+RELEASE = $(BUILD) -c release -debug-info-format none --static-swift-stdlib --disable-local-rpath \
 	--pkg-config-path $(CURDIR)/$(STATIC) -Xswiftc -enforce-exclusivity=unchecked -Xswiftc -use-ld=lld \
 	-Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections \
 	-Xswiftc -Xclang-linker -Xswiftc -static-pie $(foreach option,$(LINK),-Xlinker $(option))
 
 section = @printf '\n==== %s\n' "$(1)"
 # Builds a product for the tests. The compiler remarks on each whole module that it is not incremental.
-compile = @bash -o pipefail -c '$(SWIFT) build --quiet $(DEBUG) $(TESTS) --product $(1) 2>&1 | sed /^remark:/d'
+compile = @bash -o pipefail -c '$(BUILD) --quiet $(DEBUG) $(TESTS) --product $(1) 2>&1 | sed /^remark:/d'
 
 .PHONY: help run build programs processes test test-processes test-unit test-symbols test-check compiled changed \
 	test-all portable check unit engine integration fuzz sanitizers player docs bench dist dist-program arm64 emulated clean
@@ -73,7 +75,7 @@ run: build
 build:
 	@scripts/install-deps build
 ifeq ($(shell uname -s),Darwin)
-	@$(SWIFT) build -c release -debug-info-format none -Xswiftc -enforce-exclusivity=unchecked --product piko
+	@$(BUILD) -c release -debug-info-format none -Xswiftc -enforce-exclusivity=unchecked --product piko
 else
 	@scripts/static/libraries $(STATIC)
 	@rm -f $(PIKO)
@@ -168,10 +170,10 @@ portable: programs
 
 sanitizers:
 	$(call section,unit tests under AddressSanitizer and UndefinedBehaviorSanitizer)
-	$(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(ASAN)
+	$(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(ASAN)
 	export UBSAN_OPTIONS=print_stacktrace=1; $(call suite,$(ASAN))
 	$(call section,the engine under ThreadSanitizer)
-	PIKO_TEST_TARGET=PikoEngineTests $(SWIFT) build --quiet --product pikoPackageTests $(DEBUG) $(TSAN)
+	PIKO_TEST_TARGET=PikoEngineTests $(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(TSAN)
 	PIKO_TEST_TARGET=PikoEngineTests $(TEST) $(TSAN) --skip-build
 	Tests/EngineC/run tsan
 
@@ -181,7 +183,7 @@ PLAYER_SECONDS ?= 1200
 SEED ?= $(shell date +%s)
 player:
 	$(call section,the player with AddressSanitizer)
-	$(SWIFT) build --product piko $(DEBUG) $(ASAN)
+	$(BUILD) --product piko $(DEBUG) $(ASAN)
 	cd Integration && PIKO_BIN=$(CURDIR)/.build-asan/debug/piko UBSAN_OPTIONS=print_stacktrace=1 \
 		ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0 $(CURDIR)/.venv/bin/python -m player $(SEED) $(PLAYER_SECONDS)
 

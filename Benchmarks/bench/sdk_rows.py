@@ -62,7 +62,7 @@ def wait_echo(stage, chain, tries=50):
 
 
 def build():
-    run("swift", "build", "-c", "release", "--package-path", PACKAGE)
+    run("swift", "build", "--build-system", "native", "-c", "release", "--package-path", PACKAGE)
 
 
 def throughput(plan, stage, alternate):

@@ -24,7 +24,8 @@ def export(commit: str, name: str) -> Path:
 
 
 def build(folder: Path) -> str:
-    subprocess.run(["swift", "build", "--product", "piko", "-debug-info-format", "none"], cwd=folder, check=True)
+    command = ["swift", "build", "--build-system", "native", "--product", "piko", "-debug-info-format", "none"]
+    subprocess.run(command, cwd=folder, check=True)
     return str(folder / ".build" / "debug" / "piko")
 
 

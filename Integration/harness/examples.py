@@ -18,6 +18,7 @@ def build_package(package, program, folder):
     # SwiftPM reads all manifests again when a variable has changed, as this one does with every test.
     env = {key: value for key, value in os.environ.items() if key != "PYTEST_CURRENT_TEST"}
     command = ["swift", "build", "--package-path", package, "--scratch-path", folder, "--product", program]
+    command += ["--build-system", "native"]
     # Without the first flag, SwiftPM could reuse the build plan of another package in the folder.
     command += ["--disable-build-manifest-caching", "-debug-info-format", "none", "--disable-index-store"]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,

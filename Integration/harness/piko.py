@@ -30,7 +30,7 @@ def binary(command=""):
     for kind in ("release", "debug"):
         if (path := ROOT / ".build" / kind / "piko").exists():
             return path
-    raise FileNotFoundError("no piko: build it (swift build -c release) or set PIKO_BIN")
+    raise FileNotFoundError("no piko: build it (make build) or set PIKO_BIN")
 
 
 def changeable():

@@ -27,7 +27,7 @@ def test_make_build_installs_the_missing_libraries_with_homebrew_and_links_them(
     assert result.returncode == 0, result.stderr
     install, swift = (tmp_path / "commands").read_text().splitlines()
     assert install == "brew install libuv libyaml"
-    assert swift.startswith("swift build -c release") and "static" not in swift
+    assert swift.startswith("swift build --build-system native -c release") and "static" not in swift
 
 
 def test_make_build_asks_for_homebrew(tmp_path: pathlib.Path) -> None:
