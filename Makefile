@@ -56,7 +56,7 @@ compile = @bash -o pipefail -c '$(BUILD) --quiet $(DEBUG) $(TESTS) --product $(1
 
 help:
 	@echo "make run        install what is missing, build, show a request through a tunnel"
-	@echo "make build      the program, $(PIKO)"
+	@echo "make build      the optimized program, $(PIKO)"
 	@echo "make changed    the tests that your change can break"
 	@echo "make test       every behaviour once; what CI runs"
 	@echo "make test-all   also TLS and tokens everywhere with 16 loops, sanitizers, long faults, measurements"
@@ -66,9 +66,17 @@ help:
 	@echo "make dist       the files of a release in .build/dist: archive, .deb, .rpm, checksums; ARCH=arm64 for ARM"
 	@echo "make clean      remove what was built"
 
-run: build
+# Uses the build of `make test`, unless the optimized program is up to date.
+run:
 	@scripts/install-deps run
+ifeq ($(shell find Package.swift Sources scripts/static -newer $(PIKO) 2>&1 | sed 1q),)
+	@echo "Running the optimized program, $(PIKO)."
 	@scripts/demo
+else
+	@echo "Building and running the unoptimized program. For real use, run 'make build'."
+	$(call compile,piko)
+	@$(FAST) scripts/demo
+endif
 
 # macOS has no static programs, so this one needs the libraries of Homebrew.
 # On Linux, SwiftPM does not know the libraries, so the old program is removed to make it link again.

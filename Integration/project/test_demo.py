@@ -71,6 +71,7 @@ def curl(*words):
 
 
 def test_the_printed_address_reaches_the_service(demo):
+    assert "200 OK" in demo.story and "hello from behind the tunnel" in "".join(demo.story)
     assert json.loads(curl(f"{demo.page}/any/path"))["path"] == "/any/path"
     assert json.loads(curl("-d", "body", demo.page))["method"] == "POST"
 
