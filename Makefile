@@ -93,6 +93,7 @@ endif
 # Integration tests mostly wait, so the unit tests are compiled beside them. The tests in C start at once, while the
 # program is built.
 test:
+	@scripts/check-machine
 	@scripts/install-deps build
 	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-symbols engine
 test-processes: programs test-check

@@ -13,13 +13,13 @@ pytestmark = [pytest.mark.plain("no program runs"), pytest.mark.tokenless("no pr
 RECORD = 'echo "${0##*/} $*" >>"${0%/*}/commands"'
 
 
-def build(folder: pathlib.Path, **programs: str) -> subprocess.CompletedProcess:
+def build(folder: pathlib.Path, target: str = "build", **programs: str) -> subprocess.CompletedProcess:
     for name, text in {"uname": "echo Darwin", "swift": RECORD, **programs}.items():
         (folder / name).write_text(f"#!/bin/sh\n{text}\n")
         (folder / name).chmod(0o755)
     # Without SWIFT and MAKEFLAGS, which could name the real compiler.
     env = {"PATH": f"{folder}:{os.defpath}"}
-    return subprocess.run(["make", "build"], cwd=ROOT, env=env, capture_output=True, text=True, timeout=30, check=False)
+    return subprocess.run(["make", target], cwd=ROOT, env=env, capture_output=True, text=True, timeout=30, check=False)
 
 
 def test_make_build_installs_the_missing_libraries_with_homebrew_and_links_them(tmp_path: pathlib.Path) -> None:
@@ -33,4 +33,10 @@ def test_make_build_installs_the_missing_libraries_with_homebrew_and_links_them(
 def test_make_build_asks_for_homebrew(tmp_path: pathlib.Path) -> None:
     result = build(tmp_path)
     assert result.returncode != 0 and "install Homebrew" in result.stderr
+    assert not (tmp_path / "commands").exists()
+
+
+def test_make_test_without_root_builds_nothing_and_names_a_container(tmp_path: pathlib.Path) -> None:
+    result = build(tmp_path, "test", id="echo 501")
+    assert result.returncode != 0 and "needs root" in result.stderr and "docker run" in result.stderr
     assert not (tmp_path / "commands").exists()
