@@ -14,7 +14,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
     ("file", "wanted", "unwanted"),
     [
         ("Sources/PikoCore/Sites/SiteTable.swift", "SiteTableTests", "HTTPDateTests"),
-        ("Sources/PikoDiagnostics/Web/lists.js", "Integration/operations/test_pages.py", "Integration/tcp/test_tcp.py"),
+        ("Sources/PikoDiagnostics/Web/lists.js", "Integration/operations", "Integration/tcp"),
+        ("Sources/PikoControl/Tunnels/TunnelUpstreams.swift", "Integration/routing", "HTTPDateTests"),
         ("Tests/PikoCoreTests/HTTP/HTTPDateTests.swift", "HTTPDateTests", "SiteTableTests"),
         ("Tests/PikoClusterTests/Model/SimulatedCluster.swift", "GossipClusterTests", "HTTPDateTests"),
         ("Tests/EngineC/test_timer.c", "timer", "tls"),
