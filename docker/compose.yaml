@@ -7,21 +7,22 @@ name: piko
 
 x-piko: &piko
   image: ${PIKO_IMAGE:-localhost/piko}
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
   read_only: true
   cap_drop: [ALL]
   stop_grace_period: 70s
   restart: unless-stopped
 
+x-node: &node
+  <<: *piko
+  command: server --cluster.join node-1,node-2,node-3
+  healthcheck:
+    test: [CMD, /piko, server, status, cluster, node, local]
+    interval: 10s
+
 services:
-  node-1: &node
-    <<: *piko
-    command: server --cluster.join node-1,node-2,node-3
-    healthcheck:
-      test: [CMD, /piko, server, status, cluster, node, local]
-      interval: 10s
+  node-1:
+    <<: *node
+    build: {context: .., dockerfile: docker/Dockerfile}  # only here: parallel builds of one image collide
   node-2: *node
   node-3: *node
 

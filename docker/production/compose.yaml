@@ -7,9 +7,6 @@ name: piko-production
 
 x-node: &node
   image: ${PIKO_IMAGE:-localhost/piko}
-  build:
-    context: ../..
-    dockerfile: docker/Dockerfile
   command: server --config.path /etc/piko/server.yaml --config.expand-env --secret-file /run/secrets/secret
   secrets: [secret, login_client_secret, proxy_keys, upstream_keys, admin_keys, gossip_keys]
   read_only: true
@@ -39,6 +36,7 @@ x-settings: &settings
 services:
   node-1:
     <<: *node
+    build: {context: ../.., dockerfile: docker/Dockerfile}  # only here: parallel builds of one image collide
     environment: {<<: *settings, NODE_ID: node-1, NODE_ADDRESS: 172.29.80.11}
     networks: {cluster: {ipv4_address: 172.29.80.11}}
     ports: ["127.0.0.1:8002:8002"]
