@@ -47,6 +47,12 @@ def test_a_file_without_settings_is_refused_beside_the_secret(run, file, content
     assert run(*check, "--secret-file", "secret").code == 0
 
 
+@pytest.mark.parametrize("key", ["hmac_secret_key: $CLIENT_SECRET", "hmac_secret_keys: [$CLIENT_SECRET]"])
+def test_the_name_of_a_variable_is_no_secret(run, file, key):
+    config = file(f"proxy:\n  auth:\n    {key}\n")
+    assert "--config.expand-env" in run("server", "--config.path", config, "--config.check-start").error
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_init_uses_a_secret_as_an_editor_has_saved_it(run, file, encoding):
     file(f"# from node 1\r\n\r\n {SECRET} \r\n".encode(encoding), "secret")
