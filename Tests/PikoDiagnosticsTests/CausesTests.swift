@@ -94,7 +94,8 @@ import Testing
     @Test func aRefusalWithoutASignatureExplainsAnOutageOnlyIfItsProcessIsKnown() {
         func list(process: String) -> [Problem] {
             let refusals = zip(["shop", "foreign"], [UInt64(5), 1]).map {
-                Self.event(.refused(reason: "invalid token"), $0, ago: $1, name: "", tenant: "foreign", process: process)
+                Self.event(
+                    .refused(reason: "invalid token"), $0, ago: $1, name: "", tenant: "foreign", process: process)
             }
             return Self.list([Self.event(.broke(opened: 0))] + refusals, failing: ["shop"])
         }
