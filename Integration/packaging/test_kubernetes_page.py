@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 from harness.certificates import Authority
-from harness.helm import AGENTS, Helm, agent_check, nodes, server_check
+from harness.helm import AGENTS, CHART, Helm, agent_check, nodes, objects, server_check
 from harness.piko import ROOT, binary
 
 pytestmark = [
@@ -79,3 +79,35 @@ def test_the_commands_use_values_that_exist(helm: Helm) -> None:
     assert len(commands) > 5
     flags = [re.findall(r"--set=\S+", command.replace("--set ", "--set=")) for command in commands]
     assert nodes(helm.template(*[flag for command in flags for flag in command]))
+
+
+def test_grpc_has_a_backend_with_http2_and_other_requests_do_not(helm: Helm) -> None:
+    values = [VALUES["piko"], SECRET, VALUES["gateway"]]
+    items = helm.template(values=values)
+    backends = [rule["backendRefs"][0]["name"] for rule in items["HTTPRoute", "web-piko-proxy"]["spec"]["rules"]]
+    protocols = [items["Service", name]["spec"]["ports"][0].get("appProtocol") for name in backends]
+    assert protocols == [None, "kubernetes.io/h2c"]
+    assert "gateway.grpc: expected false" in helm.refuse([*values, "tls: {proxy: {existingSecret: web, serverName: web}}"])
+
+
+@pytest.mark.parametrize("platform", ["envoy", "gke"])
+def test_the_policies_for_a_gateway_cover_all_routes(
+    helm: Helm, tmp_path: pathlib.Path, authority: Authority, platform: str
+) -> None:
+    values = [VALUES["piko"], SECRET, VALUES["gateway"], (CHART / f"values-{platform}-gateway.yaml").read_text()]
+    items = objects(helm.run("template", "piko", CHART, values=values).stdout)
+    assert server_check(items, authority.identity(), tmp_path).returncode == 0
+    for route in (items["HTTPRoute", "piko-proxy"], items["HTTPRoute", "piko-upstream"]):
+        if platform == "envoy":
+            [selector] = items["BackendTrafficPolicy", "piko"]["spec"]["targetSelectors"]
+            assert selector["matchLabels"].items() <= route["metadata"]["labels"].items()
+        else:
+            targets = {items[kind, "piko"]["spec"]["targetRef"]["name"] for kind in ("HealthCheckPolicy", "GCPBackendPolicy")}
+            assert targets == {rule["backendRefs"][0]["name"] for rule in route["spec"]["rules"]}
+
+
+@pytest.mark.parametrize(("chart", "values"), [(CHART, [VALUES["piko"], SECRET]), (AGENTS, [VALUES["agents"]])])
+def test_the_values_for_openshift_leave_all_ids_to_it(helm: Helm, chart: pathlib.Path, values: list[str]) -> None:
+    assert "'runAsUser': 65532" in str(helm.template(chart=chart, values=values))
+    text = str(helm.template(chart=chart, values=[*values, (chart / "values-openshift.yaml").read_text()]))
+    assert "'runAsNonRoot': True" in text and not re.search("runAsUser|runAsGroup|fsGroup", text)

@@ -150,6 +150,8 @@ gateway:
   # Whether the routes turn off the gateway's request timeout with `timeouts`. Set false if your gateway refuses that
   # field. Default: false if the cluster has the gateway APIs of GKE or AWS and no Envoy Gateway, otherwise true.
   timeouts: null
+  # Routes gRPC requests to the service RELEASE-grpc, which the gateway reaches with HTTP/2. Not with tls.proxy.
+  grpc: false
 
 # A volume for each node, for state that must survive a restart of the whole cluster: certificates and revocations.
 persistence:

@@ -96,6 +96,37 @@ spec:
       # Some controllers end answers after 15 seconds without this.
       timeouts: {request: 0s}
       {{- end }}
+    {{- if and $.Values.gateway.grpc (eq $route.port "proxy") }}
+    # Not a GRPCRoute: it could not share these host names, and would bypass the policies of this route.
+    - matches:
+        {{- range list "" "+proto" "+json" }}
+        - headers: [{name: content-type, value: application/grpc{{ . }}}]
+        {{- end }}
+      backendRefs:
+        - name: {{ include "piko.nameOf" (list $ "grpc") }}
+          port: {{ $.Values.server.proxyPort }}
+      {{- if include "piko.routeTimeouts" $ }}
+      timeouts: {request: 0s}
+      {{- end }}
+    {{- end }}
 {{- end }}
+{{- end }}
+{{- if .Values.gateway.grpc }}
+{{- if include "piko.speaksTLS" . }}
+{{- fail "gateway.grpc: expected false, since it sends HTTP/2 without TLS and tls.proxy is set" }}
+{{- end }}
+---
+# The proxy port again, as HTTP/2. All other requests stay on HTTP/1.1, which WebSockets need.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "piko.nameOf" (list . "grpc") }}
+  labels:
+    {{- include "piko.labels" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "piko.selectorLabels" . | nindent 4 }}
+  ports:
+    - {name: grpc, port: {{ .Values.server.proxyPort }}, targetPort: proxy, appProtocol: kubernetes.io/h2c}
 {{- end }}
 {{- end }}
