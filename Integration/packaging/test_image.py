@@ -3,12 +3,14 @@
 
 import json
 import pathlib
+import re
 import shutil
 import subprocess
 
 import pytest
 
-from harness.piko import Piko, binary
+from harness.piko import ROOT, Piko, binary
+from harness.usage import eventually
 from peer.client import fetch
 
 pytestmark = [
@@ -80,6 +82,34 @@ def test_containers_without_capabilities_serve_a_request(contained, service):
     contained.agent("http", f"http://localhost:{node.upstream.rpartition(':')[2]}", "web", service.addr)
     contained.until(node, lambda: node.listeners("web") == 1)
     assert fetch(node.proxy, "web").status == 200
+
+
+@pytest.mark.slow
+def test_the_off_switch_of_the_manual_works_and_survives_a_new_container(containers, image, piko, service, tmp_path):
+    page = (ROOT / "docs/security/customer-security-team.md").read_text()
+    script = re.search(r"```sh\n(docker run .*?)```", page, re.DOTALL)[1].replace("\\\n", "")
+    node = piko.server()
+    name = f"piko-agent-{node.proxy.rpartition(':')[2]}"
+    script = script.replace("piko-agent", name).replace(" piko agent start", f" --network host {image} agent start")
+    start, disable = (f"cd {tmp_path}; {line}" for line in script.replace("docker ", "podman ").splitlines())
+    (tmp_path / "acme.token").write_text("issued")
+    (tmp_path / "agent.yaml").write_text(json.dumps({
+        "connect": {"url": node.upstream_url, "token_file": "acme.token"},
+        "listeners": [{"endpoint_id": "web", "addr": service.addr}]}))
+    try:
+        containers.run("sh", "-c", start)
+        eventually(lambda: fetch(node.proxy, "web").status == 200)
+        assert "applied by process 1" in containers.run("sh", "-c", disable)
+        assert fetch(node.proxy, "web").status == 403
+
+        containers.run("podman", "rm", "--force", name)
+        eventually(lambda: not node.listeners("web"))
+        containers.run("sh", "-c", start)
+        eventually(lambda: node.listeners("web"))
+        assert b"disabled by its owner" in fetch(node.proxy, "web").body
+    finally:
+        containers.run("podman", "rm", "--force", "--ignore", name)
+        containers.run("podman", "volume", "rm", "--force", name)
 
 
 @pytest.fixture
