@@ -21,6 +21,11 @@ kind: IngressClass
 metadata: {name: traefik}
 spec: {controller: traefik.io/ingress-controller}
 ---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: traefik}
+spec: {controllerName: traefik.io/gateway-controller}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: middlewares, namespace: traefik}
@@ -48,6 +53,7 @@ spec:
             - --entryPoints.websecure.address=:8443
             - --entryPoints.websecure.http.tls=true
             - --providers.kubernetesIngress
+            - --providers.kubernetesGateway
             - --providers.file.filename=/middlewares/login.yaml
             - --ping
           resources: {requests: {cpu: 100m}}

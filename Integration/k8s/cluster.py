@@ -123,6 +123,18 @@ class Cluster:
     def pods(self, namespace, selector=""):
         return self.get(f"/api/v1/namespaces/{namespace}/pods?labelSelector={selector}")["items"]
 
+    def wait_for_route(self, host, path, status, token=None):
+        """Waits until each pod of Traefik responds with `status`.
+
+        A pod applies changes at most every 2 s, at its own moments. It responds with 404 until it knows a ready backend.
+        """
+
+        def responds(pod):
+            with contextlib.suppress(ssl.SSLCertVerificationError):  # the certificate comes with the route
+                return self.fetch(f"{pod['status']['podIP']}:8443", path, token, host)[0] == status
+
+        eventually(lambda: all(map(responds, self.pods("traefik"))), 30, f"{status} for {host}{path} from each Traefik")
+
     def assign_address(self, namespace, service, address):
         """Does what a cloud does for a Service of the type LoadBalancer."""
         status = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}})
@@ -133,6 +145,8 @@ class Cluster:
     def up(self, is_kept=False):
         assert os.getuid() == 0, "the cluster needs root"
         assert (TOOLS / "complete").exists(), "run scripts/install-deps apps"
+        definitions = sorted(pathlib.Path(os.environ.get("PIKO_GATEWAY_API", "")).resolve().glob("gateway.*.yaml"))
+        assert definitions, "PIKO_GATEWAY_API: expected the folder config/crd/standard of kubernetes-sigs/gateway-api 1.5"
         (self.home / ".kube").mkdir(parents=True)
         (self.directory / "bin").mkdir()
         (self.directory / "bin/piko").symlink_to(os.path.abspath(binary()))
@@ -151,7 +165,7 @@ class Cluster:
         for number, worker in enumerate(self.workers, 1):
             self.start_kubelet(worker, number, kubeconfig)
         self.start_services()
-        self.install_addons()
+        self.install_addons(definitions)
 
     def down(self):
         for machine in (self.outside, *self.workers, self.control):
@@ -243,14 +257,16 @@ class Cluster:
             *(f"--{name}=0" for name in unchanged))
 
     def start_services(self):
-        """What the agents outside expose: a web service on port 3000, and PostgreSQL."""
+        """What the agents outside expose: a web service on port 3000, gRPC on port 3001, and PostgreSQL."""
         self.outside.start("service", *PROGRAMS, "service")
         self.outside.run("install", "-d", "-o", "postgres", "/run/database")
         script = "initdb --no-sync --auth=trust /run/database && exec postgres -D /run/database -k /run/database"
         user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "env", "-C", "/"]
         self.outside.start("database", *user, "sh", "-c", script)
 
-    def install_addons(self):
+    def install_addons(self, definitions):
+        self.kubectl("create", "-f", "-", stdin="\n---\n".join(file.read_text() for file in definitions))
+        self.kubectl("wait", "--for=condition=Established", "customresourcedefinitions", "--all", "--timeout=90s")
         self.kubectl("apply", "-f", pathlib.Path(__file__).with_name("addons.yaml"))
         self.apply(*(self.volume(worker, number) for worker in self.workers for number in range(12)))
         self.assign_address("traefik", "traefik", INGRESS)

@@ -1,19 +1,26 @@
 # SPDX-License-Identifier: MIT
 # What runs on the outside machine. Usage:
-#   programs.py service                              a web service on port 3000; /slow takes a second
+#   programs.py service                              a web service on port 3000, where /slow takes a second; gRPC on 3001
 #   programs.py clients DOMAIN TOKEN-FILE ENDPOINT...  a steady load without retries, until standard input ends
 # The clients print a JSON line for each request. An endpoint that ends in -db gets one psql session through a forward.
+# One that ends in -grpc gets streaming calls on one channel.
 
+import concurrent.futures
 import http.client
 import http.server
 import json
 import os
 import pathlib
+import queue
 import ssl
 import subprocess
 import sys
 import threading
 import time
+
+# By default grpcio restarts its threads in every forked process, which can abort that process before exec.
+os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "false"
+import grpc
 
 
 class Service(http.server.BaseHTTPRequestHandler):
@@ -26,6 +33,15 @@ class Service(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nhello\n")
 
     do_POST = do_GET
+
+
+def serve():
+    repeat = grpc.stream_stream_rpc_method_handler(lambda messages, _: messages)
+    handler = grpc.method_handlers_generic_handler("test", {"repeat": repeat})
+    server = grpc.server(concurrent.futures.ThreadPoolExecutor(4), [handler])
+    server.add_insecure_port("127.0.0.1:3001")
+    server.start()
+    http.server.ThreadingHTTPServer(("127.0.0.1", 3000), Service).serve_forever()
 
 
 def report(endpoint, begin, error):
@@ -50,6 +66,26 @@ def requests(stop, domain, token, endpoint, method, path, keeps_alive):
             connection.close()
 
 
+def calls(stop, domain, token, endpoint):
+    """Each message waits for the echo of the previous one, so a call needs full duplex on every hop."""
+    trust = grpc.ssl_channel_credentials(pathlib.Path(os.environ["SSL_CERT_FILE"]).read_bytes())
+    with grpc.secure_channel(f"{endpoint}.{domain}:443", trust, [("grpc.enable_retries", 0)]) as channel:
+        while not stop.is_set():
+            begin, outbox, echoes = time.time(), queue.Queue(), []
+            metadata = [("authorization", f"Bearer {pathlib.Path(token).read_text().strip()}")]
+            call = channel.stream_stream("/test/repeat")(iter(outbox.get, None), timeout=15, metadata=metadata)
+            try:
+                for message in (b"one", b"two", None):
+                    time.sleep(0.1)
+                    outbox.put(message)
+                    echoes.append(next(call, None))
+                error = None if echoes == [b"one", b"two", None] else f"received {echoes}"
+            except grpc.RpcError:
+                outbox.put(None)
+                error = f"{call.code()} {call.details()}"
+            report(endpoint, begin, error)
+
+
 def queries(stop, domain, token, endpoint):
     """The sequence belongs to the session, so a new session or a repeated query would show."""
     forward = ["piko", "forward", endpoint, f"--connect.url=https://{domain}", f"--connect.token-file={token}"]
@@ -72,7 +108,9 @@ def queries(stop, domain, token, endpoint):
 
 def clients(domain, token, first, *others):
     jobs = [(requests, first, "GET", "/", False), (requests, first, "POST", "/", True), (requests, first, "POST", "/slow", True)]
-    jobs += [(queries, name) if name.endswith("-db") else (requests, name, "POST", "/", True) for name in others]
+    for name in others:
+        work = {"db": queries, "grpc": calls}.get(name.rpartition("-")[2])
+        jobs.append((work, name) if work else (requests, name, "POST", "/", True))
     stop = threading.Event()
     for work, *arguments in jobs:
         threading.Thread(target=work, args=(stop, domain, token, *arguments)).start()
@@ -82,6 +120,6 @@ def clients(domain, token, first, *others):
 
 if __name__ == "__main__":
     if sys.argv[1] == "service":
-        http.server.ThreadingHTTPServer(("127.0.0.1", 3000), Service).serve_forever()
+        serve()
     else:
         clients(*sys.argv[2:])

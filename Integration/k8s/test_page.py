@@ -6,6 +6,7 @@ import concurrent.futures
 import contextlib
 import json
 import re
+import socket
 import time
 import urllib.parse
 
@@ -27,6 +28,11 @@ SERVERS = "app.kubernetes.io/name=piko"
 
 def visit(kubernetes, endpoint, token):
     return kubernetes.fetch(f"{INGRESS}:443", "/", token, f"{endpoint}.{DOMAIN}")[0]
+
+
+def wait_for_routes(kubernetes):
+    kubernetes.wait_for_route(f"any.{DOMAIN}", "/", 401)
+    kubernetes.wait_for_route(DOMAIN, "/piko/v1/upstream/any", 401)
 
 
 def servers(kubernetes):
@@ -106,6 +112,7 @@ def test_install_makes_one_private_cluster_on_three_machines(kubernetes, reader)
     assert len({pod["spec"]["nodeName"] for pod in servers(kubernetes)}) == 3
 
     policies.enforce(kubernetes, "piko", "piko")
+    wait_for_routes(kubernetes)
     tokens = {kind: reader.shell(f"admin token {kind}").strip() for kind in ("agent '*'", "client '*'", "admin")}
     doors = {
         "agent '*'": (f"{INGRESS}:443", "/piko/v1/upstream/any", DOMAIN),
@@ -226,14 +233,14 @@ def test_prometheus_sees_what_the_alerts_and_the_dashboard_query(kubernetes, rea
 def test_a_login_of_the_ingress_does_not_apply_to_agents(kubernetes, reader):
     annotations = json.dumps({"traefik.ingress.kubernetes.io/router.middlewares": "login@file"})
     reader.shell(f"helm upgrade piko ./charts/piko --reuse-values --set-json 'ingress.annotations={annotations}'")
-    eventually(lambda: visit(kubernetes, "my-app", reader.token("ann")) == 401, 30, "Traefik asks clients to log in")
+    kubernetes.wait_for_route(f"my-app.{DOMAIN}", "/", 401, reader.token("ann"))
     reader.shell("""
         admin token agent late > late.token
         timeout 60 piko agent http late 3000 --connect.url https://piko.example.com --connect.token-file late.token &
         until admin server status agents | grep ^late; do kill -0 $!; done
         kill $!""")
     reader.shell("helm rollback piko")
-    eventually(lambda: visit(kubernetes, "my-app", reader.token("ann")) == 200, 30, "Traefik passes clients again")
+    kubernetes.wait_for_route(f"my-app.{DOMAIN}", "/", 200, reader.token("ann"))
 
 
 def test_scaling_up_and_down_loses_nothing(kubernetes, reader, traffic):
@@ -291,3 +298,54 @@ def test_the_cluster_is_back_soon_after_all_pods_are_deleted(kubernetes, reader,
     assert joined < 5 and failing < 20
     assert "acme-db" not in {row["endpoint"] for row in lost}, "the psql session resumes"
     assert "globex" in reader.shell("admin server tenant list")
+
+
+def test_a_rolling_restart_behind_a_gateway_loses_nothing(kubernetes, reader):
+    # Traefik responds with 401 while it still uses the Ingress, so a 200 proves that it uses the Gateway.
+    reader.shell("kubectl annotate ingress piko traefik.ingress.kubernetes.io/router.middlewares=login@file")
+    kubernetes.wait_for_route(f"my-app.{DOMAIN}", "/", 401, reader.token("ann"))
+    reader.follow("The Gateway API")
+    assert not kubernetes.get("/apis/networking.k8s.io/v1/namespaces/piko/ingresses")["items"]
+    kubernetes.wait_for_route(f"my-app.{DOMAIN}", "/", 200, reader.token("ann"))
+    reader.shell("""
+        piko agent http acme-grpc 3001 --upstream-protocol h2c \\
+            --connect.url https://piko.example.com --connect.token-file acme.token &
+        until admin server status agents | grep ^acme-grpc; do kill -0 $!; done""")
+
+    policies.enforce(kubernetes, "piko", "piko")
+    before = identities(kubernetes)
+    with Traffic(kubernetes, DOMAIN, "ann.token", "my-app", "hello", "shop", "acme-db", "acme-grpc") as traffic:
+        reader.shell("kubectl rollout restart statefulset/piko; kubectl rollout status statefulset/piko")
+    assert not traffic.lost() and not identities(kubernetes) & before
+    assert OUTSIDE in reader.shell("admin server status agents -o json"), "piko sees the address behind the gateway"
+
+
+def test_a_customer_switches_off_a_listener_and_then_the_agents(kubernetes, reader):
+    def set_listener(**more):
+        listeners = [{"endpoint_id": "wiki", "addr": "shop:8080", **more}]
+        listeners.append({"endpoint_id": "raw", "addr": "shop:8080", "protocol": "tcp"})
+        reader.shell(f"helm upgrade piko-agent ./charts/piko-agent --reuse-values --set-json 'listeners={json.dumps(listeners)}'")
+
+    def is_served():
+        with contextlib.suppress(OSError):
+            session.sendall(b"HEAD / HTTP/1.1\r\nHost: shop\r\n\r\n")
+            return session.recv(4096).startswith(b"HTTP/1.1 200")
+
+    for enabled, status in ((True, 200), (False, 403)):
+        set_listener(enabled=enabled)
+        eventually(lambda status=status: visit(kubernetes, "wiki", reader.token("ann")) == status, 60, f"status {status}")
+
+    # An open session keeps an agent serving for its whole grace period, unless the commands cut that short.
+    reader.shell("""
+        timeout 90 piko forward tcp 3002 raw --connect.url https://piko.example.com --connect.token-file ann.token &
+        curl -f --retry 10 --retry-connrefused http://127.0.0.1:3002/""")
+    page = (ROOT / "docs/security/customer-security-team.md").read_text()
+    with kubernetes.outside.within(lambda: socket.create_connection(("127.0.0.1", 3002), 3)) as session:
+        assert is_served()
+        begin = time.time()
+        reader.shell(re.search(r"```sh\n(kubectl .*?)```", page, re.DOTALL)[1])
+        print(f"the agents stopped in {time.time() - begin:.1f} s")
+        assert time.time() - begin < 20 and not is_served()
+    assert not kubernetes.pods("piko", "app.kubernetes.io/instance=piko-agent")
+    set_listener()
+    eventually(lambda: visit(kubernetes, "wiki", reader.token("ann")) == 200, 60, "the agents are back")
