@@ -66,33 +66,39 @@ extension PikoError {
 
     /// - Parameter place: the server's URL.
     init(_ failure: DialFailure, at url: String) {
-        switch failure {
+        switch failure.reason {
         case .token(let text): self.init(.configuration, text)
-        case .refused(let status, let text) where IntermediaryResponse.isIntermediaryText(text):
-            let message = "\(url) responded with status \(status): \(text)"
+        case .refused(let refusal): self.init(refusal, at: url)
+        case .unsupported: self.init(.refused, "\(url) refused the connection: \(failure)")
+        case .malformed, .invalidUpgrade:
+            self.init(.refused, "\(url) is not a piko server: \(failure); expected the URL of its ports")
+        case .transport, .proxy: self.init(.unreachable, "cannot reach \(url): \(failure)\(Self.advice(failure))")
+        }
+    }
+
+    private init(_ refusal: Refusal, at url: String) {
+        switch (refusal.status, refusal.reason) {
+        case (let status, .foreign(let kind)) where kind != .blank:
+            let message = "\(url) responded with status \(status): \(refusal.text)"
             switch status {
             case 401: self.init(.unauthorized, message)
             case 502...504: self.init(.unreachable, message)
             default: self.init(.refused, message)
             }
-        case .refused(status: 401, let text):
-            self.init(
-                .unauthorized,
-                "\(url) refused the token: \(text.isEmpty ? "status 401" : text); pass a valid one as Piko(url:token:)")
-        case .refused(status: 502, let text) where text == String(describing: ProxyError.noUpstreams.text):
+        case (401, _):
+            let text = refusal.isForeign ? "status 401" : refusal.text
+            self.init(.unauthorized, "\(url) refused the token: \(text); pass a valid one as Piko(url:token:)")
+        case (502, .proxy(.noUpstreams)) where !refusal.hasSurprisingCause:
             self.init(.noListener, "nothing serves this endpoint now; start its agent or listener")
-        case .refused(status: 502...504, _):
-            self.init(.unreachable, "\(url) cannot reach the service: \(failure); check the endpoint's agent")
-        case .refused(status: 404, _):
-            self.init(.refused, "\(url) is not a piko server: status 404; expected the URL of its ports")
-        case .refused, .unsupported: self.init(.refused, "\(url) refused the connection: \(failure)")
-        case .malformed: self.init(.refused, "\(url) is not a piko server: \(failure); expected the URL of its ports")
-        case .transport, .proxy: self.init(.unreachable, "cannot reach \(url): \(failure)\(Self.advice(failure))")
+        case (502...504, _):
+            self.init(.unreachable, "\(url) cannot reach the service: \(refusal); check the endpoint's agent")
+        case (404, _): self.init(.refused, "\(url) is not a piko server: status 404; expected the URL of its ports")
+        default: self.init(.refused, "\(url) refused the connection: \(refusal)")
         }
     }
 
     private static func advice(_ failure: DialFailure) -> String {
-        guard case .transport(let error) = failure else { return "; check the proxy in the environment or the options" }
+        guard let error = failure.transportError else { return "; check the proxy in the environment or the options" }
         return switch error.cause {
         case .name: "; check the host name"
         case .refused: "; check the port, and whether the server runs"

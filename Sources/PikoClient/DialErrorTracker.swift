@@ -39,15 +39,15 @@ extension AgentError {
 
     /// Returns nil if a node refused the agent, because the node knows that reason already.
     fileprivate init?(_ failure: DialFailure) {
-        switch failure {
+        switch failure.reason {
         case .transport(let error): self.init(.serverDial, error: error)
         case .proxy(_, .unreachable(let error)): self.init(.proxyDial, error: error)
         case .proxy(_, .refused(let status, _, _)): self.init(.proxyStatus, number: UInt16(clamping: status))
         case .proxy(_, .credentials), .proxy(_, .unsupportedSchemes): self.init(.proxyStatus, number: 407)
         case .proxy: self.init(.proxyStatus)
-        case .refused(let status, _):
-            guard failure.isForeign || ![401, 403, 410, 423].contains(status) else { return nil }
-            self.init(.serverStatus, number: UInt16(clamping: status))
+        case .refused(let refusal):
+            guard refusal.isForeign || ![401, 403, 410, 423].contains(refusal.status) else { return nil }
+            self.init(.serverStatus, number: UInt16(clamping: refusal.status))
         case .token: self.init(.tokenFile)
         default: self.init(.invalidResponse)
         }

@@ -45,7 +45,7 @@ extension DialFailure {
         token: @autoclosure () -> UnverifiedToken = UnverifiedToken("")
     ) -> String? {
         let hint = DialHint(url: url, port: port, names: names)
-        if case .refused(401, let text) = self, let fault = TokenFault(text: text) {
+        if let fault = refusal?.reason.tokenFault {
             return hint.text(fault, token: token(), endpoint: endpoint)
         }
         return hint.text(self)
@@ -70,12 +70,11 @@ private struct DialHint {
     }
 
     func text(_ failure: DialFailure) -> String? {
-        switch failure {
+        switch failure.reason {
         case .transport(let error): text(error)
         case .proxy(_, let failure): text(failure)
-        case .refused(_, let text) where failure.isForeign: text.isEmpty ? nil : text
-        case .refused(let status, let text): self.text(status, text)
-        case .malformed(let what) where what.hasPrefix("101 "): nil
+        case .refused(let refusal): text(refusal)
+        case .invalidUpgrade: nil
         case .malformed: "\(url.hostPort) is not a piko server: \(wrongPort)"
         case .unsupported: "upgrade the server, or leave \(names["allow"]) out"
         case .token: nil
@@ -99,18 +98,26 @@ private struct DialHint {
         }
     }
 
-    private func text(_ status: Int, _ text: String) -> String? {
-        if text == "\(ErrorResponse.speaksTLS)" { return "write https:// instead of http:// in \(connectURL)" }
-        if text.hasPrefix("login required") {
-            let login = "run 'piko login\(port == .proxy ? " \(url)" : "")'"
-            let isForPeople = text.hasSuffix("\(AccessRefusal.peopleOnly)")
-            return "\(login), \(isForPeople ? "and set no token" : "or set \(names["connect.token_file"])")"
-        }
-        if text.hasSuffix("\(ProxyError.Cause.unresolved.text)") {
+    private func text(_ refusal: Refusal) -> String? {
+        if refusal.cause == .unresolved {
             return "the target's host name does not resolve at the agent: check the name, and the DNS of that network"
         }
-        if text.hasPrefix("this port is for ") { return preferringDomain(wrongPort) }
-        switch ProxyError.kind(text: text) {
+        switch refusal.reason {
+        case .foreign(let kind): return kind == .blank ? nil : refusal.text
+        case .speaksTLS: return "write https:// instead of http:// in \(connectURL)"
+        case .loginRequired:
+            let login = "run 'piko login\(port == .proxy ? " \(url)" : "")'"
+            return "\(login), \(refusal.acceptsTokens ? "or set \(names["connect.token_file"])" : "and set no token")"
+        case .portForAgents, .proxy(.portForClients): return preferringDomain(wrongPort)
+        // The usual advice for these errors would blame an agent or a service.
+        case .proxy(let kind) where kind != .timeout && refusal.hasSurprisingCause: return nil
+        case .proxy(let kind): return text(kind)
+        default: return nil
+        }
+    }
+
+    private func text(_ kind: ProxyError.Kind) -> String? {
+        switch kind {
         case .missingEndpoint, .notFound: return wrongPort
         case .upgradeRequired:
             return "a proxy or ingress removed the Upgrade header: allow WebSockets to \(url.hostPort) there (squid: "
@@ -127,10 +134,9 @@ private struct DialHint {
         case .notNetwork: return "leave --to out, or start 'piko agent network' for this endpoint"
         case .anonymous: return "ask the operator of the server to set proxy.auth, or a rule in access"
         case .unknownHost: return "use a host name in \(connectURL) that proxy.domains of the server contains"
-        default: break
+        case .timeout: return "the agent or its service does not respond: check both"
+        default: return nil
         }
-        let isTimeout = status == 504 && text.hasPrefix("upstream timeout")
-        return isTimeout ? "the agent or its service does not respond: check both" : nil
     }
 
     func text(_ fault: TokenFault, token: UnverifiedToken, endpoint: String) -> String? {
@@ -160,10 +166,10 @@ private struct DialHint {
                 + "run a local relay (try cntlm or px), and set \(proxyURL) to it"
         case .refused(403, _, let details):
             let advice = "ask the operator of the proxy to allow CONNECT to \(url.hostPort)"
-            return details.isEmpty ? advice : "\(details); \(advice)"
-        case .refused(_, _, let details) where details.contains("ERR_DNS_FAIL") || details.contains("dns_error"):
-            return "\(url.host) does not resolve at the proxy; \(details)"
-        case .refused(_, _, let details): return details.isEmpty ? nil : details
+            return details.kind == .blank ? advice : "\(details.summary); \(advice)"
+        case .refused(_, _, let details) where details.kind == .unresolved:
+            return "\(url.host) does not resolve at the proxy; \(details.summary)"
+        case .refused(_, _, let details): return details.kind == .blank ? nil : details.summary
         case .malformed: return "this is not a proxy: correct \(settings)"
         case .notConnected: return "check that the proxy can connect to \(url.hostPort)"
         case .unreachable(let error): return text(ofProxy: error, settings: settings)

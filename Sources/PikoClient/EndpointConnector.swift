@@ -432,17 +432,12 @@ public final class EndpointConnector {
         dial = SessionTransportDial(request, route: mayShare ? route : nil, on: loop) { [self] result in
             guard let dial = self.dial.take() else { return }
             let isHeld = dial.node.listener == listener
-            if case .failure(.refused(let status, let text)) = result {
-                switch TokenFault(text: text) {
-                // The file may get a newer token.
-                case .expired: isShutOut = settings.server.tokenFile.isEmpty
-                case .revoked, .notPermitted: isShutOut = true
-                // A rule has changed. After a 401, the person may log in again, and the machine may come back to a
-                // network that the rule permits.
-                default: isShutOut = status == 403 && text != "network not allowed"
-                }
+            if case .failure(let failure) = result, let refusal = failure.refusal {
+                // A file may get a newer token.
+                let lacksToken = refusal.retry == .withNewToken && settings.server.tokenFile.isEmpty
+                if refusal.status == 410 { isAgentGone = true }
+                isShutOut = !isAgentGone && (refusal.isFinal || lacksToken)
             }
-            if case .failure(.refused(status: 410, _)) = result { isAgentGone = true }
             if case .failure(let failure) = result {
                 lastFailure = failure
                 settings.server.segmentClamp.dialDidFail(failure)
@@ -508,17 +503,17 @@ public final class EndpointConnector {
 extension DialFailure {
     /// A node's own errors are final. After a heartbeat, an ingress can only close the connection.
     fileprivate func isOfLostNode(afterHeartbeat: Bool) -> Bool {
-        switch self {
+        switch reason {
         case .transport: afterHeartbeat
-        case .refused(let status, _): !afterHeartbeat && isForeign && (502...504).contains(status)
-        case .malformed, .proxy, .unsupported, .token: false
+        case .refused(let refusal): !afterHeartbeat && refusal.isForeign && (502...504).contains(refusal.status)
+        case .malformed, .invalidUpgrade, .proxy, .unsupported, .token: false
         }
     }
 
     fileprivate var reachedNoNode: Bool { isOfTransport || isOfLostNode(afterHeartbeat: false) }
 
     fileprivate var isOfTransport: Bool {
-        if case .transport = self { true } else { false }
+        if case .transport = reason { true } else { false }
     }
 }
 

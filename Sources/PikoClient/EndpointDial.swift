@@ -33,12 +33,11 @@ public struct EndpointDial: Sendable {
         var request = try request(for: endpoint)
         request.isUpgrade = false
         return WebSocketDial.dial(request, on: loop) { result in
-            switch result {
+            guard case .failure(let failure) = result else { return completion(nil) }
+            switch (failure.status, failure.refusal?.reason) {
             // Servers that do not know the probe, and those of Piko 0.9, ask for the upgrade too.
-            case .success, .failure(.refused(426, _)): completion(nil)
-            case .failure(.refused(400, let text)) where text.isEmpty || text.contains("\"Bad Request\""):
-                completion(nil)
-            case .failure(let failure): completion(failure)
+            case (426, _), (400, .foreign(.blank)), (400, .foreign(.goBadRequest)): completion(nil)
+            default: completion(failure)
             }
         }
     }

@@ -73,7 +73,7 @@ struct HandshakeAnswer {
         guard head.traits.status == 101 else { return refusal(body) }
         guard head.traits.isUpgrade, let accept = head.fields.value(of: .secWebSocketAccept),
             WebSocketHandshake.accept(for: key).map({ Array($0.utf8) == Array(accept) }) == true
-        else { return .failed(.malformed("101 without a valid Sec-WebSocket-Accept")) }
+        else { return .failed(DialFailure(.invalidUpgrade)) }
         if node.isHeartbeat {
             hasHeartbeat = true
             return .heartbeat(count)
@@ -103,9 +103,10 @@ struct HandshakeAnswer {
             isComplete = fields.value(named: "content-type") == nil
         }
 
-        let failure = DialFailure(status: Int(head.traits.status), body: body) { name in
+        let refusal = Refusal(status: Int(head.traits.status), body: body) { name in
             fields.value(named: name).map { String(decoding: $0, as: UTF8.self) }
         }
+        let failure = DialFailure.refused(refusal)
         partialRefusal = failure
         return isComplete || start.count == IntermediaryResponse.maxBodyLength ? .failed(failure) : .needsMore
     }

@@ -63,18 +63,18 @@ extension DialFailure {
     /// Whether a proxy or an ingress refused the dial, as it does at a connection limit. 502 and 504 mean that a node
     /// failed.
     var isRefusalByProxy: Bool {
-        switch self {
+        switch reason {
         case .proxy(_, .refused(let status, _, _)): status != 502 && status != 504
         case .proxy: true
-        case .refused(let status, _): isForeign && [403, 429, 503].contains(status)
-        case .transport, .malformed, .unsupported, .token: false
+        case .refused(let refusal): refusal.isForeign && [403, 429, 503].contains(refusal.status)
+        case .transport, .malformed, .invalidUpgrade, .unsupported, .token: false
         }
     }
 
     /// Like `isRefusalByProxy`, for the dial of a lane. The tunnel works, so a connection that closes without a
     /// response has probably hit the limit of a TCP proxy.
     var isRefusalOfLane: Bool {
-        guard case .transport(let error) = self else { return isRefusalByProxy }
+        guard let error = transportError else { return isRefusalByProxy }
         return [.reset, .truncated, .closed, .handshakeEnded].contains(error)
     }
 }

@@ -36,7 +36,7 @@ package struct MSSClamp {
     }
 
     func dialDidFail(_ failure: DialFailure) {
-        if case .refused = failure { return }
+        if failure.refusal != nil { return }
         transition(from: .suspected, to: nil)
     }
 

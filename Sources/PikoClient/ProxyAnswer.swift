@@ -9,7 +9,7 @@ import PikoEngine
 public enum ProxyFailure: Error, Sendable, Equatable {
     case unreachable(EngineError)
     /// The proxy's status code and reason phrase, and what IntermediaryResponse makes of the rest.
-    case refused(status: Int, reason: String, details: String = "")
+    case refused(status: Int, reason: String, details: IntermediaryResponse = IntermediaryResponse())
     /// The proxy offers only these authentication schemes, and not Basic.
     case unsupportedSchemes([String])
     case malformed(String)
@@ -81,7 +81,7 @@ struct ProxyAnswer {
         }
         // The first line of a chunked body is a size.
         let text = values(of: "transfer-encoding", in: fields).isEmpty ? body : body.drop { $0 != UInt8(ascii: "\n") }
-        let details = IntermediaryResponse.describe(status: status, body: text) {
+        let details = IntermediaryResponse(status: status, body: text) {
             values(of: "\($0)", in: fields).first
         }
         return .failed(.refused(status: status, reason: String(decoding: reason, as: UTF8.self), details: details))

@@ -156,12 +156,12 @@ final class SessionResumer {
 
 extension ResumeDialScheduler.DialFailureKind {
     init(_ failure: DialFailure) {
-        switch failure {
-        case .refused(status: 409, _): self = .otherNode
-        case .refused(status: 410, let text) where text == "\(HandshakeRefusal.tunnelEnded.text)": self = .final
-        case .refused(status: 403, _) where !failure.isForeign: self = .final
-        case _ where failure.isTimeout: self = .timeout
-        default: self = failure.deniesAgent ? .final : .other
+        if failure.status == 409 {
+            self = .otherNode
+        } else if failure.retry == .never {
+            self = .final
+        } else {
+            self = failure.isTimeout ? .timeout : .other
         }
     }
 }

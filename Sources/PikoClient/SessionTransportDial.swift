@@ -122,12 +122,13 @@ final class SessionTransportDial {
     private func streamDialDidEnd(_ result: Result<Connection, DialFailure>, in connection: SharedEndpointConnection) {
         switch result {
         case .success: connection.hasServed = true
-        case .failure(.transport(let error)) where !hasSentRequest || error == .refused || error == .goingAway:
+        case .failure(let failure)
+        where failure.transportError.map({ !hasSentRequest || $0 == .refused || $0 == .goingAway }) == true:
             // The node has not read the request, so it is safe to retry on a separate connection.
             connection.retire()
             return fallBackToOwnConnection()
-        case .failure(.transport(.timeout)): connection.retire()
-        case .failure(.refused(status: 401, _)) where !connection.hasServed:
+        case .failure(let failure) where failure.transportError == .timeout: connection.retire()
+        case .failure(let failure) where failure.status == 401 && !connection.hasServed:
             // The node has just authorized the shared connection, but refuses its first stream. So an ingress must be
             // adding the token, and it cannot add one inside a stream.
             route?.suspendConnectionSharing(at: loop.now)

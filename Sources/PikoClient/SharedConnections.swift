@@ -143,7 +143,7 @@ public final class SharedConnections {
             if let member, let session = member.session {
                 dial.start(in: session, of: member.node, localAddress: member.localAddress)
             } else if dial.mayReuseAnswer, let node = connectedNode, loop.now < reusedUntil {
-                dial.fail(.refused(status: 409, text: ""), node)
+                dial.fail(.refused(Refusal(status: 409, reason: .foreign(.blank))), node)
             } else {
                 waiting.append(dial)
             }
@@ -192,11 +192,11 @@ public final class SharedConnections {
     }
 
     private func didFail(_ failure: DialFailure, _ node: AnsweringNode) {
-        switch failure {
-        case .refused(status: 409, _):
+        switch failure.status {
+        case 409:
             didFindNone(node)
             failAll(failure, node)
-        case .refused(status: 300..<400, _), .refused(status: 400, _), .refused(status: 404...405, _):
+        case (300...400)?, 404, 405:
             // Older servers have no shared connections.
             let dials = waiting
             waiting = []

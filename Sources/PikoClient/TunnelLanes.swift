@@ -110,13 +110,13 @@ final class TunnelLanes {
             return session.add(lane: socket) ? .opened(isPassed: node.via != nil) : .surplus
         case .success(let socket):
             socket.abort()  // an older node has mistaken the dial for a new shared connection
-        case .failure(.refused(status: 409, _)): break
-        case .failure(.refused(status: 503, _)) where !session.hasRoomForLane: return .surplus
+        case .failure(let failure) where failure.status == 409: break
+        case .failure(let failure) where failure.status == 503 && !session.hasRoomForLane: return .surplus
         case .failure(let failure):
             onFailure(failure)
             if failure.isRefusalOfLane { ProxyRefusalMonitor.record() }
             // Behind a load balancer, a single node may lack the key, so one refusal of the token is not final.
-            guard case .refused(let status, _) = failure, status == 401 || status == 403 else { return .failed }
+            guard failure.status == 401 || failure.status == 403 else { return .failed }
             denials += 1
             return denials > LaneDialScheduler.maxDenials ? .denied : .failed
         }

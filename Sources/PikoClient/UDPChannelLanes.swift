@@ -86,7 +86,7 @@ public final class UDPChannelLanes {
         case .success(let socket):
             socket.abort()  // an older node has mistaken the dial for a new tunnel
             scheduleRetry()
-        case .failure(.refused(status: 409, _)) where refusals < Self.maxQuickDials:
+        case .failure(let failure) where failure.status == 409 && refusals < Self.maxQuickDials:
             refusals += 1
             if let address = node.address { otherNodes = otherNodes.suffix(15) + [address] }
             timer.arm(.milliseconds(50))

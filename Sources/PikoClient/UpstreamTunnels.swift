@@ -424,7 +424,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if failure.deniesAgent, plan.servingCount == 0, settings.service.hasConnections { resumables.abortWaiting() }
         if hasConnected, plan.servingCount == 0 { dialErrors.record(failure, now: loop.now) }
         settings.server.segmentClamp.dialDidFail(failure)
-        if case .refused(status: 409, _) = failure {
+        if failure.status == 409 {
             refusedBy = []
             if let address = node.address { occupied = occupied.suffix(15) + [address] }
             take(.alreadyConnected(node))
@@ -514,7 +514,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         _ = WebSocketDial.dial(request, in: session, localAddress: nil) { [weak self] result in
             guard let self, let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
             switch result {
-            case .failure(.refused(status: 200, _)):
+            case .failure(let answer) where answer.status == 200:
                 tunnels[index].token.renewalDidSucceed(tokenHash: request.tokenHash)
             case .failure(let failure):
                 guard tunnels[index].token.renewalDidFail(with: request.tokenHash) else { return }
@@ -653,8 +653,5 @@ extension UpstreamTunnels {
 
 extension DialFailure {
     /// Whether an operator has ended the agent's access. An expired token, or a key that one node lacks, is temporary.
-    var deniesAgent: Bool {
-        guard case .refused(status: 401, let text) = self, let fault = TokenFault(text: text) else { return false }
-        return [.revoked, .removedTenant, .notPermitted].contains(fault)
-    }
+    var deniesAgent: Bool { status == 401 && retry == .never }
 }

@@ -42,66 +42,6 @@ public struct WebSocketRequest: Sendable {
     }
 }
 
-/// Why a server could not be reached or did not upgrade.
-public enum DialFailure: Error, Sendable, CustomStringConvertible {
-    /// The connection failed below HTTP: refused, timed out, reset, or the name does not exist.
-    case transport(EngineError)
-    /// The proxy ("host:port") could not be reached or did not connect to the server.
-    case proxy(String, ProxyFailure)
-    /// The server answered with a status other than 101. `text` is the `error` of its JSON body. Without one,
-    /// it is what IntermediaryResponse makes of the response.
-    case refused(status: Int, text: String)
-    /// The answer is not valid for our servers or for original ones.
-    case malformed(String)
-    /// The server is too old for what was asked of it.
-    case unsupported(String)
-    /// The token file is missing or invalid; the text says what was expected.
-    case token(String)
-
-    /// Whether a retry may succeed, even after the first dial.
-    public var isTransient: Bool {
-        switch self {
-        case .transport: true
-        case .proxy(_, let failure): failure.isTransient
-        case .refused(let status, _): [408, 409, 410, 429, 500, 502, 503, 504].contains(status)
-        case .malformed, .unsupported, .token: false
-        }
-    }
-
-    /// Whether the server or the proxy did not respond in time.
-    var isTimeout: Bool {
-        switch self {
-        case .transport(.timeout), .proxy(_, .unreachable(.timeout)): true
-        default: false
-        }
-    }
-
-    /// Whether another agent serves the endpoint and one of both refuses to share it.
-    public var isTaken: Bool {
-        if case .refused(status: 423, _) = self { true } else { false }
-    }
-
-    /// Whether a device needs another token: the server does not know this one, or another machine has its name (410).
-    /// Whoever is locked out, or may not serve the endpoint, gets nothing better.
-    public var concernsToken: Bool {
-        guard case .refused(let status, let text) = self else { return false }
-        let fault = status == 401 ? TokenFault(text: text) : nil
-        return status == 410 || fault == .invalid || fault == .expired || fault == .removedTenant
-    }
-
-    public var description: String {
-        switch self {
-        case .transport(let error): error.description
-        case .proxy(let address, let failure): "proxy \(address): \(failure.text)"
-        case .refused(let status, _) where isForeign: "status \(status)"
-        case .refused(status: 423, let text): text
-        case .refused(let status, let text): "status \(status): \(text)"
-        case .malformed(let what): "unexpected answer: \(what)"
-        case .unsupported(let what), .token(let what): what
-        }
-    }
-}
-
 /// An attempt to open a tunnel.
 protocol TunnelDial: AnyObject {
     /// The node that answered. Final when the completion runs.

@@ -124,12 +124,11 @@ public struct CommandLineLogin: Sendable {
     }
 
     private static func makeRequestError(from reply: HTTPClientResponse) -> HTTPClientError {
-        let reason = ErrorText.read(reply.body)
-        return HTTPClientError(reason: "status \(reply.status)\(reason.isEmpty ? "" : ": \(reason)")")
+        HTTPClientError(reason: reply.refusal.description)
     }
 }
 
 extension HTTPClientError {
     /// Whether the request has failed because the server's certificate is not from a trusted CA.
-    public var isUntrusted: Bool { if case .transport(let error)? = dial { error.cause == .authority } else { false } }
+    public var isUntrusted: Bool { dial?.transportError?.cause == .authority }
 }

@@ -2,6 +2,7 @@
 // How an agent counts failed dials and errors of servers, by reason. Values only.
 
 import PikoClient
+import PikoCore
 import PikoEngine
 import Testing
 
@@ -15,8 +16,8 @@ struct AgentFaultsTests {
             (.transport(.timeout), "unreachable"), (.transport(.notTLS), "tls"),
             (.proxy("p:1", .refused(status: 407, reason: "")), "proxy"),
             (.proxy("p:1", .unreachable(.timeout)), "proxy"), (.token("expected a file"), "token"),
-            (.refused(status: 401, text: ""), "token"),
-            (.refused(status: 503, text: ""), "refused"), (.malformed("no HTTP"), "malformed"),
+            (.refused(Refusal(status: 401, body: [])), "token"),
+            (.refused(Refusal(status: 503, body: [])), "refused"), (.malformed("no HTTP"), "malformed"),
         ]
         let faults = AgentFaults()
         for (failure, reason) in failures {

@@ -7,6 +7,12 @@ import Testing
 
 @testable import PikoClient
 
+extension DialFailure {
+    static func refused(status: Int, text: String) -> DialFailure {
+        .refused(Refusal(status: status, body: Array("{\"error\":\"\(text)\"}".utf8)))
+    }
+}
+
 @Suite struct DialHintTests {
     private let url = ConfiguredURL(host: "piko.example.com", port: 8000)
     private let names = SettingNameFormatter(hasFile: true)
@@ -66,7 +72,7 @@ import Testing
     @Test("hint: nobody is sent for a token where only a login works")
     func people() {
         func hint(_ body: String) -> String? {
-            DialFailure.refused(status: 401, text: ErrorText.read(body.utf8)).hint(url, .proxy, names)
+            DialFailure.refused(Refusal(status: 401, body: Array(body.utf8))).hint(url, .proxy, names)
         }
         let login = "run 'piko login http://piko.example.com:8000'"
         #expect(hint("{\"error\":\"login required\"}") == "\(login), or set connect.token_file")
@@ -87,7 +93,7 @@ import Testing
             var bytes = Array(token.utf8)
             bytes[Int.random(in: bytes.indices, using: &random)] = UInt8.random(in: 0...255, using: &random)
             let text = String(decoding: bytes, as: UTF8.self)
-            let page = IntermediaryResponse.describe(status: 302, body: bytes) { _ in String(text.suffix(45)) }
+            let page = IntermediaryResponse(status: 302, body: bytes) { _ in String(text.suffix(45)) }.summary
             #expect((hint(text) + page).utf8.allSatisfy { $0 >= 0x20 })
         }
     }

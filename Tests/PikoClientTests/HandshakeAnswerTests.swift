@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Parsing a server's response to an upgrade, split at every byte. No sockets, no clock.
 
+import PikoCore
 import PikoEngine
 import Testing
 
@@ -68,7 +69,7 @@ import Testing
     @Test("answer: 101 with a wrong accept value is malformed")
     func wrongAccept() {
         let (reading, _) = read(accepted.replacing("s3pP", with: "AAAA"), split: 10)
-        guard case .failed(.malformed) = reading else { Issue.record("\(reading)"); return }
+        guard case .failed(DialFailure(.invalidUpgrade)) = reading else { Issue.record("\(reading)"); return }
     }
 
     @Test("answer: the error text of a refusal comes from its JSON body")
@@ -77,24 +78,26 @@ import Testing
         let text = "HTTP/1.1 502 Bad Gateway\r\nContent-Length: \(body.utf8.count)\r\n\r\n\(body)"
         for split in 0...text.utf8.count {
             let (reading, _) = read(text, split: split)
-            guard case .failed(.refused(let status, let message)) = reading else {
+            guard case .failed(let failure) = reading else {
                 Issue.record("split \(split): \(reading)")
                 continue
             }
-            #expect(status == 502 && message == "no available upstreams")
+            #expect(failure.status == 502 && failure.refusal?.text == "no available upstreams")
         }
     }
 
     @Test("answer: a body that is not JSON is quoted")
     func noJSON() {
         let (reading, _) = read("HTTP/1.1 404 Not Found\r\nContent-Length: 4\r\n\r\nnope", split: 3)
-        guard case .failed(.refused(404, "received \"nope\"")) = reading else { Issue.record("\(reading)"); return }
+        guard case .failed(let failure) = reading else { Issue.record("\(reading)"); return }
+        #expect(failure.refusal == Refusal(status: 404, reason: .foreign(.other), text: "received \"nope\""))
     }
 
     @Test("answer: a response that is not HTTP is malformed at once")
     func noHTTP() {
         let (reading, _) = read("SSH-2.0-OpenSSH\n", split: 16)
-        guard case .failed(.malformed) = reading else { Issue.record("\(reading)"); return }
+        guard case .failed(let failure) = reading, case .malformed = failure.reason
+        else { Issue.record("\(reading)"); return }
     }
 
     private func node(in text: String) -> (id: String?, nodes: Int) {

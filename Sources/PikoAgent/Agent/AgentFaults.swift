@@ -21,12 +21,12 @@ enum DialFault: String, CaseIterable, Sendable {
 
     init(_ failure: DialFailure) {
         self =
-            switch failure {
+            switch failure.reason {
             case .transport(let error): error.isTLS ? .tls : .unreachable
             case .proxy: .proxy
-            case .token, .refused(status: 401, _): .token
-            case .refused, .unsupported: .refused
-            case .malformed: .malformed
+            case .token: .token
+            case .refused, .unsupported: failure.status == 401 ? .token : .refused
+            case .malformed, .invalidUpgrade: .malformed
             }
     }
 }

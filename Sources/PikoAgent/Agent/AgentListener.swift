@@ -405,7 +405,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     func tunnels(_ tunnels: UpstreamTunnels, didMeet trouble: UpstreamTrouble) {
         if let failure = trouble.failure {
             owner.faults.count(failure)
-            if case .refused(let status, _) = failure, failure.concernsToken {
+            if let status = failure.status, failure.concernsToken {
                 owner.onDial(status == 410 ? .outdated(endpoint: configuration.endpointID) : .refused)
             }
             if !failure.isTransient { owner.onRefusal(configuration.endpointID, failure.description) }
@@ -426,12 +426,15 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     private func hint(_ failure: DialFailure) -> String? {
-        if case .refused(404, let text) = failure, !EndpointName.routePath(of: configuration.endpointID).isEmpty {
-            if text == "not found" { return "upgrade the server: it does not support path routes" }
-            // Traefik sends the same body.
-            if text.contains("404 page not found") { return "\(text); Piko 0.9 does not support path routes" }
+        if let refusal = failure.refusal, !EndpointName.routePath(of: configuration.endpointID).isEmpty {
+            if refusal.reason == .proxy(.notFound), refusal.receivedPath == nil {
+                return "upgrade the server: it does not support path routes"
+            }
+            if refusal.reason == .foreign(.goNotFound) {
+                return "\(refusal.text); Piko 0.9 does not support path routes"
+            }
         }
-        if case .unsupported = failure, configuration.protocol == .network { return "upgrade the server" }
+        if case .unsupported = failure.reason, configuration.protocol == .network { return "upgrade the server" }
         let connect = owner.configuration.connect
         return failure.hint(
             connect.url, .upstream, owner.names, endpoint: configuration.endpointID, token: UnverifiedToken(of: connect)

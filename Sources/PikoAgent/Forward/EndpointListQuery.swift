@@ -39,6 +39,6 @@ public enum EndpointListQuery {
             throw HTTPClientError(
                 reason: "no list of endpoints here; upgrade the server, or correct \(names["connect.url"])")
         }
-        throw makeErrorWithHint(reply.refusal)
+        throw makeErrorWithHint(.refused(reply.refusal))
     }
 }

@@ -17,18 +17,18 @@ struct ForwardHints {
         let url = connect.url
         let hasToken = !connect.token.isEmpty || !connect.tokenFile.isEmpty
 
-        switch failure {
+        switch failure.reason {
         case .transport(let error) where error.cause == .refused:
             if wasReached { return "the server is down or restarting: try again" }
             guard !hasToken, connect.loginFile.isEmpty, url == ForwardConnectConfiguration().url else { break }
             return "run 'piko login URL', set \(names["connect.url"]), or start the server on this machine"
         case .transport(let error) where error.cause == .unreachable && wasReached:
             return "the server has stopped responding, or this machine is offline: try again"
-        case .refused(502, let text) where wasReached && ProxyError.kind(text: text) == .noUpstreams:
+        case .refused(let refusal) where wasReached && refusal.reason == .proxy(.noUpstreams):
+            if refusal.hasSurprisingCause { break }
             return "the agent is offline: after a server restart it reconnects automatically; otherwise start it"
-        case .refused(401, let text) where !hasToken:
-            let isForPeople = text.hasSuffix("\(AccessRefusal.peopleOnly)")
-            if isForPeople || !connect.loginFile.isEmpty && text.hasPrefix("login required") {
+        case .refused(let refusal) where !hasToken && refusal.status == 401:
+            if !refusal.acceptsTokens || !connect.loginFile.isEmpty && refusal.reason == .loginRequired {
                 return "run 'piko login \(url)'"
             }
         default: break
@@ -40,7 +40,7 @@ struct ForwardHints {
     /// Describes a failed attempt to resume an interrupted connection. Such an attempt only reaches the agent and does
     /// not dial the service again, so a 502 means that the agent is still offline.
     func describeInterruption(_ failure: DialFailure) -> (error: String, hint: String?) {
-        if case .refused(502, let text) = failure, ProxyError.kind(text: text) != nil {
+        if let refusal = failure.refusal, refusal.status == 502, !refusal.isForeign, !refusal.hasSurprisingCause {
             return ("the agent has not reconnected yet", nil)
         }
         let hasHint = !failure.isTransient || failure.isForeign

@@ -124,7 +124,7 @@ final class ForwardLoop: EndingLoop {
                 if probe?.node.exposure != nil { dial.onPublicEndpoint?(port.endpointID) }
                 probe = nil
                 // The node may have ignored the offer, so only an ordinary check shows why.
-                if case .refused(let status, _)? = $0, status != 401 { return probeNext() }
+                if let status = $0?.status, status != 401 { return probeNext() }
                 answered($0, about: port.endpointID, false)
             }
         } catch {
@@ -328,7 +328,7 @@ final class ForwardLoop: EndingLoop {
             $0.add("url", configuration.connect.url.description)
             $0.add("error", failure.description)
             var hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
-            if target != nil, case .refused(404, "not found") = failure {
+            if target != nil, failure.refusal?.reason == .proxy(.notFound) {
                 hint = "upgrade the server: it does not support network listeners"
             }
             if let hint { $0.add("hint", hint) }
@@ -344,7 +344,7 @@ extension ForwardConfiguration {
 extension DialFailure {
     /// Whether the server was reached, but not the endpoint.
     fileprivate var isOfEndpoint: Bool {
-        guard case .refused(let status, _) = self, !isForeign else { return false }
+        guard let status, !isForeign else { return false }
         return status == 403 || status == 502 || status == 504
     }
 }

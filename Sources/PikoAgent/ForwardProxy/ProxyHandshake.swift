@@ -146,10 +146,10 @@ final class ProxyHandshake: ConnectionHandler {
     }
 
     private static func socksReplyCode(_ failure: DialFailure?) -> SOCKSHandshake.ReplyCode {
-        switch failure {
-        case nil: .succeeded
-        case .refused(401, _)?, .refused(403, _)?: .notAllowed
-        case .refused(502, _)?, .refused(504, _)?: .hostUnreachable
+        guard let failure else { return .succeeded }
+        return switch failure.status {
+        case 401, 403: .notAllowed
+        case 502, 504: .hostUnreachable
         default: .failed
         }
     }
@@ -205,11 +205,11 @@ final class ProxyHandshake: ConnectionHandler {
     }
 
     private static func makeErrorResponse(to failure: DialFailure) -> [UInt8] {
-        switch failure {
+        switch failure.reason {
         // Report a 401 as 403: the server has rejected the forward's own token, so other client credentials would not
         // help.
-        case .refused(let status, let text) where [401, 403, 504].contains(status):
-            makeJSONResponse(status == 504 ? 504 : 403, text: text)
+        case .refused(let refusal) where [401, 403, 504].contains(refusal.status):
+            makeJSONResponse(refusal.status == 504 ? 504 : 403, text: refusal.text)
         default: makeJSONResponse(502, text: failure.description)
         }
     }

@@ -62,7 +62,7 @@ struct StatusQuery {
         do {
             return try AdminQuery.get(forward.isEmpty ? path : query.appended(to: path), of: configuration)
         } catch {
-            if let older, error.reason.hasPrefix("status 404") { return try ask(older, configuration) }
+            if let older, error.status == 404 { return try ask(older, configuration) }
             throw failure(error, configuration)
         }
     }

@@ -48,7 +48,7 @@ final class AdminAuthorizer {
     func response(for refusal: AdminRefusal) -> HTTPResponse {
         let status = refusal.isForbidden ? 403 : refusal.fault.status
         guard !acceptsTokens, refusal.fault == .missing else { return .error(status, message: refusal.text) }
-        let fields: [(String, JSONValue)] = [("error", .text(refusal.text)), ("cause", .text(ErrorText.loginOnly))]
+        let fields: [(String, JSONValue)] = [("error", .text(refusal.text)), ("cause", .text(Refusal.loginOnly))]
         return .json(status, body: JSONValue.object(fields).text)
     }
 

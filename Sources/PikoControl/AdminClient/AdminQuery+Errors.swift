@@ -13,26 +13,25 @@ extension AdminQuery {
     static func makeError(for reply: HTTPClientResponse, to request: HTTPClientRequest, token: String)
         -> HTTPClientError
     {
-        let text = ErrorText.read(reply.body.prefix(1000))
-        let reason =
-            "status \(reply.status)" + (text.isEmpty ? "" : ": \(AdminErrorWording.rewordedMessage(for: text))")
+        let refusal = reply.refusal
+        var error = HTTPClientError(reason: "status \(reply.status)")
+        error.status = reply.status
+        if !refusal.isForeign { error.reason += ": \(refusal.adminText)" }
 
-        if isUnknownRequest(reply, text: text), probeIsAdminPort(request) {
-            return HTTPClientError(reason: "\(reason); the server is older than this command: upgrade it")
+        if isUnknownRequest(refusal), probeIsAdminPort(request) {
+            error.reason += "; the server is older than this command: upgrade it"
+            return error
         }
-        let hint = Self.hint(for: reply, text: text, token: token)
-        let isOtherPort = text == "not found" || ProxyError.kind(text: text) == .missingEndpoint
-        return HTTPClientError(reason: reason + (hint.map { "; \($0)" } ?? ""), isWrongAddress: isOtherPort)
+        if let hint = hint(for: refusal, token: token) { error.reason += "; \(hint)" }
+        error.isWrongAddress = [.proxy(.notFound), .proxy(.missingEndpoint)].contains(refusal.reason)
+        return error
     }
 
     /// Whether the response suggests that the node does not know the request's path, its method, or a body field.
-    private static func isUnknownRequest(_ reply: HTTPClientResponse, text: String) -> Bool {
-        switch reply.status {
-        case 400: text.contains(": expected the fields ")
-        // Piko 0.9 responds with "404 page not found".
-        case 404: text == "not found" || reply.text == "404 page not found"
-        case 405: !text.isEmpty
-        default: false
+    private static func isUnknownRequest(_ refusal: Refusal) -> Bool {
+        switch refusal.reason {
+        case .unknownField, .proxy(.notFound), .foreign(.goNotFound): true
+        default: refusal.status == 405 && !refusal.isForeign
         }
     }
 
@@ -46,18 +45,15 @@ extension AdminQuery {
         return reply.status == 200 && JSONValue(parsing: reply.body)?["id"] != nil
     }
 
-    private static func hint(for reply: HTTPClientResponse, text: String, token: String) -> String? {
-        if case .refused(_, let received) = reply.refusal, IntermediaryResponse.isIntermediaryText(received) {
-            return received
-        }
-        if text == "\(ErrorResponse.speaksTLS)" { return "write https:// instead of http:// in --server.url" }
-        guard reply.status == 401 else { return nil }
+    private static func hint(for refusal: Refusal, token: String) -> String? {
+        if case .foreign(let kind) = refusal.reason, kind != .blank { return refusal.text }
+        if refusal.reason == .speaksTLS { return "write https:// instead of http:// in --server.url" }
+        guard refusal.status == 401 else { return nil }
 
         if token.isEmpty {
-            return text.hasSuffix(ErrorText.loginOnly)
-                ? "run 'piko login URL'" : "--server.token-file names a file with a token"
+            return refusal.acceptsTokens ? "--server.token-file names a file with a token" : "run 'piko login URL'"
         }
-        guard TokenFault(text: text) == .invalid else { return nil }
+        guard refusal.reason == .token(.invalid), refusal.acceptsTokens else { return nil }
         return UnverifiedToken(token).hintForInvalid(at: .admin, fileSetting: "--server.token-file")
     }
 }

@@ -145,9 +145,9 @@ final class NodeSession: TunnelSessionHandler {
 extension DialFailure {
     /// A node that is draining or full answers 503. A node that does not support sessions answers with another error.
     fileprivate var means: NodeRoutes.Setback {
-        switch self {
-        case .transport, .proxy, .refused(status: 503, _): .notNow
-        case .refused, .malformed, .unsupported, .token: .unknown
+        switch reason {
+        case .transport, .proxy: .notNow
+        default: status == 503 ? .notNow : .unknown
         }
     }
 }

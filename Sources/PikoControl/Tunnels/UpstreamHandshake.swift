@@ -106,7 +106,7 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private func didReadHead(_ connection: Connection, _ bytes: UnsafeRawBufferPointer) -> Progress {
         if ReservedPath.parseServicePath(head.pathAndQuery) != nil {
-            return refuse(connection, HandshakeRefusal(status: 404, text: "this port is for agents, not for clients"))
+            return refuse(connection, .portForAgents)
         }
         if let refusal = AgentRequestTarget.refusalForControlCharacters(head) { return refuse(connection, refusal) }
         if RelayedDialAttestation.hasRelayedDialPrefix(head.pathAndQuery) {

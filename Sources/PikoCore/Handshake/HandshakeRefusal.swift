@@ -23,6 +23,7 @@ public struct HandshakeRefusal: Error, Sendable {
 
     public static let loginRequired = Self(status: 401, text: "login required")
     public static let notFound = Self(status: 404, text: "not found")
+    public static let portForAgents = Self(status: 404, text: "this port is for agents, not for clients")
     public static let endpointTaken = Self(status: 423, text: "another agent serves this endpoint")
     public static let shuttingDown = Self(status: 503, text: "node is shutting down")
 }

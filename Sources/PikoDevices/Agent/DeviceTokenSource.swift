@@ -412,11 +412,11 @@ final class DeviceTokenSource: CredentialSource {
             }
 
             needsEarlyRenewal = false
-            let text = ErrorText.read(reply.body)
-            if text.isEmpty || isFirst && reply.status == 401 { cause = reply.refusal }
-            reason = "status \(reply.status)\(text.isEmpty ? "" : ": \(text)")"
+            let refusal = reply.refusal
+            if refusal.isForeign || isFirst && reply.status == 401 { cause = .refused(refusal) }
+            reason = refusal.description
             if reply.status == 401, next.isEmpty, case .renew(let token) = attempt,
-                shouldReenrolAfterRejection(token: token, fault: TokenFault(text: text))
+                shouldReenrolAfterRejection(token: token, fault: refusal.reason.tokenFault)
             {
                 return requestToken(trying: [.start])
             }

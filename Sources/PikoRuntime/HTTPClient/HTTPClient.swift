@@ -21,6 +21,8 @@ public struct HTTPClientError: Error, Sendable {
     public var isWrongAddress = false
     /// Why the server was not reached; nil if it was.
     package var dial: DialFailure?
+    /// The status of an error response.
+    package var status: UInt16?
     /// Whether the response was malformed or too large.
     package var isBadResponse = false
 }
@@ -39,8 +41,8 @@ package struct HTTPClientResponse: Sendable {
 
     package var text: String { String(decoding: body, as: UTF8.self) }
 
-    /// This response as a dial failure, for an error status from the server or from a proxy in between.
-    package var refusal: DialFailure { DialFailure(status: Int(status), body: body) { fields["\($0)"] } }
+    /// This response as a refusal, for an error status from the server or from a proxy in between.
+    package var refusal: Refusal { Refusal(status: Int(status), body: body) { fields["\($0)"] } }
 }
 
 /// The parameters of a request.
@@ -122,7 +124,7 @@ package final class HTTPClient: ConnectionHandler {
             switch $0 {
             case .success(let connection): didConnect(connection)
             case .failure(let error):
-                let isRefused = if case .transport(let error) = error { error.cause == .refused } else { false }
+                let isRefused = error.transportError?.cause == .refused
                 finish(.failure(HTTPClientError(reason: error.description, isWrongAddress: isRefused, dial: error)))
             }
         }

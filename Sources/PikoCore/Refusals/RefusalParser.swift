@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: MIT
+// The one place that compares the error texts of peers. Pure; safe on arbitrary bytes.
+//
+// The protocol has no error codes, so the texts are part of it: released agents and forwards decide by them.
+// Integration/offered.txt pins them.
+
+extension Refusal {
+    /// The cause at an admin port that has no key for tokens.
+    public static let loginOnly: String = "only a login opens this port"
+    /// The header field in which a node reports the path that it has received.
+    public static let pathField: StaticString = "x-piko-path"
+
+    private static let maxTextLength: Int = 200
+
+    /// Parses an error response. A node's body is `{"error": "...", "cause": "..."}`.
+    /// - Parameter field: returns the value of a header field, given its name in lower case.
+    public init(status: Int, body: [UInt8], field: (StaticString) -> String? = { _ in nil }) {
+        let json: JSONValue? = JSONValue(parsing: Array(body.prefix(IntermediaryResponse.maxBodyLength)))
+        guard case .text(let error)? = json?["error"], !error.isEmpty else {
+            let response = IntermediaryResponse(status: status, body: body, field: field)
+            self.init(status: status, reason: .foreign(response.kind), text: response.summary)
+            return
+        }
+
+        self.init(status: status, reason: Reason(parsing: error), text: error)
+        if case .text(let detail)? = json?["cause"] {
+            cause = ProxyError.Cause(parsing: detail)
+            acceptsTokens = detail != Self.loginOnly && detail != "\(AccessRefusal.peopleOnly)"
+            if !acceptsTokens || hasSurprisingCause { text += ": \(detail)" }
+        }
+
+        text = IntermediaryResponse.sanitized(text, maxLength: Self.maxTextLength)
+        receivedPath = field(Self.pathField).map { IntermediaryResponse.sanitized($0) }
+    }
+}
+
+extension Refusal.Reason {
+    /// Where several reasons have one text, the first applies.
+    private static let byText: [String: Self] = {
+        var pairs: [(text: StaticString, reason: Self)] = [
+            (HandshakeRefusal.loginRequired.text, .loginRequired),
+            (HandshakeRefusal.portForAgents.text, .portForAgents),
+            (HandshakeRefusal.tunnelEnded.text, .tunnelEnded),
+            (AccessRefusal.networkNotAllowed, .networkNotAllowed),
+            (ErrorResponse.speaksTLS, .speaksTLS),
+        ]
+        pairs += TokenFault.allCases.map { ($0.reason, .token($0)) }
+        pairs += ProxyError.Kind.allCases.map { (ProxyError($0, source: .node).text, .proxy($0)) }
+        return Dictionary(pairs.map { ("\($0.text)", $0.reason) }, uniquingKeysWith: { first, _ in first })
+    }()
+
+    /// Parses the `error` of a response, or an error that a peer gossips.
+    public init(parsing text: String) {
+        if let reason = Self.byText[text] {
+            self = reason
+        } else if text.hasPrefix("upstream timeout") {
+            self = .proxy(.timeout)
+        } else {
+            self = text.contains(": expected the fields ") ? .unknownField : .other
+        }
+    }
+}
+
+extension ProxyError.Cause {
+    public init?(parsing text: String) {
+        guard let cause = Self.allCases.first(where: { text == "\($0.text)" }) else { return nil }
+        self = cause
+    }
+}
+
+extension IntermediaryResponse.Kind {
+    /// - Parameter proxyError: the value of X-Squid-Error or Proxy-Status (RFC 9209).
+    init(title: String?, proxyError: String?) {
+        if let proxyError, proxyError.contains("ERR_DNS_FAIL") || proxyError.contains("dns_error") {
+            self = .unresolved
+            return
+        }
+
+        switch title {
+        case "404 page not found": self = .goNotFound
+        case "Bad Request": self = .goBadRequest
+        default: self = .other
+        }
+    }
+}
+
+extension Refusal {
+    private static let needsAuthentication: String =
+        "this command needs authentication: set secret_file, admin.auth or admin.allow on the server"
+
+    private static let adminPhrases: KeyValuePairs<String, String> = [
+        "orders need admin.auth: give it a key": needsAuthentication,
+        "orders need a token": needsAuthentication,
+        loginOnly: "this port requires single sign-on",
+        "the login has ended: log in again": "the SSO session has expired: run 'piko login URL'",
+        "too many names are locked out: let some in again": "too many revocations: restore some with --undo",
+        "locked out: let it in again first": "revoked: restore it with --undo first",
+        "locked out": "your access is revoked",
+        "too many questions under way": "too many requests to other nodes are in flight: try again",
+        "whose names begin alike": "whose names have the same prefix",
+        " was here": " has connected",
+        "one of both has an agent of an earlier version": "one of the devices runs an older agent: upgrade it first",
+    ]
+
+    /// An error of the admin API in the terms of the manual, for the command line. The API keeps its old messages,
+    /// because programs compare them.
+    public var adminText: String {
+        guard let (old, new) = Self.adminPhrases.first(where: { text.hasSuffix($0.key) }) else { return text }
+        return text.dropLast(old.count) + new
+    }
+}
