@@ -269,6 +269,7 @@ package struct EndpointDirectory: Sendable {
             last.cause != .withdrawn
         {
             status = EndpointStatus(.offline, reason: last.cause.text, since: last.time)
+            status?.isRevoked = last.cause == .revoked
         }
 
         if entry.isServed, status?.state != .online { impaired.insert(endpoint) } else { impaired.remove(endpoint) }

@@ -158,7 +158,7 @@ import Testing
         let declined = ClusterProblemList(of: [node], now: Self.now, isServed: { _ in true }).entries
         #expect(declined.map(\.advice) == ["Raise the limit."])
 
-        row.cause = Self.noAgent
+        row.cause = ReportedError(Self.noAgent)
         node.failing = [row]
         let offline = ClusterProblemList(of: [node], now: Self.now, isServed: { _ in true }).entries
         #expect(!offline.map(\.advice).contains("Raise the limit."))

@@ -62,6 +62,10 @@ struct ProblemListResponse {
     /// One line for each problem.
     var lines: [String] { entries.map { "\($0.shown("level")): \($0.shown("problem"))" } }
 
+    func lines(omittingKind kind: String) -> [String] {
+        zip(lines, entries).filter { $1.shown("kind") != kind }.map(\.0)
+    }
+
     func formatForTerminal(at now: WallTime) -> String {
         guard !entries.isEmpty else { return "no problems" }
         let blocks = zip(lines, entries).map { line, entry in

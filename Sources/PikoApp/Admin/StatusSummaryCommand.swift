@@ -42,9 +42,9 @@ struct StatusSummaryCommand: KeyedCommand {
         let head = "node \(node.shown("id")) \(state)\(Self.formatTotals(overview["total"]))"
 
         // Older nodes and those without diagnostics do not have this page.
-        let problems = (try? page(ProblemListResponse.path)).map(ProblemListResponse.init)?.lines ?? []
+        let problems = (try? page(ProblemListResponse.path)).map(ProblemListResponse.init)
         // Omit the problem "No agent is connected", because the section about agents already shows that.
-        let otherProblems = problems.filter { !$0.hasSuffix(": No agent is connected.") }
+        let otherProblems = problems?.lines(omittingKind: "no_agents") ?? []
         let tunnels = Self.formatAgents(agents, total: overview["tunnels"]?.text.flatMap { Int($0) } ?? 0)
         let impaired = Self.formatImpairedEndpoints(endpoints, counts: overview["states"])
         // Older servers do not have this page.

@@ -35,9 +35,6 @@ final class OutcomeRecorder {
     private static let maxTokens = 2
     /// A TCP segment of this size fits into any path's MTU.
     private static let maxSmallPacket = 1200
-    private static let revoked = "\(TokenFault.revoked.text)"
-    private static let removedTenant = "\(TokenFault.removedTenant.text)"
-    private static let networkNotAllowed = "\(AccessRefusal.networkNotAllowed)"
 
     private let node: ServerNode
     /// False without the diagnostics feature, because nothing would read the counts.
@@ -99,6 +96,9 @@ final class OutcomeRecorder {
         }
 
         guard isEnabled, error != .disabled else { return }
+        // A revocation or the removal of a tenant is intended, so it is not a problem.
+        guard error.tokenFault != .revoked, error.tokenFault != .removedTenant else { return }
+
         let isRouted = isKnown()
         let reason = error.tokenFault?.reason ?? text
         // An ingress that rewrites the host name causes these two errors.
@@ -112,15 +112,13 @@ final class OutcomeRecorder {
         let caller = callers.findOrCreateTally(of: name)
         if !client.isForwarded { caller.outcomes.requests &+= 1 }
         caller.outcomes.refused &+= 1
-        let address = "\(reason)" == Self.networkNotAllowed ? client.sender : nil
+        let address = Refusal.Reason(parsing: "\(text)") == .networkNotAllowed ? client.sender : nil
         caller.outcomes.refusal = "\(reason)" + (address.map { " (the client's address is \($0))" } ?? "")
     }
 
     private func recordAnonymousRefusal(_ text: StaticString, of client: ClientConnection, isRouted: Bool) {
         guard isEnabled, !client.isForwarded else { return }
         let error = "\(text)"
-        // A revocation or the removal of a tenant is intended, so it is not a problem.
-        guard error != Self.revoked, error != Self.removedTenant else { return }
 
         if isRouted {
             endpoints.findOrCreateTally(of: client.endpoint).outcomes.refusals.add(.ofNode(error: error))
@@ -144,9 +142,7 @@ final class OutcomeRecorder {
     /// Returns the name of a refused request's sender, if its credentials are valid or were accepted recently, and are
     /// not revoked. `client.checked` is not used: behind a load balancer, it may belong to another client.
     private func callerName(of client: ClientConnection, refusedWith error: ProxyError, gate: TokenGate) -> String? {
-        guard client.request.hasHead, error.tokenFault != .revoked, error.tokenFault != .removedTenant else {
-            return nil
-        }
+        guard client.request.hasHead else { return nil }
 
         let head = client.proxy.head(of: client)
         var caller = (head.fields.value(of: .xPikoAuthorization) ?? head.fields.value(of: .authorization)).flatMap {

@@ -36,14 +36,14 @@ struct ProblemSink: Sendable {
     /// Records a refused handshake if it suggests that the agent is misconfigured. Refusals that are routine, are
     /// reported elsewhere, or follow from a revocation are ignored.
     func recordRefusalIfMisconfigured(
-        of agent: AgentHandshake, head: RequestHead, status: UInt16, reason: String, owner: String?
+        of agent: AgentHandshake, head: RequestHead, refusal: HandshakeRefusal, reason: String, owner: String?
     ) {
         let endpoint = AgentRequestTarget.parseEndpoint(head.pathAndQuery)
         let isGoAgent = head.fields.value(named: "user-agent")?.starts(with: "Go-http-client/".utf8) == true
         // Record only requests from agents, because port scanners reach this port, too.
         let isAgent = !agent.version.isEmpty || isGoAgent && endpoint != nil
-        let isIntended = TokenFault(text: reason) == .revoked || TokenFault(text: reason) == .removedTenant
-        let isMistake = status == 401 || [400, 403, 423].contains(status) && head.traits.method == .get
+        let isIntended = refusal.fault == .revoked || refusal.fault == .removedTenant
+        let isMistake = refusal.status == 401 || [400, 403, 423].contains(refusal.status) && head.traits.method == .get
 
         guard isAgent, isMistake, !isIntended else { return }
         record(.refused(reason: reason), of: agent, at: endpoint ?? "", owner: owner)

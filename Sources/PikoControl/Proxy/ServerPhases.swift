@@ -225,11 +225,12 @@ final class ServerPhases: RequestPhases {
         }
         guard let server, !client.request.isForwarded else { return }
         let (user, reason) = (client.request.user, String(describing: error))
-        let owner = server.proxyGate.owner(of: client.proxy.head(of: client), refusedFor: TokenFault(text: reason))
+        let refusal = Refusal.Reason(parsing: reason)
+        let owner = server.proxyGate.owner(of: client.proxy.head(of: client), refusedFor: refusal.tokenFault)
         // Every first visit begins without a login.
         server.node.audit.recordRefusal(
             of: client.endpoint, reason: reason, name: user.isEmpty ? owner : user,
-            from: client.request.client.text, level: reason == "login required" ? .info : .warn)
+            from: client.request.client.text, level: refusal == .loginRequired ? .info : .warn)
     }
 
     func isAgentDisabled(for client: ClientConnection) -> Bool { tunnel(of: client)?.condition.isDisabled == true }

@@ -436,11 +436,11 @@ final class UpstreamHandshake: ConnectionHandler {
             $0.add("error", error)
             if reason != error { $0.add("reason", reason) }
         }
-        let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: TokenFault(text: error)) : nil
+        let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: refusal.fault?.disclosed) : nil
         // The agent of a refused lane, resumption or renewal still has its tunnel.
         if !request.continuesTunnel, renewing == nil {
             server.node.problems.recordRefusalIfMisconfigured(
-                of: agent, head: head, status: status, reason: reason, owner: owner)
+                of: agent, head: head, refusal: refusal, reason: reason, owner: owner)
         }
         if isAudited {
             server.node.audit.recordRefusal(

@@ -75,18 +75,6 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         }
     }
 
-    /// Finds the fault with this text, which a server has sent.
-    public init?(text: String) {
-        guard let fault = Self.allCases.first(where: { text == "\($0.text)" }) else { return nil }
-        self = fault
-    }
-
-    /// Finds the fault with this `reason`, which a node has recorded.
-    public init?(reason: String) {
-        guard let fault = Self.allCases.first(where: { reason == "\($0.reason)" }) else { return nil }
-        self = fault
-    }
-
     /// The label of the counter.
     public var label: String {
         switch self {

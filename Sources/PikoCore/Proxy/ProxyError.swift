@@ -203,11 +203,6 @@ extension ProxyError {
     public static let anonymous = ProxyError(.anonymous, source: .client)
     public static let notListed = ProxyError(.notListed, source: .client)
 
-    /// Finds the kind of the error with this text, which a server has sent. Some kinds have the same text.
-    public static func kind(text: String) -> Kind? {
-        Kind.allCases.first { text == "\(ProxyError($0, source: .node).text)" }
-    }
-
     /// Whether it is certain that no service has seen the request, so that the sender may safely send it elsewhere.
     public var reachedNoService: Bool {
         switch kind {

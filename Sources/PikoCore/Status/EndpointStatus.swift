@@ -32,6 +32,8 @@ public struct EndpointStatus: Equatable, Sendable {
     public let reason: String
     /// nil if unknown.
     public var since: WallTime?
+    /// Whether the endpoint is offline because its agent was revoked.
+    public var isRevoked = false
 
     public init(_ state: EndpointState, reason: String = "", since: WallTime? = nil) {
         self.state = state

@@ -60,7 +60,7 @@ struct DashboardEndpointTable: Sendable {
         }
         let selected = found.filter { filter.state == nil || $0.value.state == filter.state }
         let page = query.page(of: selected.map(\.key), cursor: sortKey)
-        let revoked = found.count { $0.value.reason == AgentDeparture.Cause.revoked.text }
+        let revoked = found.count { $0.value.isRevoked }
         return (page.rows, page.total, EndpointState.countsAsJSON(of: found.map(\.value.state)), revoked)
     }
 

@@ -47,7 +47,7 @@ struct AgentFailureHistory: Sendable {
             refusals[dialer]?.row.endpoints.removeAll { $0 == event.endpoint }
             if refusals[dialer]?.row.endpoints.isEmpty == true { refusals[dialer] = nil }
         case .broke(let opened): recordTunnelBreak(event, opened: opened)
-        case .refused(let reason): recordRefusal(event, of: dialer, reason: reason)
+        case .refused(let reason): recordRefusal(event, of: dialer, reason: ReportedError(reason))
         }
     }
 
@@ -78,7 +78,7 @@ struct AgentFailureHistory: Sendable {
         unstable[id] = row
     }
 
-    private mutating func recordRefusal(_ event: AgentConnectionEvent, of dialer: String, reason: String) {
+    private mutating func recordRefusal(_ event: AgentConnectionEvent, of dialer: String, reason: ReportedError) {
         let slot = refusalSlots.admit(dialer, of: event.agent.owner, limit: Self.maxRefusals)
         guard slot != .refused else { return }
         if case .displaced(let other) = slot { refusals[other] = nil }

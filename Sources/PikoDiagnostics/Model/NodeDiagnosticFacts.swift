@@ -20,9 +20,9 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         var unanswered: UInt64?
         /// Whether the rate of responses dropped when clients began to abandon requests.
         var hasSlowed: Bool?
-        var cause: String?
+        var cause: ReportedError?
         var status: UInt16?
-        var refusal: String?
+        var refusal: ReportedError?
         var report: AgentErrorDescription?
         var target: String?
         /// Only set for a caller: whether that caller made most of the cluster's successful requests before the
@@ -47,7 +47,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
             self.endpoint = endpoint
             self.count = count
             self.failed = failed
-            self.cause = cause
+            self.cause = cause.map { ReportedError($0) }
         }
     }
 
@@ -124,7 +124,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
 
         var agent: FleetAgent.StableIdentity
         var process: String
-        var reason: String
+        var reason: ReportedError
         var endpoints: [String]
         /// The number of refused dials. Counting stops at `minAttempts`.
         var attempts: Int
@@ -240,7 +240,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         }
 
         var facts = self
-        let rows = failing.interleaved { [$0.cause, $0.agent?.text] }.interleaved { owner($0.endpoint) }
+        let rows = failing.interleaved { [$0.cause?.description, $0.agent?.text] }.interleaved { owner($0.endpoint) }
         facts.failing = truncate(rows, affecting: .requestsFail, .requestsUnanswered)
         facts.failingAgents = truncate(failingAgents.interleaved { owner($0.target) }, affecting: .agentFails)
         facts.failingCallers = truncate(failingCallers, affecting: .callerFails)

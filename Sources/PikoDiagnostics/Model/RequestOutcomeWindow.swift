@@ -104,10 +104,10 @@ struct RequestOutcomeWindow: Sendable {
         var row = endpoint.row
         if outcomes.hasFailure {
             row.lastFailure = time
-            row.cause = outcomes.cause.map { "\($0)" }
+            row.cause = outcomes.cause.map { ReportedError("\($0)") }
             row.status = outcomes.status
         }
-        row.refusal = outcomes.refusal ?? row.refusal
+        row.refusal = outcomes.refusal.map { ReportedError($0) } ?? row.refusal
         row.report = outcomes.report ?? row.report
         row.target = outcomes.target ?? row.target
         row.agent = outcomes.agent

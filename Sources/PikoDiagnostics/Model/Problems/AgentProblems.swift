@@ -233,11 +233,8 @@ extension ClusterProblemList {
 
     /// Groups the refusals by the error that the agents receive, which becomes the problem's subject. Several internal
     /// reasons can lead to the same error.
-    private static func groupedByError(_ rows: [RefusalRow]) -> [(key: String, value: [RefusalRow])] {
-        let byError = Dictionary(grouping: rows) { refusal in
-            TokenFault(reason: refusal.row.reason).map { "\($0.text)" } ?? refusal.row.reason
-        }
-        return byError.sorted { $0.key < $1.key }
+    private static func groupedByError(_ rows: [RefusalRow]) -> [(key: ReportedError, value: [RefusalRow])] {
+        Dictionary(grouping: rows, by: \.row.reason.disclosed).sorted { $0.key.description < $1.key.description }
     }
 
     private static func findRefusedAgentProblems(
@@ -279,31 +276,34 @@ extension ClusterProblemList {
     }
 
     private static func makeRefusalWarning(
-        error: String, rows: [RefusalRow], quoting endpoints: [String], in nodes: [NodeDiagnosticFacts]
+        error: ReportedError, rows: [RefusalRow], quoting endpoints: [String], in nodes: [NodeDiagnosticFacts]
     ) -> Problem {
         // Older nodes report only the error and no detailed reason, so leave those rows out.
-        let reasons = Set(rows.map(\.row.reason)).subtracting([error]).sorted()
-        let reason = reasons.count == 1 ? reasons[0] : error
+        let reasons = Set(rows.map(\.row.reason)).subtracting([error])
+        let reason = reasons.count == 1 ? reasons[reasons.startIndex] : error
 
         let agents = Set(rows.map(\.row.agent))
         var problem = Problem(
-            .agentsRefused, subject: error, level: .warning,
+            .agentsRefused, subject: error.description, level: .warning,
             what: "\(describeAgents(Array(agents))) \(agents.count == 1 ? "is" : "are") refused: \(reason).")
         problem.since = rows.map(\.row.since).min()
 
         let names = endpoints.isEmpty ? "" : " for \(formatNameList(endpoints))"
         problem.why = "Connection attempts\(names) fail at \(formatNameList(Set(rows.map(\.node)).sorted()))."
-        if reasons.count > 1 { problem.why += " The reasons differ: \(reasons.joined(separator: "; "))." }
+        if reasons.count > 1 {
+            problem.why += " The reasons differ: \(reasons.map(\.description).sorted().joined(separator: "; "))."
+        }
+        problem.concernsToken = error.reason.tokenFault != nil
         problem.advice = advice(forRefusal: reason)
-        if TokenFault(text: error) == .invalid, nodes.contains(where: { $0.differing?["upstream.auth"] != nil }) {
+        if error.reason == .token(.invalid), nodes.contains(where: { $0.differing?["upstream.auth"] != nil }) {
             problem.advice =
                 "The token may be valid: the nodes differ in upstream.auth or secret_file. Give all the same keys."
         }
         return problem
     }
 
-    private static func advice(forRefusal reason: String) -> String {
-        switch TokenFault(reason: reason) {
+    private static func advice(forRefusal error: ReportedError) -> String {
+        switch error.reason.tokenFault {
         case .invalid, .badSignature, .unknownKey:
             "Compare this node's keys (secret_file, upstream.auth) with those of its peers and of the token's issuer."
         case .notYetValid: "Compare the clocks of the node and of the token's issuer."

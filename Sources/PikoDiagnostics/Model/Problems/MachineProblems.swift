@@ -34,8 +34,7 @@ extension ClusterProblemList {
     static func addClockSkewCaveat(to problems: inout [Problem]) {
         guard problems.contains(where: { $0.kind == .clockDiffers }) else { return }
         for (index, problem) in problems.enumerated() {
-            let isOfToken = problem.kind == .agentsRefused && TokenFault(text: problem.subject) != nil
-            guard isOfToken || problem.kind == .certificateEnds || problem.kind == .tokenEnds else { continue }
+            guard problem.concernsToken || [.certificateEnds, .tokenEnds].contains(problem.kind) else { continue }
             problems[index].why += (problem.why.isEmpty ? "" : " ") + "A node's wrong clock may be the cause."
             problems[index].advice = ""
         }

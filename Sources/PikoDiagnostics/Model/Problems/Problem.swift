@@ -65,6 +65,10 @@ struct Problem: Equatable, Sendable {
     var what: String
     /// The cause; empty if it is unknown.
     var why = ""
+    /// `why` without its statement that the cause is unknown; empty unless requests fail.
+    var symptom = ""
+    /// Whether agents are refused because of their token.
+    var concernsToken = false
     /// The remedy, in whole sentences; empty unless the cause is certain.
     var advice = ""
     /// A command or configuration line that the operator can copy to fix the problem; empty if there is none.

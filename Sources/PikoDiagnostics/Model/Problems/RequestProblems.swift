@@ -26,9 +26,9 @@ struct AggregatedRequestCounts {
     var timedOut: UInt64 = 0
     var unanswered: UInt64 = 0
     var hasSlowed = false
-    var cause: String?
+    var cause: ReportedError?
     var status: UInt16?
-    var refusal = ""
+    var refusal: ReportedError?
     var report: AgentErrorDescription?
     var target = ""
     var isMain = false
@@ -103,9 +103,9 @@ struct AggregatedRequestCounts {
 
     var origin: FailureOrigin { failed == 0 ? .path : Self.origin(of: cause) }
 
-    private static func origin(of cause: String?) -> FailureOrigin {
-        guard let cause else { return .service }
-        switch ProxyError.Cause.allCases.first(where: { cause == "\($0.text)" }) {
+    private static func origin(of error: ReportedError?) -> FailureOrigin {
+        guard let error else { return .service }
+        switch error.cause {
         case .noAgent: return .noAgent
         case .noNode, .nodesApart: return .peer
         case .closed: return .path
@@ -114,10 +114,10 @@ struct AggregatedRequestCounts {
         case nil: break
         }
 
-        switch ProxyError.kind(text: cause) {
-        case .noUpstreams: return .noAgent
-        case .overloaded, .draining: return .node
-        default: return TokenFault(text: cause) == nil ? .path : .node
+        switch error.reason {
+        case .proxy(.noUpstreams): return .noAgent
+        case .proxy(.overloaded), .proxy(.draining), .token: return .node
+        default: return .path
         }
     }
 
@@ -136,7 +136,7 @@ struct AggregatedRequestCounts {
     /// The error that the agent reported, unless the last failure happened before the request reached an agent.
     var agentError: AgentErrorDescription? {
         // Agents are connected but have all declined the request, so the error that an agent reported is the cause.
-        if let cause, ProxyError.kind(text: cause) == .noUpstreams { return report }
+        if cause?.reason == .proxy(.noUpstreams) { return report }
         return [.service, .path].contains(origin) && (cause != nil || failed == 0 || isGatewayError) ? report : nil
     }
 
@@ -145,17 +145,20 @@ struct AggregatedRequestCounts {
     private var isGatewayError: Bool { status == 502 || status == 504 }
 
     /// Whether the agent has failed the last attempt without a cause.
-    private var isDeclined: Bool { cause == "\(ProxyError.Cause.declined.text)" }
+    private var isDeclined: Bool { cause?.cause == .declined }
 
     /// One or two sentences about the last failure, for the problem's `why`. The agent's report replaces an error that
     /// only describes how the node noticed the failure.
-    var explanation: String {
+    var explanation: String { explanation(fallback: "The cause is unknown.") }
+
+    /// - Parameter fallback: the last sentence if the cause is not known.
+    func explanation(fallback: String) -> String {
         let reported = agentError.map { "The agent \($0.agent.text) reports: \($0.text)." }
-        let conclusion = reported ?? "The cause is unknown."
+        let conclusion = reported ?? fallback
         guard failed > 0 else { return "Clients give up before the response. \(conclusion)" }
         if isDeclined { return reported ?? "The agent did not connect to its service. \(conclusion)" }
         if let cause {
-            if let reported, [.noUpstreams, .unreachable].contains(ProxyError.kind(text: cause)) { return reported }
+            if let reported, [.proxy(.noUpstreams), .proxy(.unreachable)].contains(cause.reason) { return reported }
             return "The latest error: \(cause)." + (origin == .path || reported != nil ? " \(conclusion)" : "")
         }
 
@@ -167,7 +170,7 @@ struct AggregatedRequestCounts {
     /// The status to show in the directory. Meaningful only if `isFailing`.
     var endpointStatus: EndpointStatus {
         if let agentError, failed >= count - count / 10 { return EndpointStatus(.serviceDown, reason: agentError.text) }
-        let error = agentError?.text ?? cause ?? status.map { "status \($0)" } ?? "the cause is unknown"
+        let error = agentError?.text ?? cause?.description ?? status.map { "status \($0)" } ?? "the cause is unknown"
         return EndpointStatus(.degraded, reason: "requests fail: \(error)")
     }
 
@@ -262,7 +265,7 @@ extension ClusterProblemList {
         now: WallTime
     ) -> [Problem] {
         let byError = Dictionary(grouping: traffic.filter(\.isFailing)) { sum -> [String?] in
-            [sum.cause ?? sum.status.map { "\($0)" }, sum.agentError?.text]
+            [sum.cause?.description ?? sum.status.map { "\($0)" }, sum.agentError?.text]
         }
         let failing = byError.values.flatMap { sums in
             [.service, .path].contains(sums[0].origin) ? groupedByAgent(sums) : [sums]
@@ -304,7 +307,7 @@ extension ClusterProblemList {
             var problem = Problem(
                 .agentFails, subject: sums[0].endpoint, level: reachesClients ? .critical : .warning,
                 what: "\(share) to \(sums[0].target) through the agent \(agent?.text ?? "") failed in the last minute.")
-            problem.why = sums[0].explanation
+            problem.explain(by: sums[0])
             problem.advice = sums[0].advice
             problem.endpoints = endpoints
             problem.covered = sums.map { Problem.makeProblemName(.agentFails, subject: $0.endpoint) }
@@ -330,8 +333,8 @@ extension ClusterProblemList {
                     "\(share) of the caller \(sum.endpoint) \(isRefused ? "were refused" : "failed") "
                     + "in the last minute."
             )
-            problem.why = isRefused ? "The latest error: \(sum.refusal)." : sum.explanation
-            let hasLostKey = [TokenFault.badSignature, .unknownKey].contains { "\($0.reason)" == sum.refusal }
+            problem.why = isRefused ? "The latest error: \(sum.refusal?.description ?? "")." : sum.explanation
+            let hasLostKey = [.badSignature, .unknownKey].contains(sum.refusal?.reason.tokenFault)
             if isRefused, hasLostKey { problem.why += " It was accepted before." }
             return (name: sum.endpoint, problem: problem)
         }
@@ -372,11 +375,10 @@ extension ClusterProblemList {
         let reports = nodes.flatMap(\.reports).filter { $0.cause == .packetsLost }
         let agents = Dictionary(reports.map { ($0.subject, $0.detail) }, uniquingKeysWith: min)
         let kinds: Set<Problem.Kind> = [.requestsFail, .requestsUnanswered, .agentFails, .tunnelsCut]
-        let unknown = " The cause is unknown."
 
         for (index, problem) in problems.enumerated() where kinds.contains(problem.kind) {
             guard let agent = problem.endpoints.lazy.compactMap({ agents[$0] }).first else { continue }
-            if problem.why.hasSuffix(unknown) { problems[index].why.removeLast(unknown.count) }
+            if !problem.symptom.isEmpty { problems[index].why = problem.symptom }
             problems[index].why +=
                 " Large TCP packets to the agent \(agent) are lost, as in an MTU black hole or on a failing link."
         }
@@ -416,7 +418,7 @@ extension ClusterProblemList {
             .requestsFail, subject: first.endpoint, level: .critical,
             what: formatFailureSentence(for: sums) + describeCommonAgentOrTenant(for: sums))
         problem.endpoints = sums.map(\.endpoint).filter { !$0.isEmpty }
-        problem.why = first.explanation
+        problem.explain(by: first)
         problem.advice = first.advice
         problem.covered = sums.map { Problem.makeProblemName(.requestsFail, subject: $0.endpoint) }
         return problem
@@ -430,7 +432,7 @@ extension ClusterProblemList {
         problem.endpoints = sums.map(\.endpoint).filter { !$0.isEmpty }
         problem.covered = sums.map { Problem.makeProblemName(.requestsUnanswered, subject: $0.endpoint) }
         problem.since = sums.map(\.silentSince).filter { $0 < .distantFuture }.min()
-        problem.why = sums[0].explanation
+        problem.explain(by: sums[0])
         problem.advice = sums[0].advice
         return problem
     }
@@ -438,5 +440,12 @@ extension ClusterProblemList {
 
 extension AggregatedRequestCounts {
     fileprivate var shownName: String { endpoint.isEmpty ? "other endpoints" : endpoint }
-    fileprivate var isTimeout: Bool { cause?.firstRange(of: "timeout") != nil }
+    fileprivate var isTimeout: Bool { [.proxy(.timeout), .proxy(.clientTimeout)].contains(cause?.reason) }
+}
+
+extension Problem {
+    fileprivate mutating func explain(by sum: AggregatedRequestCounts) {
+        why = sum.explanation
+        symptom = sum.explanation(fallback: "").trimmed
+    }
 }
