@@ -199,7 +199,9 @@ def test_sighup_checks_a_tenants_key_set_too(piko, tmp_path):
     file.write_text("upstream: {tenants: [{id: a, endpoints: ['*'], auth: {jwks: {endpoint: 'file:///nowhere'}}}]}")
     node.signal(signal.SIGHUP)
     line = node.wait_line(lambda line: line["msg"] == "configuration not changed")
-    assert line["error"] == 'upstream.tenants[0].auth.jwks.endpoint: expected a readable file, got "/nowhere"'
+    assert line["error"] == (
+        'upstream.tenants[0].auth.jwks.endpoint: expected a readable file, got "/nowhere"; No such file or directory'
+    )
 
 
 def test_keys_stay_while_the_issuer_is_down(site):

@@ -21,9 +21,15 @@ public enum TokenFile {
         throws(DialFailure) -> String
     {
         if path.isEmpty { return token }
-        guard let data = FileSystem.contentsIfReadable(of: FileSystem.expandingTilde(in: path)) else {
-            throw .token("\(key): expected a readable file, got \"\(ShownText.secretFile(path))\"")
+        let file = FileSystem.expandingTilde(in: path)
+        let data: [UInt8]
+        do throws(EngineError) {
+            data = try FileSystem.read(file)
+        } catch {
+            let reason = FileSystem.describe(error, reading: file)
+            throw .token("\(key): expected a readable file, got \"\(ShownText.secretFile(path))\"; \(reason)")
         }
+
         let text = TextFileDecoding.decode(data).map { Array($0.utf8).trimmingBlanks } ?? []
         guard !text.isEmpty, text.count <= longest, text.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else {
             let cause = fault(of: text, isEmptyFile: data.isEmpty).map { "; \($0)" } ?? ""

@@ -84,9 +84,7 @@ package final class KeySetSource {
     private func read() {
         switch source {
         case .file(let path):
-            didRead(
-                Self.text(of: path).map { .success($0) }
-                    ?? .failure(HTTPClientError(reason: "a file that cannot be read")))
+            didRead(Self.text(of: path))
         case .page(let url, let target):
             var request = HTTPClientRequest(url: url, target: target, timeout: timeout)
             request.longest = Self.longest
@@ -100,9 +98,13 @@ package final class KeySetSource {
         }
     }
 
-    /// Returns the content of a key set file; nil if it cannot be read or is too long. Any thread; blocks.
-    package static func text(of path: String) -> Data? {
-        FileSystem.contentsIfReadable(of: path, atMost: longest).map { Data($0) }
+    /// Returns the content of a key set file. Any thread; blocks.
+    package static func text(of path: String) -> Result<Data, HTTPClientError> {
+        do throws(EngineError) {
+            return .success(Data(try FileSystem.read(path, atMost: longest)))
+        } catch {
+            return .failure(HTTPClientError(reason: FileSystem.describe(error, reading: path)))
+        }
     }
 
     private func didAnswer(_ answer: Result<HTTPClientResponse, HTTPClientError>) {

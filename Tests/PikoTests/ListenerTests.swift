@@ -127,7 +127,7 @@ import Testing
             await failure { _ = try await piko.connect("db") }, await failure { _ = try await piko.listen("db") },
         ] {
             #expect(error?.code == .configuration)
-            #expect(error?.description == "token: expected a readable file, got \"/nowhere\"")
+            #expect(error?.description == "token: expected a readable file, got \"/nowhere\"; No such file or directory")
         }
     }
 

@@ -47,7 +47,7 @@ struct LocalServerLocator {
             }
             try loaded.configuration.loadSigningKeysFromFiles()
             return loaded.configuration
-        } catch let error as ConfigurationError where error.message.hasSuffix("permission denied") {
+        } catch let error as ConfigurationError where InputFile.wasPermissionDenied {
             throw ConfigurationError("\(error.message); use sudo")
         }
     }

@@ -15,6 +15,10 @@ enum InputFile {
     /// The contents of pipes and terminals, by path.
     private static let pipeContents = Mutex<[String: [UInt8]]>([:])
 
+    /// Whether this user was not permitted to read a file. The error for a variable's file arises much later.
+    static var wasPermissionDenied: Bool { denial.load(ordering: .relaxed) }
+    private static let denial = Atomic<Bool>(false)
+
     /// Whether the content cannot change any more, because it came from a pipe.
     static func isCachedPipe(_ path: String) -> Bool { pipeContents.withLock { $0[path] != nil } }
 
@@ -46,7 +50,8 @@ enum InputFile {
     }
 
     private static func makeReadFailure(_ error: EngineError) -> Failure {
-        switch error {
+        if error == .accessDenied || error == .notPermitted { denial.store(true, ordering: .relaxed) }
+        return switch error {
         case .noSuchFile: Failure(reason: "there is no such file")
         case .accessDenied, .notPermitted: Failure(reason: "permission denied")
         case .limit: Failure(reason: "it has more than \(maxBytes >> 20) MiB")

@@ -30,11 +30,13 @@ extension NamedFiles {
     static func readErrorPage(_ configuration: ServerConfiguration) throws(ConfigurationError) -> ErrorPage {
         let path = configuration.proxy.errorPage
         guard !path.isEmpty else { return .standard }
-        guard let text = FileSystem.contentsIfReadable(of: path, atMost: 64 << 10) else {
+        do throws(EngineError) {
+            return ErrorPage(template: String(decoding: try FileSystem.read(path, atMost: 64 << 10), as: UTF8.self))
+        } catch {
             throw ConfigurationError(
-                "proxy.error_page: expected a file of at most 64 KiB, got \"\(ShownText.value(path))\"")
+                "proxy.error_page: expected a file of at most 64 KiB, got \"\(ShownText.value(path))\"; "
+                    + FileSystem.describe(error, reading: path))
         }
-        return ErrorPage(template: String(decoding: text, as: UTF8.self))
     }
 
     /// Checks only the key sets that verify tokens, and skips those that `current` already uses.
@@ -57,9 +59,9 @@ extension NamedFiles {
             return
         }
         let name = "\(section).jwks.endpoint"
-        guard let text = KeySetSource.text(of: path) else {
-            throw ConfigurationError("\(name): expected a readable file, got \"\(ShownText.value(path))\"")
-        }
+        let text = try KeySetSource.text(of: path).mapError {
+            ConfigurationError("\(name): expected a readable file, got \"\(ShownText.value(path))\"; \($0.reason)")
+        }.get()
         do throws(KeyFault) {
             _ = try SignatureKeys(keySet: text)
         } catch {

@@ -19,10 +19,14 @@ extension ServerProcess {
     private static func checkStateFolder(_ path: String) throws(ConfigurationError) {
         let parent = (path.hasPrefix("/") ? "/" : "./") + path.split(separator: "/").dropLast().joined(separator: "/")
         // Only whether the folder can be listed matters here.
-        let isUsable =
-            FileSystem.exists(path) ? (try? FileSystem.listNames(in: path)) != nil : FileSystem.isWritable(parent)
-        guard isUsable else {
-            throw ConfigurationError("state_dir: expected a readable folder, got \"\(ShownText.value(path))\"")
+        let error =
+            FileSystem.exists(path)
+            ? EngineError.thrown { () throws(EngineError) in _ = try FileSystem.listNames(in: path) }
+            : FileSystem.accessError(parent, for: .write)
+        if let error {
+            throw ConfigurationError(
+                "state_dir: expected a readable folder, got \"\(ShownText.value(path))\"; "
+                    + FileSystem.describe(error, reading: path))
         }
     }
 

@@ -58,6 +58,19 @@ public enum FileSystem {
         return try OpenFile(path, mode: .read).readToEnd(atMost: maxCount)
     }
 
+    /// The system's reason why a file was not read. If permission is missing, it names the owner and the mode too.
+    public static func describe(_ error: EngineError, reading path: String) -> String {
+        if error == .limit {
+            let kind = status(of: path)?.kind
+            if kind == .folder { return "Is a directory" }
+            return kind == .regular ? "File too large" : "Not a regular file"
+        }
+        guard error == .accessDenied else { return error.systemText }
+
+        let file = status(of: path).map { "its owner is uid \($0.owner), mode \(String($0.permissions, radix: 8)); " }
+        return "\(error.systemText) (\(file ?? "")piko runs as uid \(ThisProcess.userID))"
+    }
+
     /// Like `read`, but returns nil on any error, for callers that do not need the reason.
     public static func contentsIfReadable(of path: String, atMost maxCount: Int = 64 << 20) -> [UInt8]? {
         try? read(path, atMost: maxCount)
