@@ -119,7 +119,8 @@ def test_an_agent_names_the_flags_for_a_certificate_that_it_does_not_trust(piko,
     process = piko.agent("http", node, "web", f"https://localhost:{hidden.port}")
     assert fetch(node.proxy, "web").status == 502
     line = process.wait_line(lambda line: line["msg"] == "service not reached")
-    assert "--tls.root-cas" in line["hint"] and "--tls.insecure-skip-verify" in line["hint"]
+    assert "--tls.root-cas" in line["hint"] and "insecure" not in line["hint"]
+    assert (line["step"], line["cert_subject"]) == ("tls", "CN=server")
 
 
 NO_HTTPS = "no effect without an https address"

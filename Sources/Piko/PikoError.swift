@@ -68,11 +68,14 @@ extension PikoError {
     init(_ failure: DialFailure, at url: String) {
         switch failure.reason {
         case .token(let text): self.init(.configuration, text)
+        case .refused(let refusal) where refusal.receivedPath != nil && refusal.status == 404:
+            self.init(.refused, "\(url) refused the connection: \(failure.summary); check the path of the URL")
         case .refused(let refusal): self.init(refusal, at: url)
         case .unsupported: self.init(.refused, "\(url) refused the connection: \(failure)")
         case .malformed, .invalidUpgrade:
             self.init(.refused, "\(url) is not a piko server: \(failure); expected the URL of its ports")
-        case .transport, .proxy: self.init(.unreachable, "cannot reach \(url): \(failure)\(Self.advice(failure))")
+        case .transport, .proxy:
+            self.init(.unreachable, "cannot reach \(url): \(failure.summary)\(Self.advice(failure))")
         }
     }
 
@@ -103,8 +106,8 @@ extension PikoError {
         case .name: "; check the host name"
         case .refused: "; check the port, and whether the server runs"
         case .unreachable: "; check the network and the firewall"
-        case .notTLS: "; the server speaks plain HTTP here: expected an http URL"
-        case .authority: "; set PikoOptions.rootCertificates to the CA bundle of the server"
+        case .notTLS: "; check whether a firewall has sent this response, or the port lacks TLS"
+        case .authority: "; " + failure.facts.untrustedHint(peer: "server", setting: "PikoOptions.rootCertificates")
         case .otherName: "; expected a URL with a name from the server's certificate"
         case .date: "; renew the server's certificate, or correct this machine's clock"
         case .clientCertificate: "; set PikoOptions.certificate and PikoOptions.key"

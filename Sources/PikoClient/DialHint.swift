@@ -44,7 +44,12 @@ extension DialFailure {
         _ url: ConfiguredURL, _ port: ServerPort, _ names: SettingNameFormatter, endpoint: String = "",
         token: @autoclosure () -> UnverifiedToken = UnverifiedToken("")
     ) -> String? {
-        let hint = DialHint(url: url, port: port, names: names)
+        let hint = DialHint(url: url, port: port, names: names, facts: facts)
+        if let path = refusal?.receivedPath {
+            let expected = port == .proxy ? "/_piko/" : "/piko/v1/"
+            return "the node received the path \(path), but expects one that begins with \(expected): correct the "
+                + "path rewrite of the ingress, or the path in \(names["connect.url"])"
+        }
         if let fault = refusal?.reason.tokenFault {
             return hint.text(fault, token: token(), endpoint: endpoint)
         }
@@ -52,10 +57,37 @@ extension DialFailure {
     }
 }
 
+extension DialFacts {
+    /// For a connection to localhost that was refused.
+    package var containerHint: String? {
+        guard isContainerLoopback else { return nil }
+        return "in a container, localhost is that container or its pod: for another container or the host, use its "
+            + "host name"
+    }
+
+    /// For a certificate whose issuer is unknown.
+    /// - Parameters:
+    ///   - peer: "server" or "service".
+    ///   - setting: the name of the setting for the CA bundle.
+    package func untrustedHint(peer: String, setting: String) -> String {
+        let trust = "set \(setting) to the CA bundle that verifies the \(peer)'s certificate"
+        guard let certificate else { return trust }
+        guard certificate.matchesHost else {
+            return "the certificate is for another host name, as the default certificate of an ingress is: install "
+                + "one for this host name there, or correct the host name"
+        }
+
+        guard certificate.chainLength == 1, !certificate.isSelfSigned else { return trust }
+        return "the \(peer) sent no intermediate certificate: if \(certificate.issuer) is an intermediate CA, add it "
+            + "to the \(peer)'s chain; if it is a root CA, \(trust)"
+    }
+}
+
 private struct DialHint {
     let url: ConfiguredURL
     let port: ServerPort
     let names: SettingNameFormatter
+    let facts: DialFacts
 
     private var connectURL: String { names["connect.url"] }
     /// A login goes to other machines with TLS only.
@@ -65,7 +97,7 @@ private struct DialHint {
     /// A server with `domain` has TLS only at port 443. Advice about its other ports alone would lead users to send
     /// their token unencrypted.
     private func preferringDomain(_ advice: String) -> String {
-        guard port != .admin, !url.isOnThisMachine else { return advice }
+        guard port != .admin, !url.isOnThisMachine, url.port != 443 else { return advice }
         return "if the server has a domain, use https://DOMAIN without a port; otherwise \(advice)"
     }
 
@@ -84,16 +116,23 @@ private struct DialHint {
     private func text(_ error: EngineError) -> String? {
         switch error.cause {
         case .name: "correct the host \(url.host) in \(connectURL), or check the DNS of this machine"
-        case .refused: "start the server, or correct \(connectURL): it must point to \(port.text)"
+        case .refused:
+            "start the server, or correct \(connectURL): it must point to \(port.text)"
+                + (facts.containerHint.map { "; \($0)" } ?? "")
+        case .unreachable where facts.step == .dns: "check the DNS of this machine"
         case .unreachable: "check \(connectURL), the server, and firewalls on the path to \(url.hostPort)"
-        case .notTLS:
-            preferringDomain(
-                "write http:// instead of https:// in \(connectURL), or give the server's port a certificate")
-        case .authority:
-            "set \(names["connect.tls.root_cas"]) to the CA bundle that verifies the server's certificate"
-        case .otherName: "use a name in \(connectURL) that the server's certificate contains"
+        case .notTLS where url.isOnThisMachine:
+            "write http:// instead of https:// in \(connectURL), or give the server's port a certificate"
+        // With http://, the sender of that response would get the token.
+        case .notTLS: preferringDomain("check whether a firewall has sent this response, or the port lacks TLS")
+        case .authority: facts.untrustedHint(peer: "server", setting: names["connect.tls.root_cas"])
+        case .otherName:
+            "use a name in \(connectURL) that the server's certificate contains, or install one for \(url.host)"
         case .date: "renew the server's certificate, or correct the clock of this machine"
         case .clientCertificate: "set \(names["connect.tls.cert"]) and \(names["connect.tls.key"])"
+        case .other where facts.step == .tls && (error == .handshakeEnded || !error.isTLS):
+            "TCP connected, but the connection was closed in the TLS handshake: check whether a firewall filters "
+                + "\(url.host), and whether the ingress serves that name"
         case .other: error == .truncated ? wrongPort : nil
         }
     }
@@ -108,6 +147,10 @@ private struct DialHint {
         case .loginRequired:
             let login = "run 'piko login\(port == .proxy ? " \(url)" : "")'"
             return "\(login), \(refusal.acceptsTokens ? "or set \(names["connect.token_file"])" : "and set no token")"
+        // Such a URL is that of an ingress, or of a platform that may have no second port.
+        case .proxy(.portForClients) where !url.isOnThisMachine && (url.scheme == .https || url.port == 80):
+            return "\(url.hostPort) leads to the server's proxy port, which accepts agents only at its domain: "
+                + "use that host name, or set domain: \(url.host) on the server, or route /piko/v1/ to \(port.text)"
         case .portForAgents, .proxy(.portForClients): return preferringDomain(wrongPort)
         // The usual advice for these errors would blame an agent or a service.
         case .proxy(let kind) where kind != .timeout && refusal.hasSurprisingCause: return nil
@@ -179,7 +222,7 @@ private struct DialHint {
     private func text(ofProxy error: EngineError, settings: String) -> String? {
         switch error.cause {
         case .name: "the proxy's host name does not resolve: correct \(settings)"
-        case .refused: "start the proxy, or correct \(settings)"
+        case .refused: "start the proxy, or correct \(settings)" + (facts.containerHint.map { "; \($0)" } ?? "")
         case .notTLS: "the proxy speaks plain HTTP: write http:// instead of https:// in \(settings)"
         case .authority:
             "the proxy's certificate is from an unknown CA: add that CA to the system's bundle, or to SSL_CERT_FILE"

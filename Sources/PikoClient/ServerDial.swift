@@ -25,6 +25,7 @@ public final class ServerDial: ConnectionHandler {
     private var socks: SOCKSDialogue?
     /// Whether the proxy has connected to the server.
     private var isThrough = false
+    private var facts = DialFacts()
 
     private init(
         _ target: HostPort, _ proxy: OutboundProxy?, _ tls: TLSContext?, _ serverName: String?, _ timeout: TimeAmount,
@@ -73,9 +74,10 @@ public final class ServerDial: ConnectionHandler {
             host: peer.host, port: peer.port, timeout: pending.timeLeft, tls: context, serverName: name, last: last,
             maxSegment: MSSClamp(server: target).maxSegment, on: loop
         ) { [self] in
-            dialer = nil
             switch $0 {
-            case .success(let connection): didConnect(connection)
+            case .success(let connection):
+                dialer = nil
+                didConnect(connection)
             case .failure(let error): fail(error)
             }
         }
@@ -83,6 +85,7 @@ public final class ServerDial: ConnectionHandler {
 
     private func didConnect(_ connection: Connection) {
         guard let proxy else { return finish(.success(connection)) }
+        facts = DialFacts(step: .tls, address: connection.peerAddress?.description)
         self.connection = connection
         connection.handler = self
         if proxy.scheme == .socks5 {
@@ -108,6 +111,7 @@ public final class ServerDial: ConnectionHandler {
         switch answer.read(bytes) {
         case .needsMore: return 0
         case .failed(let failure):
+            facts.firstLine = IntermediaryResponse.firstLine(of: bytes)
             fail(failure)
             return bytes.count
         case .open(let taken):
@@ -155,6 +159,10 @@ public final class ServerDial: ConnectionHandler {
         finish(.success(connection))
     }
 
+    public func connection(_ connection: Connection, didReject handshake: RejectedHandshake) {
+        handshake.add(to: &facts)
+    }
+
     public func connectionDidEnd(_ connection: Connection) { fail(.truncated) }
 
     public func connectionDidClose(_ connection: Connection, error: EngineError?) {
@@ -166,12 +174,14 @@ public final class ServerDial: ConnectionHandler {
     private func fail(_ error: EngineError) {
         if proxy != nil, !isThrough { return fail(.unreachable(error)) }
         connection?.abort()
-        finish(.failure(.transport(error)))
+        finish(.failure(DialFailure(.transport(error), facts: dialer?.facts ?? facts)))
     }
 
     private func fail(_ failure: ProxyFailure) {
         connection?.abort()
-        finish(.failure(.proxy(proxy?.description ?? "", failure)))
+        var facts = dialer?.facts ?? facts
+        facts.step = .proxy
+        finish(.failure(DialFailure(.proxy(proxy?.description ?? "", failure), facts: facts)))
     }
 
     private func finish(_ result: Result<Connection, DialFailure>) {

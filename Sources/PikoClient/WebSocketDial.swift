@@ -68,6 +68,10 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     private var dialer: ServerDial?
     private var connection: Connection?
     private var key = ""
+    /// The server's address, or the proxy's; nil in a stream.
+    private var address: SocketAddress?
+    /// Of a response that has failed or is incomplete.
+    private var firstLine: String?
     private var answer = HandshakeAnswer()
     private var carrier = Carrier.socket
     private(set) var hasSentRequest = false
@@ -161,7 +165,8 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         }
         if carrier == .socket {
             answer.localAddress = connection.localAddress?.description
-            if request.proxy == nil { answer.peerAddress = connection.peerAddress }
+            address = connection.peerAddress
+            if request.proxy == nil { answer.peerAddress = address }
         }
         connection.write(head: requestHead())
         hasSentRequest = true
@@ -197,17 +202,25 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     public func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
         guard pending.isAwaited else { return bytes.count }
         switch answer.read(bytes, key: key) {
-        case .needsMore: return 0
+        case .needsMore:
+            recordFirstLine(of: bytes)
+            return 0
         case .heartbeat(let taken):
             onHeartbeat()
             return taken
         case .failed(let failure):
+            recordFirstLine(of: bytes)
             fail(failure)
             return bytes.count
         case .upgraded(let taken):
             upgrade(connection)
             return taken
         }
+    }
+
+    private func recordFirstLine(of bytes: UnsafeRawBufferPointer) {
+        let isOfNode = hasHeartbeat || answer.partialRefusal?.isForeign == false
+        firstLine = isOfNode ? nil : IntermediaryResponse.firstLine(of: bytes)
     }
 
     private func handOver(_ connection: Connection) {
@@ -236,6 +249,13 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     }
 
     private func fail(_ failure: DialFailure) {
+        var failure = failure
+        if hasSentRequest {
+            failure.facts.step = failure.facts.step ?? .upgrade
+            failure.facts.address = address?.description
+            failure.facts.firstLine = firstLine
+        }
+
         connection?.abort()
         finish(.failure(failure))
     }

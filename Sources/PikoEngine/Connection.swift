@@ -18,6 +18,8 @@ public protocol ConnectionHandler: AnyObject {
     func connectionDidEnd(_ connection: Connection)
     /// Some queued bytes have been sent.
     func connectionDidDrain(_ connection: Connection)
+    /// This TLS client has rejected the server's handshake. `connectionDidClose` follows.
+    func connection(_ connection: Connection, didReject handshake: RejectedHandshake)
     /// The last call. `error` is nil for a clean close.
     func connectionDidClose(_ connection: Connection, error: EngineError?)
 }
@@ -26,6 +28,7 @@ extension ConnectionHandler {
     public func connectionDidOpen(_ connection: Connection) {}
     public func connectionDidEnd(_ connection: Connection) {}
     public func connectionDidDrain(_ connection: Connection) {}
+    public func connection(_ connection: Connection, didReject handshake: RejectedHandshake) {}
 }
 
 /// The client behind a load balancer.
@@ -329,6 +332,9 @@ public final class Connection {
     fileprivate func didDrain() { handler?.connectionDidDrain(self) }
 
     fileprivate func didClose(_ status: Int32) {
+        if status != 0, let stream, let rejection = cuv_tls_get_rejection(stream) {
+            handler?.connection(self, didReject: RejectedHandshake(rejection.pointee))
+        }
         stream = nil
         onHandshake?(self, .failed(EngineError(code: status == 0 ? EngineError.closed.code : status)))
         onHandshake = nil

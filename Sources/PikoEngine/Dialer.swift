@@ -70,6 +70,11 @@ public final class Dialer: ConnectionHandler {
     private var resolver: Resolver?
     /// The timeout of the name lookup, then the delay before the next attempt.
     private var timer: Timer?
+    /// The address whose attempt has most recently begun, opened or failed.
+    private var address: SocketAddress?
+    private var step = DialFacts.Step.tcp
+    private var rejection: RejectedHandshake?
+    private var handshakeError: EngineError?
 
     private init(
         loop: EventLoop, timeout: TimeAmount, tls: (TLSContext, String)?, acceptsHTTP2: Bool = false,
@@ -136,6 +141,7 @@ public final class Dialer: ConnectionHandler {
     }
 
     private func resolve(_ host: String, _ port: UInt16, _ timeout: TimeAmount) {
+        step = .dns
         resolver = Resolver.resolve(host: host, port: port, on: loop) { [self] in didResolve($0) }
         guard timeout > .zero, SocketAddress(host: host, port: port) == nil else { return }
         timer = Timer(on: loop) { [unowned self] in nameIsLate() }
@@ -153,6 +159,16 @@ public final class Dialer: ConnectionHandler {
     public var stage: Stage {
         if secured != nil { return .handshake }
         return resolver != nil && attempts.isEmpty ? .lookup : .connect
+    }
+
+    /// What the attempt has observed so far. It stays valid after the completion.
+    public var facts: DialFacts {
+        var facts = DialFacts(step: step, address: address?.description)
+        facts.isContainerLoopback =
+            step == .tcp && address.flatMap { NumericAddress($0.host) }?.isLoopback == true
+            && ThisProcess.isInContainer
+        rejection?.add(to: &facts)
+        return facts
     }
 
     /// Cancels the attempt; the completion does not run.
@@ -192,9 +208,10 @@ public final class Dialer: ConnectionHandler {
     private func dialNext(after error: EngineError) {
         timer = nil
         guard let address = remaining.popLast() else {
-            if attempts.isEmpty { finish(.failure(error)) }
+            if attempts.isEmpty { finish(.failure(handshakeError ?? error)) }
             return
         }
+        record(address)
         do throws(EngineError) {
             let connection = try Connection.dial(
                 address, timeout: pending.timeLeft, maxSegment: maxSegment, on: loop, handler: self)
@@ -207,7 +224,15 @@ public final class Dialer: ConnectionHandler {
         timer?.arm(Self.attemptDelay)
     }
 
+    /// A failed TLS handshake says more than a later address that does not connect, so its facts stay.
+    private func record(_ address: SocketAddress) {
+        guard handshakeError == nil else { return }
+        self.address = address
+        step = .tcp
+    }
+
     private func shakeHands(on connection: Connection, _ context: TLSContext, _ peer: String) {
+        step = .tls
         let left = pending.timeLeft
         do throws(EngineError) {
             secured = try connection.startTLS(
@@ -231,6 +256,7 @@ public final class Dialer: ConnectionHandler {
         timer = nil
         // The other addresses are tried again if the TLS handshake fails.
         let others = attempts.filter { $0.connection !== connection }
+        address = attempts.first { $0.connection === connection }?.address ?? address
         attempts = []
         remaining += others.map(\.address)
         for other in others { other.connection.abort() }
@@ -241,11 +267,14 @@ public final class Dialer: ConnectionHandler {
 
     public func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { 0 }
 
+    public func connection(_ connection: Connection, didReject handshake: RejectedHandshake) { rejection = handshake }
+
     public func connectionDidClose(_ connection: Connection, error: EngineError?) {
         guard pending.isAwaited else { return }
         if let index = attempts.firstIndex(where: { $0.connection === connection }) {
-            attempts.remove(at: index)
+            record(attempts.remove(at: index).address)
         } else if connection === secured {
+            handshakeError = pending.isLate ? .timeout : error
             secured = nil
         } else {
             return

@@ -76,3 +76,35 @@ public struct TLSAgreement: Equatable, Sendable {
     /// Whether ALPN selected h2.
     public let isHTTP2: Bool
 }
+
+/// What a client has received instead of an acceptable TLS handshake.
+public struct RejectedHandshake: Sendable {
+    private var certificate: DialFacts.Certificate?
+    private var firstLine: String?
+
+    init(_ raw: cuv_tls_rejection) {
+        func text<Characters>(_ characters: Characters) -> String {
+            let text = withUnsafeBytes(of: characters) { String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self) }
+            return IntermediaryResponse.sanitized(text)
+        }
+
+        guard raw.chain_length > 0 else {
+            firstLine = text(raw.first_line)
+            return
+        }
+
+        var certificate = DialFacts.Certificate()
+        certificate.subject = text(raw.subject)
+        certificate.issuer = text(raw.issuer)
+        certificate.names = text(raw.names)
+        certificate.matchesHost = raw.matches_name
+        certificate.isSelfSigned = raw.self_signed
+        certificate.chainLength = Int(raw.chain_length)
+        self.certificate = certificate
+    }
+
+    public func add(to facts: inout DialFacts) {
+        facts.certificate = certificate
+        facts.firstLine = firstLine
+    }
+}

@@ -483,6 +483,7 @@ static size_t on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size
 
     tls->in = (cuv_span){bytes, count};
     if (starts_with_plain_text(tls)) refuse_plain_text(tls);
+    if (tls->fresh && !tls->context->server) tls_record_plain_text(tls);
     tls->fresh = false;
     if (!tls->base.dead && defer_handshake_step(tls)) {
         tls->in = (cuv_span){NULL, 0};
@@ -529,6 +530,7 @@ static void free_stream(cuv_stream *stream) {
     tls_stream *tls = tls_of(stream);
     free_ssl(tls);
     free(tls->name);
+    free(tls->rejection);
     cuv_tls_context_free(tls->context);
     cuv_loop_tally(stream->loop)->tls -= 1;
     cuv_object_give(stream->loop, tls, sizeof *tls);
@@ -683,4 +685,8 @@ int cuv_tls_describe(const cuv_stream *stream, cuv_tls_state *out) {
     out->http = length == 8 && memcmp(protocol, "http/1.1", 8) == 0;
     out->http2 = length == 2 && memcmp(protocol, "h2", 2) == 0;
     return 0;
+}
+
+const cuv_tls_rejection *cuv_tls_get_rejection(const cuv_stream *stream) {
+    return stream->ops == &cuv_tls_ops ? tls_of(stream)->rejection : NULL;
 }

@@ -224,7 +224,7 @@ static bool certificate_matches_address(X509_STORE_CTX *verification) {
 
 // A device without a clock starts in 1970, when no certificate was valid yet. So only the expiry is checked: against
 // the system clock, and against `known_time`.
-static int verify_server_certificate(int is_valid, X509_STORE_CTX *verification) {
+static int check_server_certificate(int is_valid, X509_STORE_CTX *verification) {
     if (!is_valid) {
         int error = X509_STORE_CTX_get_error(verification);
         bool is_fine = error == X509_V_ERR_CERT_NOT_YET_VALID ||
@@ -237,6 +237,12 @@ static int verify_server_certificate(int is_valid, X509_STORE_CTX *verification)
     X509 *certificate = X509_STORE_CTX_get_current_cert(verification);
     if (!known || !certificate || X509_cmp_time(X509_get0_notAfter(certificate), &known) >= 0) return 1;
     X509_STORE_CTX_set_error(verification, X509_V_ERR_CERT_HAS_EXPIRED);
+    return 0;
+}
+
+static int verify_server_certificate(int is_valid, X509_STORE_CTX *verification) {
+    if (check_server_certificate(is_valid, verification)) return 1;
+    tls_record_certificate(verification);
     return 0;
 }
 

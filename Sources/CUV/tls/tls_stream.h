@@ -8,6 +8,8 @@
 #include "cuv_timer.h"
 #include "tls_context.h"
 
+struct x509_store_ctx_st;
+
 /// Which certificate a server's stream presents.
 typedef enum tls_choice {
     TLS_CHOICE_NONE,      // that of its context, or not asked yet
@@ -28,6 +30,7 @@ typedef struct tls_stream {
     cuv_tls_context *context;  // holds a reference
     struct ssl_st *ssl;        // NULL after the stream has moved to another loop
     char *name;                // client: the server's name; server: NULL
+    cuv_tls_rejection *rejection;  // client: why the handshake has failed, otherwise NULL
     cuv_timer *deadline;       // timeout of the handshake, otherwise NULL
     cuv_span in;               // bytes from the carrier's on_read that OpenSSL has not read yet
     cuv_buf *out;              // records that the current call has produced
@@ -65,5 +68,10 @@ int tls_send_pending(tls_stream *tls);
 int tls_flush_output(tls_stream *tls, bool more);
 /// Fails the stream with `error`. Sends what OpenSSL has written (an alert), then closes the carrier.
 void tls_fail(tls_stream *tls, int error);
+
+/// Keeps the first line of `in`, the first bytes from a server, if they are text.
+void tls_record_plain_text(tls_stream *tls);
+/// Keeps the facts of a server's certificate that has failed verification.
+void tls_record_certificate(struct x509_store_ctx_st *verification);
 
 #endif

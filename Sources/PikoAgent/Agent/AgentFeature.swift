@@ -77,6 +77,9 @@ package protocol ListenerSource: AnyObject {
 
 /// Obtains and renews the agent's credential. Runs on the control loop.
 package protocol CredentialSource: AnyObject {
+    /// Called with the lines for `piko agent status` if a request for a credential fails, and with none if it succeeds.
+    var onStatus: ([String]) -> Void { get set }
+
     func start()
     func stop()
     func handleDialOutcome(_ outcome: DialOutcome)

@@ -24,6 +24,8 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var tunnels: UpstreamTunnels?
     private let service: AgentService
     private var health: HealthCheck?
+    /// Why the last dial to the server failed; nil once a tunnel has opened.
+    private var lastFailure: DialFailure?
     private var publicHosts: [String]?
     /// Whether `piko agent enable` keeps the listener open, with no end, although the configuration disables it.
     private var isOverridden = false
@@ -234,7 +236,18 @@ final class AgentListener: UpstreamTunnelsHandler {
         let title = "\(configuration.endpointID) (\(configuration.protocol.rawValue)) → \(configuration.shownService)"
         // All UDP clients share one stream.
         let open = configuration.protocol == .udp ? "" : ", \(ProcessStatus.openConnectionsText(busyCount))"
-        return ["\(title): \(state)\(switchState)\(open)"] + accessLines
+        return ["\(title): \(state)\(switchState)\(open)"] + failureLines.map { "  \($0)" } + accessLines
+    }
+
+    private var failureLines: [String] {
+        var lines: [String] = []
+        if !isConnected, let lastFailure {
+            lines += lastFailure.statusLines(dialling: "the server", hint: hint(lastFailure))
+        }
+        if let failure = health?.lastFailure ?? service.outages?.lastFailure, let url = configuration.service {
+            lines += failure.statusLines(dialling: "the service", hint: failure.serviceHint(owner.names, url: url))
+        }
+        return lines
     }
 
     /// Drains the listener and removes it after its last stream, or after the grace period.
@@ -307,6 +320,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode) {
+        lastFailure = nil
         replaceOld()
         owner.onRefusal(configuration.endpointID, nil)
         owner.onDial(.accepted)
@@ -404,6 +418,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Logs each reason once, as a warning only if no other tunnel is serving.
     func tunnels(_ tunnels: UpstreamTunnels, didMeet trouble: UpstreamTrouble) {
         if let failure = trouble.failure {
+            lastFailure = failure
             owner.faults.count(failure)
             if let status = failure.status, failure.concernsToken {
                 owner.onDial(status == 410 ? .outdated(endpoint: configuration.endpointID) : .refused)
@@ -418,6 +433,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             $0.add("url", url.description)
             $0.add("error", trouble.reason)
             if let hint = trouble.failure.flatMap(hint) { $0.add("hint", hint) }
+            if let failure = trouble.failure { $0.addFacts(of: failure) }
             $0.add("attempt", trouble.attempt)
             if let wait = trouble.retryIn { $0.add("retry_in_ms", wait.milliseconds) }
             if let end = trouble.givesUpIn { $0.add("gives_up_in_ms", end.milliseconds) }
@@ -486,6 +502,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             $0.add("url", url.description)
             $0.add("error", failure.description)
             if let hint = hint(failure) { $0.add("hint", hint) }
+            $0.addFacts(of: failure)
         }
         owner.fail()
     }

@@ -112,12 +112,13 @@ package final class AgentProcess {
         let (mainThread, connect) = (mainThread, configuration.connect)
         let isPublished = Atomic(false)
         loops.post { $0.onDial = { outcome in control.post { $0.credentials?.handleDialOutcome(outcome) } } }
-        control.post { @Sendable agent in
+        control.post { @Sendable [status] agent in
             agent.credentials = make { credential in
                 loops.post { $0.use(credential) }
                 isPublished.store(true, ordering: .releasing)
                 mainThread.wake()
             }
+            agent.credentials?.onStatus = { status.recordFailure($0) }
             agent.credentials?.start()
         }
         let isEnding = { mainThread.signalCount > 0 || mainThread.hasFailed }

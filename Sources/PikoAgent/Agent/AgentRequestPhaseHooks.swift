@@ -13,6 +13,8 @@ final class AgentRequestPhaseHooks: RequestPhases {
     /// Writes requests to the audit log; nil if the listener's requests are not audited.
     var audit: RequestAuditLogger?
     var outages: OutageMonitor?
+    /// Called with each redirect of the service.
+    var onRedirect: (ClientConnection) -> Void = { _ in }
 
     /// - Parameter pathPrefix: prepended to the path of every request. Empty, or with a leading slash and without a
     ///   trailing one.
@@ -43,6 +45,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
     func openTunnel(on connection: Connection) {}
     func join(_ client: ClientConnection) {}
     func visibleError(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }
+    func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {}
     func serviceDidFail(_ client: ClientConnection) {}
 
     func recordDenial(of client: ClientConnection, error: StaticString) {
@@ -59,6 +62,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
 
     func record(_ outcome: ClientOutcome, of client: ClientConnection) {
         switch outcome {
+        case .answered(let status) where status / 100 == 3: onRedirect(client)
         case .broken: outages?.record(AgentError(.responseBroken))
         case .abandoned(let time)
         where time >= RequestOutcomeCounters.minTimeout && !client.request.exchange.isUploading:

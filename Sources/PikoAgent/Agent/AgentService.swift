@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The interface of the service behind a listener, which handles the listener's streams. Loop-confined.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 import PikoProxy
@@ -31,11 +32,14 @@ extension ListenerConfiguration {
 }
 
 extension Log {
-    func serviceNotReached(_ endpoint: String, at url: ConfiguredURL, _ error: EngineError) {
+    func serviceNotReached(_ endpoint: String, at url: ConfiguredURL, _ error: EngineError, facts: DialFacts? = nil) {
         writeRateLimited(.warn, .serviceNotReached) {
             $0.add("endpoint_id", endpoint)
             $0.add("addr", url.hostPort.description)
             $0.add("error", error.description)
+            guard let facts else { return }
+            if error.cause == .refused, let hint = facts.containerHint { $0.add("hint", hint) }
+            $0.addFacts(of: DialFailure(.transport(error), facts: facts))
         }
     }
 }

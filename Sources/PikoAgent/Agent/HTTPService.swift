@@ -2,6 +2,7 @@
 // The service of an HTTP listener: the shared HTTP proxy treats each stream as a client's connection and forwards
 // requests to the service through a connection pool. Loop-confined.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 import PikoProxy
@@ -23,6 +24,7 @@ final class HTTPService: AgentService {
     var outages: OutageMonitor?
     private var parts: Parts?
     private let tap: StreamTap?
+    private var hasReportedRedirect = false
 
     /// `tls`: for a service with an https URL.
     /// `isForChecks`: it serves health checks instead of clients.
@@ -53,7 +55,7 @@ final class HTTPService: AgentService {
         (pooling.maxIdle, pooling.trial) = (0, .zero)
         let pool = ConnectionPool(pooling, loop: owner.loop, log: .quiet)
         pool.detectsTLS = true
-        pool.hint = { [names = owner.names] in $0.serviceHint(names) }
+        pool.hint = { [names = owner.names, url] in $0.serviceHint(names, url: url) }
         pool.outages = outages
         let proxy = HTTPProxy(
             settings, phases: AgentRequestPhaseHooks(pathPrefix: url.path), loop: owner.loop, index: owner.index,
@@ -65,7 +67,7 @@ final class HTTPService: AgentService {
         let log = owner.log.named("proxy")
         let pool = ConnectionPool(pooling, loop: owner.loop, log: log)
         pool.detectsTLS = true
-        pool.hint = { [names = owner.names] in $0.serviceHint(names) }
+        pool.hint = { [names = owner.names, url] in $0.serviceHint(names, url: url) }
         pool.outages = outages
         pool.onUnreached = { [unowned owner, endpoint = configuration.endpointID] in
             owner.faults.countService(of: endpoint)
@@ -75,11 +77,22 @@ final class HTTPService: AgentService {
         let phases = AgentRequestPhaseHooks(pathPrefix: url.path)
         (phases.sessions, phases.audit) = (sessions, audit)
         phases.outages = outages
+        phases.onRedirect = { [weak self] in self?.checkRedirect(of: $0) }
         let proxy = HTTPProxy(
             settings, policies: configuration.policies, phases: phases, loop: owner.loop,
             index: owner.index, provider: pool, heads: owner.heads, owner: self, log: log,
             metrics: owner.metrics(for: configuration.endpointID), accessLog: accessLog)
         return Parts(proxy: proxy, pool: pool)
+    }
+
+    private func checkRedirect(of client: ClientConnection) {
+        guard !hasReportedRedirect, client.isRedirectedToService else { return }
+        hasReportedRedirect = true
+        owner.log.named("proxy").warn("service redirects to its own address") {
+            $0.add("endpoint_id", configuration.endpointID)
+            $0.add("addr", url.hostPort.description)
+            $0.add("hint", "--host-header rewrite (host_header: rewrite) translates such redirects for clients")
+        }
     }
 
     private var audit: RequestAuditLogger? {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The periodic health check of a listener's service (`health`). Loop-confined.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 import PikoProxy
@@ -25,6 +26,9 @@ final class HealthCheck {
     private let onChange: (ServiceHealth) -> Void
     private var plan: HealthCheckSchedule
     private var timer: Timer?
+    private var dialer: Dialer?
+    /// Why the last TCP check failed; nil if it passed.
+    private(set) var lastFailure: DialFailure?
     /// Ends the running request or dial; nil between two checks.
     private var cancel: (() -> Void)?
     /// The variant of the probe that the service accepted most recently.
@@ -98,17 +102,19 @@ final class HealthCheck {
         guard let url = listener.service else { return }
         timer?.arm(Self.timeout)
 
-        let dialer = Dialer.dial(host: url.host, port: url.port, timeout: .zero, on: loop) { [unowned self] in
+        dialer = Dialer.dial(host: url.host, port: url.port, timeout: .zero, on: loop) { [unowned self] in
             cancel = nil
             switch $0 {
             case .success(let connection):
+                lastFailure = nil
                 connection.close()
                 finishCheck(with: .healthy)
             case .failure(let error):
+                lastFailure = dialer.map { DialFailure(.transport(error), facts: $0.facts) }
                 finishCheck(with: ServiceHealth(status: 502, cause: ProxyError.Cause(error) ?? .refused))
             }
         }
-        cancel = { dialer.cancel() }
+        cancel = { [dialer] in dialer?.cancel() }
     }
 
     /// Sends the probes one after the other until the service accepts one.

@@ -135,9 +135,10 @@ private final class NetworkSession: ConnectionHandler {
 
         addresses = permitted.map { NumericAddress($0) }
         dialer = Dialer.dial(permitted, timeout: .zero, on: loop) { [self] in
-            dialer = nil
             switch $0 {
-            case .success(let connection): startRelay(to: connection)
+            case .success(let connection):
+                dialer = nil
+                startRelay(to: connection)
             case .failure(let error):
                 switch error.cause {
                 case .refused: fail(.refused, error: error.description)
@@ -173,6 +174,7 @@ private final class NetworkSession: ConnectionHandler {
     private func fail(_ answer: TargetDialResult, error: String) {
         guard let request else { return }
         self.request = nil
+        let address = dialer?.facts.address
         resolver?.cancel()
         dialer?.cancel()
         resolver = nil
@@ -180,7 +182,7 @@ private final class NetworkSession: ConnectionHandler {
         timeout = nil
 
         request.refuse(answer)
-        service.sessions.endSession(audited, error: error)
+        service.sessions.endSession(audited, error: error) { if let address { $0.add("addr", address) } }
         service.remove(self)
     }
 

@@ -64,16 +64,16 @@ final class TCPService: AgentService {
     /// The open streams are counted by the loop's `openConnections`.
     var count: Int { 0 }
 
-    fileprivate func didNotReach(_ served: ServedStream, _ error: EngineError) {
+    fileprivate func didNotReach(_ served: ServedStream, _ error: EngineError, facts: DialFacts) {
         owner.faults.countService(of: endpoint)
-        didFail(served, error)
+        didFail(served, error, facts: facts)
     }
 
-    fileprivate func didFail(_ served: ServedStream, _ error: EngineError) {
+    fileprivate func didFail(_ served: ServedStream, _ error: EngineError, facts: DialFacts? = nil) {
         owner.openConnections.remove(served)
         streams.remove(served)
         sessions.endSession(served.session, error: error.description)
-        log.serviceNotReached(endpoint, at: url, error)
+        log.serviceNotReached(endpoint, at: url, error, facts: facts)
     }
 
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
@@ -93,6 +93,7 @@ private final class ServedStream: ConnectionHandler {
     private let service: TCPService
     /// Ends the dial; nil: it is over.
     private var cancelDial: (() -> Void)?
+    private var dialer: Dialer?
     private var relay: Relay?
     /// Runs after a waiting client has closed the session.
     private var stallTimer: Timer?
@@ -110,17 +111,19 @@ private final class ServedStream: ConnectionHandler {
     func dial(host: String, port: UInt16, timeout: TimeAmount, on loop: EventLoop) {
         stream.holdAcceptance()
         let dialer = Dialer.dial(host: host, port: port, timeout: timeout, on: loop) { [self] in
+            guard let dialer = self.dialer.take() else { return }
             cancelDial = nil
             switch $0 {
             case .success(let connection):
                 service.outages?.didConnect()
                 join(connection)
             case .failure(let error):
-                service.outages?.dialDidFail(error)
+                service.outages?.dialDidFail(error, facts: dialer.facts)
                 stream.abort()
-                service.didNotReach(self, error)
+                service.didNotReach(self, error, facts: dialer.facts)
             }
         }
+        self.dialer = dialer
         cancelDial = { [outages = service.outages, start = loop.now] in
             outages?.reportStalledDial(dialer, startedAt: start)
             dialer.cancel()
@@ -175,6 +178,6 @@ private final class ServedStream: ConnectionHandler {
         cancelDial()
         self.cancelDial = nil
         // The node has reset the stream. In the log, that would read as a reset by the service.
-        service.didFail(self, error == .reset ? .abandoned : error ?? .closed)
+        service.didFail(self, error == .reset ? .abandoned : error ?? .closed, facts: dialer?.facts)
     }
 }

@@ -13,7 +13,8 @@ public enum EndpointListQuery {
     {
         func makeErrorWithHint(_ failure: DialFailure) -> HTTPClientError {
             let hint = ForwardHints(connect: connect, names: names).hint(for: failure)
-            return HTTPClientError(reason: failure.description + (hint.map { "; \($0)" } ?? ""))
+            let error = failure.refusal == nil ? failure.summary : failure.description
+            return HTTPClientError(reason: error + (hint.map { "; \($0)" } ?? ""))
         }
 
         var request = HTTPClientRequest(

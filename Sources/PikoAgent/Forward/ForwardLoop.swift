@@ -255,13 +255,17 @@ final class ForwardLoop: EndingLoop {
         var wasReported = false
         forwarded.onInterruption = { [log, shared, hints] failure in
             wasReported = true
-            if let failure, !failure.isOfEndpoint { shared.status.recordDisconnected([failure.description]) }
+            if let failure, !failure.isOfEndpoint {
+                shared.status.record(failure, of: endpoint, hint: hints.describeInterruption(failure).hint)
+            }
             log.writeRateLimited(.warn, .connectionInterrupted) {
                 $0.add("endpoint_id", endpoint)
                 $0.add("url", hints.connect.url.description)
-                guard let cause = failure.map(hints.describeInterruption) else { return }
+                guard let failure else { return }
+                let cause = hints.describeInterruption(failure)
                 $0.add("error", cause.error)
                 if let hint = cause.hint { $0.add("hint", hint) }
+                $0.addFacts(of: failure)
             }
         }
         forwarded.onClamp = { [log, url = configuration.connect.url] in log.warnOfMSSClamp(to: url) }
@@ -320,18 +324,19 @@ final class ForwardLoop: EndingLoop {
     }
 
     private func report(_ failure: DialFailure, of endpoint: String, _ level: LogLevel, target: NetworkTarget? = nil) {
-        // A missing endpoint is not the fault of this process.
-        shared.status.recordDisconnected(failure.isOfEndpoint ? [] : [failure.description])
+        var hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
+        if target != nil, failure.refusal?.reason == .proxy(.notFound) {
+            hint = "upgrade the server: it does not support network listeners"
+        }
+
+        shared.status.record(failure, of: endpoint, hint: hint)
         log.writeRateLimited(level, failure.isOfEndpoint ? .endpointNotReached : .serverNotReached) {
             $0.add("endpoint_id", endpoint)
             if let target { $0.add("target", target.description) }
             $0.add("url", configuration.connect.url.description)
             $0.add("error", failure.description)
-            var hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
-            if target != nil, failure.refusal?.reason == .proxy(.notFound) {
-                hint = "upgrade the server: it does not support network listeners"
-            }
             if let hint { $0.add("hint", hint) }
+            $0.addFacts(of: failure)
         }
     }
 }
@@ -341,10 +346,19 @@ extension ForwardConfiguration {
     var sharesConnections: Bool { connect.resume > .zero }
 }
 
+extension ProcessStatus {
+    fileprivate func record(_ failure: DialFailure, of endpoint: String, hint: String?) {
+        // A missing endpoint is not the fault of this process.
+        let missing = failure.isOfEndpoint ? endpoint : nil
+        recordFailure(failure.statusLines(dialling: missing ?? "the server", hint: hint), of: missing)
+        recordDisconnected(missing == nil ? [failure.description] : [])
+    }
+}
+
 extension DialFailure {
     /// Whether the server was reached, but not the endpoint.
     fileprivate var isOfEndpoint: Bool {
-        guard let status, !isForeign else { return false }
+        guard let status, !isForeign, refusal?.receivedPath == nil else { return false }
         return status == 403 || status == 502 || status == 504
     }
 }

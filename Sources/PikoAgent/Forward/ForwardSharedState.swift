@@ -31,6 +31,7 @@ final class ForwardSharedState: Sendable {
     func didReachEndpoint(_ endpoint: String) {
         reached.withLock { _ = $0.insert(endpoint) }
         status.recordDisconnected([])
+        status.clearFailure(of: endpoint)
     }
 
     /// Warns, once for each endpoint, that the server did not check the token. The user may wrongly believe that the

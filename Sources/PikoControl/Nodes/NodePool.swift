@@ -2,6 +2,7 @@
 // The connections of one loop to the proxy ports of other nodes: one connection pool per node, with sessions beside it.
 // Loop-confined. Follows status changes of the nodes; makes no decisions about requests.
 
+import PikoClient
 import PikoCluster
 import PikoCore
 import PikoDirectory
@@ -118,7 +119,7 @@ final class NodePool {
         settings.tls = tls
         let pool = ConnectionPool(settings, loop: loop, log: log)
         pool.onTLSFailure = { [weak self] in self?.isUnfit(node.id) }
-        pool.hint = { $0.nodeHint() }
+        pool.hint = { $0.transportError?.nodeHint() }
         pool.routes = NodeSessions(
             to: node.id, at: address, tls: tls, settings: sessionSettings, openSessions: sessions, log: log,
             proof: proof)

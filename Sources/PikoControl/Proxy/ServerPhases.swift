@@ -153,6 +153,27 @@ final class ServerPhases: RequestPhases {
         isOfAgent(head) && error != .tooManyRequests ? .portForClients : error
     }
 
+    func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {
+        guard client.request.hasHead, !client.isTCP else { return }
+        if error.cause == .notHTTP || error.cause == .closed, servesTCP(client.endpoint) {
+            response.advice = "this endpoint serves TCP: connect to it with 'piko forward'"
+            response.notice = ErrorNotice("\(client.endpoint) serves TCP", "Connect to it with 'piko forward'.")
+        }
+
+        // An ingress has put something in front of the path of an agent or a forward.
+        let head = client.proxy.head(of: client)
+        let rest = Array(head.pathAndQuery.prefix(200).dropFirst())
+        if ["/piko/v1/", "/_piko/v1/"].contains(where: { rest.firstRange(of: Array($0.utf8)) != nil }) {
+            response.lines += Refusal.pathLine(of: head)
+        }
+    }
+
+    private func servesTCP(_ endpoint: String) -> Bool {
+        guard let node else { return false }
+        return node.registry.count(endpoint: endpoint, filter: TunnelFilter(.tcp, isStrict: true)) > 0
+            || node.cluster.remoteMarks(of: endpoint).contains { $0.offer?.service == .tcp }
+    }
+
     // MARK: Forward
 
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {

@@ -449,6 +449,11 @@ final class UpstreamHandshake: ConnectionHandler {
         var response = ErrorResponse(status, text)
         // The node that has passed the dial on relays only answers that name this node.
         if passed != nil { response.lines = server.node.handshakeResponse.lines }
+        if status == 404, !ReservedPath.mayBeReserved(head.pathAndQuery),
+            !head.pathAndQuery.starts(with: "/piko/v1/".utf8)
+        {
+            response.lines += Refusal.pathLine(of: head)
+        }
         if let detail = refusal.detail { response.json = JSONValue.object([("error", .text(detail))]).text }
         return send(response, on: connection)
     }

@@ -11,6 +11,8 @@ public struct ErrorResponse {
     public var text: StaticString
     /// What exactly went wrong, if known.
     public var cause: StaticString?
+    /// What the client can do, if the error does not say it.
+    public var advice: StaticString?
     /// Why a token was refused, for the list of problems. It is not sent.
     public var tokenFault: TokenFault?
     /// Empty if the request has none.
@@ -113,6 +115,7 @@ public struct ErrorResponse {
         if !json.isEmpty { return json + "\n" }
         var json = "{\"error\":\"\(text)\""
         if let cause { json += ",\"cause\":\"\(cause)\"" }
+        if let advice { json += ",\"hint\":\"\(advice)\"" }
         if !requestID.isEmpty { json += ",\"request_id\":\"\(requestID)\"" }
         // Without a line end, the prompt of a shell would follow the text.
         return json + "}\n"

@@ -26,6 +26,8 @@ public struct DialFacts: Equatable, Sendable {
     public var step: Step?
     /// The IP address and port that were dialled last: the proxy's, if there is one.
     public var address: String?
+    /// Whether that is a loopback address, and this process runs in a container.
+    public var isContainerLoopback: Bool = false
     public var certificate: Certificate?
     /// The first line of a response that is not a node's. Shortened and escaped.
     public var firstLine: String?

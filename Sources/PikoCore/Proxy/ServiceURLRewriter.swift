@@ -106,6 +106,13 @@ struct ServiceURLRewriter: Equatable, Sendable {
         return client.scheme + "://".utf8 + client.host + (rewritePathForClient(rest, for: client) ?? Array(rest))
     }
 
+    /// Whether a URL names the service's own address, and reaches the client unchanged because Host is not rewritten.
+    func exposesServiceAddress(_ url: ArraySlice<UInt8>, to client: PublicOrigin) -> Bool {
+        guard host.isEmpty, let (authority, _) = Self.splitAuthority(url) else { return false }
+        return Self.isSameHost(authority, as: Array(service.authority.utf8))
+            && !Self.isSameHost(authority, as: client.host) && rewriteLink(url, for: client) == nil
+    }
+
     /// Whether a plain HTTP service redirects an HTTPS client to the https URL of the service's own host. Some services
     /// omit the port.
     func isHTTPSRedirect(_ url: ArraySlice<UInt8>, for client: PublicOrigin) -> Bool {

@@ -70,6 +70,11 @@ public final class ServiceView: Sendable {
         }
     }
 
+    /// Whether a redirect sends the client to the service's own address.
+    public func exposesServiceAddress(in head: ResponseHead, to client: ClientOrigin) -> Bool {
+        head.fields.value(named: "location").map { addresses.exposesServiceAddress(ArraySlice($0), to: client) } == true
+    }
+
     /// Whether an address in the request could lead out of the service's base path.
     public func isLeft(by head: RequestHead) -> Bool {
         let client = ClientOrigin(head)

@@ -45,6 +45,11 @@ public struct IntermediaryResponse: Equatable, Sendable {
         summary = "received " + (parts + sender).joined(separator: " ")
     }
 
+    /// The first line of a response in any protocol, shortened and escaped.
+    public static func firstLine(of bytes: UnsafeRawBufferPointer) -> String {
+        sanitized(String(decoding: bytes.prefix(maxBodyLength).prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self))
+    }
+
     /// The title or first heading of an HTML page, or the first line of another text.
     private static func title(of body: [UInt8]) -> String? {
         let lowered = body.map { (0x41...0x5A).contains($0) ? $0 | 0x20 : $0 }

@@ -71,6 +71,12 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
         if case .foreign = reason { true } else { false }
     }
 
+    /// The header line that reports the path of a request to its sender. It omits the query, which may be secret.
+    public static func pathLine(of head: RequestHead) -> EscapedHeadText {
+        let path = head.pathAndQuery.prefix { $0 != UInt8(ascii: "?") }.prefix(200)
+        return EscapedHeadText(fields: [(name: "\(pathField)", value: String(decoding: path, as: UTF8.self))])
+    }
+
     /// Whether the error alone would mislead: it suggests an agent or a service that is not running.
     public var hasSurprisingCause: Bool {
         [.noNode, .nodesApart, .closed, .unresolved, .noRoute, .dialTimeout].contains(cause)

@@ -85,6 +85,8 @@ final class DeviceTokenSource: CredentialSource {
         }
     }
 
+    var onStatus: ([String]) -> Void = { _ in }
+
     private enum TokenRequestKind: Equatable {
         case renew(String)
         /// Enrols with `connect.device_id`. The new token is used only if it has the device's current name.
@@ -413,7 +415,9 @@ final class DeviceTokenSource: CredentialSource {
 
             needsEarlyRenewal = false
             let refusal = reply.refusal
-            if refusal.isForeign || isFirst && reply.status == 401 { cause = .refused(refusal) }
+            if refusal.isForeign || refusal.receivedPath != nil || isFirst && reply.status == 401 {
+                cause = .refused(refusal)
+            }
             reason = refusal.description
             if reply.status == 401, next.isEmpty, case .renew(let token) = attempt,
                 shouldReenrolAfterRejection(token: token, fault: refusal.reason.tokenFault)
@@ -436,6 +440,7 @@ final class DeviceTokenSource: CredentialSource {
     }
 
     private func installToken(_ new: String, name: String, isEnrolment isFirst: Bool) {
+        onStatus([])
         reloadConfiguredTokenFile()
         guard !isOrdinary else {
             updateIdentity(name: identity?.name ?? name, token: nil)
@@ -489,13 +494,16 @@ final class DeviceTokenSource: CredentialSource {
 
     /// Logs each distinct reason once, and schedules a retry. The backoff is shorter while the device has no token.
     private func retryAfterFailure(_ reason: String, cause: DialFailure? = nil, isEnrolment isFirst: Bool) {
+        let names = SettingNameFormatter(hasFile: true)
+        let hint = cause?.hint(configuration.connect.url, .upstream, names, token: UnverifiedToken(operatorToken))
+        onStatus(cause?.statusLines(dialling: "the server", hint: hint) ?? ["last token request failed: \(reason)"])
+
         if reported.count < 16, reported.insert(reason).inserted {
-            let names = SettingNameFormatter(hasFile: true)
-            let hint = cause?.hint(configuration.connect.url, .upstream, names, token: UnverifiedToken(operatorToken))
             log.warn(isFirst ? "no token for this device yet" : "token not renewed") {
                 $0.add("url", configuration.connect.url.description)
                 $0.add("error", reason)
                 if let hint { $0.add("hint", hint) }
+                if let cause { $0.addFacts(of: cause) }
             }
         }
 

@@ -5,6 +5,11 @@ internal import CUV
 import PikoCore
 
 public enum ThisProcess {
+    /// Whether Docker, Podman or Kubernetes has left its mark.
+    public static let isInContainer: Bool =
+        FileSystem.exists("/.dockerenv") || FileSystem.exists("/run/.containerenv")
+        || Environment["KUBERNETES_SERVICE_HOST"] != nil
+
     public static var id: Int { Int(cuv_process_id()) }
     public static var parentID: Int { Int(cuv_process_parent_id()) }
 

@@ -119,6 +119,12 @@ extension ClientConnection {
         request.counters?.open -= 1
     }
 
+    /// Whether the response that is being recorded sends the client to the service's own address.
+    package var isRedirectedToService: Bool {
+        guard let view = proxy.settings.addressView, let origin = request.clientOrigin else { return false }
+        return view.exposesServiceAddress(in: proxy.responseHead, to: origin)
+    }
+
     func recordResponse(_ response: ResponseTraits) {
         proxy.phases.record(.answered(status: response.status), of: self)
         request.record.tenant?.requests &+= 1

@@ -729,6 +729,7 @@ extension ClientConnection {
         }
         // The engine turns this response into HTTP_1_1_REQUIRED.
         if error == .http1Required { response.upgrade = "HTTP/1.1" }
+        proxy.phases.explain(&response, of: error, to: self)
         // Other nodes pass such an error on as it is, and make pages for all others themselves.
         let isPassedOn = error == .refusedByPolicy
         if request.traits.prefersHTML, kind.isExternal || isPassedOn, response.status >= 400 {

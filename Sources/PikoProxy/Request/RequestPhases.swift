@@ -92,6 +92,9 @@ package protocol RequestPhases: AnyObject {
     /// Returns the loop that should serve an HTTP/2 connection, of which these are the first bytes. nil if any can.
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int?
 
+    /// Adds to an error response what this process knows about the mistake.
+    func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection)
+
     /// Returns the text of an error response.
     func text(of error: ProxyError) -> StaticString
 

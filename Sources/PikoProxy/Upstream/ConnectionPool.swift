@@ -2,6 +2,7 @@
 // Keeps idle connections to one address for the next request: an agent's to its service, or a node's to another node.
 // One pool per address and loop; loop-confined. An idle connection that ends or receives unexpected data is not reused.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -88,7 +89,7 @@ package final class ConnectionPool {
     /// nil for a node.
     package var outages: OutageMonitor?
     /// Returns what the user can do about a failed dial.
-    package var hint: ((EngineError) -> String?)?
+    package var hint: ((DialFailure) -> String?)?
     /// Whether to find out if a service that fails speaks TLS.
     package var detectsTLS = false
     var tlsProbe = TLSProbe()
@@ -247,20 +248,20 @@ package final class ConnectionPool {
             guard let stream = http2.open(dial.handler) else { return dial.receiver.upstreamDidFail(.unreachable) }
             dial.receiver.upstreamDidOpen(OpenedUpstream(stream, streamOf: self))
         case .failure(let error):
-            didFail(error)
+            didFail(error, facts: dial.dialer.facts)
             dial.receiver.upstreamDidFail(failure(error))
         }
     }
 
     /// Handles a dial that failed, or a connection that the peer refused after the TLS handshake.
-    func didFail(_ error: EngineError) {
-        report(error)
+    func didFail(_ error: EngineError, facts: DialFacts = DialFacts(step: .tls)) {
+        report(DialFailure(.transport(error), facts: facts))
         onUnreached?()
-        outages?.dialDidFail(error)
+        outages?.dialDidFail(error, facts: facts)
         if error.isTLS { onTLSFailure?() }
     }
 
-    private func report(_ error: EngineError) {
+    private func report(_ failure: DialFailure) {
         // In a terminal, the line of each request says it again.
         if log.isForPeople, !isOfNode, isUnreached { return }
         isUnreached = true
@@ -268,8 +269,9 @@ package final class ConnectionPool {
             if let node = settings.node { $0.add("node_id", node) }
             $0.add("addr", settings.host)
             $0.add("port", settings.port)
-            $0.add("error", error.description)
-            if let hint = hint?(error) { $0.add("hint", hint) }
+            $0.add("error", failure.description)
+            if let hint = hint?(failure) { $0.add("hint", hint) }
+            $0.addFacts(of: failure)
         }
     }
 

@@ -41,6 +41,8 @@ package final class OutageMonitor {
     private var lastError: (error: AgentError, at: Deadline)?
     /// Whether the service has ever sent a byte. Some, such as syslog, never do.
     private var hasResponded = false
+    /// For `piko agent status`; nil after a successful dial. It stays on this machine.
+    package private(set) var lastFailure: DialFailure?
     private var rejections = SessionRejectionDetector()
 
     package init(_ service: HostPort, on loop: EventLoop, report: @escaping (ServiceOutageReport) -> Void) {
@@ -50,6 +52,7 @@ package final class OutageMonitor {
     }
 
     package func didConnect() {
+        lastFailure = nil
         timer = nil
         if let outage = tracker.recordSuccessfulConnect(at: loop.now) { report?(outage) }
     }
@@ -115,6 +118,7 @@ package final class OutageMonitor {
     /// before cancelling the dial.
     package func reportStalledDial(_ dialer: Dialer, startedAt start: Deadline) {
         guard loop.now - start >= RequestOutcomeCounters.minTimeout else { return }
+        lastFailure = DialFailure(.transport(.abandoned), facts: dialer.facts)
         switch dialer.stage {
         case .lookup: record(AgentError(.lookupStalls))
         case .connect: record(AgentError(.connectStalls))
@@ -123,7 +127,8 @@ package final class OutageMonitor {
     }
 
     /// Call it before the client is refused, so that the node knows of the outage by then.
-    package func dialDidFail(_ error: EngineError, isProbe: Bool = false) {
+    package func dialDidFail(_ error: EngineError, facts: DialFacts, isProbe: Bool = false) {
+        lastFailure = DialFailure(.transport(error), facts: facts)
         record(AgentError(.serviceDial, error: error))
 
         // Lookup and routing errors also count as an outage: a stopped container loses its DNS name and its address.
@@ -150,12 +155,12 @@ package final class OutageMonitor {
         timer = nil
         guard probe == nil else { return }
         probe = Dialer.dial(host: service.host, port: service.port, timeout: Self.probeTimeout, on: loop) { [self] in
-            probe = nil
+            guard let dialer = probe.take() else { return }
             switch $0 {
             case .success(let connection):
                 connection.close()
                 didConnect()
-            case .failure(let error): dialDidFail(error, isProbe: true)
+            case .failure(let error): dialDidFail(error, facts: dialer.facts, isProbe: true)
             }
         }
     }

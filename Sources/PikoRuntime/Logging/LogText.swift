@@ -96,8 +96,10 @@ struct LogText: Sendable {
         "\(fields["target"] ?? "") \(dim(fields["request_id"] ?? ""))"
     }
 
-    /// What the user can do, on a line of its own.
-    private func hint(_ fields: LogFields) -> String { fields["hint"].map { "\n         \($0)" } ?? "" }
+    /// What the user can do, and what a failed dial has observed, each on a line of its own.
+    private func hint(_ fields: LogFields) -> String {
+        [fields["hint"], fields.dialFacts.map(dim)].compactMap { $0.map { "\n         \($0)" } }.joined()
+    }
 
     /// With --connect.once, the agent does not try forever.
     private func retry(_ fields: LogFields) -> String {

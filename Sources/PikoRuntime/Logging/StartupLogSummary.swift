@@ -5,7 +5,7 @@
 public struct StartupLogSummary: Equatable, Sendable {
     /// The endpoint of the first tunnel, with its public address if the server has sent one.
     public private(set) var endpoint: String?
-    /// The last error, with its hint.
+    /// The last error, with its facts and its hint.
     public private(set) var error: String?
 
     /// - Parameter log: JSON lines. Other lines are skipped, except for the error of a command that did not start.
@@ -19,7 +19,8 @@ public struct StartupLogSummary: Equatable, Sendable {
             }
             // Warnings without the server's URL are about something else, such as the configuration.
             guard let reason = fields["error"], fields["level"] == "error" || fields["url"] != nil else { continue }
-            error = reason + (fields["hint"].map { "; \($0)" } ?? "")
+            let facts = fields.dialFacts.map { " (\($0))" } ?? ""
+            error = reason + facts + (fields["hint"].map { "; \($0)" } ?? "")
         }
     }
 }

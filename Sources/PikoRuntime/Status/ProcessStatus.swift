@@ -15,11 +15,24 @@ public final class ProcessStatus: Sendable {
     let kind: Kind
     /// Disconnected endpoints, by loop.
     private let missing = Mutex<[Int: [String]]>([:])
+    /// The last failed dial of a forward, or of a device without a token. `endpoint` is nil if the server has failed.
+    private let failure = Mutex<(endpoint: String?, lines: [String])>((nil, []))
 
     package init(of kind: Kind) { self.kind = kind }
 
     /// - Parameter names: the endpoints that are not connected, or why the server is not reached.
     package func recordDisconnected(_ names: [String], onLoop loop: Int = 0) { missing.withLock { $0[loop] = names } }
+
+    package func recordFailure(_ lines: [String], of endpoint: String? = nil) {
+        failure.withLock { $0 = (endpoint, lines) }
+    }
+
+    /// Forgets the last failure, unless it concerns another endpoint.
+    package func clearFailure(of endpoint: String) {
+        failure.withLock { if $0.endpoint ?? endpoint == endpoint { $0.lines = [] } }
+    }
+
+    var failureLines: [String] { failure.withLock { $0.lines } }
 
     var text: String {
         let byLoop = missing.withLock { $0 }

@@ -34,7 +34,7 @@ package final class StatusServer {
         http = HTTPServer(loop: loop)
         http.isEssential = { _ in true }
         add(page: "status", from: loops, ask: ask) { parts in
-            let lines: [JSONValue] = (parts.map(details) ?? []).map { .text($0) }
+            let lines: [JSONValue] = ((parts.map(details) ?? []) + status.failureLines).map { .text($0) }
             return .json(.object([("state", .text(status.text)), ("details", .list(lines))]))
         }
     }
