@@ -2,8 +2,10 @@
 # `piko agent install` and `uninstall`: the service gets a tunnel or its error is shown, and a device keeps its name.
 
 import re
+import types
 
 import pytest
+from harness.ports import free_port
 from harness.proxies import Squid
 from harness.systemd import Machine
 from harness.tokens import SECRET, token
@@ -251,3 +253,14 @@ def test_a_device_keeps_its_device_id(machine, node, service):
     for file in (machine.files / "agent-device.files").glob("*"):
         file.unlink()
     assert connected(install(machine, node.upstream_url, "device-*", service, "key")) == name
+
+
+def test_install_warns_of_a_service_that_refuses_and_shows_the_facts_of_a_failed_dial(machine, node, service):
+    assert "cannot reach" not in install(machine, node.upstream_url, "web", service, "token").stderr
+    closed = types.SimpleNamespace(addr=f"127.0.0.1:{free_port()}")
+    done = install(machine, node.upstream_url, "web", closed, "token")
+    assert connected(done) == "web"
+    assert f"warning: cannot reach the service of web at {closed.addr}: connection refused" in done.stderr
+
+    done = install(machine, f"{node.upstream_url}/x", "web", service, "token")
+    assert f"(step=upgrade remote_addr={node.upstream} received_path=/x/piko/v1/upstream/web)" in done.stderr

@@ -7,6 +7,7 @@ import PikoConfig
 import PikoControl
 import PikoCore
 import PikoDevices
+import PikoEngine
 import PikoRuntime
 
 struct AgentInstall: KeyedCommand {
@@ -59,6 +60,13 @@ struct AgentInstall: KeyedCommand {
             try service.inheritDisableAll()
             return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
                 .adding("listeners", YAMLNode(content: .sequence(listeners)))
+        }
+        try warnOfUnreachableServices(of: agent.listeners)
+    }
+
+    static func warnOfUnreachableServices(of listeners: [ListenerConfiguration]) throws {
+        for warning in try ServiceCheck.warnings(for: listeners) {
+            Console.writeError("piko: warning: \(UntrustedText.escaped(warning, for: .terminal))\n")
         }
     }
 }
