@@ -263,3 +263,8 @@ def test_another_port_is_not_taken_for_an_older_server(piko, run):
     node = piko.server()
     for url in (node.proxy_url, node.upstream_url):
         assert run("server", "tenant", "list", "--server.url", url).error.endswith("admin port, by default 8002")
+
+
+@pytest.mark.parametrize("words", ["db psql -U x", "5432 db psql --username x", "db --log.level warn mysql -uroot"])
+def test_a_command_without_dashes_leads_to_them(run, words):
+    assert run("forward", *words.split()).error.endswith("piko forward ENDPOINT -- COMMAND")

@@ -82,7 +82,12 @@ struct ForwardTCP: KeyedCommand {
     {
         let target = service == .tcp ? [ForwardConfiguration.targetFlag] : []
         let flags = target + ForwardConfiguration.keys.filter { !$0.path.hasPrefix("proxy.") }
-        var loaded = try Forward.load(arguments, help, flags: flags)
+        var loaded: Loaded<ForwardConfiguration>
+        do {
+            loaded = try Forward.load(arguments, help, flags: flags)
+        } catch let error as ConfigurationError where lacksDashesBeforeCommand(arguments) {
+            throw CommandExit.failure("\(error); put -- before a command: piko forward ENDPOINT -- COMMAND")
+        }
         try loaded.applyPositionalArguments(for: service)
         loaded.configuration.proxy.addr = ""
         let to = loaded.configuration.target
@@ -90,6 +95,15 @@ struct ForwardTCP: KeyedCommand {
         try loaded.configuration.check()
         try loaded.configuration.takeProxy(from: .process)
         return loaded
+    }
+
+    /// Whether the arguments have a short flag, which no forward has, or a word where a port belongs.
+    private static func lacksDashesBeforeCommand(_ arguments: [String]) -> Bool {
+        if arguments.contains("--") { return false }
+        if arguments.contains(where: { $0.first == "-" && $0.dropFirst().first?.isLetter == true }) { return true }
+        let words = arguments.prefix { !$0.hasPrefix("-") }
+        return words.count > 1
+            && words.enumerated().contains { $0.isMultiple(of: 2) && !$1.contains(where: \.isNumber) }
     }
 }
 
