@@ -5,6 +5,7 @@ import re
 import types
 
 import pytest
+from harness.piko import ROOT
 from harness.ports import free_port
 from harness.proxies import Squid
 from harness.systemd import Machine
@@ -264,3 +265,13 @@ def test_install_warns_of_a_service_that_refuses_and_shows_the_facts_of_a_failed
 
     done = install(machine, f"{node.upstream_url}/x", "web", service, "token")
     assert f"(step=upgrade remote_addr={node.upstream} received_path=/x/piko/v1/upstream/web)" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("unit", "command"), [("server", "server init"), ("agent@", "agent install"), ("forward@", "forward install")]
+)
+def test_a_unit_without_a_configuration_names_the_command_that_writes_it(tmp_path, unit, command):
+    text = (ROOT / f"scripts/package/piko-{unit}.service").read_text()
+    done = Machine(tmp_path).piko(*re.search("ExecStart=piko (.*)", text)[1].split(), INVOCATION_ID="1")
+    assert done.stderr.endswith(f"does not exist: run 'piko {command}' first\n")
+    assert f"RestartPreventExitStatus={done.returncode}\n" in text and "Assert" not in text

@@ -355,7 +355,9 @@ def follow_the_pages(machine, directory):
 
     The certificates are of another authority, and the admin port takes the place of the service."""
     assert machine.sh("stat -c '%U %G %a' /etc/piko") == "root piko 750\n"
-    assert "Assertion failed" in machine.sh("systemctl start piko-server", fails=True)  # there is no configuration
+    machine.sh("systemctl start piko-server", fails=True)  # there is no configuration
+    assert "run 'piko server init' first" in machine.sh("journalctl --sync; journalctl -t piko")
+    assert machine.sh("systemctl show -p ActiveState --value piko-server") == "failed\n"
     [configure] = commands("use-cases/single-server.md", "1. Write the configuration")
     [start] = commands("use-cases/single-server.md", "2. Start the server")
     machine.sh(f"{configure}echo 'acme: {{directory: {directory}}}' >> /etc/piko/server.yaml")

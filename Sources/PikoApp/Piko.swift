@@ -54,6 +54,7 @@ struct Piko: CommandGroup {
         do {
             if arguments.isEmpty { throw CommandExit.text(start) }
             if arguments.first == "complete" { throw CommandExit.text(Candidates.text(Array(arguments.dropFirst()))) }
+            try InstalledService.checkUnitIsConfigured(arguments)
             try runCommand(arguments)
             return 0
         } catch {

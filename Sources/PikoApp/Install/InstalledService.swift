@@ -253,3 +253,22 @@ extension FlagSetting {
         return YAMLNode(content: .scalar(text, isQuoted: !isBoolean && Int(text) == nil))
     }
 }
+
+extension InstalledService {
+    /// systemd shows this exit status as NOTCONFIGURED, and the units do not restart after it.
+    private static let notConfigured: Int32 = 6
+
+    /// Ends a unit that was started before its configuration file was written.
+    static func checkUnitIsConfigured(_ arguments: [String]) throws {
+        guard Environment["INVOCATION_ID"] != nil, arguments.dropLast().last == "--config.path",
+            [["server"], ["agent", "start"], ["forward", "start"]].contains(Array(arguments.dropLast(2))),
+            let path = arguments.last, path.hasPrefix("/etc/piko/"),
+            FileSystem.accessError(path, for: .find) == .noSuchFile
+        else { return }
+
+        let command = arguments[0] == "server" ? "server init" : "\(arguments[0]) install"
+        let shown = UntrustedText.escaped(path, for: .terminal)
+        Console.writeError("piko: \(shown) does not exist: run 'piko \(command)' first\n")
+        throw CommandExit.code(notConfigured)
+    }
+}
