@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
-# What a release offers to users: flags, keys, metrics, routes, exit codes, alerts, chart values and the library's API,
-# one text for each. test_offered.py compares the list, offered.txt, with today's program. Sets of chart values are in
-# offered-values.yaml.
+# What a release offers to users: flags, keys, metrics, routes, exit codes, error texts, alerts, chart values and the
+# library's API, one text for each. test_offered.py compares the list, offered.txt, with today's program. Sets of chart
+# values are in offered-values.yaml.
 #
 # Usage: Integration/offered.py PIKO COMMIT
 # Adds to the list what the program PIKO offers, and what the documentation and the library of the release COMMIT offer.
@@ -48,6 +48,12 @@ ROUTES = [
     "/status/problems", "/status/fleet", "/status/routes", "/openapi.json",
 ]  # fmt: skip
 
+CORE = "Sources/PikoCore/{}.swift"
+ERROR_CONSTANTS = [
+    "Access/AccessRefusal", "HTTP/ErrorResponse", "Handshake/HandshakeRefusal", "Handshake/TunnelResumptionValidator",
+    "Refusals/RefusalParser",
+]  # fmt: skip
+
 FLAG = re.compile(r"^ +(?:-\w, )?(--[a-z0-9.-]+)(?: ([A-Z]+)\b)?", re.MULTILINE)
 
 
@@ -88,6 +94,16 @@ def deployment(read):
     for chart in ("piko", "piko-agent"):
         schema = json.loads(read(f"charts/{chart}/values.schema.json") or "{}")
         yield from (f"value {chart} {path}" for path in value_paths(schema, schema.get("definitions")))
+
+
+def errors(read):
+    """The error texts by which released programs decide: the protocol has no error codes."""
+    for name in ("Auth/TokenFault", "Proxy/ProxyError"):
+        for _, body in re.findall(r"(?ms)^( +)public var text\w*: StaticString \{(.*?)^\1\}", read(CORE.format(name))):
+            yield from (f"error {text}" for text in re.findall(r'"([^"]+)"', body))
+    for name in ERROR_CONSTANTS:
+        constants = re.findall(r'public static let .*(?:String =|text:) "([^"]+ [^"]+)"', read(CORE.format(name)))
+        yield from (f"error {text}" for text in constants)
 
 
 def value_paths(schema, definitions):
@@ -158,7 +174,7 @@ def now(program):
     modules = [ROOT / "Sources" / name for name in ("Piko", "PikoTesting")]
     library = [path.read_text() for module in modules for path in module.glob("*.swift")]
     page = (ROOT / "docs/reference/configuration.md").read_text()
-    files = deployment(lambda name: (ROOT / name).read_text())
+    files = [text for kind in (deployment, errors) for text in kind(lambda name: (ROOT / name).read_text())]
     return {*flags(program), *exits(program), *pages(program), *keys(page), *declarations(library), *files}
 
 
@@ -172,7 +188,8 @@ def then(program, commit):
     library = [git("show", f"{commit}:{name}") for name in names if name.endswith(".swift")]
     [page] = git("ls-tree", "--name-only", commit, "docs/configuration.md", "docs/reference/configuration.md").split()
     known = {*keys(git("show", f"{commit}:{page}")), *declarations(library)}
-    known |= {*deployment(lambda name: git("ls-tree", commit, name) and git("show", f"{commit}:{name}"))}
+    for kind in (deployment, errors):
+        known |= {*kind(lambda name: git("ls-tree", commit, name) and git("show", f"{commit}:{name}"))}
     return known if program == "-" else known | {*flags(program), *exits(program), *pages(program)}
 
 

@@ -65,7 +65,7 @@ struct LoginRedirects {
         guard head.opensTab else { return Self.makeRedirectResponse(to: url, cookies: line) }
         // Respond with a page whose script saves the requested URL in `sessionStorage`. A plain redirect would lose the
         // fragment, which browsers do not send, and the URL may be too long for a query parameter.
-        var response = ErrorResponse(.redirectToLogin(at: url), status: 401, text: "login required")
+        var response = ErrorResponse(.redirectToLogin(at: url), status: 401, text: HandshakeRefusal.loginRequired.text)
         response.lines += line
         return response
     }

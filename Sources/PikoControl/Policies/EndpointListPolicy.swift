@@ -50,7 +50,7 @@ struct EndpointListPolicy: Policy {
     }
 
     private var loginRequired: ErrorResponse {
-        var response = ErrorResponse(401, "login required")
+        var response = ErrorResponse(401, HandshakeRefusal.loginRequired.text)
         if !gate.tokens.areAsked { response.cause = AccessRefusal.peopleOnly }
         return response
     }

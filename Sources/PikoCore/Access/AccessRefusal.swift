@@ -82,7 +82,7 @@ public enum AccessRefusal: Equatable, Sendable {
             return .error(ProxyError(fault))
         }
 
-        var response = ErrorResponse(401, isAnonymous && people ? "login required" : fault.text)
+        var response = ErrorResponse(401, isAnonymous && people ? HandshakeRefusal.loginRequired.text : fault.text)
         if !isAnonymous { response.tokenFault = fault }
         response.notice =
             isAnonymous && people

@@ -22,11 +22,11 @@ public enum AgentRequestTarget {
             && RelayedDialAttestation.removingRelayPrefix(head.pathAndQuery).elementsEqual(Self.prefix.utf8)
 
         if endpoint == nil, !isConnection {
-            self = .refused(status: 404, "not found")
+            self = .refused(status: 404, HandshakeRefusal.notFound.text)
         } else if head.traits.method != .get {
             self = .refused(status: 405, "method not allowed")
         } else if !WebSocketUpgradeCheck.isValid(head) {
-            self = .refused(status: 400, "websocket upgrade required")
+            self = .refused(status: 400, ProxyError.upgradeRequired.text)
         } else if WebSocketUpgradeCheck.hasForbiddenOrigin(head, allowed: origins) {
             self = .refused(status: 403, ProxyError.foreignOrigin.text)
         } else {
