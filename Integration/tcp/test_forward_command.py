@@ -143,11 +143,13 @@ def test_an_upload_outlasts_the_grace_period_and_a_broken_link(upload) -> None:
     eventually(lambda: upload.received == UPLOAD)
 
 
-@pytest.mark.parametrize("fault", ["ctrl-c", "agent", pytest.param("stall", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("fault", ["ctrl-c", "crash", "stop", pytest.param("stall", marks=pytest.mark.slow)])
 def test_a_lost_upload_fails_a_command_that_succeeded(upload, fault: str) -> None:
     if fault == "ctrl-c":
         upload.forward.send_signal(signal.SIGINT)
-    elif fault == "agent":
+    elif fault == "stop":
+        upload.agent.signal(signal.SIGINT)
+    elif fault == "crash":
         upload.agent.kill()
         upload.agent.check()
     else:

@@ -134,7 +134,13 @@ public final class Relay: ConnectionHandler, FlowHandler {
     }
 
     /// Aborts both connections.
-    public func abort() { fail(.aborted) }
+    public func abort() {
+        note(.aborted)
+        stop()
+        // A forward must not take this for a reset by the service, which would excuse the loss of its bytes.
+        if !hasFirstEnded { first.giveUpIfResumable() }
+        fail(.aborted)
+    }
 
     private func fail(_ error: EngineError) {
         note(error)

@@ -146,6 +146,12 @@ extension Connection {
         let count = Int(cuv_resume_unacknowledged(stream))
         return count >= 0 ? (count, true) : (queued + cuv_tcp_unacknowledged(stream), false)
     }
+
+    /// Resets a resumable connection, and reports to its peer that this process has given it up.
+    public func giveUpIfResumable() {
+        guard let stream, cuv_resume_unacknowledged(stream) >= 0 else { return }
+        cuv_resume_give_up(stream, EngineError.aborted.code, Int32(CW_RESUME_EXPIRED))
+    }
 }
 
 private func resumable(_ context: UnsafeMutableRawPointer?) -> ResumableConnection {

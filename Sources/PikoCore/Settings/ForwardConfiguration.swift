@@ -19,8 +19,7 @@ public struct ForwardConfiguration: Equatable, Sendable {
     public var log = LogConfiguration()
     /// How long open connections may continue after SIGTERM.
     public var gracePeriod: Duration = .seconds(60)
-    /// How long the last bytes of a command may make no progress. A service can pause for longer than an idle
-    /// connection deserves.
+    /// How long the last bytes of a command may make no progress. A service can pause for longer than the grace period.
     public var uploadTimeout: Duration { max(gracePeriod, .seconds(30)) }
 
     public init() {}
