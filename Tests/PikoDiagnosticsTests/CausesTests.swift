@@ -104,6 +104,7 @@ import Testing
         let withStranger = list(process: "2")
         #expect(withStranger.map(\.kind) == [.agentGone, .agentsRefused])
         #expect(withStranger.map(\.level) == [.critical, .warning] && !"\(withStranger)".contains("foreign"))
+        #expect(withStranger[1].delivery == .never && withStranger[1].name != list(process: "1")[0].name)
     }
 
     @Test func aRefusalNamesDifferentKeysAndIsResolvedWhenItsEndpointIsServed() throws {

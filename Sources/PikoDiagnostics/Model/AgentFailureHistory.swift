@@ -148,6 +148,8 @@ struct AgentFailureHistory: Sendable {
 
         refusals = refusals.filter { now.distance(to: $0.value.last) < Self.refusalMemory }
         for dialer in refusalSlots.all where refusals[dialer] == nil { refusalSlots.remove(dialer) }
-        facts.refused = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
+        let rows = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
+        // The list may be truncated, so agents with a verified token come first.
+        facts.refused = rows.filter { !$0.agent.name.isEmpty } + rows.filter(\.agent.name.isEmpty)
     }
 }

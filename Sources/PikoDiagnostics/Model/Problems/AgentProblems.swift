@@ -42,7 +42,6 @@ extension ClusterProblemList {
         }
         addHandshakeErrors(to: &problems, from: nodes)
 
-        // Of two problems with one name, the list keeps the first.
         return (isEmpty ? describeEmptyCluster(nodes, problems: problems) : problems) + strangers
     }
 
@@ -271,7 +270,10 @@ extension ClusterProblemList {
         }
         return groupedByError(anonymous).map { error, rows in
             let endpoints = Set(rows.flatMap(\.row.endpoints)).filter(isKnown).sorted()
-            return makeRefusalWarning(error: error, rows: rows, quoting: endpoints, in: nodes)
+            var problem = makeRefusalWarning(error: error, rows: rows, quoting: endpoints, in: nodes)
+            problem.isOfStranger = true
+            problem.delivery = .never
+            return problem
         }
     }
 

@@ -83,6 +83,8 @@ struct Problem: Equatable, Sendable {
     /// The names of the entries that were merged into this one, or that it explains.
     var covered: [String] = []
     var delivery = AlertTiming.afterDelay
+    /// Such a problem has a name of its own, so it cannot keep a real one from being resolved and sent again.
+    var isOfStranger = false
     /// The tenant or other owner that the problem belongs to. When the list is too long, each owner gets a fair share
     /// of it.
     var owner = FairShareOwner.unknown
@@ -96,7 +98,7 @@ struct Problem: Equatable, Sendable {
 
     /// A key that identifies the problem for as long as it lasts. Records of sent alerts are stored under it in the
     /// shared table.
-    var name: String { Self.makeProblemName(kind, subject: subject) }
+    var name: String { Self.makeProblemName(kind, subject: isOfStranger ? "stranger \(subject)" : subject) }
 
     static func makeProblemName(_ kind: Kind, subject: String) -> String { "\(kind.rawValue) \(subject)" }
 }
