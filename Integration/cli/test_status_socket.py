@@ -288,6 +288,7 @@ def test_an_older_agent_follows_disable_but_confirms_nothing(piko, node, custome
         ("enable", "ssh", 0o644, False),
         ("enable", "db-*", 0o600, False),
         ("disable", "NAME", 0o600, False),
+        ("disable", "NAME/../../tmp/x", 0o644, False),
         ("disable", "NAME/$(id)", 0o644, False),
     ],
 )

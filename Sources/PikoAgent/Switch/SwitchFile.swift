@@ -22,6 +22,17 @@ public struct SwitchFile: Hashable, Sendable {
         self.configuration = isAbsolute ? configuration : "\(FileSystem.currentFolder ?? "")/\(configuration)"
     }
 
+    private init(relative configuration: String) { self.configuration = configuration }
+
+    /// Makes the file's folder the working directory, and returns the file by a relative path. No other user can
+    /// redirect that path with a link or a rename.
+    package func pinningFolder() -> SwitchFile? {
+        FileSystem.changeDirectory(to: folder)
+        guard FileSystem.isSameFile(".", folder) else { return nil }
+        let name = configuration.utf8.split(separator: UInt8(ascii: "/")).last
+        return name.map { SwitchFile(relative: "./" + String(decoding: $0, as: UTF8.self)) }
+    }
+
     public var path: String { "\(configuration).switch" }
     public var folder: String {
         String(configuration[...(configuration.lastIndex(of: "/") ?? configuration.startIndex)])

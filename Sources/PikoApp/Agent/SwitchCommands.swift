@@ -93,6 +93,8 @@ private struct EnableDisableOperation {
     private struct ChangePlan {
         /// The endpoints to enable or disable in each switch file, named as in the configuration.
         var files: [SwitchFile: Set<String>] = [:]
+        /// The files that root knows only from another user's report, with that user.
+        var reporters: [SwitchFile: UInt32?] = [:]
         /// The switch file of each running agent that is affected, by process id.
         var awaited: [Int: SwitchFile] = [:]
         /// The process ids of agents that do not report their listeners, but may serve the endpoint.
@@ -119,8 +121,18 @@ private struct EnableDisableOperation {
         var written: [String] = []
         var effective: Set<SwitchFile> = []
         for (file, endpoints) in plan.files.sorted(by: { $0.key.path < $1.key.path }) {
+            var target = file
+            if let user = plan.reporters[file] {
+                guard let pinned = file.pinningFolder(), isCredible(pinned, endpoints: endpoints, reportedBy: user)
+                else {
+                    plan.failures.append("\(ShownText.value(file.configuration)) has changed meanwhile: try again")
+                    continue
+                }
+                target = pinned
+            }
+
             do throws(SwitchFile.Failure) {
-                let isOverridden = try writeSetting(for: endpoints, to: file)
+                let isOverridden = try writeSetting(for: endpoints, to: target)
                 written += resultMessages(for: endpoints).map { "\($0) in \(file.path)" }
                 if isOverridden {
                     written.append("but the whole agent stays disabled until 'piko agent enable --all'")
@@ -266,9 +278,14 @@ private struct EnableDisableOperation {
         guard let file = location.isShared ? location.file : explicitFile else {
             return plan.failures.append("\(agent) runs in a container: run this there, or set 'enabled' in its file")
         }
-        guard isCredible(file, endpoints: endpoints, reportedBy: user, in: plan) else {
-            guard setting == .disabled else { return }
-            return plan.failures.append("cannot verify the configuration file of \(agent): use its --config.path")
+
+        let isPlanned = plan.files[file].map { endpoint == nil || $0.isSuperset(of: endpoints) } ?? false
+        if ThisProcess.isRoot, user != 0, file != explicitFile, !isPlanned {
+            guard isCredible(file, endpoints: Set(endpoints), reportedBy: user) else {
+                guard setting == .disabled else { return }
+                return plan.failures.append("cannot verify the configuration file of \(agent): use its --config.path")
+            }
+            if plan.files[file] == nil { plan.reporters[file] = .some(user) }
         }
         plan.files[file, default: []].formUnion(endpoints)
         plan.awaited[process] = file
@@ -276,19 +293,18 @@ private struct EnableDisableOperation {
 
     /// Whether to write what a process has reported. Root gets reports from all users, and must not lend them its
     /// rights. `disable` accepts any file with listeners, because a running agent can lose access to its file.
-    private func isCredible(_ file: SwitchFile, endpoints: [String], reportedBy user: UInt32?, in plan: ChangePlan)
-        -> Bool
-    {
-        guard ThisProcess.isRoot, user != 0, file != explicitFile else { return true }
-        if let planned = plan.files[file], endpoint == nil || planned.isSuperset(of: endpoints) { return true }
+    private func isCredible(_ file: SwitchFile, endpoints: Set<String>, reportedBy user: UInt32?) -> Bool {
         guard FileSystem.status(of: file.configuration)?.kind == .regular else { return false }
 
         let configured = Set(Self.endpoints(inConfigurationFile: file.configuration))
         if setting == .disabled, !configured.isEmpty { return true }
 
         // Beside another program's file, as in /etc/bash_completion.d, a reported name could be a command.
-        let isPlainText = endpoints.joined().allSatisfy { $0.isLetter || $0.isNumber || "-_./*".contains($0) }
-        guard let user, isPlainText || !configured.isEmpty else { return false }
+        let isPlainText = endpoints.allSatisfy { name in
+            let punctuation = name.contains("/") ? "-_/" : "-_.*"
+            return name == endpoint || name.allSatisfy { $0.isLetter || $0.isNumber || punctuation.contains($0) }
+        }
+        guard let user, endpoint == nil || isPlainText || !configured.isEmpty else { return false }
         return FileSystem.isReadable(file.configuration, by: user)
     }
 
