@@ -1,0 +1,261 @@
+# SPDX-License-Identifier: MIT
+# A failed dial reports the fact that gives its cause away, behind a real nginx or HAProxy.
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import socket
+import tempfile
+import types
+
+import pytest
+from harness.certificates import EC, Authority, openssl
+from harness.fleet import device_key
+from harness.piko import listening
+from harness.ports import free_port
+from harness.process import PikoProcess, Process
+from harness.proxies import Squid
+from harness.tokens import token
+from harness.usage import eventually
+from peer.client import fetch
+from peer.service import Service, script
+from peer.wire import address, connect
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+    pytest.mark.plain("the ingresses of the tests end TLS"),
+]
+
+USER = types.SimpleNamespace(pw_uid=300_000 + os.getpid(), pw_gid=65534)
+as_root = pytest.mark.skipif(os.getuid() != 0, reason="runs processes as another user")
+
+NGINX = """
+daemon off; master_process off; pid nginx.pid; events {}
+http {
+  access_log off; proxy_http_version 1.1;
+  proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; proxy_set_header Host $http_host;
+  server { listen 127.0.0.1:%d %s }
+}
+"""
+HAPROXY = "global\n maxconn 50\nfrontend firewall\n timeout client 9s\n bind 127.0.0.1:%d\n %s\n"
+
+
+@pytest.fixture
+def front(tmp_path, request):
+    """Starts nginx or HAProxy with the rest of a configuration, and returns its port."""
+
+    def start(program, rest):
+        port = free_port()
+        config = tmp_path / f"{port}.conf"
+        config.write_text((NGINX if program == "nginx" else HAPROXY) % (port, rest))
+        flags = ["-p", tmp_path, "-e", "stderr", "-c"] if program == "nginx" else ["-db", "-f"]
+        process = Process([program, *flags, config], tmp_path, f"{program}-{port}")
+        request.addfinalizer(lambda: process.end(signal.SIGKILL))
+        eventually(lambda: listening(f"127.0.0.1:{port}"), what=process.log)
+        return port
+
+    return start
+
+
+@pytest.fixture
+def remote(tmp_path, request):
+    """The flags with which piko.test, which looks like another machine, leads to this one."""
+    squid = Squid(tmp_path, open=True)
+    request.addfinalizer(squid.kill)
+    return "--connect.proxy-url", squid.url
+
+
+def tls(identity, backend):
+    files = f"ssl_certificate {identity.cert}; ssl_certificate_key {identity.key};"
+    return f"ssl; {files} location / {{ proxy_pass http://{backend}; }}"
+
+
+def failure(process):
+    return process.wait_line(lambda line: "error" in line and "url" in line)
+
+
+def failures(piko, url, *flags):
+    return [failure(piko.agent("tcp", url, "db", "1", *flags)), failure(piko.forward(url, "db", *flags))]
+
+
+def connects(piko, url, *flags):
+    return piko.agent("tcp", url, "db", "1", *flags).wait_line(lambda line: "node_id" in line)
+
+
+def status(piko, kind):
+    ended = piko.start(PikoProcess, "status", [kind, "status"], user=USER)
+    ended.checked = True
+    ended.wait()
+    return ended.out
+
+
+@pytest.mark.parametrize(("rewrite", "prefix"), [("", "/tunnel"), ("/", "/")], ids=["kept prefix", "double slash"])
+def test_the_path_that_the_node_has_received_is_shown(piko, front, rewrite, prefix):
+    node = piko.server()
+    for_agents, for_clients = (
+        f"http://127.0.0.1:{front('nginx', f'; location /tunnel {{ proxy_pass http://{addr}{rewrite}; }}')}/tunnel"
+        for addr in (node.upstream, node.proxy)
+    )
+    for process, path in (
+        (piko.agent("tcp", for_agents, "db", "1"), "/piko/v1/upstream/db"),
+        (piko.agent("tcp", for_clients, "db", "1"), "/piko/v1/upstream/db"),
+        (piko.forward(for_clients, "db"), "/_piko/v1/tcp/db"),
+    ):
+        line = failure(process)
+        assert (line["step"], line["received_path"]) == ("upgrade", prefix + path)
+        assert "path rewrite" in line["hint"] and "port" not in line["hint"]
+
+
+def test_a_missing_intermediate_certificate_is_named_and_the_advice_works(piko, front, tmp_path):
+    node, root, issuer = piko.server(), Authority(tmp_path, "root"), Authority(tmp_path, "issuing")
+    signed = "-CA", root.roots, "-CAkey", root.key, "-addext", "basicConstraints=critical,CA:TRUE"
+    openssl("req", "-x509", "-subj", "/CN=issuing", *signed, "-keyout", issuer.key, "-out", issuer.roots, *EC)
+    identity, flags = issuer.identity(), ("--connect.tls.root-cas", root.roots)
+
+    port = front("nginx", tls(identity, node.upstream))
+    for line in failures(piko, f"https://localhost:{port}", *flags):
+        assert (line["step"], line["remote_addr"]) == ("tls", f"127.0.0.1:{port}")
+        assert (line["cert_subject"], line["cert_issuer"], line["cert_chain_length"]) == (
+            "CN=server",
+            "CN=issuing",
+            "1",
+        )
+        assert line["hint"].startswith("the server sent no intermediate certificate")
+
+    with open(identity.cert, "a") as chain:
+        chain.write(pathlib.Path(issuer.roots).read_text())
+    assert connects(piko, f"https://localhost:{front('nginx', tls(identity, node.upstream))}", *flags)
+
+
+def test_the_default_certificate_of_an_ingress_is_named(piko, front, remote, tmp_path):
+    identity = Authority(tmp_path).identity("DNS:ingress.local,IP:10.0.0.1", subject="Fake\x1b Certificate")
+    for line in failures(piko, f"https://piko.test:{front('nginx', tls(identity, '127.0.0.1:1'))}", *remote):
+        assert (line["cert_subject"], line["cert_names"]) == (r"CN=Fake\1B Certificate", "ingress.local,10.0.0.1")
+        assert "default certificate" in line["hint"] and "root-cas" not in line["hint"]
+
+
+def test_a_page_instead_of_a_tls_handshake_is_shown_and_does_not_lead_to_plain_http(piko, front, remote):
+    port = front("haproxy", "mode http")
+    for line in failures(piko, f"https://piko.test:{port}", *remote):
+        assert (line["step"], line["first_line"]) == ("tls", "HTTP/1.1 400 Bad request")
+        assert "firewall" in line["hint"] and "http://" not in line["hint"]
+
+
+def test_a_reset_of_the_tls_hello_is_not_taken_for_a_closed_port(piko, front):
+    port = front("haproxy", "tcp-request inspect-delay 5s\n tcp-request content reject if { req.ssl_hello_type 1 }")
+    for line in failures(piko, f"https://localhost:{port}"):
+        assert (line["step"], line["remote_addr"]) == ("tls", f"127.0.0.1:{port}")
+        assert "closed in the TLS handshake" in line["hint"]
+
+
+def test_a_platform_with_one_port_leads_to_the_domain_and_the_advice_works(piko, front, remote, tmp_path):
+    authority = Authority(tmp_path)
+    identity, flags = authority.identity("DNS:piko.test"), (*remote, "--connect.tls.root-cas", authority.roots)
+    url = f"https://piko.test:{front('nginx', tls(identity, piko.server().proxy))}"
+    hint = failure(piko.agent("tcp", url, "db", "1", *flags))["hint"]
+    assert "leads to the server's proxy port" in hint and "set domain: piko.test" in hint
+
+    node = piko.server("--domain", "piko.test", "--acme.disable", "--state-dir", tmp_path)
+    held = piko.run("token", "--state-dir", tmp_path, "--endpoint", "db").out.strip()
+    url = f"https://piko.test:{front('nginx', tls(identity, node.proxy))}"
+    assert connects(piko, url, *flags, "--connect.token", held)
+
+
+@as_root
+def test_a_token_file_that_cannot_be_read_has_the_reason_of_the_system(piko):
+    with tempfile.NamedTemporaryFile(dir="/tmp") as file:
+        denied = f"Permission denied (its owner is uid 0, mode 600; piko runs as uid {USER.pw_uid})"
+        for path, reason in ((file.name, denied), ("/tmp", "Is a directory")):
+            assert reason in piko.run("agent", "tcp", "db", "1", "--connect.token-file", path, user=USER).log
+
+
+@pytest.mark.namespaces
+@pytest.mark.parametrize("kind", ["http", "tcp"])
+def test_localhost_in_a_container_is_named(piko, kind):
+    marked = 'mount -t tmpfs none /run && touch /run/.containerenv && exec "$@"'
+    podman = ["unshare", "--map-root-user", "--mount", "sh", "-c", marked, "sh"]
+    node, closed = piko.server(), f"localhost:{free_port()}"
+    agent = piko.agent(kind, node, "web", closed, prefix=podman)
+    assert fetch(node.proxy, "web").status == 502
+    for line in (
+        agent.wait_line(lambda line: line["msg"] == "service not reached"),
+        failure(piko.agent(kind, f"http://{closed}", "web", "1", prefix=podman)),
+    ):
+        assert (line["step"], line["in_container"]) == ("tcp", "true")
+        assert "localhost is that container" in line["hint"]
+
+
+def test_a_foreign_first_line_is_short_and_has_no_token_and_no_control_character(piko):
+    held = token()
+    with Service(script(f"-ERR \x1b[2J {held} {'x' * 900}\r\n\r\n".encode())) as other:
+        for line in failures(piko, f"http://{other.addr}", "--connect.token", held):
+            assert line["first_line"] == "-ERR ?[2J [redacted] ".ljust(120, "x")
+
+
+@as_root
+def test_the_status_shows_the_failed_dial_until_it_succeeds(piko):
+    def shows(kind, *texts):
+        eventually(lambda: all(text in status(piko, kind) for text in texts), 20, f"{texts} in {status(piko, kind)}")
+
+    upstream, proxy, service = (f"127.0.0.1:{free_port()}" for _ in range(3))
+    piko.agent("tcp", f"http://{upstream}", "db", service, user=USER)
+    forward = piko.forward(f"http://{proxy}", "db", user=USER)
+    for kind, addr in (("agent", upstream), ("forward", proxy)):
+        shows(kind, "to the server failed: connection refused", f"step=tcp remote_addr={addr}", "hint: start the")
+
+    node = piko.server("--upstream.bind-addr", upstream, "--proxy.bind-addr", proxy)
+    shows("agent", ": ready")
+    shows("forward", ": ready")
+    with contextlib.suppress(ConnectionError), connect(forward.addr) as client:
+        client.recv(1)
+    shows("agent", "to the service failed: connection refused", f"step=tcp remote_addr={service}")
+    shows("forward", "to db failed: status 502")
+    assert "to the server" not in status(piko, "agent") and service not in node.log
+
+    with socket.create_server(address(service)) as database, connect(forward.addr) as client:
+        database.settimeout(10)
+        database.accept()[0].close()
+    eventually(lambda: "failed" not in status(piko, "agent") + status(piko, "forward"))
+
+
+@as_root
+def test_the_status_of_a_device_without_a_token_shows_the_failed_dial(piko):
+    closed = f"127.0.0.1:{free_port()}"
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        os.chown(folder, USER.pw_uid, USER.pw_gid)
+        key = pathlib.Path(folder, "key")
+        key.write_text(device_key())
+        failure(piko.agent("http", f"http://{closed}", "*", "1", "--connect.token-file", key, user=USER))
+        assert f"step=tcp remote_addr={closed}" in status(piko, "agent")
+
+
+@pytest.mark.parametrize(("flags", "count"), [((), 1), (("--host-header", "rewrite"), 0)])
+def test_a_redirect_to_the_address_of_the_service_is_logged_once(piko, front, flags, count):
+    node = piko.server()
+    own = "location / { return 302 http://127.0.0.1:$server_port/in; }"
+    port = front("nginx", f"; {own} location /sso {{ return 302 http://sso.test/; }}")
+    agent = piko.agent("http", node, "web", f"127.0.0.1:{port}", *flags)
+
+    def hints(*paths):
+        for path in paths:
+            assert fetch(node.proxy, "web", path, headers=[("X-Forwarded-Host", "web.test")]).status == 302
+        agent.wait_line(lambda line: line.get("request", {}).get("path") == paths[-1])
+        return agent.log.count("--host-header rewrite")
+
+    assert (hints("/sso"), hints("/a", "/b")) == (0, count)
+
+
+@pytest.mark.parametrize("greeting", [b"", b"SSH-2.0-OpenSSH\r\n\r\n"], ids=["closes", "greets"])
+def test_http_to_a_tcp_endpoint_names_the_forward(piko, greeting):
+    nodes = piko.servers(2)
+    with Service(lambda conn: (conn.read_some(), conn.send(greeting)), raw=True) as database:
+        piko.agent("tcp", nodes[0], "db", database.addr)
+        piko.agent("http", nodes[0], "web", database.addr)
+        for node in nodes:
+            eventually(lambda node=node: b"no available" not in fetch(node.proxy, "db").body)
+            answer = fetch(node.proxy, "db")
+            assert answer.status == 502 and "'piko forward'" in json.loads(answer.body)["hint"]
+        assert b"piko forward" not in fetch(nodes[0].proxy, "web").body
