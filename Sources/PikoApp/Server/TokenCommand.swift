@@ -24,7 +24,7 @@ struct Token: KeyedCommand {
                 usage: "token agent [ENDPOINT...] [flags]",
                 about: "Prints a token with which an agent serves these endpoints. '*' means all.",
                 examples: [
-                    .init("for one endpoint", "token agent my-db --expiry 365d"),
+                    .init("for one endpoint", "token agent my-db --expiry 1y"),
                     .init("an enrolment key for a fleet", "token agent --device 'device-*'"),
                 ],
                 usual: ["name", "expiry", "tenant", "device", "config.path"])
@@ -53,7 +53,7 @@ struct Token: KeyedCommand {
         func run(_ arguments: [String]) throws {
             let help = CommandHelp(
                 usage: "token admin [flags]", about: "Prints a token for the dashboard, the admin API and the metrics.",
-                examples: [.init("for monitoring", "token admin --scope read --name prometheus --expiry 365d")],
+                examples: [.init("for monitoring", "token admin --scope read --name prometheus --expiry 1y")],
                 usual: ["name", "expiry", "scope", "config.path"])
             try Token.run(arguments, for: .admin, help)
         }
@@ -150,6 +150,9 @@ struct Token: KeyedCommand {
             content.device = configuration.device
             // Alone it opens nothing. An empty list would permit all endpoints on servers of Piko 0.9.
             content.endpoints = [""]
+        }
+        if OpenFile.standardError.isTerminal {
+            Console.writeError("The token expires at \(ISO8601.format(expiry.rounded(.down))).\n")
         }
         throw CommandExit.text(TokenMaker.token(content, for: auth))
     }

@@ -65,7 +65,7 @@ public struct TokenConfiguration: Equatable, Sendable {
                 Scope of an admin token. read: monitoring only. tenants: monitoring, plus adding, removing and \
                 revoking tenants. all: everything, the default of 'piko token admin'.
                 """),
-            .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h or 30d."),
+            .init("expiry", \.expiry, .positiveDuration, "How long the token is valid, such as 12h, 30d or 1y."),
             .init(
                 "port", \.port, .optionalWord("PORT"),
                 """

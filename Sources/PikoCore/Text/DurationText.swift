@@ -2,7 +2,7 @@
 // Reads and writes durations as users write them: "10s", "1m30s", "250ms", "1.5h", "0". Pure.
 
 extension Duration {
-    /// Reads a sequence of numbers, each with a unit (ns us µs ms s m h d), with or without blanks in between; "0"
+    /// Reads a sequence of numbers, each with a unit (ns us µs ms s m h d y), with or without blanks in between; "0"
     /// needs no unit. Returns nil for anything else, for negative durations, and for more than 146 years.
     public init?(configured text: some StringProtocol) {
         var rest = Substring(text)
@@ -50,9 +50,8 @@ extension Duration {
         let unit = rest.prefix { !("0"..."9").contains($0) && $0 != "." && $0 != " " }
         rest = rest.dropFirst(unit.count)
         skipBlanks(&rest)
-        guard let value = Double(number), let size = unit == "d" ? day : units.first(where: { $0.0 == unit })?.1 else {
-            return nil
-        }
+        let readable = units + [("d", day), ("y", 365 * day)]
+        guard let value = Double(number), let size = readable.first(where: { $0.0 == unit })?.1 else { return nil }
         return value * Double(size)
     }
 }
