@@ -65,7 +65,7 @@ def test_the_commands_add_list_and_remove_a_tenant(piko, server, backend, servic
     added = tenant(server, "add", "acme", "--limits.tunnels", "9")
     held = added.out.strip()
     assert added.log == "" and "exp" not in claims(held)
-    assert claims(held)["piko"] == {"endpoints": [], "tenant": "acme", "generation": 0}
+    assert claims(held)["piko"] == {"endpoints": [], "tenant": "acme", "generation": 0, "nonce": ANY}
     assert row() == ["acme", "never", "connected", "0", "-", "-", "9", "tunnels"]
     service.fresh(reply(body=b"hello"))
     agent = piko.agent("http", server.node, "acme-api", service.addr, "--connect.token", held, wait=False)

@@ -49,3 +49,8 @@ def without_diagnostics() -> str:
     folder = export("HEAD", "without-diagnostics")
     remove_diagnostics(folder)
     return build(folder)
+
+
+def release_0_3_0() -> str:
+    """The last release without kept tokens. PIKO_0_3_0 names a program that is built already."""
+    return os.environ.get("PIKO_0_3_0") or build(export("e0f1efda", "0.3.0"))

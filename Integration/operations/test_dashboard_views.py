@@ -200,3 +200,20 @@ def test_all_views_are_accessible_in_light_and_dark_and_on_a_phone(piko, browser
                 faults.append((scheme, view, "too wide"))
     browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": []})
     assert not faults
+
+
+def test_a_tenants_page_lists_its_tokens_and_revokes_one(piko, browser, agents):
+    page = Vendor(piko, browser, agents)
+    page.populate()
+    [row] = eventually(lambda: page.backend.ask("GET", "/tenants/globex")[1]["tokens"])
+    page.log_in("all")
+    page.visit(f"agents/{row['agents'][0]['id']}")
+    page.find("button", "Suspend tenant")
+
+    page.log_in("tenants")
+    page.visit("tenants/globex")
+    page.row(row["token_id"], "Valid", "127.0.0.1", row["agents"][0]["id"][:6])
+    page.picture("tokens")
+    page.find("td button", "Revoke").click()
+    page.find("dialog button", "Revoke").click()
+    page.row(row["token_id"], "Revoked")

@@ -67,15 +67,38 @@ final class TenantListHandler {
 
             let directory = host.directory
             host.pageBuilder.run(
-                { () -> [JSONValue] in
+                { [tokens = store.tokens] () -> [JSONValue] in
                     rows.map { row -> JSONValue in
                         let owner = FairShareOwner(tenant: row.tenant.id)
                         var row = row
                         row.agents = FleetTable(parts[row.tenant.id] ?? []).agents
                         row.statuses = directory.read { $0.statuses(of: $0.endpoints(of: owner)) }
+                        if selection.tenant != nil {
+                            row.tokens = Self.describeTokens(of: row.tenant, agents: row.agents, in: tokens)
+                        }
                         return row.json
                     }
                 }, then: completion)
+        }
+    }
+
+    private static func describeTokens(of tenant: Tenant, agents: [FleetAgent], in store: TenantTokenStore)
+        -> [JSONValue]
+    {
+        var users: [String: [FleetAgent]] = [:]
+        for agent in agents where agent.isOnline {
+            for id in agent.tokenIDs { users[id, default: []].append(agent) }
+        }
+
+        let context = store.makeContext()
+        return store.withLedger { $0.tokens(of: tenant, in: context) }.map { record in
+            let agents = users[record.id, default: []].sorted { $0.id < $1.id }
+            let state: [(String, JSONValue)] = [
+                ("kept", .flag(record.isKept)), ("old_key", .flag(record.keyID != context.keys.first?.id)),
+                ("revoked", .flag(context.isRevoked(record.id))),
+                ("agents", .list(agents.map { .object($0.jsonFields(endpoints: $0.endpoints.sorted())) })),
+            ]
+            return .object(record.publicFields + state)
         }
     }
 

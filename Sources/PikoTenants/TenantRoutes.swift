@@ -71,17 +71,18 @@ final class TenantRoutes {
         }
 
         let respond = { [self] (outcome: TableBroadcast.DeliveryReport) in
-            writeAuditLine(old == nil ? "tenant added" : "tenant changed", tenant: id, request: request)
+            let token = signToken(for: tenant, issuedAt: max(now, tenant.notBefore), expiry: change.expiry)
+            let tokenID = token.flatMap { JOSEText(Array($0.utf8)) }.map(TokenID.compute)
+            writeAuditLine(old == nil ? "tenant added" : "tenant changed", tenant: id, token: tokenID, request: request)
             var warnings = warnings(about: outcome) + exposures
-            if [id, TokenIdentifiers.revocationName(ofTenant: id)].contains(where: host.isRevoked) {
-                warnings.append("\(id) is revoked: 'piko server revoke \(id) --undo' restores it")
+            if let name = [id, TokenIdentifiers.revocationName(ofTenant: id)].first(where: host.isRevoked) {
+                warnings.append("\(id) is revoked: 'piko server revoke \(name) --undo' restores it")
             }
 
-            let token = signToken(for: tenant, issuedAt: max(now, tenant.notBefore), expiry: change.expiry)
             let fields: [(String, JSONValue)] = [
                 ("id", .text(id)), ("created", .flag(old == nil)), ("token", token.map { .text($0) } ?? .null),
                 ("limits", tenant.limits.json), ("warnings", .list(warnings.map { .text($0) })),
-                ("display_name", .text(tenant.displayName)),
+                ("display_name", .text(tenant.displayName)), ("token_id", tokenID.map { .text($0) } ?? .null),
             ]
             var response = HTTPResponse.json(.object(fields + outcome.reach.fields))
             response.fields = "cache-control: no-store\r\n"
@@ -149,6 +150,7 @@ final class TenantRoutes {
         content.tenant = tenant.id
         content.subject = tenant.id
         content.issuedAt = issuedAt
+        content.port = .upstream
         content.generation = tenant.generation
         return TokenMaker.token(content, for: auth)
     }
@@ -229,9 +231,11 @@ final class TenantRoutes {
         return warnings + host.peers(without: .tenants).map { "\($0) does not enforce tenants" }
     }
 
-    private func writeAuditLine(_ message: StaticString, tenant id: String, request: AdminRequest) {
+    private func writeAuditLine(_ message: StaticString, tenant id: String, token: String? = nil, request: AdminRequest)
+    {
         host.audit.info(message) {
             $0.add("tenant_id", id)
+            if let token { $0.add("token_id", token) }
             $0.add("by", request.caller?.bearer.name ?? "")
             $0.add("peer", request.caller?.address ?? "")
         }

@@ -5,9 +5,11 @@
 import PikoCluster
 import PikoControl
 import PikoCore
+import PikoTokens
 import Synchronization
 
 final class TenantStore: TenantSource {
+    let tokens: TenantTokenStore
     private let table: NodeTable
     private let state = Mutex(TenantRegistry())
     private let onEvents: @Sendable ([ClusterEvent]) -> Void
@@ -18,10 +20,11 @@ final class TenantStore: TenantSource {
     ///   - onNewTenants: called instead of `recheckAccess` for tenants that cannot have any connection yet.
     ///   - onEvents: called under the lock, so that events keep their order. Both must only post a message.
     init(
-        _ table: NodeTable, recheckAccess: @escaping @Sendable () -> Void,
+        _ table: NodeTable, tokens: TenantTokenStore, recheckAccess: @escaping @Sendable () -> Void,
         onNewTenants: @escaping @Sendable () -> Void, onEvents: @escaping @Sendable ([ClusterEvent]) -> Void
     ) {
         self.table = table
+        self.tokens = tokens
         self.onEvents = onEvents
         self.onNewTenants = onNewTenants
         self.recheckAccess = recheckAccess
@@ -70,6 +73,27 @@ final class TenantStore: TenantSource {
             return
         }
         table.writeOrLog(TenantEntryKind.connected.kind, named: tenant.entryName, value: "1")
+    }
+
+    // MARK: Tokens
+
+    func recordUse(of grant: TokenGrant, from address: String) {
+        guard let tenant = withRegistry({ $0[grant.bearer.tenant ?? ""] }) else { return }
+        tokens.recordUse(of: grant, by: tenant, from: address)
+    }
+
+    func hasRecord(ofToken id: String) -> Bool { tokens.withLedger { $0.hasRecord(ofToken: id) } }
+
+    func voucher(for bearer: TokenIdentifiers, secrets: [String]) -> TokenVoucher? {
+        let keys = secrets.map(VouchingKey.init)
+        return tokens.withLedger { $0.voucher(for: bearer, keys: keys) }
+    }
+
+    func vouchingKeyID(ofToken id: String) -> String? {
+        guard hasRecord(ofToken: id) else { return nil }
+        let keys = tokens.makeContext().keys
+        let records = tokens.withLedger { $0.records(ofToken: id, keys: keys) }
+        return withRegistry { registry in records.first { registry[$0.tenant]?.generation == $0.generation }?.keyID }
     }
 }
 

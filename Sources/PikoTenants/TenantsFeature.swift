@@ -15,6 +15,7 @@ package final class TenantsFeature: ServerFeature {
     private let routes: TenantRoutes
     private let hub: EventStreamBroadcaster
     private let list: TenantListHandler
+    private let keeper: KeepTokensHandler
     private let watch: TenantAccessMonitor
     /// Posts the store's callbacks, which run on any thread, to the control loop.
     private let mail: LoopBound<TenantsFeature>
@@ -25,10 +26,12 @@ package final class TenantsFeature: ServerFeature {
 
         hub = EventStreamBroadcaster(host: host)
         store = TenantStore(
-            host.table, recheckAccess: host.recheckAccess, onNewTenants: { mail.post { $0.watch.didAddTenant() } },
+            host.table, tokens: TenantTokenStore(node: host.admission), recheckAccess: host.recheckAccess,
+            onNewTenants: { mail.post { $0.watch.didAddTenant() } },
             onEvents: { events in mail.post { $0.hub.publish(events) } })
         routes = TenantRoutes(host: host, store: store)
         list = TenantListHandler(host: host, store: store)
+        keeper = KeepTokensHandler(host: host, store: store)
         watch = TenantAccessMonitor(host: host, store: store)
 
         mail.value = self
@@ -43,6 +46,7 @@ package final class TenantsFeature: ServerFeature {
             AdminRoute(.get, ["tenants", "*"], needs: .read, .page(list.getTenant)),
             AdminRoute(.put, ["tenants", "*"], needs: .changeTenants, .page(routes.createOrUpdateTenant)),
             AdminRoute(.delete, ["tenants", "*"], needs: .changeTenants, .page(routes.deleteTenant)),
+            AdminRoute(.put, ["kept-tokens"], needs: .keepTokens, .page(keeper.keepTokens)),
             AdminRoute([.get, .head], ["status", "tenants"], needs: .read, page: list.listTenantSummaries),
             AdminRoute(.get, ["events"], needs: .read, .events(hub.accept)),
             AdminRoute(.get, ["openapi.json"], needs: nil, .page { _, answer in answer(description) }),

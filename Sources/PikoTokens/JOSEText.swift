@@ -31,7 +31,7 @@ package struct JOSEText {
         package struct Piko: Decodable {
             private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
             private enum Label: String, CodingKey {
-                case key, device, generation
+                case key, device, generation, nonce
                 // Older nodes must not take these for a device's token or key: they would renew it without its tenant.
                 case tenantKey = "tenant_key"
                 case tenantDevice = "tenant_device"
@@ -43,6 +43,7 @@ package struct JOSEText {
             let tenant: String?
             let scope: String?
             let generation: Int?
+            let hasNonce: Bool
 
             package init(from decoder: any Decoder) throws {
                 let claims = try Spelling.container(decoder, Name.self)
@@ -55,6 +56,7 @@ package struct JOSEText {
                 device = try? labels.decode(
                     String.self, forKey: labels.contains(.tenantDevice) ? .tenantDevice : .device)
                 generation = try? labels.decode(Int.self, forKey: .generation)
+                hasNonce = labels.contains(.nonce)
             }
         }
 

@@ -24,6 +24,8 @@ package final class PortTokens: Sendable {
     package let visitors: AuthenticatedPrincipalTracker
     /// nil for the upstream port: the lists of agents have the same.
     package let callers: SigningSecretUsageTracker?
+    package let longLived = LongLivedTokenTracker()
+    private let vouchers = Mutex<(any TokenVoucherSource)?>(nil)
     private let log: Log
     private let authorities = Mutex(Authorities())
     private let asks = Atomic<Bool>(false)
@@ -84,6 +86,25 @@ package final class PortTokens: Sendable {
             throw .unknownTenant
         }
         return found
+    }
+
+    /// Lets vouchers replace signatures, except for tenants with keys of their own. Call it before the port opens.
+    package func acceptVouchers(of source: any TokenVoucherSource) {
+        assert(port == "upstream", "vouchers are for agents only")
+        vouchers.withLock { $0 = source }
+        authorities.withLock { $0.own }?.acceptVouchers(of: source)
+    }
+
+    /// Whether today's keys and rules accept a token, apart from its times. Verifies it on the calling thread.
+    package func stillAccepts(_ grant: TokenGrant, tenant: String) -> Bool {
+        (try? authority(tenant: tenant, token: grant.token))?.formerGrant(of: grant.token) != nil
+    }
+
+    /// Records that a client or an operator has sent a token.
+    package func recordUse(of grant: TokenGrant, now: WallTime) {
+        guard let callers else { return }
+        callers.record(grant.bearer, now: now)
+        longLived.record(grant, now: now)
     }
 
     /// Whether the port accepts more than one secret.
@@ -152,6 +173,7 @@ package final class PortTokens: Sendable {
 
     @discardableResult
     private func install(_ new: Authorities) -> Authorities {
+        if let source = vouchers.withLock({ $0 }) { new.own?.acceptVouchers(of: source) }
         let old = authorities.withLock { state in
             defer { state = new }
             return state

@@ -90,6 +90,11 @@ final class TokenAuthority: Sendable {
         state = Mutex(State(verifier: verifier, jobs: jobs))
     }
 
+    /// From now on, also accepts the tokens for which one of this section's secrets vouches.
+    func acceptVouchers(of source: any TokenVoucherSource) {
+        state.withLock { $0.verifier.vouchers = (source, configuration.secrets) }
+    }
+
     /// The keys read from this key set; nil if nothing was read yet or if it is another set.
     private func keys(of endpoint: String) -> SignatureKeys? {
         configuration.jwks.endpoint == endpoint ? state.withLock { $0.verifier.keys } : nil

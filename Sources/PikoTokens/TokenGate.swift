@@ -114,11 +114,11 @@ package final class TokenGate {
                 known.isFor(presented.field, presented.value),
                 let grant = known.grant, now < grant.end
             {
-                if isRotating { recordUse(of: grant, now: now) }
+                if isRotating || now >= grant.warningStart { recordUse(of: grant, now: now) }
                 return .granted(known)
             }
             if let grant = cache.find(presented.token, tenant: presented.tenant, now: now) {
-                if isRotating { recordUse(of: grant, now: now) }
+                if isRotating || now >= grant.warningStart { recordUse(of: grant, now: now) }
                 let checked = CheckedToken(presented.field, Array(presented.value), grant: grant, version: version)
                 if presented.tenant.isEmpty { recent = checked }
                 return .granted(checked)
@@ -213,13 +213,13 @@ package final class TokenGate {
     private func keep(_ unverified: UnverifiedToken, _ grant: TokenGrant) {
         if unverified.version != version { forget(unverified.version) }
         tokens.visitors.record(grant.bearer)
-        tokens.callers?.record(grant.bearer, now: WallTime.now)
+        tokens.recordUse(of: grant, now: WallTime.now)
         cache.keep(unverified.token, tenant: Array(unverified.tenant.utf8), grant)
     }
 
     private func recordUse(of grant: TokenGrant, now: WallTime) {
         if recorded.second != now.wholeUnixSeconds { recorded = (now.wholeUnixSeconds, []) }
-        if recorded.grants.insert(ObjectIdentifier(grant)).inserted { tokens.callers?.record(grant.bearer, now: now) }
+        if recorded.grants.insert(ObjectIdentifier(grant)).inserted { tokens.recordUse(of: grant, now: now) }
     }
 
     private func forget(_ version: UInt64) {

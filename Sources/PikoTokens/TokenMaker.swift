@@ -42,6 +42,10 @@ public struct TokenContent: Sendable {
         if let endpoints { own.append(("endpoints", .list(endpoints.map(JSONValue.text)))) }
         if let tenant { own.append(("tenant", .text(tenant))) }
         if let generation { own.append(("generation", .number(UInt64(generation)))) }
+        // The other claims can be guessed or read in lists, so a former secret could sign a kept token again.
+        if tenant != nil, port == .upstream, device == nil, key == nil {
+            own.append(("nonce", .text(RandomText.make())))
+        }
         if let scope { own.append(("scope", .text(scope.rawValue))) }
         if let device { own.append((tenant == nil ? "device" : "tenant_device", .text(device))) }
         if let key { own.append((tenant == nil ? "key" : "tenant_key", .text(key))) }

@@ -22,25 +22,52 @@ package struct TokenVerifier: Sendable {
     var keys: SignatureKeys?
     /// The keys of `secret_file`, if they stand beside a key set.
     var ownKeys: SignatureKeys?
+    /// Set only for the agents' port. The secrets are those of `keys`, so that both change at the same moment.
+    package var vouchers: (source: any TokenVoucherSource, secrets: [String])?
 
     /// - Parameter now: nil for the time when the token was valid.
     package func judge(_ token: [UInt8], now: WallTime?) -> Verdict {
         guard let text = JOSEText(token) else { return .refused(.invalid) }
+        let own = ownKeys?.check(text) ?? .bad
+        let finding = own == .bad ? keys?.check(text) ?? .unknownKey : own
+
+        if case .good(let signer) = finding {
+            guard var claims = TokenClaims(token: token, text: text) else { return .refused(.invalid) }
+            claims.bearer.signer = signer
+            return judge(claims, isOfOwnKeys: own != .bad, now: now)
+        }
+        if let verdict = judgeByVoucher(token, text: text, now: now) { return verdict }
+
+        guard finding != .bad else { return .refused(.badSignature) }
+        guard let claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }
+        // A token for others is refused whatever its key is, so it does not wait for newer keys.
+        return rules.fits(claims) ? .unknownKey : .refused(.otherAudience)
+    }
+
+    /// Returns nil if no secret vouches for the token.
+    private func judgeByVoucher(_ token: [UInt8], text: JOSEText, now: WallTime?) -> Verdict? {
+        guard let (source, secrets) = vouchers else { return nil }
+        let isComplete = source.isComplete
+        guard !isComplete || source.hasRecord(ofToken: TokenID.compute(text)),
+            var claims = TokenClaims(token: token, text: text), claims.bearer.digest != nil
+        else { return nil }
+        guard let voucher = source.voucher(for: claims.bearer, secrets: secrets) else {
+            return isComplete ? nil : .refused(.tenantsUnavailable)
+        }
+
+        claims.bearer.signer = voucher.keyID
+        // A removal of the tenant ends the voucher, whichever generation the token claims.
+        claims.bearer.generation = min(claims.bearer.generation ?? .max, voucher.generation)
+        return judge(claims, isOfOwnKeys: ownKeys != nil, now: now)
+    }
+
+    private func judge(_ claims: TokenClaims, isOfOwnKeys: Bool, now: WallTime?) -> Verdict {
         var rules = self.rules
-        var finding = ownKeys?.check(text) ?? .bad
-        if finding == .bad {
-            finding = keys?.check(text) ?? .unknownKey
-        } else {
+        if isOfOwnKeys {
             // These describe the key set's issuer. Tokens from before it was added stay valid.
             rules.audience = ""
             rules.issuer = ""
         }
-        guard finding != .bad else { return .refused(.badSignature) }
-        guard var claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }
-        // A token for others is refused whatever its key is, so it does not wait for newer keys.
-        if finding == .unknownKey { return rules.fits(claims) ? .unknownKey : .refused(.otherAudience) }
-        claims.bearer.tokenID = TokenID.compute(text)
-        if case .good(let signer) = finding { claims.bearer.signer = signer }
         switch rules.grant(claims, now: now) {
         case .success(let grant): return .granted(grant)
         case .failure(let fault): return .refused(fault)

@@ -17,7 +17,7 @@ struct RevokeCommand: KeyedCommand {
         usage: "server revoke [NAME] [flags]",
         about: """
             Revokes NAME on all nodes: its tunnels and connections are closed, and new ones are refused.
-            NAME is a device, a user, a tenant or a token id; see 'piko server status agents'. Revoking
+            NAME is a device, a user, tenant:ID or a token id; see 'piko server status agents'. Revoking
             works only if the server has secret_file, admin.auth or admin.allow. Without NAME, the command
             lists the revocations.
             """)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The commands `piko server tenant add`, `list` and `remove`. Main thread; they block until the server responds.
+// The commands of `piko server tenant`. Main thread; they block until the server responds.
 
 import PikoConfig
 import PikoControl
@@ -8,11 +8,11 @@ import PikoEngine
 import PikoRuntime
 
 struct TenantCommand: Command {
-    static var commands: [any KeyedCommand.Type] { [Add.self, List.self, Remove.self] }
+    static var commands: [any KeyedCommand.Type] { [Add.self, List.self, Show.self, Remove.self, KeepTokens.self] }
 
     static let configuration = CommandConfiguration(
         commandName: "tenant", abstract: "Add, list or remove tenants.",
-        subcommands: [Add.self, List.self, Remove.self])
+        subcommands: [Add.self, List.self, Show.self, Remove.self, KeepTokens.self])
 
     struct Add: KeyedCommand {
         static let configuration = CommandConfiguration(
@@ -29,7 +29,7 @@ struct TenantCommand: Command {
                     """)
 
             let query = try TenantAdminRequest(
-                arguments, keys: TenantCommandConfiguration.addKeys, help: help, takesID: true)
+                arguments, keys: TenantCommandConfiguration.addKeys, help: help, takesID: true, scope: .tenants)
             let answer = try query.send("PUT", json: makeRequestBody(for: query.flags))
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
 
@@ -66,7 +66,7 @@ struct TenantCommand: Command {
                     """)
 
             let query = try TenantAdminRequest(
-                arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: false)
+                arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: false, scope: .read)
             let answer = try query.send("GET")
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
             for node in answer.items.first?["silent"]?.items.compactMap(\.text) ?? [] {
@@ -91,7 +91,7 @@ struct TenantCommand: Command {
             return unusual.map { "\($0.shown("endpoint_id")) (\($0.displayState))" } + others
         }
 
-        private func makeTableRow(for tenant: YAMLNode) -> YAMLNode {
+        func makeTableRow(for tenant: YAMLNode) -> YAMLNode {
             let versions = tenant["versions"]?.items.map { $0.text.flatMap { $0.isEmpty ? nil : $0 } ?? "0.9" } ?? []
             let endpoints = formatEndpointsWithStates(of: tenant)
             let more = endpoints.count > 3 ? " and \(endpoints.count - 3) more" : ""
@@ -105,8 +105,7 @@ struct TenantCommand: Command {
                 ("endpoints", endpoints.prefix(3).joined(separator: ", ") + more),
                 ("limits", limits.joined(separator: ", ")),
             ]
-            return YAMLNode(
-                content: .mapping(cells.map { (.text($0), YAMLNode(content: .scalar($1, isQuoted: true))) }))
+            return .tableRow(cells)
         }
     }
 
@@ -119,11 +118,11 @@ struct TenantCommand: Command {
                 about: """
                     Removes a tenant on all nodes, and closes its tunnels and client connections. Its tokens,
                     including those of its devices, stay invalid even if the ID is added again. To suspend a
-                    tenant instead, use 'piko server revoke ID'.
+                    tenant instead, use 'piko server revoke tenant:ID'.
                     """)
 
             let query = try TenantAdminRequest(
-                arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: true)
+                arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: true, scope: .tenants)
             let answer = try query.send("DELETE")
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
             query.printWarnings(in: answer)
@@ -133,14 +132,14 @@ struct TenantCommand: Command {
 }
 
 /// The parsed command line of a tenant command. It sends the command's request to the admin API.
-private struct TenantAdminRequest {
+struct TenantAdminRequest {
     private(set) var flags = TenantCommandConfiguration()
-    /// The tenant's id; empty for `list`.
+    /// The tenant's id; empty if the command takes none.
     let id: String
 
     init(
         _ arguments: [String], keys: [ConfigurationKey<TenantCommandConfiguration>], help: CommandHelp,
-        takesID: Bool
+        takesID: Bool, scope: AdminScope
     ) throws {
         let reader = FlagReader(keys)
         let given = try reader.split(arguments)
@@ -156,16 +155,17 @@ private struct TenantAdminRequest {
         if takesID, !TenantID.isValid(id) {
             throw CommandExit.failure(InvalidParameter("ID", expected: TenantID.expected, got: id).message)
         }
-        try flags.server.resolveTokenAndServerAddress(scope: takesID ? .tenants : .read, flags: given.values)
+        try flags.server.resolveTokenAndServerAddress(scope: scope, flags: given.values)
     }
 
     /// The requested machine-readable format; nil for the command's normal text.
     var format: StatusFormat? { flags.server.output == .table ? nil : flags.server.output }
 
-    func send(_ method: String, json: JSONValue? = nil) throws -> YAMLNode {
+    func send(_ method: String, path: String? = nil, json: JSONValue? = nil) throws -> YAMLNode {
+        let path = path ?? (id.isEmpty ? "/tenants" : "/tenants/\(id)")
         let text: String
         do throws(HTTPClientError) {
-            text = try AdminQuery.send(method, id.isEmpty ? "/tenants" : "/tenants/\(id)", json: json, to: flags.server)
+            text = try AdminQuery.send(method, path, json: json, to: flags.server)
         } catch {
             throw StatusQuery.failure(error, flags.server)
         }
@@ -183,5 +183,9 @@ private struct TenantAdminRequest {
 }
 
 extension YAMLNode {
+    static func tableRow(_ cells: [(String, String)]) -> YAMLNode {
+        YAMLNode(content: .mapping(cells.map { (.text($0), YAMLNode(content: .scalar($1, isQuoted: true))) }))
+    }
+
     var items: [YAMLNode] { if case .sequence(let nodes) = content { nodes } else { [] } }
 }

@@ -35,10 +35,10 @@ package final class TableBroadcast {
     /// Writes the entries and sends them to all peers. Call it on `loop`; `completion` runs there once, in a later
     /// turn.
     package static func write<Value>(
-        _ kind: TableKind<Value>, names: [String], value: Value?, to table: NodeTable, gossip: LoopBound<GossipShell>,
-        from loop: EventLoop, completion: @escaping (WriteResult) -> Void
+        _ kind: TableKind<Value>, entries: [(name: String, value: Value?)], to table: NodeTable,
+        gossip: LoopBound<GossipShell>, from loop: EventLoop, completion: @escaping (WriteResult) -> Void
     ) {
-        let text = kind.encoded(value)
+        let texts = entries.map { (name: $0.name, value: kind.encoded($0.value)) }
         let kindName = kind.name
         let waiting = LoopBound<(WriteResult) -> Void>(on: loop)
         waiting.value = completion
@@ -48,8 +48,7 @@ package final class TableBroadcast {
 
         gossip.loop.post {
             guard let shell = gossip.value, shell.sharesTable else { return finish(.notShared) }
-            TableBroadcast(completion: finish).writeAndBroadcast(
-                kindName, names: names, value: text, table: table, gossip: shell)
+            TableBroadcast(completion: finish).writeAndBroadcast(kindName, texts: texts, table: table, gossip: shell)
         }
     }
 
@@ -69,16 +68,16 @@ package final class TableBroadcast {
     }
 
     private func writeAndBroadcast(
-        _ kind: String, names: [String], value: String, table: NodeTable, gossip shell: GossipShell
+        _ kind: String, texts: [(name: String, value: String)], table: NodeTable, gossip shell: GossipShell
     ) {
         let mail = LoopBound<TableBroadcast>(on: shell.loop)
         mail.value = self
         self.mail = mail
-        pendingSteps = names.count + 1
+        pendingSteps = texts.count + 1
 
         var entries: [TableEntry] = []
         do throws(TableWriteError) {
-            for name in names {
+            for (name, value) in texts {
                 let entry = try table.write(kind, named: name, value: value) { failure in
                     mail.post {
                         $0.outcome.failure = $0.outcome.failure ?? failure

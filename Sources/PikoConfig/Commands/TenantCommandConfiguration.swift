@@ -12,10 +12,12 @@ public struct TenantCommandConfiguration: Equatable, Sendable {
     public var connections: Int?
     /// nil: the tenant keeps its display name.
     public var displayName: String?
+    /// Empty: `keep-tokens` leaves out no token.
+    public var before: String = ""
 
     public init() {}
 
-    /// The flags of `list` and `remove`.
+    /// The flags of `list`, `show` and `remove`.
     public static var keys: [ConfigurationKey<Self>] {
         StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)
     }
@@ -28,13 +30,21 @@ public struct TenantCommandConfiguration: Equatable, Sendable {
             .init("display_name", \.displayName, name, "A name for people, such as that of the tenant's company."),
             .init(
                 "expiry", \.expiry, makeOptionalValueType(ValueType<Duration>.positiveDuration),
-                "How long the token is valid, such as 365d. Default: until it is revoked."),
+                "How long the token is valid, such as 30d or 1y. Default: until it is revoked."),
             .init("limits.tunnels", \.tunnels, limit, "Maximum tunnels of the tenant per node. 0 means no limit."),
             .init(
                 "limits.connections", \.connections, limit,
                 "Maximum open requests and connections of the tenant per node. 0 means no limit."),
         ]
         return own + keys
+    }
+
+    public static var keepKeys: [ConfigurationKey<Self>] {
+        let date = ValueType<String>("DATE", "a date", read: { (text: String) in text }, write: { $0 })
+        let before = ConfigurationKey<Self>(
+            "before", \.before, date.neverEmpty(),
+            "Leave out tokens that were first seen at or after this time: 2027-03-01 (UTC) or 2027-03-01T14:00:00Z.")
+        return [before] + keys
     }
 
     private static func makeOptionalValueType<Value>(_ type: ValueType<Value>) -> ValueType<Value?> {

@@ -81,9 +81,12 @@ final class AdminAuthorizer {
 
     /// Why an operator's scope does not cover a request; nil if it does.
     func scopeRefusal(of request: AdminRequest, by grant: TokenGrant) -> AdminRefusal? {
+        let name = request.path.last ?? ""
+        // The scope tenants cannot restore a token, because an operator may have revoked it.
         let isForTenant =
             request.action == .order && request.path.first == "revoked" && request.query["with_key"] != "true"
-            && node.tenants.tenantID(forRevocationName: request.path.last ?? "") != nil
+            && (node.tenants.tenantID(forRevocationName: name) != nil
+                || request.method == .put && node.tenants.isRecordedToken(name))
         let action = isForTenant ? .revokeTenant : request.action
 
         guard let denial = action?.denialMessage(for: grant) else { return nil }

@@ -137,7 +137,8 @@ final class AdminPort {
             // The client reconnects after a change of keys, and is checked again then.
             let (version, isChunked) = (gate.tokens.version, client.head.traits.version == .http11)
             let stream = EventStream(client.connection, request: request, isChunked: isChunked) { [gate, operators] in
-                gate.tokens.version == version && grant.map(operators.isAuthorized) ?? true
+                if let grant { gate.tokens.longLived.record(grant, now: .now) }
+                return gate.tokens.version == version && grant.map(operators.isAuthorized) ?? true
             }
             if let refusal = accept(stream) { return client.respond(refusal) }
             (client.onEnd, client.onClose) = (stream.close, stream.didClose)

@@ -65,6 +65,9 @@ final class RevocationHandler {
             return answer(.error(400, message: "expected the name of one agent, person or token, got a \(got)"))
         }
 
+        if request.revokes, node.tenants.isRecordedToken(request.name) {
+            return publishRevocation(request, enrolmentKeys: [], isKnownName: true, completion: answer)
+        }
         guard request.by.isForTenantsOnly else { return findEnrolmentKeysAndPublish(request, completion: answer) }
         guard let id = node.tenants.tenantID(forRevocationName: request.name) else {
             guard node.tenants.isComplete else {
@@ -117,9 +120,9 @@ final class RevocationHandler {
         completion answer: @escaping (HTTPResponse) -> Void
     ) {
         let wasRevoked = isRevoked(request.name)
-        let names = entryNames(for: request, keys: keys)
         let value = request.revokes ? makeTableEntryValue(for: request) : nil
-        TableBroadcast.write(Revocations.kind, names: names, value: value, to: node.table, gossip: gossip, from: loop) {
+        let entries = entryNames(for: request, keys: keys).map { (name: $0, value: value) }
+        TableBroadcast.write(Revocations.kind, entries: entries, to: node.table, gossip: gossip, from: loop) {
             [self] end in
             switch end {
             case .notShared: answer(.error(409, message: Self.missingGossipKeysMessage))

@@ -22,9 +22,17 @@ struct SecretRotationStatusHandler {
 
     func respond(to request: AdminRequest, completion answer: @escaping (HTTPResponse) -> Void) {
         guard node.isRotating else { return answer(Self.makeResponse([], unresponsiveNodes: [], isRotating: false)) }
+        collect(for: request) { uses, silent in
+            lists.builder.run({ Self.makeResponse(uses, unresponsiveNodes: silent, isRotating: true) }, then: answer)
+        }
+    }
+
+    /// Collects the users of old secrets from all nodes, and which peers did not respond.
+    func collect(for request: AdminRequest, completion: @escaping ([SigningSecretUsage], _ silent: [String]) -> Void) {
         lists.queryPeers("/status/secrets/local", for: request) { replies in
-            buildResponse(then: answer) { [node] own in
-                var uses = own + node.signingSecretUsages(in: node.storedAgents.rows(excluding: []))
+            buildResponse(then: { completion($0.0, $0.1) }) { [node] own -> ([SigningSecretUsage], [String]) in
+                let stored = node.storedAgents.rows(excluding: []).filter { !node.tenants.isOfRemovedTenant($0) }
+                var uses = own + node.signingSecretUsages(in: stored)
                 var silent: [String] = []
                 for reply in replies {
                     do {
@@ -33,9 +41,7 @@ struct SecretRotationStatusHandler {
                         silent.append(reply.node)
                     }
                 }
-                return Self.makeResponse(
-                    SigningSecretUsage.usersOfOldSecrets(among: uses), unresponsiveNodes: silent.sorted(),
-                    isRotating: true)
+                return (SigningSecretUsage.usersOfOldSecrets(among: uses), silent.sorted())
             }
         }
     }
@@ -52,9 +58,9 @@ struct SecretRotationStatusHandler {
 
     /// Calls `page` with the secrets in use on this node. Replaced tunnels are left out: they only finish their
     /// streams.
-    private func buildResponse(
-        then answer: @escaping (HTTPResponse) -> Void,
-        fromLocalUses page: @escaping @Sendable ([SigningSecretUsage]) -> HTTPResponse
+    private func buildResponse<Output: Sendable>(
+        then answer: @escaping (Output) -> Void,
+        fromLocalUses page: @escaping @Sendable ([SigningSecretUsage]) -> Output
     ) {
         TunnelScan.start(from: node.loops, to: lists.loop) { [id = node.id] tunnels -> [TunnelStatusRow] in
             tunnels.filter(\.isSettled).map { TunnelStatusRow($0, node: id) }

@@ -48,6 +48,7 @@ extension ServerNode {
             let old = server.tunnels.values.filter { tunnel in
                 tunnel.isSettled && tunnel.agent.acceptsKeyNotes
                     && ids.dropFirst().contains(tunnel.agent.bearer?.signer ?? "")
+                    && server.node.tenants.vouchingKeyID(ofToken: tunnel.agent.bearer?.tokenID ?? "") != ids[0]
             }
             // Choose at random, so that agents that never renew their token do not starve the others.
             for tunnel in old.shuffled().prefix(share) { tunnel.reportOldKey() }
@@ -68,6 +69,13 @@ extension ServerNode {
             var row = row
             let tenant = row.tenant ?? ""
             guard let name = row.name, let keys = ids[tenant] ?? ids[""], let first = keys.first else { return row }
+
+            // A recorded token depends on the secret that vouches for it, whichever has signed it.
+            if let id = row.key, let voucher = tenants.vouchingKeyID(ofToken: id) {
+                row.signedBy = voucher
+                row.needsOldKey = voucher != first && !revocations.isRevoked([PrincipalName(name), PrincipalName(id)])
+                return row
+            }
 
             // An older node does not report the key, so it may be any of them.
             let signer = row.signedBy ?? keys[keys.count - 1]

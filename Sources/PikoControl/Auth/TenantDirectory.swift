@@ -3,6 +3,7 @@
 // is held for one lookup.
 
 import PikoCore
+import PikoTokens
 import Synchronization
 
 /// The hook for tenants that are not in the configuration. Any thread.
@@ -11,9 +12,16 @@ package protocol TenantSource: AnyObject, Sendable {
     func tenantStatus(of id: String) -> TenantStatus
     /// An agent with a token of this tenant has opened a tunnel.
     func tenantAgentDidConnect(_ id: String)
+    /// A tunnel is open with this token. Called when it opens, and then once a minute.
+    func recordUse(of grant: TokenGrant, from address: String)
+    /// The fingerprint of the first secret that vouches for a token of an existing tenant; nil if none does.
+    func vouchingKeyID(ofToken id: String) -> String?
+    /// As in `TokenVoucherSource`.
+    func hasRecord(ofToken id: String) -> Bool
+    func voucher(for bearer: TokenIdentifiers, secrets: [String]) -> TokenVoucher?
 }
 
-final class TenantDirectory: Sendable {
+final class TenantDirectory: TokenVoucherSource {
     private struct State {
         var configured = TenantEndpointPatterns([])
         var limits: [String: TenantLimits] = [:]
@@ -54,6 +62,19 @@ final class TenantDirectory: Sendable {
     func isInSharedTable(_ id: String) -> Bool { if case .stored = tenantStatus(of: id) { true } else { false } }
     func isRemoved(_ id: String) -> Bool { if case .removed = tenantStatus(of: id) { true } else { false } }
 
+    /// Whether the tenant was removed after this time, even if its id was added again.
+    func wasRemoved(_ id: String, after time: @autoclosure () -> WallTime) -> Bool {
+        switch tenantStatus(of: id) {
+        case .removed: true
+        case .stored(let epoch, _): epoch.notBefore > .epoch && time() < epoch.notBefore
+        case .unknown, .unread, .configured: false
+        }
+    }
+
+    func isOfRemovedTenant(_ stored: TunnelStatusRow) -> Bool {
+        stored.tenant.map { wasRemoved($0, after: stored.fleetPart.since) } ?? false
+    }
+
     /// The tenant of the shared table that a revocation of `ID` or `tenant:ID` applies to.
     func tenantID(forRevocationName name: String) -> String? {
         let text = PrincipalName(name).text
@@ -78,5 +99,22 @@ final class TenantDirectory: Sendable {
         return state.withLock { $0.limits[id] } ?? TenantLimits()
     }
 
-    func tenantAgentDidConnect(_ id: String) { state.withLock { $0.source }?.tenantAgentDidConnect(id) }
+    func tenantAgentDidConnect(_ id: String) { source?.tenantAgentDidConnect(id) }
+
+    // MARK: Tokens
+
+    private var source: (any TenantSource)? { state.withLock { $0.source } }
+
+    func recordToken(of agent: AgentHandshake) {
+        guard let grant = agent.grant, grant.bearer.digest != nil else { return }
+        source?.recordUse(of: grant, from: agent.client.text)
+    }
+
+    func vouchingKeyID(ofToken id: String) -> String? { source?.vouchingKeyID(ofToken: id) }
+    func isRecordedToken(_ name: String) -> Bool { vouchingKeyID(ofToken: PrincipalName(name).text) != nil }
+    func hasRecord(ofToken id: String) -> Bool { source?.hasRecord(ofToken: id) ?? false }
+
+    func voucher(for bearer: TokenIdentifiers, secrets: [String]) -> TokenVoucher? {
+        source?.voucher(for: bearer, secrets: secrets)
+    }
 }

@@ -22,7 +22,8 @@ final class ActiveFeatures {
 
         node.install(hooks.shared)
         node.tenants.setSource(hooks.tenants)
-        node.cluster.require(node.features.announced) { [tenants = node.tenants] in
+        if hooks.tenants != nil { node.tokens.upstream.acceptVouchers(of: node.tenants) }
+        node.cluster.require(node.features.enforced) { [tenants = node.tenants] in
             tenants.sharedTableTenant(owning: $0) != nil
         }
 

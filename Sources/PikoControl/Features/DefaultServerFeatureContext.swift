@@ -39,12 +39,11 @@ struct DefaultServerFeatureContext: ServerFeatureContext {
         NodeDiagnosticsSource(node, gossip: gossip, adminRefusals: adminRefusals, on: loop)
     }
 
-    func writeAndBroadcastEntry<Value>(
-        _ kind: TableKind<Value>, named name: String, value: Value,
+    func writeAndBroadcastEntries<Value>(
+        _ kind: TableKind<Value>, entries: [(name: String, value: Value?)],
         completion: @escaping (TableBroadcast.WriteResult) -> Void
     ) {
-        TableBroadcast.write(
-            kind, names: [name], value: value, to: node.table, gossip: gossip, from: loop, completion: completion)
+        TableBroadcast.write(kind, entries: entries, to: node.table, gossip: gossip, from: loop, completion: completion)
     }
 
     func broadcastTableChanges(since mark: TableRevision, completion: @escaping (BroadcastReceipt) -> Void) {
@@ -88,6 +87,13 @@ struct DefaultServerFeatureContext: ServerFeatureContext {
         completion: @escaping ([FleetAgent], _ silent: [String]) -> Void
     ) {
         agents?.collectAgentsFromAllNodes(selection, for: request, completion: completion)
+    }
+
+    func collectUsersOfOldSecrets(
+        for request: AdminRequest, completion: @escaping ([SigningSecretUsage], _ silent: [String]) -> Void
+    ) {
+        guard let agents else { return }
+        SecretRotationStatusHandler(node: node, lists: agents).collect(for: request, completion: completion)
     }
 
     func collectAgentReports(

@@ -26,9 +26,9 @@ package protocol ServerFeatureContext {
     var hasReadTable: Bool { get }
     /// Why peers would not receive a new entry; nil if they would.
     var tableSharingProblem: String? { get }
-    /// Writes an entry, and waits for the disk and for the peers.
-    func writeAndBroadcastEntry<Value>(
-        _ kind: TableKind<Value>, named name: String, value: Value,
+    /// Writes entries, and waits for the disk and for the peers.
+    func writeAndBroadcastEntries<Value>(
+        _ kind: TableKind<Value>, entries: [(name: String, value: Value?)],
         completion: @escaping (TableBroadcast.WriteResult) -> Void)
     /// Sends the entries that were written since `mark`, and waits for the peers.
     func broadcastTableChanges(since mark: TableRevision, completion: @escaping (BroadcastReceipt) -> Void)
@@ -56,8 +56,20 @@ package protocol ServerFeatureContext {
     func collectAgentsFromAllNodes(
         _ selection: FleetFilter, for request: AdminRequest,
         completion: @escaping ([FleetAgent], _ silent: [String]) -> Void)
+    /// Collects the agents and callers that need an old secret, and which peers did not respond.
+    func collectUsersOfOldSecrets(
+        for request: AdminRequest, completion: @escaping ([SigningSecretUsage], _ silent: [String]) -> Void)
     /// The connected agents of each active node. `completion` runs in a later loop turn.
     /// - Parameter stamps: the version stamp of each node's last report. Unchanged nodes omit their agents.
     func collectAgentReports(
         for request: AdminRequest, since stamps: [String: String], completion: @escaping ([NodeAgentsReport]) -> Void)
+}
+
+extension ServerFeatureContext {
+    package func writeAndBroadcastEntry<Value>(
+        _ kind: TableKind<Value>, named name: String, value: Value,
+        completion: @escaping (TableBroadcast.WriteResult) -> Void
+    ) {
+        writeAndBroadcastEntries(kind, entries: [(name, value)], completion: completion)
+    }
 }

@@ -11,11 +11,14 @@ import PikoRuntime
 
 final class Housekeeping {
     private static let interval: TimeAmount = .seconds(10)
+    /// Time between two records of the tokens that open tunnels and connections use.
+    private static let tokenInterval: TimeAmount = .minutes(1)
 
     private let node: ServerNode
     private let loop: EventLoop
     private let builder: BackgroundJobQueue
     private var timer: Timer?
+    private var nextTokenRecord: Deadline = .distantPast
     /// Whether the log has reported that `metrics.endpoints` is reached.
     private var hasReportedLimit = false
     var observers: [(_ forgotten: Set<String>) -> Void] = []
@@ -35,8 +38,17 @@ final class Housekeeping {
 
     private func runPeriodicTasks() {
         node.notifyAgentsOfOldKeys()
-        TunnelScan.start(from: node.loops, to: loop) {
-            for tunnel in $0 { tunnel.meter.sampleByteRate(tunnel.session) }
+        let recordsTokens = loop.now >= nextTokenRecord
+        if recordsTokens {
+            nextTokenRecord = loop.now + Self.tokenInterval
+            node.loops.post { $0.recordTokensOfOpenClients() }
+        }
+
+        TunnelScan.start(from: node.loops, to: loop) { [tenants = node.tenants] tunnels in
+            for tunnel in tunnels {
+                tunnel.meter.sampleByteRate(tunnel.session)
+                if recordsTokens, !tunnel.isDenied { tenants.recordToken(of: tunnel.agent) }
+            }
         } completion: { _ in
         }
         builder.run(

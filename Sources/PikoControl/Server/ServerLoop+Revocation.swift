@@ -89,5 +89,17 @@ extension ServerLoop {
 
         if isOpen { for feature in node.hooks.tunnelGuards { feature.didOpenTunnel(of: tunnel.agent) } }
         if isOpen, let tenant = bearer?.tenant { node.tenants.tenantAgentDidConnect(tenant) }
+        if isOpen { node.tenants.recordToken(of: tunnel.agent) }
+    }
+
+    /// A client can keep a connection open for days without sending its token again.
+    func recordTokensOfOpenClients() {
+        let now = WallTime.now
+        func record(_ grant: TokenGrant?) {
+            if let grant, now >= grant.warningStart { node.tokens.proxy.longLived.record(grant, now: now) }
+        }
+
+        for open in relays.values { record(open.client.grant) }
+        proxy.forEachConnection { if $0.isServed { record($0.principal.grant) } }
     }
 }

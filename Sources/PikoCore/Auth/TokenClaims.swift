@@ -16,6 +16,8 @@ public struct TokenClaims: Sendable, Equatable {
     public var device: String?
     /// `piko.scope`, which may be one of a later version.
     public var scope: String?
+    /// The token as it was sent.
+    public var token: [UInt8] = []
 
     public init() {}
 
@@ -60,7 +62,7 @@ public struct TokenRules: Sendable, Equatable {
         if let now, let notBefore = claims.notBefore, now < notBefore - leeway { return .failure(.notYetValid) }
         guard fits(claims) else { return .failure(.otherAudience) }
         guard !claims.hasControlCharacter else { return .failure(.controlCharacter) }
-        return .success(TokenGrant(claims, end: end, rules: self))
+        return .success(TokenGrant(claims, end: end, rules: self, now: now))
     }
 
     /// Whether the audience and the issuer are the required ones.
@@ -75,6 +77,10 @@ public final class TokenGrant: Sendable {
     public let end: WallTime
     /// When the connections end that were opened with the token. Infinite: never.
     public let disconnect: WallTime
+    /// From when the token's use causes a warning about its expiry; `.distantFuture` for never.
+    public let warningStart: WallTime
+    /// The token as it was sent, so that it can be verified again with other keys. Empty for a login.
+    public let token: [UInt8]
     /// Whether the token opens the admin port. One that names endpoints is for agents and clients only, even if the
     /// list is empty, unless it has a scope.
     public let permitsAdmin: Bool
@@ -90,7 +96,7 @@ public final class TokenGrant: Sendable {
     public let name: String
     /// The header lines that tell a service who has logged in.
     public let identityLines: EscapedHeadText
-    private let endpoints: [String]
+    public let endpoints: [String]
     /// Those of the endpoints that stand for several.
     private let patterns: [EndpointPattern]
     private let permitsAll: Bool
@@ -99,6 +105,8 @@ public final class TokenGrant: Sendable {
     public init(_ identity: SSOIdentity) {
         end = identity.end
         disconnect = end
+        warningStart = .distantFuture
+        token = []
         permitsAdmin = false
         scope = nil
         endpoints = []
@@ -112,7 +120,7 @@ public final class TokenGrant: Sendable {
         identityLines = identity.headerLines
     }
 
-    init(_ claims: TokenClaims, end: WallTime, rules: TokenRules) {
+    init(_ claims: TokenClaims, end: WallTime, rules: TokenRules, now: WallTime?) {
         var endpoints = claims.endpoints
         // Within a tenant, an empty list means the bearer's own names. An enrolment key has none.
         if claims.bearer.tenant != nil, endpoints?.isEmpty ?? true {
@@ -123,6 +131,8 @@ public final class TokenGrant: Sendable {
         names = bearer.names
         device = claims.device
         self.end = end
+        warningStart = TokenExpiryWarning.start(expiry: end, issuedAt: bearer.issuedAt, firstSeen: now ?? end)
+        token = claims.token
         name = String((claims.bearer.subject ?? "").prefix(255))
         identity = nil
         identityLines = ""

@@ -12,12 +12,14 @@ public struct TokenIdentifiers: Equatable, Sendable {
     public var key: String?
     /// When the token was issued; nil if unknown.
     public var issuedAt: WallTime?
-    /// The id of the configured HMAC secret that has verified the token; nil for all other keys.
+    /// The id of the configured HMAC secret that has verified the token or vouches for it; nil for all other keys.
     public var signer: String?
     /// `piko.tenant`: the token is for the endpoints of this tenant only.
     public var tenant: String?
     /// `piko.generation`: how often that tenant had been removed when a node signed the token.
     public var generation: Int?
+    /// The SHA-256 of the whole token in hex, if it is a tenant's token that gets a record; else nil.
+    public var digest: String?
 
     public init() {}
 

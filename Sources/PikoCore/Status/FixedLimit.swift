@@ -17,6 +17,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
     case gossipSeeds = "gossip_seeds"
     case keySetKeys = "key_set_keys"
     case signingTenants = "signing_tenants"
+    case tenantTokens = "tenant_tokens"
     case auditSubjects = "audit_subjects"
     case auditPath = "audit_path_bytes"
     case callerName = "caller_name_bytes"
@@ -42,7 +43,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .callerName: 255
         case .udpAddresses: 16
         case .lostTimeout: 600
-        case .kubernetesEvents: 100
+        case .kubernetesEvents, .tenantTokens: 100
         }
     }
 
@@ -61,6 +62,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .gossipSeeds: "further addresses of cluster.join are not contacted"
         case .keySetKeys: "tokens of further keys are refused"
         case .signingTenants: "devices of further tenants do not move to a new secret"
+        case .tenantTokens: "further tokens of this tenant are not recorded, so a rotation ends them"
         case .auditSubjects: "further uses of endpoints get no audit line"
         case .auditPath: "the audit log has the beginning of the path"
         case .callerName: "the audit log has the beginning of the name"

@@ -68,6 +68,8 @@ public struct FleetAgent: Equatable, Sendable {
     public var endpoints: Set<String> = []
     public var nodes: Set<String> = []
     public var load = TunnelLoad()
+    /// The ids of the tenants' tokens in its open tunnels.
+    public var tokenIDs: Set<String> = []
     /// Only the node with the tunnel knows its owner, and all names under which it can be revoked.
     public var owner = FairShareOwner.unknown
     public var revocableNames: [PrincipalName] = []
@@ -105,6 +107,7 @@ public struct FleetAgent: Equatable, Sendable {
         if let other = part.roundTrip { roundTrip = min(roundTrip ?? other, other) }
         endpoints.formUnion(part.endpoints)
         nodes.formUnion(part.nodes)
+        tokenIDs.formUnion(part.tokenIDs)
         load.add(part.load)
     }
 
@@ -120,7 +123,10 @@ public struct FleetAgent: Equatable, Sendable {
     }
 
     /// The form in which nodes exchange it.
-    public var json: JSONValue { .object(jsonFields(endpoints: Array(endpoints))) }
+    public var json: JSONValue {
+        let tokens: [(String, JSONValue)] = tokenIDs.isEmpty ? [] : [("token_ids", .list(tokenIDs.map { .text($0) }))]
+        return .object(jsonFields(endpoints: Array(endpoints)) + tokens)
+    }
 
     public init?(_ json: JSONValue) {
         func text(_ name: String) -> String { json[name]?.string ?? "" }
@@ -139,6 +145,7 @@ public struct FleetAgent: Equatable, Sendable {
         roundTrip = json["round_trip_us"]?.unsigned
         endpoints = texts("endpoints")
         nodes = texts("nodes")
+        tokenIDs = texts("token_ids")
         load.open = number("open")
         load.bytes = number("bytes")
         load.bytesPerSecond = number("bytes_per_second")

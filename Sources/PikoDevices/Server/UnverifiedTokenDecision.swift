@@ -26,10 +26,9 @@ extension DeviceNameRegistry {
         -> UnverifiedTokenDecision
     {
         guard [.invalid, .expired, .unknownTenant].contains(fault.disclosed), let text = JOSEText(request.token),
-            var claims = text.claims.map(TokenClaims.init)
+            let claims = TokenClaims(token: request.token, text: text)
         else { return .refused }
 
-        claims.bearer.tokenID = TokenID.compute(text)
         var agent = request.agent
         agent.grant = former
 

@@ -2,7 +2,7 @@
 // The page of one tenant, agent or endpoint.
 
 import {ask, askCluster, sum} from './cluster.js';
-import {bytes, capital, command, count, duration, figure, href, joined, link, linkTo, make, none, protocols, quoted, rate, roundTrip, section, status, table} from './elements.js';
+import {bytes, capital, command, count, day, duration, figure, href, joined, link, linkTo, make, none, protocols, quoted, rate, roundTrip, section, status, table} from './elements.js';
 import {accessMark, agentName, agentSteps, agentTable, endpointTable, excerpt, processID, serverURL, silentNodes, tenantStatus, usage, versions} from './lists.js';
 import {lastHour, problemList} from './overview.js';
 import {proposeRestoring, proposeRevoking, proposeSuspending} from './revocations.js';
@@ -90,10 +90,30 @@ function connectAgent({id, patterns}, {connect}) {
   return section('Connect an agent', agentSteps(connect, endpoint, tokenCommand));
 }
 
+function tokenTable(tokens, {may_suspend: maySuspend}) {
+  const agentLink = (agent) => link(href('agents', {name: agent.name, tenant_id: agent.tenant_id}, agent.id), processID(agent) || agent.addr);
+  const columns = [
+    {title: 'Token', className: 'text', cell: (token) => token.token_id},
+    {title: 'State', cell: (token) => token.revoked ? 'Revoked' : token.old_key ? 'Old secret' : token.kept ? 'Kept' : 'Valid'},
+    {title: 'First seen', cell: (token) => day(token.first_seen)},
+    {title: 'From', className: 'text', cell: (token) => token.addr},
+    {title: 'Expires', cell: ({expires}) => expires ? day(expires) : 'Never'},
+    {title: 'Agents', className: 'text', cell: ({agents}) => [joined(agents.slice(0, 3).map(agentLink)), agents.length > 3 && ` and ${figure(agents.length - 3)} more`]},
+    {title: 'Action', className: 'number', cell: (token) => maySuspend && !token.revoked && make('button', {onclick: () => proposeRevoking(token.token_id)}, 'Revoke')},
+  ];
+  return section('Tokens', table(columns, tokens, (token) => token.token_id));
+}
+
 export function tenantView(id) {
   const scope = {tenant_id: id};
+  const withTokens = async () => {
+    const page = await ask('status/tenants', scope);
+    // A tenant of the configuration file has no records.
+    const isStored = page.tenants[0] && !page.tenants[0].patterns;
+    return {...page, tokens: isStored ? (await ask(`tenants/${encodeURIComponent(id)}`)).tokens : []};
+  };
   return {
-    sources: {...sourcesOf(scope), page: () => ask('status/tenants', scope)},
+    sources: {...sourcesOf(scope), page: withTokens},
     render({page, cluster, fleet, problems}) {
       const tenant = page?.tenants[0];
       if (!tenant || !cluster) return [head('tenants', id), page && !tenant && none('There is no such tenant.')];
@@ -109,6 +129,7 @@ export function tenantView(id) {
         }),
         !isNew && excerpt('endpoints', scope, cluster.found, cluster.endpoints, endpointTable(cluster.endpoints, ['Tenant'])),
         !isNew && fleet && excerpt('agents', scope, fleet.found, fleet.agents, agentTable(fleet.agents, ['Tenant'])),
+        page.tokens?.length > 0 && tokenTable(page.tokens, cluster),
         tenant.agents ? connectToFirst(cluster) : isNew && connectAgent(tenant, cluster),
         ownHour(cluster.hour), warningList(cluster),
       ];
@@ -129,7 +150,10 @@ export function agentView(id, {name = '', tenant_id: tenant}) {
         const successor = name && [' ', link(href('agents', {search: name}), `Search for ${name}`)];
         return [head('agents', name || id), fleet && !agent && none('This process is no longer listed. An agent gets a new id when it restarts.', successor)];
       }
-      const action = cluster.may_revoke && agent.name && make('button', {onclick: () => proposeRevoking(agent.name)}, 'Revoke');
+      // Revoking a tenant's bare id would also revoke other tokens with that name.
+      const action = cluster.may_revoke && agent.name && (agent.name === agent.tenant_id
+        ? make('button', {onclick: () => proposeSuspending(agent.tenant_id)}, 'Suspend tenant')
+        : make('button', {onclick: () => proposeRevoking(agent.name)}, 'Revoke'));
       return [
         head('agents', [agentName(agent), ' ', make('span', {}, processID(agent))], status(agent), action),
         silentNodes(fleet), ownProblems(problems),

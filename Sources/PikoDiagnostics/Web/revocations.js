@@ -70,7 +70,7 @@ function nameForm(search, mayRevoke) {
     event.preventDefault();
     if (mayRevoke) proposeRevoking(find('name').value.trim());
   };
-  const label = 'Device, user or token id';
+  const label = 'Device, user, token id or tenant:ID';
   return make('form', {id: 'revoke', key: 'form', onsubmit},
     make('input', {id: 'name', defaultValue: search, placeholder: label, ariaLabel: label, required: true, autocomplete: 'off', oninput}),
     mayRevoke && make('button', {}, 'Revoke'));

@@ -20,6 +20,8 @@ struct TenantListItem {
     var gossiped: [String] = []
     /// The endpoints that the directory lists for the tenant, including offline ones.
     var statuses: [String: EndpointStatus] = [:]
+    /// The recorded tokens; nil in a list of tenants.
+    var tokens: [JSONValue]?
 
     private func state(isOnline: Bool) -> State {
         if isRevoked { return .revoked }
@@ -41,11 +43,12 @@ struct TenantListItem {
             statuses[endpoint] = .longOffline
         }
 
-        return .object([
+        let fields: [(String, JSONValue)] = [
             ("id", .text(tenant.id)), ("state", .text(state.rawValue)), ("agents", .number(UInt64(online.count))),
             ("versions", list(shown.map(\.version))), ("endpoints", list(shown.flatMap(\.endpoints) + gossiped)),
             ("limits", tenant.limits.json), ("silent", list(silent)), EndpointStatus.endpointStatesField(statuses),
             ("display_name", .text(tenant.displayName)),
-        ])
+        ]
+        return .object(fields + (tokens.map { [("tokens", JSONValue.list($0))] } ?? []))
     }
 }

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: MIT
+// The long-lived tokens that a port's callers use, for the warning before one expires. Any thread.
+
+import PikoCore
+import Synchronization
+
+package final class LongLivedTokenTracker: Sendable {
+    package struct Use: Sendable {
+        package let grant: TokenGrant
+        /// Equal for a token and its successors: a digest of the subject, or without one, of the permissions.
+        package let holder: String
+        package let first: WallTime
+        package fileprivate(set) var last: WallTime
+    }
+
+    /// When `recent` reaches this size, it replaces `older`.
+    private static let maxRecent: Int = 2_000
+
+    private struct State {
+        var recent: [String: Use] = [:]
+        var older: [String: Use] = [:]
+    }
+
+    private let state: Mutex<State> = Mutex(State())
+
+    package func record(_ grant: TokenGrant, now: WallTime) {
+        // A token that never expires gets no warning, but it can be the successor of one that does.
+        guard grant.warningStart < .distantFuture || grant.end == .distantFuture else { return }
+
+        let id = grant.bearer.tokenID
+        state.withLock { state in
+            var use =
+                state.recent[id] ?? state.older.removeValue(forKey: id)
+                ?? Use(grant: grant, holder: Self.holder(of: grant), first: now, last: now)
+            use.last = now
+            state.recent[id] = use
+            if state.recent.count >= Self.maxRecent { state.older = exchange(&state.recent, with: [:]) }
+        }
+    }
+
+    package var all: [Use] {
+        let state = state.withLock { $0 }
+        return Array(state.recent.values) + state.older.values
+    }
+
+    private static func holder(of grant: TokenGrant) -> String {
+        let parts = grant.bearer.subject.map { [$0] } ?? ["", grant.scope?.rawValue ?? ""] + grant.endpoints.sorted()
+        let text = ([grant.bearer.tenant ?? ""] + parts).joined(separator: "\n")
+        return TokenID.shortDigest(of: Array(text.utf8), key: "piko token holder")
+    }
+}
