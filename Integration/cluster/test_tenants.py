@@ -166,6 +166,9 @@ def test_rolling_restarts_and_a_crash_are_no_event_and_a_removal_ends_the_agent(
         Backend(nodes[1].process, operator).remove("acme")
         eventually(lambda: deployment.tunnels()["acme-api"] == 0)
         streams[-1].wait("agent_disconnected", "acme")
-        assert streams[-1].changes == [("tenant_removed", "acme"), ("agent_disconnected", "acme")]
+        streams[-1].wait("endpoint_removed", "")
+        removal, *effects = streams[-1].changes
+        assert removal == ("tenant_removed", "acme")
+        assert sorted(effects) == [("agent_disconnected", "acme"), ("endpoint_removed", "")]
     time.sleep(20)
     assert "acme" not in json.dumps(nodes[0].status("/status/problems"))

@@ -36,6 +36,8 @@ package struct EndpointDirectory: Sendable {
         case failing([String: EndpointStatus])
         case agentsRevoked(endpoints: [String])
         case agentsRestored(endpoints: [String])
+        /// These offline endpoints are no longer listed, because their tenant was removed.
+        case tenantsRemoved(endpoints: [String])
         /// Clients have requested an offline endpoint that is known only from the shared table.
         case recalled(endpoint: String, lastSeen: WallTime)
         /// This process has taken the sockets of its predecessor, and does not know which agents will reconnect.
@@ -115,7 +117,11 @@ package struct EndpointDirectory: Sendable {
                 refreshStatus(of: endpoint, now: now)
             }
         case .agentsRestored(let endpoints):
-            for endpoint in endpoints { recordRevocationUndone(of: endpoint, now: now) }
+            for endpoint in endpoints where departures[endpoint]?.cause == .revoked {
+                supersedeDeparture(of: endpoint, with: .restored, now: now)
+            }
+        case .tenantsRemoved(let endpoints):
+            for endpoint in endpoints { supersedeDeparture(of: endpoint, with: .withdrawn, now: now) }
         case .recalled(let endpoint, let lastSeen):
             if !contains(endpoint) {
                 recordDeparture(AgentDeparture(.unknown, at: now, earliest: lastSeen), of: endpoint, now: now)
@@ -215,11 +221,11 @@ package struct EndpointDirectory: Sendable {
         refreshStatus(of: endpoint, now: now)
     }
 
-    /// Records the restoration as a newer departure, so that it supersedes the revocation in the reports of peers.
-    private mutating func recordRevocationUndone(of endpoint: String, now: WallTime) {
-        guard let last = departures[endpoint], last.cause == .revoked else { return }
+    /// Records a newer departure, so that it supersedes the last one in the reports of peers.
+    private mutating func supersedeDeparture(of endpoint: String, with cause: AgentDeparture.Cause, now: WallTime) {
+        guard let last = departures[endpoint] else { return }
         recordDeparture(
-            AgentDeparture(.restored, of: last.agent, at: max(now, last.time + .seconds(1))), of: endpoint, now: now)
+            AgentDeparture(cause, of: last.agent, at: max(now, last.time + .seconds(1))), of: endpoint, now: now)
     }
 
     /// Returns whether the departure is now the endpoint's last one. A departure from this node is always stored,

@@ -54,7 +54,7 @@ struct AgentListHandler {
                     {
                         var rows = parts.flatMap { $0 } + replies.flatMap(Self.decodeTunnelRows)
                         rows += node.storedAgents.rows(excluding: Set(rows.map(\.identity))).filter {
-                            endpoint == nil || $0.endpoint == endpoint
+                            (endpoint == nil || $0.endpoint == endpoint) && !node.tenants.isOfRemovedTenant($0)
                         }
                         return Self.makeTunnelListResponse(of: rows, query: list, for: request, annotate: annotate)
                     }, then: answer)
@@ -166,6 +166,7 @@ struct AgentListHandler {
         let known = Set(parts.flatMap { part in part.endpoints.map { "\($0)\n\(part.name)" } })
         parts += node.storedAgents.agents(
             matching: selection, excluding: known, isStoredTenant: node.tenants.isInSharedTable)
+        parts.removeAll { !$0.isOnline && node.tenants.wasRemoved($0.tenant, after: $0.since) }
         return (parts, silent)
     }
 

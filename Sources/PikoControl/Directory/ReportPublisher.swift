@@ -83,6 +83,12 @@ final class ReportPublisher {
     }
 
     private func syncRevokedEndpoints() {
+        let removed = node.directory.snapshot.outages.filter { _, departure in
+            guard departure.cause != .withdrawn, let tenant = departure.agent?.tenant else { return false }
+            return node.tenants.wasRemoved(tenant, after: departure.time)
+        }
+        node.directory.handle(.tenantsRemoved(endpoints: Array(removed.keys)))
+
         let outages = node.directory.snapshot.outages.filter { _, departure in
             guard departure.cause != .withdrawn, let agent = departure.agent else { return false }
             return node.revocations.isRevokedOrTenantRemoved(agent.revocableNames + agent.label.names)
@@ -101,7 +107,8 @@ final class ReportPublisher {
         let misses = node.directory.takeRequestedUnknownEndpoints()
         guard !misses.isEmpty else { return }
 
-        for row in node.storedAgents.rows(ofEndpoints: { misses.contains($0) }) {
+        for row in node.storedAgents.rows(ofEndpoints: { misses.contains($0) })
+        where !node.tenants.isOfRemovedTenant(row) {
             let agent = row.fleetPart
             guard !node.revocations.isRevokedOrTenantRemoved(agent.label.names + [PrincipalName(row.key ?? agent.name)])
             else {
