@@ -99,6 +99,16 @@ package struct UnverifiedToken {
 
     var isJWT: Bool { header != nil && claims != nil }
 
+    package var expiry: WallTime? { time("exp") }
+    package var issuedAt: WallTime? { time("iat") }
+
+    private func time(_ claim: String) -> WallTime? {
+        guard case .literal(let text)? = claims?[claim], let seconds = Double(text), (0..<1e11).contains(seconds) else {
+            return nil
+        }
+        return WallTime(unixSeconds: seconds)
+    }
+
     /// The port that the token was made for; nil if it does not show that.
     private var intendedPort: ServerPort? {
         if pikoClaim("scope") != nil { return .admin }

@@ -27,10 +27,10 @@ final class AgentControl: EndingControl {
     ) throws(EngineError) {
         signals = try ProcessSignals(on: loop, mainThread: mainThread)
         statusServer = StatusServer(status, from: loops, on: loop) {
-            (url: $0.configuration.connect.url, listeners: $0.statusLines)
+            (connect: $0.configuration.connect, listeners: $0.statusLines)
         } details: { parts in
             let listeners = parts.flatMap(\.listeners).sorted { $0.lexicographicallyPrecedes($1) }.joined()
-            return parts.prefix(1).map { "server \($0.url)" } + listeners
+            return parts.prefix(1).flatMap(\.connect.statusLines) + listeners
         }
         let pages = AgentPages(loops: loops, loop: loop, log: log)
         port = HTTPServer(loop: loop)

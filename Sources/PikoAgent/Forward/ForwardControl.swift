@@ -2,6 +2,7 @@
 // The part of a forward that lives on the control loop: its signals, the command that it runs, and the answer to
 // `piko forward status`. Loop-confined.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -12,6 +13,7 @@ final class ForwardControl: EndingControl {
     private let shared: ForwardSharedState
     private var signals: ProcessSignals?
     let statusServer: StatusServer
+    private let reminder: TokenExpiryReminder
     /// The command's process; nil unless it is running.
     private var child: ChildProcess?
 
@@ -22,6 +24,8 @@ final class ForwardControl: EndingControl {
     {
         self.configuration = configuration
         self.shared = shared
+        reminder = TokenExpiryReminder(
+            UnverifiedToken(of: configuration.connect), loops: loops, log: shared.log.named("forward"), on: loop)
         statusServer = StatusServer(
             shared.status, from: loops, on: loop, ask: { $0.status }, details: ForwardStatusSnapshot.statusLines)
         signals = try ProcessSignals(watchedSignals, on: loop) { [unowned self] in handleSignal($0) }
@@ -99,6 +103,7 @@ final class ForwardControl: EndingControl {
 
     func end() {
         statusServer.stop()
+        reminder.stop()
         signals?.end()
     }
 }

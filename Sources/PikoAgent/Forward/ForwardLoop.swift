@@ -48,7 +48,7 @@ final class ForwardLoop: EndingLoop {
         sharedConnections.retireAll()
     }
 
-    var status: ForwardStatusSnapshot { ForwardStatusSnapshot(url: configuration.connect.url, ports: ports) }
+    var status: ForwardStatusSnapshot { ForwardStatusSnapshot(connect: configuration.connect, ports: ports) }
 
     func add(_ port: LocalPort, as id: Int) { ports[id] = port }
 

@@ -67,11 +67,11 @@ struct ForwardStatusSnapshot: Sendable {
         var openCount: Int
     }
 
-    let url: ConfiguredURL
+    let connect: ForwardConnectConfiguration
     let ports: [Port]
 
-    init(url: ConfiguredURL, ports: [Int: LocalPort]) {
-        self.url = url
+    init(connect: ForwardConnectConfiguration, ports: [Int: LocalPort]) {
+        self.connect = connect
         self.ports = ports.map { id, port in
             let place = port.address.map { "\($0) (\(port.service.rawValue))" } ?? "standard input and output"
             let target = port.target.map { " → \($0)" } ?? ""
@@ -86,7 +86,7 @@ struct ForwardStatusSnapshot: Sendable {
             port.openCount += ports[port.id]?.openCount ?? 0
             ports[port.id] = port
         }
-        return parts.prefix(1).map { "server \($0.url)" }
+        return parts.prefix(1).flatMap(\.connect.statusLines)
             + ports.values.sorted { $0.id < $1.id }.map {
                 "\($0.title): \(ProcessStatus.openConnectionsText($0.openCount))"
             }
