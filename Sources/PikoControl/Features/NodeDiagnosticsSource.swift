@@ -18,6 +18,7 @@ package final class NodeDiagnosticsSource {
     private let adminRefusals: Counter?
     private var limits = LimitReporter()
     private var keySets = KeySetFailureReporter()
+    private let refusedTokens: RefusedTokenScanner
     private lazy var publicReport = PublicEndpointReporter(on: loop)
 
     init(_ node: ServerNode, gossip: LoopBound<GossipShell>, adminRefusals: Counter?, on loop: EventLoop) {
@@ -25,6 +26,7 @@ package final class NodeDiagnosticsSource {
         self.gossip = gossip
         self.adminRefusals = adminRefusals
         self.loop = loop
+        refusedTokens = RefusedTokenScanner(node, on: loop)
     }
 
     package var id: String { node.id }
@@ -97,6 +99,22 @@ package final class NodeDiagnosticsSource {
             Dictionary(endpoints.map { ($0, EndpointTunnelStats(server.tunnels(of: $0))) }) { first, _ in first }
         }
         queryLoops(load, completion: completion)
+    }
+
+    /// The connected agents whose tokens would be refused now, as of the last `scanForRefusedTokens`.
+    package var agentsWithRefusedTokens: [String] { refusedTokens.names }
+    package func scanForRefusedTokens() { refusedTokens.scan() }
+
+    /// The selected long-lived tokens that clients or operators have used here, if they are still valid.
+    package func longLivedTokens(ofOperators: Bool, where isWanted: (LongLivedTokenTracker.Use) -> Bool)
+        -> [LongLivedTokenTracker.Use]
+    {
+        let auth = ofOperators ? node.configuration.admin.auth : node.configuration.proxy.auth
+        let keys = auth.secrets.map { SigningKeyFingerprints.fingerprint(of: $0) }
+        return (ofOperators ? node.tokens.admin : node.tokens.proxy).longLived.all.filter { use in
+            guard isWanted(use), use.grant.bearer.signer.map({ keys.contains($0) }) ?? true else { return false }
+            return WallTime.now < use.grant.end && !isRevokedOrTenantRemoved(use.grant.names)
+        }
     }
 
     /// Visits the token of each tunnel. `select` runs on the worker loops.

@@ -177,6 +177,12 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
     @DefaultEmpty var certificates: [ExpiringCertificate]
     @DefaultEmpty var reports: [ProblemReport]
     @DefaultEmpty var tokens: [ExpiringToken]
+    @DefaultEmpty var callerTokens: [ExpiringCallerToken]
+    /// The ids of the peers' `callerTokens` whose successor this node has seen.
+    @DefaultEmpty var replacedTokens: [String]
+    /// The first of the connected agents whose tokens would be refused now, and the number of all.
+    @DefaultEmpty var refusedTokens: [String]
+    var refusedTokenCount: Int?
     /// `lost`, `offline` and `dismissed` are copied from the node's `DirectoryReport`.
     @DefaultEmpty var lost: [UnattributedOfflineEndpoint]
     @DefaultEmpty var offline: [OfflineAgent]
@@ -199,6 +205,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         case reports = "notices"
         case certificates, tokens, lost, offline, unstable, refused, crashes, dismissed, settings, differing
         case notifies, shortened, failingAgents, failingCallers, callers
+        case callerTokens, replacedTokens, refusedTokens, refusedTokenCount
     }
 
     init(id: String, version: String, time: WallTime, started: WallTime? = nil) {
@@ -248,6 +255,9 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         facts.links = truncate(links.interleaved(by: \.port), affecting: .nodeSilent, .portClosed)
         facts.certificates = truncate(certificates.interleaved { $0.host == nil }, affecting: .certificateEnds)
         facts.tokens = truncate(tokens)
+        facts.callerTokens = truncate(callerTokens.interleaved(by: \.isOfOperator))
+        facts.replacedTokens = truncate(replacedTokens)
+        facts.refusedTokens = truncate(refusedTokens)
         facts.unstable = truncate(
             unstable.interleaved { owner($0.endpoints.first) }, affecting: .agentRestarts, .tunnelsCut)
         facts.refused = truncate(

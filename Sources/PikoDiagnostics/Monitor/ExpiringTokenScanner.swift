@@ -21,19 +21,19 @@ extension NodeDiagnosticsSource {
     }
 }
 
-/// Finds agents whose tokens expire within a week. A scan visits every tunnel, so it runs only every few seconds.
+/// Finds the tokens that expire within a week. A scan visits every tunnel, so it runs only every few seconds.
 final class ExpiringTokenScanner {
     /// Time between two scans.
     private static let interval: TimeAmount = .seconds(5)
-    /// How long before its expiry a token is listed as a problem.
-    private static let warningPeriod: TimeAmount = .days(7)
-    /// Tokens with a shorter lifetime are presumably renewed automatically, so they get no warning.
-    private static let minLifetime: TimeAmount = .days(14)
+    /// A caller's token counts as in use for this long, which spans a weekend.
+    private static let idleTime: TimeAmount = .days(3)
+    private static let maxListed: Int = 50
 
     private let node: NodeDiagnosticsSource
     private let loop: EventLoop
     private var next: Deadline = .distantPast
-    private(set) var expiring: [NodeDiagnosticFacts.ExpiringToken] = []
+    private var expiring: [NodeDiagnosticFacts.ExpiringToken] = []
+    private var ofCallers: [ExpiringCallerToken] = []
 
     init(_ node: NodeDiagnosticsSource, on loop: EventLoop) {
         self.node = node
@@ -45,16 +45,66 @@ final class ExpiringTokenScanner {
         next = loop.now + Self.interval
 
         let now = WallTime.now
+        node.scanForRefusedTokens()
+        ofCallers = [false, true].flatMap { findExpiringTokens(ofOperators: $0, now: now) }
         node.mapTunnelTokens { expiry, bearer -> NodeDiagnosticFacts.ExpiringToken? in
-            guard expiry - now < Self.warningPeriod,
-                expiry - (bearer.issuedAt ?? .epoch) > Self.minLifetime
+            guard expiry - now < TokenExpiryWarning.period,
+                expiry - (bearer.issuedAt ?? .epoch) > TokenExpiryWarning.minLifetime
             else {
                 return nil
             }
             return NodeDiagnosticFacts.ExpiringToken(name: bearer.name, ends: expiry)
         } completion: { [weak self] tokens in
             let all = Dictionary(tokens.map { ($0.name, $0) }) { $0.ends < $1.ends ? $0 : $1 }
-            self?.expiring = Array(all.values.sorted { ($0.ends, $0.name) < ($1.ends, $1.name) }.prefix(50))
+            self?.expiring = Array(all.values.sorted { ($0.ends, $0.name) < ($1.ends, $1.name) }.prefix(Self.maxListed))
         }
+    }
+
+    func addFacts(to own: inout NodeDiagnosticFacts, peers: [NodeDiagnosticFacts]) {
+        own.tokens = expiring
+        own.callerTokens = ofCallers
+        own.replacedTokens = findReplaced(among: ofCallers + peers.flatMap(\.callerTokens)).sorted()
+
+        let refused = node.agentsWithRefusedTokens
+        own.refusedTokens = Array(refused.prefix(Self.maxListed))
+        own.refusedTokenCount = refused.isEmpty ? nil : refused.count
+    }
+
+    private func findExpiringTokens(ofOperators: Bool, now: WallTime) -> [ExpiringCallerToken] {
+        let uses = node.longLivedTokens(ofOperators: ofOperators) {
+            now >= $0.grant.warningStart && now - $0.last < Self.idleTime
+        }
+        let tokens = uses.map { use -> ExpiringCallerToken in
+            let bearer = use.grant.bearer
+            let minute = WallTime(unixSeconds: use.last.wholeUnixSeconds / 60 * 60)
+            return ExpiringCallerToken(
+                id: bearer.tokenID, name: FleetAgent.StableIdentity.truncatedToMaxLength(bearer.name),
+                isOfOperator: ofOperators, holder: use.holder, ends: use.grant.end,
+                used: bearer.subject == nil ? minute : nil)
+        }
+
+        let replaced = findReplaced(among: tokens)
+        let sorted = tokens.filter { !replaced.contains($0.id) }.sorted { ($0.ends, $0.id) < ($1.ends, $1.id) }
+        return Array(sorted.prefix(Self.maxListed))
+    }
+
+    /// The ids of the tokens whose successor this node has seen.
+    private func findReplaced(among tokens: [ExpiringCallerToken]) -> Set<String> {
+        var replaced: Set<String> = []
+        for (isOfOperator, group) in Dictionary(grouping: tokens, by: \.isOfOperator) {
+            let holders = Set(group.map(\.holder))
+            let uses = node.longLivedTokens(ofOperators: isOfOperator) { holders.contains($0.holder) }
+            let byHolder = Dictionary(grouping: uses, by: \.holder)
+
+            // If several nodes have seen a token, the latest use decides.
+            let latest = Dictionary(group.map { ($0.id, $0) }) { $0.used ?? .epoch < $1.used ?? .epoch ? $1 : $0 }
+            for token in latest.values {
+                let hasSuccessor = byHolder[token.holder]?.contains {
+                    token.isReplaced(byTokenThatExpires: $0.grant.end, firstUsed: $0.first)
+                }
+                if hasSuccessor == true { replaced.insert(token.id) }
+            }
+        }
+        return replaced
     }
 }

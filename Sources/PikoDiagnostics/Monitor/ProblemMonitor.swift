@@ -123,6 +123,7 @@ final class ProblemMonitor {
         addPeerObservations(peers, to: &own)
         own.add(directory)
         addAgentFacts(to: &own, owners: owners)
+        tokens.addFacts(to: &own, peers: peers)
         addRequestSummaries(to: &own, peers: peers)
         updateRefusalReports(to: &own, peers: peers)
 
@@ -234,7 +235,6 @@ final class ProblemMonitor {
 
     private func addAgentFacts(to own: inout NodeDiagnosticFacts, owners: [String: FairShareOwner]) {
         dials.addRecentFailures(to: &own, owners: owners) { [node] in node.isRevokedOrTenantRemoved($0) }
-        own.tokens = tokens.expiring
         // Just after this node's start, publish no tunnel count, because the agents have not reconnected yet.
         guard own.time.distance(to: started) >= AgentDeparture.Cause.unknown.grace else { return }
         own.tunnels = UInt64(node.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })

@@ -104,6 +104,7 @@ struct ClusterProblemList: Sendable {
         problems += findCertificateProblems(in: nodes, now: now) + findClockSkewProblems(in: nodes)
         problems += findVersionMismatchProblems(in: nodes, now: now)
         problems += findExpiringTokenProblems(in: nodes, now: now) + findNoSecondNodeProblems(in: nodes)
+        problems += findExpiringCallerTokenProblems(in: nodes, now: now) + findRefusedTokenProblems(in: nodes)
         return problems
     }
 

@@ -75,16 +75,10 @@ extension ClusterProblemList {
 
     /// One problem for all agents whose tokens expire soon.
     static func findExpiringTokenProblems(in nodes: [NodeDiagnosticFacts], now: WallTime) -> [Problem] {
-        let all = Dictionary(nodes.flatMap(\.tokens).map { ($0.name, $0.ends) }, uniquingKeysWith: min)
-        let sorted = all.sorted { ($0.value, $0.key) < ($1.value, $1.key) }
-        guard let first = sorted.first else { return [] }
+        let tokens = nodes.flatMap(\.tokens).map { ($0.name, $0.ends) }
+        guard !tokens.isEmpty else { return [] }
 
-        let isOne = sorted.count == 1
-        var problem = Problem(
-            .tokenEnds, subject: "", level: first.value - now < .days(1) ? .critical : .warning,
-            what:
-                "The \(isOne ? "token" : "tokens") of \(formatNameList(sorted.map(\.key))) "
-                + "\(isOne ? "expires" : "expire") \(formatRelativeTime(first.value, from: now)).")
+        var problem = makeExpiryProblem(of: tokens, role: "", now: now)
         problem.why = "Agents are disconnected when their token expires."
         problem.advice = "Create new tokens with 'piko token' and give them to these agents."
         return [problem]
