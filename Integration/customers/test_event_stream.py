@@ -40,8 +40,8 @@ def test_the_stream_has_the_state_of_the_cluster_and_then_each_change(piko):
                 tunnel.close()
             events.wait("agent_disconnected", "acme")
             backend.remove("acme")
-            events.wait("tenant_removed", "acme")
-            assert sorted(events.changes) == [
+            events.wait("endpoint_removed", "")
+            assert sorted(change for change in events.changes if change[0] != "endpoint_removed") == [
                 ("agent_connected", "globex"), ("agent_disconnected", "acme"),
                 ("tenant_added", "globex"), ("tenant_removed", "acme"),
             ]

@@ -4,6 +4,7 @@
 import concurrent.futures
 import json
 import time
+from unittest.mock import ANY
 
 import pytest
 from harness.fleet import (

@@ -111,7 +111,7 @@ package struct ChangeFeed: Sendable {
         var changes: [Change] = []
         for endpoint in differing.sorted() where now - (pending[endpoint] ?? now) >= Self.grace {
             let status = directory.status(of: endpoint)
-            if status?.state == .offline, awaited.contains(endpoint) { continue }
+            if status?.state ?? .offline == .offline, awaited.contains(endpoint) { continue }
             statuses[endpoint] = status
             pending[endpoint] = nil
             if let status { changes.append(.endpointChanged(endpoint, status)) }
