@@ -49,27 +49,43 @@ def entry(node, kind, text="", client=lambda: None, timeout=30):
 @pytest.mark.parametrize("end", ["reset", "close"])
 def test_a_database_that_ends_each_session_before_its_first_byte_is_down(piko, end):
     home, front = piko.servers(2)
-    with Service(lambda conn: conn.send(conn.read_some()), raw=True) as database:
-        agent = piko.agent("tcp", home, "db", database.addr, "--connect.tunnels", "1")
+    with Service(lambda conn: (end == "reset" and conn.read_some(), getattr(conn, end)()), raw=True) as database:
+        piko.agent("tcp", home, "db", database.addr, "--connect.tunnels", "1")
         piko.until(front, lambda: any(node["upstreams"] for node in front.nodes))
         forward = piko.forward(front, "db")
 
         def client():
             with contextlib.suppress(ConnectionError), connect(forward.addr) as session:
-                session.sendall(b"hello")
+                # A close after the client's message is no failure: PostgreSQL ends each cancel connection so.
+                session.sendall(b"hello" if end == "reset" else b"")
                 session.recv(1)
 
-        client()
-        # Only at the end of a session does the agent learn that its service responds, unlike a one-way service.
-        eventually(lambda: "session ended" in agent.log)
-        database.fresh(lambda conn: (conn.read_some(), getattr(conn, end)()))
         for _ in range(20):
             client()
         found = entry(front, "requests_fail", "before its first byte", client)
     assert found["level"] == "now" and end in found["why"] and found["advice"] == ""
-    # PostgreSQL closes each cancel connection in the same way.
-    assert ("the cause is unknown" in found["why"]) == (end == "close")
     eventually(lambda: json.loads(front.ask("/status/endpoints").body)[0]["state"] == "service_down")
+
+
+def test_cancelled_queries_are_no_problem(piko):
+    def database(conn):
+        if conn.read_some() == b"query":
+            conn.send(b"rows")
+
+    def send(message):
+        with connect(forward.addr) as session:
+            session.sendall(message)
+            return session.recv(4)
+
+    node = piko.server("--proxy.auth.hmac-secret-key", OLD)
+    with Service(database, raw=True) as service, Service(reply(500)) as broken:
+        piko.agent("tcp", node, "db", service.addr)
+        piko.agent("http", node, "web", broken.addr)
+        forward = piko.forward(node, "db", "--connect.token", token({"sub": "pool"}, OLD))
+        assert [send(message) for message in [b"query"] + [b"cancel"] * 20] == [b"rows"] + [b""] * 20
+        # A real failure that has begun later shows that the list is up to date.
+        entry(node, "requests_fail", "web", lambda: (send(b"cancel"), fetch(node.proxy, "web", headers=BACKEND)))
+        assert not [one for one in problems(node) if "db" in one["endpoints"]]
 
 
 def test_a_closed_udp_port_is_listed_but_not_a_one_way_service_or_a_scanned_port(piko):

@@ -94,7 +94,7 @@ package final class OutageMonitor {
             onError(AgentError(.sessionUnanswered))
         } else if let error = end.error {
             onError(AgentError(.sessionFailed, error: error))
-        } else if duration < SessionRejectionDetector.maxDuration, hasResponded || end.sent == 0 {
+        } else if duration < SessionRejectionDetector.maxDuration, end.sent == 0 {
             onError(AgentError(.sessionClosed))
         }
     }
