@@ -75,6 +75,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             tunnels.forEach(tellHealth)
         }
     }
+    /// Dials to the service time out. The nodes get that as its health, unless there is worse to report.
+    public var dialsTimeOut: Bool = false {
+        didSet { if dialsTimeOut != oldValue { tunnels.forEach(tellHealth) } }
+    }
+    private var reportedHealth: ServiceHealth { health == .healthy && dialsTimeOut ? .isSilent : health }
     private let loop: EventLoop
     /// Carries the tunnels; nil if each has a connection of its own.
     private let shared: SharedConnections?
@@ -305,7 +310,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         }
         tokenHash = request.tokenHash
         // A report in the tunnel would come too late for the first requests.
-        let isUnchecked = health != .healthy
+        let isUnchecked = reportedHealth != .healthy
         request.handshake.isUnchecked = isUnchecked
         request.last = tunnels.compactMap(\.address) + occupied
         let completion: WebSocketDial.Completion = { [self, lanes = request.handshake.lanes] result in
@@ -369,7 +374,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     namesCallers: settings.wantsCallers && node.namesCallers,
                     address: node.address, nodeID: node.id, laneSecret: node.laneSecret,
                     sessionSecret: node.sessionSecret, token: TunnelTokenRenewal(accepted: tokenHash)))
-            if wasUnchecked || health != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
+            if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
             if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutageReport.began(secondsAgo: .max).code) }
         } catch {
             socket.abort()
@@ -407,6 +412,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private func tellHealth(_ tunnel: Tunnel) {
         guard tunnel.takesHealth else { return }
         let stop = isStopAnnounced ? stopReport(for: tunnel) : nil
+        let health = reportedHealth
         let reports: [ServiceHealth?] = tunnel.takesReasons ? [health, stop] : [stop ?? health.forOlderNodes]
         for case let report? in reports { tunnel.session.note(code: report.code) }
     }

@@ -93,6 +93,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
         service.outages?.onError = { [weak self] in self?.tunnels?.report($0) }
+        service.outages?.onDialsTimeOut = { [weak self] in self?.tunnels?.dialsTimeOut = $0 }
         service.outages?.onKeepAliveEnd = { [weak self] in self?.health?.checkSoon() }
         apply(configuration)
         checkHealth(from: .unchecked)

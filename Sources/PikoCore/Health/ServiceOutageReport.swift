@@ -49,12 +49,15 @@ public struct OutageTracker: Sendable {
 
     private var lastUp: Deadline?
     private var downSince: Deadline?
+    /// The last dial got no answer at all. That is no restart, so requests go to other agents instead of waiting.
+    public private(set) var dialsTimeOut: Bool = false
 
     public init() {}
 
     /// Records that the service has accepted a connection. Returns the report to send if this ends an outage.
     public mutating func recordSuccessfulConnect(at now: Deadline) -> ServiceOutageReport? {
         lastUp = now
+        dialsTimeOut = false
         defer { downSince = nil }
         return downSince == nil ? nil : .ended
     }
@@ -66,6 +69,7 @@ public struct OutageTracker: Sendable {
     /// Records a failed connection attempt. Returns the report to send if this begins an outage. A service that was
     /// never up has no outage.
     public mutating func recordFailedConnect(isProbe: Bool, at now: Deadline) -> ServiceOutageReport? {
+        dialsTimeOut = false
         guard let lastUp, downSince == nil else { return nil }
         downSince = now
         let age = now - lastUp
@@ -73,8 +77,11 @@ public struct OutageTracker: Sendable {
         return .began(secondsAgo: age <= Self.freshness ? 0 : nil)
     }
 
+    public mutating func recordDialTimeout() { dialsTimeOut = true }
+
     /// The time until the next probe; nil unless there is an outage.
     public func probeDelay(at now: Deadline) -> TimeAmount? {
-        downSince.map { now - $0 < Self.restartTime ? .milliseconds(100) : .seconds(5) }
+        guard let downSince else { return dialsTimeOut ? .seconds(3) : nil }
+        return now - downSince < Self.restartTime ? .milliseconds(100) : .seconds(5)
     }
 }

@@ -7,7 +7,8 @@ import PikoEngine
 
 /// Only the agent sees why its service fails. This monitor gets the result of each dial and each TCP session. When the
 /// service stops accepting connections, it reports an outage, so that nodes queue requests, and probes it until it
-/// is back; `OutageTracker` decides when. Errors go to the list of problems as an `AgentError`, which has no text.
+/// is back; `OutageTracker` decides when. After a dial has timed out, it probes in the same way, and nodes prefer other
+/// agents meanwhile. Errors go to the list of problems as an `AgentError`, which has no text.
 package final class OutageMonitor {
     private static let probeTimeout: TimeAmount = .seconds(2)
     /// Time between two reports of the same error.
@@ -19,7 +20,9 @@ package final class OutageMonitor {
 
     private let service: HostPort
     private let loop: EventLoop
-    private var tracker = OutageTracker()
+    private var tracker = OutageTracker() {
+        didSet { if tracker.dialsTimeOut != oldValue.dialsTimeOut { onDialsTimeOut(tracker.dialsTimeOut) } }
+    }
     private var timer: Timer?
     private var probe: Dialer?
     /// nil when the listener has ended.
@@ -37,6 +40,8 @@ package final class OutageMonitor {
     }
     /// Called when the service ends a connection that it had kept alive, as it does when it stops.
     package var onKeepAliveEnd: () -> Void = {}
+    /// Called when dials begin to time out, and when that ends.
+    package var onDialsTimeOut: (Bool) -> Void = { _ in }
     package var onError: (AgentError) -> Void = { _ in }
     private var lastError: (error: AgentError, at: Deadline)?
     /// Whether the service has ever sent a byte. Some, such as syslog, never do.
@@ -122,20 +127,25 @@ package final class OutageMonitor {
         switch dialer.stage {
         case .lookup: record(AgentError(.lookupStalls))
         case .connect: record(AgentError(.connectStalls))
-        case .handshake: record(AgentError(.handshakeStalls))
+        case .handshake: return record(AgentError(.handshakeStalls))
         }
+        // If all clients give up first, only a probe ever times out.
+        if tracker.probeDelay(at: loop.now) == nil { scheduleProbe(after: .milliseconds(1)) }
     }
 
     /// Call it before the client is refused, so that the node knows of the outage by then.
     package func dialDidFail(_ error: EngineError, facts: DialFacts, isProbe: Bool = false) {
         lastFailure = DialFailure(.transport(error), facts: facts)
-        record(AgentError(.serviceDial, error: error))
+        // The stage of a stalled dial says more than the timeout of a probe.
+        if !isProbe || error != .timeout { record(AgentError(.serviceDial, error: error)) }
+        if error == .timeout { tracker.recordDialTimeout() }
 
         // Lookup and routing errors also count as an outage: a stopped container loses its DNS name and its address.
         let isDown = error != .timeout && [.refused, .name, .unreachable].contains(error.cause)
         let outage = isDown ? tracker.recordFailedConnect(isProbe: isProbe, at: loop.now) : nil
         if let outage { report?(outage) }
-        if outage != nil || isProbe, let delay = tracker.probeDelay(at: loop.now) { scheduleProbe(after: delay) }
+        guard outage != nil || isProbe || timer == nil && probe == nil else { return }
+        if let delay = tracker.probeDelay(at: loop.now) { scheduleProbe(after: delay) }
     }
 
     package func stop() {
