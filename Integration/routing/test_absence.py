@@ -59,7 +59,7 @@ def test_an_agent_finds_the_second_node_behind_a_name_with_two_addresses(piko: P
 
 @pytest.mark.tokenless("the test makes its own tokens")
 @pytest.mark.usefixtures("own_tokens")
-def test_a_request_that_waits_goes_to_an_agent_of_the_same_name_only(piko: Piko) -> None:
+def test_a_request_that_waits_goes_to_an_agent_with_another_token(piko: Piko) -> None:
     piko.tokens = None
     node = piko.server("--upstream.auth.hmac-secret-key", SECRET)
 
@@ -76,10 +76,8 @@ def test_a_request_that_waits_goes_to_an_agent_of_the_same_name_only(piko: Piko)
         client.start()
         eventually(lambda: node.metric("piko_proxy_requests_in_flight") == 1)
         agent("bob", bobs)
-        assert fetch(node.proxy, "shop").body == b"bob" and not answers
-        agent("ann", anns)
-        client.join()
-        assert answers == [b"ann"]
+        client.join(5)
+        assert answers == [b"bob"]
 
 
 @pytest.mark.long

@@ -59,6 +59,8 @@ package final class Cluster: Sendable {
     private let hasUnfitPeers = Atomic(false)
     package let localID: String
     package let lookups = PeerLookups()
+    /// The node has not joined, but a seed is a DNS name or a load balancer, which may yet lead to running peers.
+    package let mayFindPeers = Atomic<Bool>(false)
 
     /// - Parameter onEndpoints: gets the endpoints that a change concerns, under the view's lock.
     package init(localID: String, onEndpoints: @escaping @Sendable (ClusterView, [String]) -> Void = { _, _ in }) {
@@ -161,6 +163,11 @@ package final class Cluster: Sendable {
     {
         let tried = excluded(tried, for: endpoint)
         return view.withLock { $0.rank(of: endpoint, preferring: agents, excluding: tried) }
+    }
+
+    /// nil if the node has no tunnel of the endpoint, or is not active.
+    package func status(of id: String, at endpoint: String) -> CandidateStatus? {
+        view.withLock { $0.status(of: id, at: endpoint) }
     }
 
     /// Number of listeners that an endpoint has on other nodes that requests can be forwarded to.

@@ -50,21 +50,14 @@ extension EndpointDirectory {
         return marks
     }
 
-    /// Whether a request should wait for an agent, which may only be restarting.
-    package func agentMayReconnect(to endpoint: String, within timeout: TimeAmount, now: WallTime) -> Bool {
-        guard let entry = entries[endpoint] else { return now < restartedAt + timeout }
+    /// For how much longer a request should wait for an agent, which may only be restarting.
+    package func reconnectWindow(of endpoint: String, timeout: TimeAmount, now: WallTime) -> TimeAmount {
+        guard let entry = entries[endpoint] else { return restartedAt + timeout - now }
         // The caller has found no tunnel. So if the endpoint still counts as served, its agent has left just now.
-        if entry.isServed || now < max(entry.changedAt, restartedAt) + timeout { return true }
+        if entry.isServed { return timeout }
         // A tunnel can close before the directory has counted it.
-        guard let last = departures[endpoint], last.isLocal else { return false }
-        return now < last.time + timeout
-    }
-
-    /// Whether a new agent with this token name may receive the requests that were queued after the endpoint's last
-    /// agent left.
-    package func mayTakeOverQueuedRequests(name: String, at endpoint: String) -> Bool {
-        guard let last = departures[endpoint], last.isLocal, let known = last.agent?.label.name else { return true }
-        return known.isEmpty || known == FleetAgent.StableIdentity.truncatedToMaxLength(name)
+        let closedAt = departures[endpoint].flatMap { $0.isLocal ? $0.time : nil } ?? .epoch
+        return max(entry.changedAt, restartedAt, closedAt) + timeout - now
     }
 
     /// Whether the agent of an interrupted TCP session has exited. During a partition only proof of the exit counts,

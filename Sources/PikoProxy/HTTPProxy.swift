@@ -182,7 +182,7 @@ package final class HTTPProxy {
 
     /// Aborts the TCP connections that continue through another node.
     package func moveResumables() {
-        for connection in connections where connection.isUpgraded && connection.request.attempts.isResumable {
+        for connection in connections where connection.isUpgraded && connection.request.isResumable {
             connection.cut()
         }
     }

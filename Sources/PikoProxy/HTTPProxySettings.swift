@@ -37,8 +37,8 @@ package struct HTTPProxySettings: Sendable {
     package var tcpMustBeDeclared = false
     /// Time until the response head arrives; 0: no limit. The same holds for the following timeouts.
     package var timeout: TimeAmount = .seconds(30)
-    /// Until an agent has accepted a TCP connection.
-    package var connectTimeout: TimeAmount = .seconds(10)
+    /// Until an agent has accepted a TCP connection: its default dial timeout, and time for its refusal to arrive.
+    package var connectTimeout: TimeAmount = .seconds(12)
     /// For the request head, from its first byte, or from the opening of a new connection.
     package var readHeaderTimeout: TimeAmount = .seconds(10)
     /// Between requests. A request whose body stalls, with no data moving in either direction, is aborted after one to

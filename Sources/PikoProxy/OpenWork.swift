@@ -37,7 +37,7 @@ extension ClientConnection {
             guard isUpgraded, let tcp = request.tcp else { return true }
             // A client of Piko 0.9 that has closed its side receives nothing more.
             let isAbandoned = !tcp.offersHalfClose && downstream.hasEnded && upstream.connection?.queued ?? 0 == 0
-            return !request.attempts.isResumable && !isAbandoned
+            return !request.isResumable && !isAbandoned
         }
     }
 }

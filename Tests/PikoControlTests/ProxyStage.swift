@@ -190,8 +190,10 @@ final class RestlessProvider: UpstreamProvider {
         self.loops = loops
     }
 
-    func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
-        if request.attempts.selected == nil { return .elsewhere(TunnelID(loop: (index + 1) % loops, session: 1)) }
+    func acquire(
+        _ request: UpstreamRequest, search: inout UpstreamSearch, for receiver: any UpstreamReceiver, now: Deadline
+    ) -> UpstreamAnswer {
+        if (receiver as? ClientConnection)?.hasChangedLoop != true { return .elsewhere(loop: (index + 1) % loops) }
         return pool.acquire(request, for: receiver)
     }
 }

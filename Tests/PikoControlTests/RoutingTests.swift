@@ -157,7 +157,7 @@ import Testing
         }
     }
 
-    @Test("after three nodes that cannot be reached the client gets a 502")
+    @Test("after three nodes that cannot be reached, a fourth gets the request")
     func deadNodes() throws {
         try NodeStage.run { stage in
             for id in ["a", "b", "c"] { stage.add(id, at: try TestSocket.deadPort(), listeners: 1 << 24) }
@@ -165,7 +165,8 @@ import Testing
             stage.add("other", at: other.port)
             let client = try stage.connect()
             try client.send(Self.get)
-            #expect(try client.read(until: "}\n").contains("{\"error\":\"upstream unreachable\""))
+            try other.accept().serve(Self.answer)
+            #expect(try client.read(Self.answer.utf8.count) == Self.answer)
         }
     }
 

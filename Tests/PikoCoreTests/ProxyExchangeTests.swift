@@ -49,10 +49,12 @@ import Testing
     func knownEnd() {
         for (framing, closes) in [(BodyFraming.length(1), false), (.untilClose, true)] {
             var exchange = HTTPExchange(get(keepAlive: false), body: .whole, mayKeepClient: true, clientKnowsEnd: true)
-            _ = exchange.handle(.upstreamOpened(confirmed: true, isLast: false))
-            let said = Array(exchange.handle(.responseHead(response(framing))))
+            var search = UpstreamSearch()
+            _ = exchange.handle(.upstreamOpened(confirmed: true, isLast: false), search: &search)
+            let said = Array(exchange.handle(.responseHead(response(framing)), search: &search))
             #expect(said.contains(.writeResponse(closes: closes)))
-            #expect(Array(exchange.handle(.downloadEnded(.complete))).last == .finish(.complete, .close))
+            let end = Array(exchange.handle(.downloadEnded(.complete), search: &search))
+            #expect(end.last == .finish(.complete, .close))
         }
     }
 
@@ -103,7 +105,7 @@ import Testing
     @Test("retry: an upstream that closes before its response is replaced up to twice, then the client gets a 502")
     func retry() {
         var run = Run(get())
-        for _ in 1..<HTTPExchange.maxAttempts {
+        for _ in 1..<UpstreamSearch.maxDeliveries {
             run.on(.upstreamOpened(confirmed: true, isLast: false))
             #expect(run.on(.upstreamClosed) == [.abortUpstream, .select])
         }
@@ -122,14 +124,13 @@ import Testing
     }
 
     @Test(
-        "retry: a failed dial is retried twice for any method, but not if there is only one service"
+        "retry: a failed dial is retried for any method while candidates are left"
     )
     func dialFailed() {
         for (request, body) in [(get(), RequestBody.whole), (post(), .held), (post(), .streamed)] {
             var run = Run(request, body)
-            #expect(run.on(.dialFailed(.unreachable)) == [.select])
-            #expect(run.on(.dialFailed(.unreachable)) == [.select])
-            #expect(run.on(.dialFailed(.unreachable)).contains(.respond(.unreachable, closes: body != .whole)))
+            for _ in 0..<9 { #expect(run.on(.dialFailed(.unreachable)) == [.select]) }
+            #expect(run.on(.refused(.noUpstreams)).contains(.respond(.unreachable, closes: body != .whole)))
         }
         var run = Run(get())
         let final = ProxyError(.unreachable, source: .upstream, retry: .never)
@@ -145,14 +146,13 @@ import Testing
         #expect(run.on(.dialFailed(refused)).contains(.respond(refused, closes: false)))
     }
 
-    @Test("retry: failed dials and lost upstreams count towards the same limit")
-    func mixedAttempts() {
-        var run = Run(get())
-        run.on(.dialFailed(.unreachable))
+    @Test("retry: a streamed body goes on after a refusal before its first byte")
+    func untouchedBody() {
+        var run = Run(post(), .streamed)
         run.on(.upstreamOpened(confirmed: true, isLast: false))
-        #expect(run.on(.upstreamClosed) == [.abortUpstream, .select])
-        run.on(.upstreamOpened(confirmed: true, isLast: false))
-        #expect(run.on(.upstreamClosed).contains(.respond(.lost, closes: false)))
+        #expect(run.on(.uploadUntouched) == [.stopUpload])
+        #expect(run.on(.upstreamDeclined(.dialTimeout)) == [.abortUpstream, .select])
+        #expect(run.on(.upstreamOpened(confirmed: true, isLast: false)) == [.sendRequest, .startUpload])
     }
 
     @Test("retry: a request that a node declined goes to another upstream if its body is still buffered")
@@ -172,7 +172,7 @@ import Testing
     @Test("retry: a request that tunnels had not sent yet when they fell silent goes on, however many they are")
     func unsent() {
         var run = Run(post(), .whole)
-        for _ in 0...HTTPExchange.maxAttempts {
+        for _ in 0...UpstreamSearch.maxDeliveries {
             run.on(.upstreamOpened(confirmed: false, isLast: false))
             #expect(run.on(.upstreamDeclined(.noUpstreams)) == [.abortUpstream, .select])
         }
@@ -186,7 +186,8 @@ import Testing
         run.on(.upstreamOpened(confirmed: false, isLast: false))
         run.on(.upstreamClosed)
         run.on(.upstreamOpened(confirmed: true, isLast: false))
-        #expect(run.on(.upstreamDeclined(.declined)).contains(.respond(.lost, closes: false)))
+        run.on(.upstreamDeclined(.declined))
+        #expect(run.on(.refused(.noUpstreams)).contains(.respond(.lost, closes: false)))
         #expect(!ProxyError.lost.reachedNoService && ProxyError.declined.reachedNoService)
     }
 

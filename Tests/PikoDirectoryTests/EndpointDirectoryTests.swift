@@ -19,12 +19,12 @@ import Testing
     }
 
     @Test mutating func requestsWaitBrieflyAndAnOfflineEndpointIsListedForAnHour() {
-        #expect(!directory.agentMayReconnect(to: "web", within: .seconds(10), now: 100))
+        #expect(directory.reconnectWindow(of: "web", timeout: .seconds(10), now: 100) == .zero)
         setTunnels(1, now: 100)
-        #expect(directory.agentMayReconnect(to: "web", within: .seconds(10), now: 150), "the loss is not recorded yet")
+        #expect(directory.reconnectWindow(of: "web", timeout: .seconds(10), now: 150) > .zero, "no loss is recorded")
         setTunnels(0, now: 200)
-        #expect(directory.agentMayReconnect(to: "web", within: .seconds(10), now: 209))
-        #expect(!directory.agentMayReconnect(to: "web", within: .seconds(10), now: 210))
+        #expect(directory.reconnectWindow(of: "web", timeout: .seconds(10), now: 209) == .seconds(1))
+        #expect(directory.reconnectWindow(of: "web", timeout: .seconds(10), now: 210) == .zero)
 
         directory.handle(.tick, now: 3_799)
         #expect(directory.status(of: "web")?.since == 200)
@@ -40,8 +40,8 @@ import Testing
         let id = TunnelID(loop: 0, session: 1)
         directory.handle(.tunnelOpened(id, endpoint: "db", agent: FleetAgent(id: "1")), now: 100)
         directory.handle(.tunnelChanged(id, endpoint: "db", .closed(.broken)), now: 100)
-        #expect(directory.agentMayReconnect(to: "db", within: .seconds(10), now: 109))
-        #expect(!directory.agentMayReconnect(to: "db", within: .seconds(10), now: 110))
+        #expect(directory.reconnectWindow(of: "db", timeout: .seconds(10), now: 109) == .seconds(1))
+        #expect(directory.reconnectWindow(of: "db", timeout: .seconds(10), now: 110) == .zero)
     }
 
     @Test mutating func aWithdrawalIsAnnouncedUntilTheEndpointReturns() {

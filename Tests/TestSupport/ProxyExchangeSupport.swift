@@ -7,8 +7,12 @@
 /// An exchange with all its events and directives.
 struct Run {
     var exchange: HTTPExchange
+    var search = UpstreamSearch()
     var log: [Directive]
     var events: [ExchangeEvent] = []
+    /// Retries after an attempt that no service has seen. Only the number of candidates limits them.
+    private var unseenFailures = 0
+    private var isConfirmed = false
 
     init(_ request: RequestTraits, _ body: RequestBody = .whole, mayKeep: Bool = true) {
         exchange = HTTPExchange(request, body: body, mayKeepClient: mayKeep)
@@ -17,7 +21,13 @@ struct Run {
 
     @discardableResult
     mutating func on(_ event: ExchangeEvent) -> [Directive] {
-        let said = Array(exchange.handle(event))
+        let said = Array(exchange.handle(event, search: &search))
+        switch event {
+        case .upstreamOpened(let confirmed, _) where !said.isEmpty: isConfirmed = confirmed
+        case .upstreamConfirmed: isConfirmed = true
+        case .upstreamClosed where isConfirmed, .upstreamSilent: break
+        default: if said.contains(.select) { unseenFailures += 1 }
+        }
         events.append(event)
         log += said
         return said
@@ -33,7 +43,8 @@ struct Run {
         }
         if heads.count > 1 { return false }
         let selections = log.filter { $0 == .select }.count
-        return selections <= HTTPExchange.maxAttempts && log.filter { $0 == .sendRequest }.count <= selections
+        return selections - unseenFailures <= UpstreamSearch.maxDeliveries
+            && log.filter { $0 == .sendRequest }.count <= selections
     }
 }
 

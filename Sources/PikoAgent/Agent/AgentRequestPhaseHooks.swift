@@ -52,7 +52,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
         audit?.recordRefusal(of: client, error: error)
     }
 
-    func isAgentDisabled(for client: ClientConnection) -> Bool { false }
+    func serviceHealth(for client: ClientConnection) -> ServiceHealth? { nil }
     func wantsCaller(of client: ClientConnection) -> Bool { false }
     func tenant(of client: ClientConnection) -> TenantCounters? { nil }
     func overdraft(of connection: Connection) -> AnyObject? { nil }

@@ -55,12 +55,6 @@ package struct ClusterNode: Equatable, Sendable {
     var isComplete: Bool { !proxyAddress.isEmpty && !adminAddress.isEmpty }
 }
 
-/// Where a request is forwarded to.
-package struct NodeChoice: Equatable, Sendable {
-    package let id: String
-    package let proxyAddress: String
-}
-
 /// The nodes of the cluster and the endpoints that they serve.
 package struct ClusterView: Sendable {
     let localID: String
@@ -188,6 +182,12 @@ package struct ClusterView: Sendable {
     func rank(of endpoint: String, preferring agents: [StickyAgentID], excluding tried: [String]) -> UpstreamRank? {
         holders[endpoint]?.lazy.filter { !tried.contains($0) && weight($0, endpoint) > 0 }
             .map { rank($0, endpoint, agents) }.min()
+    }
+
+    /// nil if `select` would not choose the node.
+    func status(of id: String, at endpoint: String) -> CandidateStatus? {
+        let tunnels = weight(id, endpoint)
+        return tunnels > 0 ? CandidateStatus(ofPeer: rank(id, endpoint, []), tunnels: tunnels) : nil
     }
 
     /// The rank of a node's best tunnel. A draining node may stop before a new request has finished.

@@ -74,14 +74,13 @@ package final class LockedEndpointDirectory: Sendable {
 }
 
 extension ServerNode {
-    /// Whether a request should wait for the endpoint's agent.
-    func agentMayReconnect(to endpoint: String, within timeout: TimeAmount) -> Bool {
-        guard !storedAgents.isPermanentlyGone(ClusterListenerID(endpoint: endpoint)) else { return false }
-        // A load balancer without health checks sends requests as soon as the port is open.
-        if readiness.isJoining { return true }
+    /// For how much longer a request should wait for the endpoint's agent.
+    func reconnectWindow(of endpoint: String, timeout: TimeAmount) -> TimeAmount {
+        guard !storedAgents.isPermanentlyGone(ClusterListenerID(endpoint: endpoint)) else { return .zero }
+        let joinWindow = readiness.joinWindow(mayFindPeers: cluster.mayFindPeers.load(ordering: .relaxed))
         // The cluster view gets a change a moment before the directory, so both are checked.
-        return cluster.isServed(endpoint)
-            || directory.read { $0.agentMayReconnect(to: endpoint, within: timeout, now: WallTime.now) }
+        if cluster.isServed(endpoint) { return timeout }
+        return max(joinWindow, directory.read { $0.reconnectWindow(of: endpoint, timeout: timeout, now: WallTime.now) })
     }
 
     /// Starts a cluster-wide search for a listener that a forward wants and that has no tunnel here. Returns whether

@@ -17,7 +17,7 @@ struct StoredAgents: Sendable {
 
     // MARK: Agents that cannot return
 
-    private static let gone = TableKind(flag: "gone")
+    static let gone = TableKind(flag: "gone")
     /// How long the mark lasts: long enough to reach the forwards that still try to resume sessions with the agent.
     private static let goneEntryLifetime: TimeAmount = .minutes(10)
 

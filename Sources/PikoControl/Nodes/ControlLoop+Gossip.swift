@@ -75,6 +75,7 @@ extension ControlLoop {
         }
         shell.run {
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
+            node.wakeQueuedRequests(for: nil)
             for hook in node.hooks.onJoin { hook() }
         } onFailure: {
             joinFailed(node)
@@ -113,6 +114,7 @@ extension ControlLoop {
             node.log.named("gossip").warn("no other node found, running alone") { $0.add("error", failure) }
             if node.table.wasRestored { node.tenants.didReadTable() }
             node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
+            node.wakeQueuedRequests(for: nil)
             for hook in node.hooks.onJoin { hook() }
         }
     }

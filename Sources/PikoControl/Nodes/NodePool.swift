@@ -37,6 +37,12 @@ extension ServerNode {
             storePathRoute(endpoint)
         default: break
         }
+
+        switch change {
+        case .endpoint(_, let endpoint, _), .mark(_, let endpoint, _, _): wakeQueuedRequests(for: endpoint)
+        case .note, .table, .facts: break
+        default: wakeQueuedRequests(for: nil)
+        }
     }
 }
 

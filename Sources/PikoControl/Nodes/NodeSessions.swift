@@ -68,8 +68,8 @@ final class NodeSessions: LoopRoutes {
     }
 
     private func loop(for request: UpstreamRequest) -> Int? {
-        guard let tcp = request.tcp else { return routes.loop(for: request.endpoint, now: now) }
-        return carriesTCP ? routes.loopForTCP(to: request.endpoint, needsCertainTunnel: tcp.holder != nil) : nil
+        guard let tcp = request.tcp else { return routes.loop(for: request.query.endpoint, now: now) }
+        return carriesTCP ? routes.loopForTCP(to: request.query.endpoint, needsCertainTunnel: tcp.holder != nil) : nil
     }
 
     /// Remembers which loops of the node have an endpoint's tunnels.

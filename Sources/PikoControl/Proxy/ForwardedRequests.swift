@@ -30,6 +30,9 @@ extension ServerPhases {
         let isForwarded = head.traits.claimsForward && isSentByPeer(head, on: client)
         client.request.isForwarded = isForwarded
         client.request.localOnly = isForwarded
+        if isForwarded, let progress = head.fields.value(of: .xPikoSearch) {
+            client.request.search.receive(SearchProgress(fieldValue: progress))
+        }
 
         guard head.traits.hasTrail, !isForwarded || RequestBody.isStreamed(head.traits.framing),
             let list = head.fields.value(of: .xPikoNode)
@@ -38,8 +41,6 @@ extension ServerPhases {
             client.request.localOnly = true
         } else {
             client.request.trail = Array(list)
-            // Those nodes had no agent a moment ago, whatever gossip says, and could not forward the request again.
-            if isForwarded { client.request.attempts.nodes = NodeTrail.nodes(list) }
         }
     }
 
@@ -89,10 +90,14 @@ extension ServerPhases {
             writer.endLine()
         }
 
-        if !client.request.attempts.agents.isEmpty {
+        if !client.request.stickyAgents.isEmpty {
             writer.append("x-piko-agents: ")
-            writer.append(string: StickyAgentID.cookieValue(for: client.request.attempts.agents))
+            writer.append(string: StickyAgentID.cookieValue(for: client.request.stickyAgents))
             writer.endLine()
+        }
+
+        if let progress = client.request.search.progress.fieldValue {
+            writer.append(lines: "x-piko-search: \(progress)\r\n")
         }
 
         let proof = server?.membership.proof(to: node) ?? []

@@ -205,7 +205,7 @@ final class ServerPhases: RequestPhases {
             : head.cookie(PikoCookies.agents) ?? head.cookie(PikoCookies.partitionedAgents)
         guard let value else { return }
         rewrite.removesLogin = true
-        client.request.attempts.agents = StickyAgentID.parseCookieValue(
+        client.request.stickyAgents = StickyAgentID.parseCookieValue(
             String(decoding: value.prefix(256), as: UTF8.self))
     }
 
@@ -225,7 +225,7 @@ final class ServerPhases: RequestPhases {
     func serviceDidFail(_ client: ClientConnection) {
         guard let server, let tunnel = tunnel(of: client) else { return }
         client.request.record.tunnel = nil
-        if tunnel.condition.isRestarting { return client.request.attempts.metRestart = true }
+        if tunnel.condition.isRestarting { return }
         tunnel.condition.recordFailure(of: client.sender, on: server.loop)
         guard tunnel.isSettled, !tunnel.condition.isStopping, client.request.tcp?.holder == nil else { return }
         outcomes?.recordFailure(of: tunnel, cause: client.request.record.cause)
@@ -254,7 +254,7 @@ final class ServerPhases: RequestPhases {
             from: client.request.client.text, level: refusal == .loginRequired ? .info : .warn)
     }
 
-    func isAgentDisabled(for client: ClientConnection) -> Bool { tunnel(of: client)?.condition.isDisabled == true }
+    func serviceHealth(for client: ClientConnection) -> ServiceHealth? { tunnel(of: client)?.condition.health }
     func wantsCaller(of client: ClientConnection) -> Bool { tunnel(of: client)?.service.wantsCallers == true }
     func tenant(of client: ClientConnection) -> TenantCounters? { tunnel(of: client)?.usage }
 
@@ -295,6 +295,6 @@ final class ServerPhases: RequestPhases {
         return loops.contains(proxy.index) ? nil : loops.first
     }
 
-    func text(of error: ProxyError) -> StaticString { error.text }
+    func text(of error: ProxyError) -> StaticString { error == .dialTimeout ? error.textOfAgent : error.text }
     func wasServed(_ endpoint: String) -> Bool { node?.directory.status(of: endpoint)?.state == .offline }
 }

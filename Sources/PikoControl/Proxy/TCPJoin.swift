@@ -70,7 +70,7 @@ extension ClientConnection {
             let value = proxy.requestHead.fields.value(named: StickyAgentPreference.field)
         else { return }
         let marks = registry.marks(of: endpoint).union(cluster.remoteMarks(of: endpoint))
-        request.attempts.agents = StickyAgentPreference(fieldValue: value)?.selectAgent(among: marks).map { [$0] } ?? []
+        request.stickyAgents = StickyAgentPreference(fieldValue: value)?.selectAgent(among: marks).map { [$0] } ?? []
     }
 }
 

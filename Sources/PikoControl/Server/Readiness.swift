@@ -19,6 +19,8 @@ final class Readiness: Sendable {
 
     /// Time after which agents and requests no longer wait for the join: all peers may be offline.
     private static let joinTimeout: TimeAmount = .seconds(10)
+    /// Time for which a node that runs alone still expects its seeds to lead to peers. CoreDNS caches answers for 30 s.
+    private static let discoveryTimeout: TimeAmount = .seconds(45)
     /// Time after which clients are accepted although the keys of their tokens could not be read.
     private static let keySetTimeout: TimeAmount = .seconds(30)
 
@@ -26,6 +28,13 @@ final class Readiness: Sendable {
 
     /// Whether the node has just started, and does not know its peers and their agents yet.
     var isJoining: Bool { !hasCluster.load(ordering: .relaxed) && !hasRunLonger(than: Self.joinTimeout) }
+
+    /// For how much longer an unknown endpoint may be one of a peer that this node has not met. A load balancer without
+    /// health checks sends requests as soon as the port is open, and a node that finds only itself becomes ready.
+    func joinWindow(mayFindPeers: Bool) -> TimeAmount {
+        guard mayFindPeers || isJoining else { return .zero }
+        return startedAt + (mayFindPeers ? Self.discoveryTimeout : Self.joinTimeout) - Deadline.now
+    }
 
     /// Whether agents can connect. A node that restarts first reads the revocations of its cluster.
     func admitsAgents(_ configuration: @autoclosure () -> ServerConfiguration) -> Bool {

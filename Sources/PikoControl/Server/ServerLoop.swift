@@ -385,7 +385,8 @@ final class ServerLoop: EndingLoop {
         node.directory.handle(.tunnelOpened(tunnel.id, endpoint: tunnel.endpoint, agent: agent))
         tunnel.condition.onChange = { [unowned self, unowned tunnel] in
             node.directory.handle(.tunnelChanged(tunnel.id, endpoint: tunnel.endpoint, tunnel.state))
-            node.registry.set(tunnel.id, isUnhealthy: tunnel.condition.isUnhealthy)
+            node.registry.set(
+                tunnel.id, isUnhealthy: tunnel.condition.isUnhealthy, isRestarting: tunnel.condition.isRestarting)
             if tunnel.condition.isStopping { agentWillStop(tunnel) }
             noteHealth(of: tunnel)
         }

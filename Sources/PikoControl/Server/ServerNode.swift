@@ -88,6 +88,8 @@ final class ServerNode: Sendable {
         }
         registry = TunnelRegistry(loops: loops.count, limit: configuration.upstream.limits.sessions, sites: sites) {
             [places] in places.agentSockets.store($0, ordering: .relaxed)
+        } onChange: { [queuedRequests, loops] in
+            queuedRequests.wake($0, on: loops)
         }
         directory = LockedEndpointDirectory(localID: id, registry: registry, log: log)
         sites.updateTable { $0.configure(configuration) }
@@ -95,6 +97,7 @@ final class ServerNode: Sendable {
         let endRefused: @Sendable ([String]) -> Void = { [loops] _ in loops.post { $0.closeDeniedConnections() } }
         self.table.watch(Revocations.kind, onChange: endRefused)
         self.table.watch(Revocations.logouts, onChange: endRefused)
+        self.table.watch(StoredAgents.gone) { [queuedRequests, loops] _ in queuedRequests.wake(nil, on: loops) }
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)
         observeStoredTLSPassthrough()
         observeStoredPathRoutes()

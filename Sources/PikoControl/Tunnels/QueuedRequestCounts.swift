@@ -19,6 +19,11 @@ final class QueuedRequestCounts: Sendable {
 
     private let counts = Mutex(Counts())
 
+    /// - Parameter endpoint: nil for any.
+    func hasRequests(for endpoint: String?) -> Bool {
+        counts.withLock { counts in endpoint.map { counts.byEndpoint[$0] != nil } ?? !counts.byEndpoint.isEmpty }
+    }
+
     /// Returns the limit that one more request would exceed.
     func reachedLimit(for endpoint: String, from client: ClientKey) -> FixedLimit? {
         counts.withLock { counts -> FixedLimit? in

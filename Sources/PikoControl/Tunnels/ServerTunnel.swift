@@ -22,6 +22,8 @@ struct AnnouncedService {
     var channel: ServerPacketChannel?
     /// Names the agent if clients return to it.
     var mark: StickyAgentID?
+    /// nil for Piko 0.9.
+    var digest: AgentDigest?
     /// Whether the agent wants to know the caller of each stream.
     var wantsCallers = false
 }
@@ -305,7 +307,8 @@ final class ServerTunnel: TunnelSessionHandler {
             id, endpoint: endpoint, service: service.speaks, agent: service.mark,
             claim: agent.ownershipAttribute(for: endpoint),
             offers: ServiceAdvertisement.offers(for: service.speaks, allowed: permit.allowed), owner: owner,
-            listener: service.speaks == .http ? nil : resumes?.id, isUnhealthy: condition.isUnhealthy)
+            listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest,
+            isUnhealthy: condition.isUnhealthy, isRestarting: condition.isRestarting)
         if condition.isStopping { registry.setStopping(id) }
     }
 

@@ -6,7 +6,7 @@ import PikoEngine
 
 final class ServiceHealthTracker {
     /// The health that the agent has last reported.
-    private var health = ServiceHealth.healthy
+    private(set) var health = ServiceHealth.healthy
     private var failures = PassiveHealthCheck()
     /// Armed while load balancing avoids the service, because it has refused or reset several clients.
     private var avoidance: Timer?
@@ -22,7 +22,7 @@ final class ServiceHealthTracker {
     /// Called when the health of the service or the state of its tunnel changes.
     var onChange: () -> Void = {}
 
-    var isUnhealthy: Bool { health != .healthy || avoidance != nil || isRestarting }
+    var isUnhealthy: Bool { health != .healthy || avoidance != nil || hasOutage }
     var isRestarting: Bool { restart != nil }
     /// Whether the agent is draining. That says nothing about the health of its service.
     private(set) var isStopping = false

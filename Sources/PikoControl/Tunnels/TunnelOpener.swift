@@ -140,6 +140,7 @@ struct TunnelOpener {
         tunnel.service.wantsCallers = request.getsCallers
         if request.usesChannel { tunnel.service.channel = ServerPacketChannel(of: tunnel, on: server) }
         tunnel.service.mark = request.stickyService.flatMap { listener?.stickyAgentID(service: $0) }
+        tunnel.service.digest = (tunnel.resumes ?? listener?.publicName).map { AgentDigest(publicName: $0.id) }
         if request.isUnchecked { tunnel.condition.update(health: .unchecked) }
         tunnel.service.proxyProtocol = request.proxyProtocol
         if request.renewsToken, agent.grant != nil {

@@ -44,15 +44,19 @@ public final class TunnelRegistry: Sendable {
     private let unfitCount = Atomic(0)
     private let sites: SiteRegistry
     private let onSockets: @Sendable (Int) -> Void
+    private let onChange: @Sendable (String) -> Void
 
     /// - Parameters:
     ///   - limit: maximum number of tunnels; 0: no limit.
     ///   - sites: learns which endpoints have tunnels.
     ///   - onSockets: gets the number of slots with a socket, under the lock.
+    ///   - onChange: gets an endpoint after its tunnels have changed.
     public init(
         loops: Int, limit: Int, sites: SiteRegistry = SiteRegistry(),
-        onSockets: @escaping @Sendable (Int) -> Void = { _ in }
+        onSockets: @escaping @Sendable (Int) -> Void = { _ in },
+        onChange: @escaping @Sendable (String) -> Void = { _ in }
     ) {
+        self.onChange = onChange
         self.onSockets = onSockets
         self.sites = sites
         state = Mutex(State(limit: limit, perLoop: Array(repeating: 0, count: loops)))
@@ -122,21 +126,26 @@ public final class TunnelRegistry: Sendable {
     public func open(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
-        listener: String? = nil,
-        isUnhealthy: Bool = false
+        listener: String? = nil, digest: AgentDigest? = nil, isUnhealthy: Bool = false, isRestarting: Bool = false
     ) {
         change { state in
             state.table.add(
                 id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers, owner: owner,
-                listener: listener)
-            if isUnhealthy { _ = state.table.set(id, isUnhealthy: true) }
+                listener: listener, digest: digest)
+            if isUnhealthy { _ = state.table.set(id, isUnhealthy: true, isRestarting: isRestarting) }
             return endpoint
         }
     }
 
     /// Notes whether the service behind a tunnel can answer now.
-    func set(_ id: TunnelID, isUnhealthy: Bool) {
-        change { $0.table.set(id, isUnhealthy: isUnhealthy) }
+    func set(_ id: TunnelID, isUnhealthy: Bool, isRestarting: Bool = false) {
+        change { $0.table.set(id, isUnhealthy: isUnhealthy, isRestarting: isRestarting) }
+    }
+
+    func status(of id: TunnelID) -> CandidateStatus? { state.withLock { $0.table.status(of: id) } }
+
+    func protocolMismatch(of endpoint: String, filter: TunnelFilter) -> ProxyError? {
+        state.withLock { $0.table.protocolMismatch(of: endpoint, filter: filter) }
     }
 
     /// Whether a service of any endpoint is unhealthy, or an agent waits to stop.
@@ -195,10 +204,12 @@ public final class TunnelRegistry: Sendable {
 
     /// Applies a change and notifies the watcher. `body` returns the endpoint whose number of tunnels changed.
     private func change(_ body: (inout State) -> String?) {
+        var changed: String?
         let watcher = state.withLock { state -> (@Sendable () -> Void)? in
             defer { unfitCount.store(state.table.unfitCount, ordering: .relaxed) }
             state.stamp &+= 1
             guard let endpoint = body(&state) else { return nil }
+            changed = endpoint
             sites.updateTable {
                 $0.set(endpoint, isServedHere: state.table.listenerCount(endpoint) > 0)
                 $0.set(endpoint, passesTLSHere: state.table.marks(of: endpoint).contains(.speaks(.tls)))
@@ -209,6 +220,7 @@ public final class TunnelRegistry: Sendable {
             return isFirst ? watcher : nil
         }
         watcher?()
+        if let changed { onChange(changed) }
     }
 
     /// Selects the endpoint's next tunnel (UpstreamTable.select).

@@ -12,7 +12,7 @@ public enum KnownField: UInt8, Sendable {
     // Added or read by the nodes that forward the message.
     case xForwardedFor, xForwardedProto, xForwardedHost
     case xPikoEndpoint, xPikoForward, xPikoAuthorization, xPikoTenantID, xPikoRefused, xPikoNode, xPikoLoops
-    case xPikoMember
+    case xPikoMember, xPikoSearch
     // Who is asking: added for services, never passed on from clients.
     case xPikoUser, xPikoEmail, xPikoGroups
     // From a node to an agent, for its audit log.
@@ -126,7 +126,8 @@ extension KnownField {
         if found != .other { return found }
         let added = named(name, count, "x-piko-member", .xPikoMember, "x-piko-groups", .xPikoGroups)
         if added != .other { return added }
-        return named(name, count, "x-piko-agents", .xPikoAgents, "x-piko-caller", .xPikoCaller)
+        let other = named(name, count, "x-piko-agents", .xPikoAgents, "x-piko-caller", .xPikoCaller)
+        return other != .other ? other : named(name, count, "x-piko-search", .xPikoSearch)
     }
 
     private static func findFourteen(_ name: UnsafeRawPointer, _ count: Int) -> KnownField {

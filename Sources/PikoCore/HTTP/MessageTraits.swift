@@ -86,7 +86,7 @@ public struct ResponseTraits: Sendable, Equatable {
     public var takesOtherLogins = false
     /// 1xx except 101: another head follows. Must not be forwarded to an HTTP/1.0 client.
     public var isInterim = false
-    /// `x-piko-refused: 1` with 502 or 503: a node or an agent did not forward the request. Valid only from those.
+    /// `x-piko-refused: 1` with 502 to 504: a node or an agent did not forward the request. Valid only from those.
     public var isRefused = false
     /// 101, or 2xx to CONNECT: after this head the connection uses another protocol.
     public var isUpgrade = false

@@ -141,7 +141,7 @@ extension RequestHead {
         case .xForwardedProto: seen.forwardedProto = true
         case .xForwardedHost: seen.forwardedHost = true
         case .xPikoForward, .xPikoAuthorization, .xPikoNode, .xPikoMember, .xPikoHTTP1, .xPikoSilence,
-            .xPikoAgents, .xPikoCaller:
+            .xPikoAgents, .xPikoCaller, .xPikoSearch:
             return false
         case .xPikoUser, .xPikoEmail, .xPikoGroups: return rewrite.keepsIdentity
         case .cookie:

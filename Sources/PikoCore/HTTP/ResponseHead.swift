@@ -86,7 +86,7 @@ public final class ResponseHead {
         let isSwitch = traits.status == 101
         if isSwitch && !request.isUpgrade { throw .unexpectedUpgrade }
         traits.isInterim = traits.status < 200 && !isSwitch
-        traits.isRefused = facts.saysRefused && (traits.status == 502 || traits.status == 503)
+        traits.isRefused = facts.saysRefused && (502...504).contains(traits.status)
         traits.isUpgrade = isSwitch || (request.method == .connect && traits.status / 100 == 2)
         traits.framing = try framing(announced, request, traits)
         traits.omitsBody = request.method == .head || traits.status == 204 || traits.status == 304

@@ -61,7 +61,7 @@ extension ResponseHead {
         case .transferEncoding, .trailer: return !rewrite.removesChunks
         // An offer of the service's own port, where clients would look for it.
         case .altSvc: return false
-        case .xPikoRefused, .xPikoLoops, .xPikoCause, .xPikoSilence: return false
+        case .xPikoRefused, .xPikoLoops, .xPikoCause, .xPikoSilence, .xPikoSearch: return false
         case .xPikoNoLength: return rewrite.keepsNoLength
         default: return !field.known.isHopByHop && !field.isNominated
         }

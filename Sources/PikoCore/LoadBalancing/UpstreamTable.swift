@@ -31,7 +31,9 @@ public struct UpstreamTable: Sendable {
         let owner: FairShareOwner
         /// nil unless the agent resumes TCP sessions.
         let listener: String?
+        let digest: AgentDigest?
         var isUnhealthy = false
+        var isRestarting = false
         var isStopping = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
@@ -59,7 +61,7 @@ public struct UpstreamTable: Sendable {
     public mutating func add(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
-        listener: String? = nil
+        listener: String? = nil, digest: AgentDigest? = nil
     ) {
         precondition(owners[id] == nil, "a tunnel is added once")
         owners[id] = endpoint
@@ -67,20 +69,38 @@ public struct UpstreamTable: Sendable {
         endpoints[endpoint, default: []].append(
             Tunnel(
                 id: id, service: service, agent: agent, claim: claim, offers: offers, owner: owner, listener: listener,
-                served: level))
+                digest: digest, served: level))
     }
 
     /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
     /// - Returns: the endpoint, if that changes anything.
-    public mutating func set(_ id: TunnelID, isUnhealthy: Bool) -> String? {
-        guard let endpoint = owners[id],
-            endpoints[endpoint]?.first(where: { $0.id == id })?.isUnhealthy != isUnhealthy
+    public mutating func set(_ id: TunnelID, isUnhealthy: Bool, isRestarting: Bool = false) -> String? {
+        guard let endpoint = owners[id], let tunnel = endpoints[endpoint]?.first(where: { $0.id == id }),
+            tunnel.isUnhealthy != isUnhealthy || tunnel.isRestarting != isRestarting
         else {
             return nil
         }
         // A service that recovers would otherwise get all requests until it had caught up with the others.
         let level = endpoints[endpoint]?.filter { $0.id != id && !$0.isUnhealthy }.map(\.served).min() ?? 0
-        return change(id) { ($0.isUnhealthy, $0.served) = (isUnhealthy, max($0.served, level)) }
+        return change(id) {
+            $0.isUnhealthy = isUnhealthy
+            $0.isRestarting = isRestarting
+            $0.served = max($0.served, level)
+        }
+    }
+
+    /// nil if the tunnel is not in the table.
+    public func status(of id: TunnelID) -> CandidateStatus? {
+        guard let tunnel = owners[id].flatMap({ endpoints[$0] })?.first(where: { $0.id == id }) else { return nil }
+        return CandidateStatus(fitness: tunnel.fitness, isRestarting: tunnel.isRestarting, agent: tunnel.digest)
+    }
+
+    /// The reason if the endpoint has tunnels, but none that the filter admits.
+    public func protocolMismatch(of endpoint: String, filter: TunnelFilter) -> ProxyError? {
+        let all = count(endpoint: endpoint)
+        guard all > 0, count(endpoint: endpoint, filter: filter) == 0 else { return nil }
+        if count(endpoint: endpoint, filter: TunnelFilter(.network)) == all { return .onlyNetwork }
+        return count(endpoint: endpoint, filter: TunnelFilter(.udp)) == all ? .onlyUDP : filter.mismatchError
     }
 
     /// Records that a tunnel's agent waits to stop. It gives up its claim, so that a replacement can connect.

@@ -16,6 +16,8 @@ public enum ExchangeEvent: Equatable, Sendable {
     /// Another node or an agent replied that it did not forward the request, so the request can be treated as never
     /// sent.
     case upstreamDeclined(ProxyError)
+    /// A refusal follows, and no byte of the streamed body has flowed yet.
+    case uploadUntouched
     /// The upstream closed its connection, lost it, or stopped sending.
     case upstreamClosed
     /// Nothing is heard from the upstream any more. It may come back.

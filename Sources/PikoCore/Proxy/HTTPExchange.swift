@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The state machine of one proxied request and its response: it takes events and returns directives. It decides about
-// retries, early responses, and what a broken connection means for the other side. It has no sockets, clock or heap
-// allocation, never sees the transferred bytes, and may be used on any thread.
+// early responses, and what a broken connection means for the other side; `UpstreamSearch` decides about retries. It
+// has no sockets, clock or heap allocation, never sees the transferred bytes, and may be used on any thread.
 
 /// How much of a request's body the proxy has buffered.
 public enum RequestBody: UInt8, Sendable {
@@ -46,8 +46,6 @@ public struct HTTPExchange: Sendable {
 
     private enum Upload: UInt8 { case complete, held, unsent, flowing, broken }
 
-    /// Maximum number of upstreams that a request is tried on, including the first.
-    public static let maxAttempts = 3
     /// Maximum number of heads in one response, including interim ones. It stops services that send interim heads
     /// endlessly.
     static let maxHeads = 100
@@ -60,9 +58,6 @@ public struct HTTPExchange: Sendable {
     /// Whether all of the request's body is or will be buffered. A streamed body cannot be sent again, even after it is
     /// complete.
     public let isBuffered: Bool
-    private var attempts = 0
-    /// How many of `attempts` are failed dials.
-    private var failedDials: UInt8 = 0
     private var isLastUpstream = false
     private var isConfirmed = false
     /// Number of response heads so far, including interim ones. The request is not retried after the first.
@@ -77,7 +72,6 @@ public struct HTTPExchange: Sendable {
     /// own connection then closes too, as it would without a proxy.
     public var endsWithUpstream = false
     private var hasDownloaded = false
-    private var refusal: ProxyError?
     /// An upstream was set aside because it is silent. If it responds before another one does, its response counts.
     public private(set) var hasSilent = false
     /// Whether a client can see from the response's framing that the response is incomplete.
@@ -107,34 +101,30 @@ public struct HTTPExchange: Sendable {
     /// Makes the client's connection close after this request.
     public mutating func stopKeepingClient() { mayKeepClient = false }
 
-    /// The request has waited for its agent, so failed dials no longer count as attempts. Otherwise the retries at a
-    /// crashed node would end the wait before the queue timeout does.
-    public mutating func didWait() {
-        attempts -= Int(failedDials)
-        failedDials = 0
-    }
-
     /// Returns the first directives.
     public func begin() -> Directives {
         isUploading ? Directives(.startClock, .watchUpload, .select) : Directives(.startClock, .select)
     }
 
     /// Returns the directives that follow from an event.
-    public mutating func handle(_ event: ExchangeEvent) -> Directives {
+    public mutating func handle(_ event: ExchangeEvent, search: inout UpstreamSearch) -> Directives {
         if phase == .over { return Directives() }
         switch event {
         case .upstreamOpened(let confirmed, let isLast): return upstreamOpened(confirmed, isLast)
         case .upstreamConfirmed:
             isConfirmed = true
             return Directives()
-        case .refused(let error): return phase == .selecting ? fail(last(error)) : Directives()
-        case .dialFailed(let error): return phase == .selecting ? dialFailed(error) : Directives()
-        case .upstreamDeclined(let error): return phase == .waiting ? lost(error) : Directives()
-        case .upstreamClosed: return upstreamClosed()
-        case .upstreamSilent: return mayLeaveSilent ? upstreamSilent() : Directives()
-        case .silentHeard: return hasSilent ? takeBack() : Directives()
+        case .refused(let error):
+            return phase == .selecting ? fail(search.errorForClient(error), search: &search) : Directives()
+        case .dialFailed(let error): return phase == .selecting ? dialFailed(error, search: &search) : Directives()
+        case .upstreamDeclined(let error): return phase == .waiting ? lost(error, search: &search) : Directives()
+        case .uploadUntouched: return takeBackUpload()
+        case .upstreamClosed: return upstreamClosed(search: &search)
+        case .upstreamSilent: return mayLeaveSilent && search.upstreamDidFallSilent() ? upstreamSilent() : Directives()
+        case .silentHeard: return hasSilent ? takeBack(search: &search) : Directives()
         case .silentClosed:
             hasSilent = false
+            search.silentUpstreamDidClose()
             return Directives()
         case .responseHead(let head): return phase == .waiting ? responseHead(head) : Directives()
         case .badResponse: return phase == .waiting ? respond(.badResponse) : Directives()
@@ -157,7 +147,6 @@ extension HTTPExchange {
     private mutating func upstreamOpened(_ confirmed: Bool, _ isLast: Bool) -> Directives {
         guard phase == .selecting else { return Directives() }
         phase = .waiting
-        attempts += 1
         isConfirmed = confirmed
         isLastUpstream = isLast
         guard upload == .unsent else { return Directives(.sendRequest) }
@@ -165,47 +154,34 @@ extension HTTPExchange {
         return Directives(.sendRequest, .startUpload)
     }
 
-    /// A failed dial counts as an attempt, which limits how many dial timeouts a client waits for.
-    private mutating func dialFailed(_ error: ProxyError) -> Directives {
-        attempts += 1
-        failedDials += 1
-        // The service has stopped, and closed a pooled connection as it did. Only an idempotent request gets here after
-        // such a loss, so the refusal lets the server try another agent.
-        if refusal == nil || error.cause == .refused { refusal = error }
-        guard error.retry == .always, attempts < Self.maxAttempts else { return fail(refusal ?? error) }
-        return Directives(.select)
+    private mutating func dialFailed(_ error: ProxyError, search: inout UpstreamSearch) -> Directives {
+        guard let error = search.dialDidFail(error) else { return Directives(.select) }
+        return fail(error, search: &search)
     }
 
-    private mutating func upstreamClosed() -> Directives {
+    private mutating func takeBackUpload() -> Directives {
+        guard phase == .waiting, upload == .flowing else { return Directives() }
+        upload = .unsent
+        return Directives(.stopUpload)
+    }
+
+    private mutating func upstreamClosed(search: inout UpstreamSearch) -> Directives {
         switch phase {
-        case .waiting: return lost(isConfirmed ? .lost : .unreachable)
+        case .waiting: return lost(isConfirmed ? .lost : .unreachable, search: &search)
         case .finishing: return breakOff(.complete, .close)
         default: return Directives()  // `uploadEnded` or `downloadEnded` decides
         }
     }
 
-    private mutating func lost(_ error: ProxyError) -> Directives {
-        // Nothing was sent to an agent. The number of nodes and the queue timeout limit these rounds.
-        if error == .restarting || error.kind == .noUpstreams && error.cause == .noAgent { attempts -= 1 }
-        guard canSendAgain(after: error) else { return fail(refusal?.retry == .idempotent ? .lost : error) }
-        // Once a service may have seen the request, the error has to say so, whatever happens on later attempts.
-        if refusal?.retry != .idempotent { refusal = error }
+    private mutating func lost(_ error: ProxyError, search: inout UpstreamSearch) -> Directives {
+        if let error = search.upstreamDidFail(error, replay: replay) { return fail(error, search: &search) }
         phase = .selecting
         return Directives(.abortUpstream, .select)
     }
 
-    /// The error to show if no further upstream is left: the first one, unless the others are busy or restart.
-    private func last(_ error: ProxyError) -> ProxyError {
-        let isTemporary = error == .overloaded || error == .restarting || error.kind == .tooManyConnections
-        guard let refusal, refusal.retry == .idempotent || !isTemporary else { return error }
-        return refusal
-    }
-
-    /// RFC 9110 9.2.2: a request that a service may have acted on is retried only if its method is idempotent.
-    private func canSendAgain(after error: ProxyError) -> Bool {
-        guard heads == 0, attempts < Self.maxAttempts, !isLastUpstream else { return false }
-        guard isBuffered else { return false }
-        return error.retry == .always || (error.retry == .idempotent && request.method.isIdempotent)
+    private var replay: UpstreamSearch.Replay {
+        guard heads == 0, !isLastUpstream, isBuffered || upload == .unsent else { return .never }
+        return isRepeatable ? .always : .ifUnseen
     }
 
     private mutating func clockFired(_ stuck: Bool) -> Directives {
@@ -237,23 +213,21 @@ extension HTTPExchange {
     /// only if it changes nothing (RFC 9110 9.2.1). A client that is logged in on a connection needs that one.
     private var mayLeaveSilent: Bool {
         phase == .waiting && heads == 0 && upload == .complete && isBuffered && request.method.isSafe
-            && !request.isUpgrade && !request.logsIn && !endsWithUpstream && attempts < Self.maxAttempts
-            && !isLastUpstream
+            && !request.isUpgrade && !request.logsIn && !endsWithUpstream && !isLastUpstream
     }
 
     /// Keeps the first silent upstream only.
     private mutating func upstreamSilent() -> Directives {
         let isFirst = !hasSilent
         hasSilent = true
-        refusal = .lost
         phase = .selecting
         return Directives(isFirst ? .setAside : .abortUpstream, .select)
     }
 
-    private mutating func takeBack() -> Directives {
+    private mutating func takeBack(search: inout UpstreamSearch) -> Directives {
         var list = dropUpstream()
         list.append(.takeBack)
-        if phase == .selecting { attempts += 1 }
+        search.returnToSilentUpstream()
         hasSilent = false
         isConfirmed = true
         phase = .waiting
@@ -261,9 +235,9 @@ extension HTTPExchange {
     }
 
     /// No other upstream can be tried: responds with an error, unless a silent one may still respond.
-    private mutating func fail(_ error: ProxyError) -> Directives {
+    private mutating func fail(_ error: ProxyError, search: inout UpstreamSearch) -> Directives {
         guard hasSilent else { return respond(error) }
-        var list = takeBack()
+        var list = takeBack(search: &search)
         list.append(.reportSilence)
         return list
     }

@@ -160,6 +160,12 @@ extension ProxyError {
     public static let nodesApart = ProxyError(.noUpstreams, source: .node, cause: .nodesApart)
     /// The dial failed, or the stream could not be opened: nothing was sent.
     public static let unreachable = ProxyError(.unreachable, source: .upstream, retry: .always)
+    /// The tunnel ended before the agent had accepted a TCP connection.
+    public static let interrupted = ProxyError(.unreachable, source: .node, retry: .always)
+    /// The agent has abandoned its dial, and has written nothing.
+    public static let dialTimeout = ProxyError(.timeout, source: .upstream, retry: .always, cause: .dialTimeout)
+    /// A peer has reached a limit.
+    public static let peerOverloaded = ProxyError(.overloaded, source: .node, retry: .always)
     /// The agent did not accept a TCP connection.
     public static let refusedByAgent = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .declined)
     /// The request may wait for the service.
@@ -209,6 +215,7 @@ extension ProxyError {
         case .noUpstreams, .overloaded, .draining: true
         case .unreachable: retry != .idempotent
         case .tooManyConnections: retry == .always
+        case .timeout: cause == .dialTimeout
         default: false
         }
     }

@@ -208,7 +208,10 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     package func connectionDidDrain(_ connection: Connection) {
         guard connection === downstream else { return }
-        if state == .leaving, downstream.queued == 0 { return moveToTunnelLoop() }
+        if state == .leaving, downstream.queued == 0 {
+            state = .exchange
+            return selectUpstream()
+        }
         if isBackedUp, !backsUp(), state == .idle { awaitNext() }
     }
 
@@ -217,15 +220,16 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if connection === upstream.connection {
             upstream.connection = nil
             let wasNotAccepted = error == .refused || error == .goingAway
-            if wasNotAccepted { request.attempts.mayHaveDeliveredEarlyBytes = false }
+            if wasNotAccepted { upstreamWroteNothing() }
             if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }
             // The tunnel ended or became silent before the agent got the stream, so a buffered request may wait.
             if error == .goingAway, upstream.tunnel != nil { return handle(.upstreamDeclined(.noUpstreams)) }
             if error == .refused, upstream.tunnel != nil {
                 proxy.phases.serviceDidFail(self)
-                request.attempts.reachedAgent = true
+                // A reset has no reason, but the agent has reported this one just before.
+                if proxy.phases.serviceHealth(for: self) == .isSilent { return handle(.upstreamDeclined(.dialTimeout)) }
             }
-            if isTCPStream { return handle(.upstreamDeclined(error == .refused ? .refusedByAgent : .unreachable)) }
+            if isTCPStream { return handle(.upstreamDeclined(error == .refused ? .refusedByAgent : .interrupted)) }
             suspectPool()
             reportMissingResponse(error)
             // A peer that rejects our certificate reports it after the handshake (RFC 8446 4.4.2.4).
@@ -247,8 +251,10 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if !hasMoved, kind != .http2Stream { proxy.owner?.clientDidEnd() }
     }
 
-    private func suspectPool() {
-        if request.exchange.phase == .waiting { upstream.suspectPool(request.endpoint) }
+    func suspectPool() {
+        guard request.exchange.phase == .waiting else { return }
+        upstream.suspectPool(request.endpoint)
+        if upstream.isStale { request.search.connectionWasStale() }
     }
 
     // MARK: Between requests

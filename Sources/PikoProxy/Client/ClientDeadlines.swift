@@ -26,9 +26,9 @@ extension ClientConnection {
         updateDeadline()
     }
 
-    private func updateDeadline() {
+    func updateDeadline() {
         deadline = min(min(clocks.state, clocks.check), min(request.deadlines.read, request.deadlines.write))
-        deadline = min(deadline, request.deadlines.token)
+        deadline = min(deadline, min(request.deadlines.token, request.deadlines.queue))
         if wheelPosition.isLate(for: deadline) { proxy.wheel.schedule(self) }
     }
 
@@ -52,11 +52,13 @@ extension ClientConnection {
         if request.deadlines.read <= now { request.deadlines.read = .distantFuture }
 
         if clocks.check <= now { checkProgress() }
+        if state == .exchange, request.deadlines.queue <= now { queueDeadlineDidPass() }
         guard state == .exchange else { return }
         guard clocks.state <= now else { return updateDeadline() }
 
         clocks.state = .distantFuture
         updateDeadline()
+        if handleSlowDial() { return }
         let isFinishing = request.exchange.phase == .finishing
         handle(
             isFinishing ? .lingerFired(moving: pollUploadProgress()) : .clockFired(stuck: uploadIsStuck())

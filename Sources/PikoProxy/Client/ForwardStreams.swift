@@ -45,7 +45,7 @@ extension HTTPProxy {
 
 extension ClientConnection {
     /// Whether the request has come from another loop. A stream then passes through a socket pair.
-    package var hasChangedLoop: Bool { request.attempts.moves > 0 }
+    package var hasChangedLoop: Bool { request.hasChangedLoop }
 
     /// Starts copying the client's early bytes, if the upstream takes them. Call it after sending the request.
     func startForwardingEarlyBytes() {
@@ -68,7 +68,7 @@ extension ClientConnection {
 
             upstream.earlyBytesOffset = payload.upperBound
             upstream.isDirty = true
-            request.attempts.mayHaveDeliveredEarlyBytes = true
+            request.search.didSendEarlyBytes()
         }
     }
 }

@@ -124,7 +124,7 @@ extension ClientConnection {
         guard upstream.response.isUpgrade, let connection = upstream.connection,
             let socket = try? connection.upgradeToWebSocket(
                 client: true, halfClose: HandshakeResponse(proxy.responseHead.fields).acceptsHalfClose)
-        else { return handle(.upstreamDeclined(.refusedByAgent)) }
+        else { return handle(.upstreamDeclined(upstream.response.status == 502 ? .declined : .refusedByAgent)) }
 
         if request.carries == .udp { downstream.expectDatagramOffer(at: socket.peerAddress) }
         upstream.connection = socket

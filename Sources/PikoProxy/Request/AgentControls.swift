@@ -14,7 +14,7 @@ extension ClientConnection {
     /// On a server: whether the request is waiting on a disabled agent. An agent reports that it is disabled before it
     /// resets its streams.
     var isAgentDisabled: Bool {
-        request.exchange.phase == .waiting && proxy.phases.isAgentDisabled(for: self)
+        request.exchange.phase == .waiting && proxy.phases.serviceHealth(for: self) == .disabled
     }
 
     /// On a server: returns the request bytes to send to an HTTP agent, with the caller's name if the agent asked for
@@ -44,8 +44,7 @@ extension ClientConnection {
             return 1
         }
 
-        request.attempts.reachedAgent = true
-        request.attempts.mayHaveDeliveredEarlyBytes = false
+        upstreamWroteNothing()
         handle(.upstreamDeclined(error))
         return bytes.count
     }

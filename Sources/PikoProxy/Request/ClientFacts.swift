@@ -33,7 +33,7 @@ extension ClientConnection: PolicyInput {
         set { admission.findings = newValue }
     }
 
-    package var isRepeated: Bool { !findings.isEmpty || request.attempts.moves > 0 || known.isCounted }
+    package var isRepeated: Bool { !findings.isEmpty || request.hasChangedLoop || known.isCounted }
 
     package var checked: CheckedToken? {
         get { request.checked }

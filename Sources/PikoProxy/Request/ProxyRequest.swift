@@ -45,7 +45,13 @@ package struct ProxyRequest: Sendable {
     var forwardedFor: [UInt8] = []
     /// The nodes that the request has passed, as its sender claims. Empty if it may not be forwarded again.
     package var trail: [UInt8] = []
-    package var attempts = Attempts()
+    /// Decides where the request goes next.
+    package var search = UpstreamSearch()
+    /// The agents that have answered the client before. One of them is preferred.
+    package var stickyAgents: [StickyAgentID] = []
+    var hasChangedLoop = false
+    /// A TCP connection that its forward continues through another node if this one ends it.
+    var isResumable = false
     /// The request gets a new connection to the service, which closes after it.
     var isIsolated = false
 
@@ -102,46 +108,7 @@ package struct ProxyRequest: Sendable {
         resolution.excludeTCPServices(reason)
     }
 
-    /// Prepares the next selection of a request that leaves the queue.
-    mutating func endWait(keeping silent: TunnelID?) {
-        attempts.endWait(keeping: silent)
-        exchange.didWait()
-    }
-}
-
-/// Where a request was tried.
-package struct Attempts: Sendable {
-    /// The tunnel that was selected on another loop. If it is gone, a new one is selected.
-    package var selected: TunnelID?
-    /// How often the connection has moved to another loop for this request.
-    var moves = 0
-    /// The tunnels and the ids of nodes that were tried.
-    package var tunnels: [TunnelID] = []
-    package var nodes: [String] = []
-    /// The agents that have answered the client before. One of them is preferred.
-    package var agents: [StickyAgentID] = []
-    /// An agent has refused the request, so there is no use in waiting for it.
-    package var reachedAgent = false
-    /// A TCP connection that its forward continues through another node if this one ends it.
-    var isResumable = false
-    /// An upstream has refused the request because its service restarts.
-    package var metRestart = false
-    /// nil if the request has not waited.
-    package var wait: UpstreamWait?
-    /// The request was tried over a session to another node. A retry uses a connection, which reaches all loops of a
-    /// node.
-    var usedSession = false
-    /// An upstream has got early bytes and has not refused the request, so no other one may be tried.
-    var mayHaveDeliveredEarlyBytes = false
-
-    /// The agent or the service may be back, so every node and tunnel is worth another try.
-    /// - Parameter silent: the tunnel that still has the request.
-    mutating func endWait(keeping silent: TunnelID?) {
-        // A node that has failed would use up the attempts that the other services need.
-        if wait?.reason == .sticky { return }
-        (nodes, tunnels, moves) = ([], silent.map { [$0] } ?? [], 0)
-        if wait?.reason == .service { (reachedAgent, metRestart) = (false, false) }
-    }
+    mutating func handle(_ event: ExchangeEvent) -> Directives { exchange.handle(event, search: &search) }
 }
 
 /// A request as it is sent, for as long as it may be sent again.
@@ -161,6 +128,8 @@ struct RequestDeadlines: Sendable {
     var write = Deadline.distantFuture
     /// When to look whether the token has expired.
     var token = Deadline.distantFuture
+    /// When a queued request selects again, unless it is woken before.
+    var queue = Deadline.distantFuture
 }
 
 /// A client's connection that arrives from another loop.

@@ -8,34 +8,22 @@ import PikoEngine
 extension ClientConnection {
     /// The selected tunnel lives on another loop: moves the connection there, once everything queued for the client is
     /// sent.
-    func moveWhenDrained(toLoopOf tunnel: TunnelID) {
-        guard request.attempts.moves < HTTPExchange.maxAttempts else { return handle(.refused(.noUpstreams)) }
-        request.attempts.selected = tunnel
+    func moveWhenDrained(toLoop loop: Int) {
         if silent != nil { silentUpstreamDidClose() }  // the silent upstream cannot move to another loop
 
         guard downstream.queued == 0 else {
             state = .leaving
             return downstream.watchDrain()
         }
-        moveToTunnelLoop()
-    }
-
-    func moveToTunnelLoop() {
-        guard let tunnel = request.attempts.selected else { return cut() }
-        state = .exchange
-        request.attempts.moves += 1
-        guard move(unreadBytes: behindHead.unread, request: request, isHeadParsed: true, toLoop: tunnel.loop) else {
-            request.attempts.selected = nil
-            return handle(.refused(.overloaded))
+        if !move(unreadBytes: behindHead.unread, request: request, isHeadParsed: true, toLoop: loop) {
+            handle(.refused(.overloaded))
         }
     }
 
     /// Moves the connection to another loop, where the request's head is read again.
     func moveWithUnparsedHead(_ bytes: UnsafeRawBufferPointer, toLoop loop: Int) -> Bool {
-        var unread = ProxyRequest()
-        unread.attempts.moves = request.attempts.moves + 1
-        return request.attempts.moves < HTTPExchange.maxAttempts && downstream.queued == 0
-            && move(unreadBytes: bytes, request: unread, isHeadParsed: false, toLoop: loop)
+        !request.hasChangedLoop && downstream.queued == 0
+            && move(unreadBytes: bytes, request: ProxyRequest(), isHeadParsed: false, toLoop: loop)
     }
 
     /// Moves the connection to another loop, together with its request.
@@ -48,6 +36,7 @@ extension ClientConnection {
         decrementOpenRequests()
 
         var request = request
+        request.hasChangedLoop = true
         request.record.isOpen = false
         request.record.tenant = nil
         request.counters = nil

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // One request's way through the proxy, from top to bottom: find its site, ask the policies, forward, respond, record.
-// `RequestPhases` holds what servers and agents do differently, and `HTTPExchange` decides about retries and broken
-// connections. Loop-confined.
+// `RequestPhases` holds what servers and agents do differently, and `HTTPExchange` decides about broken
+// connections. UpstreamSelection.swift finds the upstream. Loop-confined.
 
 import PikoClient
 import PikoCore
@@ -177,7 +177,7 @@ extension ClientConnection {
     package func handle(_ event: ExchangeEvent) {
         guard state == .exchange else { return }
         if case .uploadEnded(.complete) = event { request.completedAt = proxy.loop.now }
-        perform(request.exchange.handle(event))
+        perform(request.handle(event))
         if silent != nil, !request.exchange.hasSilent { abortSilentUpstream() }
     }
 
@@ -223,114 +223,8 @@ extension ClientConnection {
         request.tcp == nil ? (isUntimed ? .zero : proxy.settings.timeout) : proxy.settings.connectTimeout
     }
 
-    private func selectUpstream() {
-        if request.attempts.mayHaveDeliveredEarlyBytes { return handle(.refused(.lost)) }
-        if let upstream = takePinnedUpstream() { return adopt(upstream) }
-        // An earlier attempt must not count against the tenant's limit.
-        if request.record.tenant != nil { setCountedTenant(nil) }
-        let wanted = UpstreamRequest(
-            endpoint: request.endpoint, requestID: request.id, localOnly: request.localOnly,
-            mayForwardAgain: request.localOnly && !request.trail.isEmpty,
-            preferredLoop: prefersThisLoop ? proxy.index : nil,
-            isBound: kind == .nodeStream,
-            mayShare: request.exchange.isBuffered && (request.tcp?.mayShare ?? !request.traits.isUpgrade)
-                && !request.attempts.usedSession && request.attempts.agents.isEmpty,
-            filter: request.resolution.filter, attempts: request.attempts,
-            isOnlyChance: !request.exchange.isRepeatable, isBuffered: request.exchange.isBuffered,
-            tcp: request.tcp, isGRPC: request.traits.isGRPC, isIsolated: request.isIsolated,
-            grant: request.checked?.grant, isPreflight: request.isPreflight, handler: self)
-        request.attempts.selected = nil
-        switch proxy.provider.acquire(wanted, for: self) {
-        case .opened(let opened): adopt(opened)
-        case .pending(let pool):
-            upstream.pool = pool
-            isSelecting = true
-        case .later(let wait):
-            isSelecting = true
-            request.attempts.wait = wait
-            // The connect timeout would end the wait with an error that blames the service.
-            if request.tcp != nil { setTimeout(wait.end - proxy.loop.now + responseTimeout) }
-        case .probing(let tunnel):
-            isSelecting = true
-            request.attempts.selected = tunnel
-        case .elsewhere(let tunnel): moveWhenDrained(toLoopOf: tunnel)
-        case .none(let error): handle(.refused(error))
-        }
-    }
-
-    /// The sessions of a forward are too few and too long to be balanced loosely.
-    private var prefersThisLoop: Bool {
-        kind != .forwardStream && (known.requests > 0 || kind.isStream || silent != nil)
-    }
-
-    private func adopt(_ opened: OpenedUpstream) {
-        upstream.take(opened, isPrivate: opened.isPrivate || request.traits.logsIn)
-        if request.isIsolated { upstream.isDirty = true }
-        proxy.assignBufferOwner(of: downstream, and: opened, for: request.endpoint)
-        request.record.node = opened.pool?.settings.node
-        if opened.isShared { request.attempts.usedSession = true }
-        if upstream.isPooled { proxy.watchReusedConnections() }
-        // What a TCP service says first is for the client.
-        if !isTCPStream { opened.connection.startReading() }
-        request.record.isMetered = opened.tunnel != nil
-        incrementOpenRequests()
-        if let tenant = opened.isPrivate ? proxy.phases.tenant(of: self) : opened.tenant {
-            setCountedTenant(tenant)
-        }
-        request.record.agent = opened.agent
-        request.record.tunnel = opened.tunnel
-        request.record.openedAt = EventLoop.nanoseconds
-        let isLast = opened.pool.map { !$0.isOfNode && !opened.isReused } ?? false
-        handle(.upstreamOpened(confirmed: opened.isConfirmed, isLast: isLast))
-        if request.tcp?.agentForEarlyBytes != nil { startForwardingEarlyBytes() }
-    }
-
-    package func upstreamDidOpen(_ opened: OpenedUpstream) {
-        isSelecting = false
-        adopt(opened)
-    }
-
-    package func selectAgain() {
-        isSelecting = false
-        // After a probe, the request only continues with the tunnel that it had selected.
-        if request.attempts.selected == nil { request.endWait(keeping: silent?.leg.tunnel) }
-        selectUpstream()
-    }
-
-    package func upstreamDidFail(_ error: ProxyError) {
-        isSelecting = false
-        noteTried()
-        upstream.pool = nil
-        handle(.dialFailed(error))
-    }
-
-    private func cancelSelection() {
-        guard isSelecting else { return }
-        isSelecting = false
-        request.attempts.selected = nil
-        if upstream.pool == nil { proxy.provider.cancel(self) }
-        upstream.pool?.cancel(self)
-        upstream.pool = nil
-    }
-
-    /// An agent or a node has not passed the request on, or a node has lost its agent.
-    private func noteRefusal(_ error: ProxyError) {
-        proxy.phases.serviceDidFail(self)
-        if error != .lost { request.attempts.mayHaveDeliveredEarlyBytes = false }
-        if error == .restarting { request.attempts.metRestart = true }
-        if error.kind != .noUpstreams, error != .lost { request.attempts.reachedAgent = true }
-        noteTried()
-    }
-
-    /// Excludes the tunnel or node from further attempts for this request.
-    func noteTried() {
-        if let tunnel = upstream.tunnel, !upstream.isStale { request.attempts.tunnels.append(tunnel) }
-        upstream.tunnel = nil
-        if let node = upstream.pool?.settings.node, !upstream.isStale { request.attempts.nodes.append(node) }
-    }
-
     private func abortUpstream() {
-        noteTried()
+        upstream.tunnel = nil
         upstream.abort(in: proxy)
     }
 
@@ -345,7 +239,7 @@ extension ClientConnection {
 
     /// The connection was dead before the request was sent, and so are the other idle ones of its pool.
     func loseUpstream() {
-        upstream.suspectPool(request.endpoint)
+        suspectPool()
         handle(.upstreamConfirmed)
         handle(.upstreamClosed)
     }
@@ -405,8 +299,8 @@ extension ClientConnection {
 
     private func startUpload() {
         guard let connection = upstream.connection else { return }
-        // A streamed body cannot be sent again, so the message is no longer needed.
-        releaseMessage()
+        // The message is needed again only after a refusal before the body's first byte. That is not worth a long head.
+        if request.record.requestHeadBytes > HTTPProxy.maxUnbudgetedHead { releaseMessage() }
         clocks.uploaded = 0
         let framing = FlowFraming(request.traits.framing)
         let view = framing == .chunked ? proxy.settings.view : nil
@@ -483,7 +377,7 @@ extension ClientConnection {
             behindHead.body = UnsafeRawBufferPointer(start: nil, count: 0)
             return bytes.taken(behindHead.taken)
         case .refused(let bytes, let count, let error):
-            noteRefusal(error)
+            recordRefusal(error)
             // A refusal that has arrived completely leaves the connection usable.
             if !request.exchange.isUploading, upstream.response.framing == .length(UInt64(bytes.all.count - count)) {
                 upstream.release(reusable: upstream.response.keepAlive)
@@ -575,7 +469,7 @@ extension ClientConnection {
         rewrite.connection = response.isUpgrade ? .implied : connectionOption(closes: closes)
         rewrite.removesChunks = removesChunks
         rewrite.keepsNoLength = kind != .direct
-        if let home = upstream.home { rewrite.lines = home.makeSetCookieLines(updating: request.attempts.agents) }
+        if let home = upstream.home { rewrite.lines = home.makeSetCookieLines(updating: request.stickyAgents) }
         if !response.hasDate, response.status >= 200 {
             let date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
             rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"
@@ -588,7 +482,7 @@ extension ClientConnection {
         }
         proxy.responseHead.write(rewrite, responseChanges(view), to: writer)
         if response.isUpgrade, request.tcp != nil {
-            request.attempts.isResumable = HandshakeResponse(proxy.responseHead.fields).listener != nil
+            request.isResumable = HandshakeResponse(proxy.responseHead.fields).listener != nil
         }
         recordResponse(response)
         let length = inlineLength
@@ -699,7 +593,7 @@ extension ClientConnection {
     /// Answers with an error of the proxy.
     private func respond(_ error: ProxyError, closes: Bool) {
         // Any refusal would let the sender try another agent.
-        let isUncertain = request.attempts.mayHaveDeliveredEarlyBytes && error != .timeout
+        let isUncertain = request.search.mayHaveDeliveredEarlyBytes && error != .timeout
         let error = isUncertain ? ProxyError.lost : error
         // The endpoint has an agent, so that this is no mistake of the client.
         if error.cause == .noNode { incrementOpenRequests() }
@@ -709,7 +603,7 @@ extension ClientConnection {
             if error == .refusedByPolicy { response = own }
             admission.refusal = .pass
         }
-        if !request.attempts.tunnels.isEmpty { request.tcp?.refusals.increment(String(response.status)) }
+        if request.search.hasUsedTunnel { request.tcp?.refusals.increment(String(response.status)) }
         if response.status >= 400 {
             logFailure(error.source == .client || error == .restarting ? .debug : .warn, response.text, response.cause)
             let reason = response.tokenFault.map { ProxyError($0) } ?? error
@@ -721,6 +615,9 @@ extension ClientConnection {
         // A node can send a refused request elsewhere.
         response.tellsCause = request.isForwarded || kind == .nodeStream
         response.isRefusal = response.tellsCause && error.reachedNoService
+        if request.isForwarded, let progress = request.search.progress.fieldValue {
+            response.lines += "x-piko-search: \(progress)\r\n"
+        }
         if request.isForwarded || isUncertain, error == .lost { response.lines += "x-piko-lost: 1\r\n" }
         if error == .upgradeRequired {
             var handshake = HandshakeResponse()

@@ -101,8 +101,8 @@ package protocol RequestPhases: AnyObject {
     /// Whether an endpoint without an agent had one lately.
     func wasServed(_ endpoint: String) -> Bool
 
-    /// On a server: the agent behind the client's upstream has reported that it is disabled.
-    func isAgentDisabled(for client: ClientConnection) -> Bool
+    /// On a server: what the agent behind the client's upstream has last reported.
+    func serviceHealth(for client: ClientConnection) -> ServiceHealth?
 
     /// On a server: whether a forward reaches a public endpoint, so that its token was not checked.
     func exposure(to client: ClientConnection) -> PublicExposureClassifier.ExposureReason?

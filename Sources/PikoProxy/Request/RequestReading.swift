@@ -68,7 +68,7 @@ extension ClientConnection {
     /// Hands the connection to the HTTP/2 server, on the best loop. Returns how many bytes were consumed.
     private func serveHTTP2(_ bytes: UnsafeRawBufferPointer) -> Int {
         // Streams cannot move to another loop, so move the whole connection to the loop that suits its first request.
-        if request.attempts.moves == 0, let loop = proxy.phases.loop(forHTTP2: bytes, on: proxy), loop != proxy.index,
+        if !request.hasChangedLoop, let loop = proxy.phases.loop(forHTTP2: bytes, on: proxy), loop != proxy.index,
             moveWithUnparsedHead(bytes, toLoop: loop)
         {
             return bytes.count

@@ -183,6 +183,14 @@ package final class ConnectionPool {
         excess.waiting.removeAll { $0.receiver === receiver }
     }
 
+    /// Lets the receiver's dial to a service time out now. Returns false if it has none.
+    func expireDial(of receiver: any UpstreamReceiver) -> Bool {
+        guard !isOfNode, let dial = pendingDials[ObjectIdentifier(receiver)] else { return false }
+        dial.dialer.cancel()
+        didDial(.failure(.timeout), ObjectIdentifier(receiver))
+        return true
+    }
+
     /// Returns a connection to the pool after a complete exchange. It must have no handler and no data pending in
     /// either direction. Connections that broke or were aborted are not returned.
     /// - Parameters:
@@ -324,6 +332,12 @@ package final class ConnectionPool {
 }
 
 extension ConnectionPool: UpstreamProvider {
+    package func acquire(
+        _ request: UpstreamRequest, search: inout UpstreamSearch, for receiver: any UpstreamReceiver, now: Deadline
+    ) -> UpstreamAnswer {
+        acquire(request, for: receiver)
+    }
+
     package func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer {
         // HTTP/2 frames each body, so a stream is isolated already.
         if request.isIsolated, !settings.speaksH2C {

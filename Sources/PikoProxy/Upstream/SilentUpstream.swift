@@ -25,7 +25,6 @@ extension ClientConnection {
             $0.add("request_id", request.id)
         }
         silent = SilentUpstream(upstream)
-        noteTried()
         upstream = UpstreamLeg()
     }
 

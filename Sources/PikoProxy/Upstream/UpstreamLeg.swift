@@ -176,6 +176,8 @@ package struct UpstreamLeg {
         guard isNode || (tunnel != nil && mayRefuse) else { return nil }
         if cause == .fairShare { return .fairShare }
         if cause == .tenantLimit { return .tenantLimit }
+        if response.status == 504 { return cause == .dialTimeout ? .dialTimeout : nil }
+        if response.status == 503, isNode, cause == nil { return .peerOverloaded }
         // A node names a cause if it has an agent, but the agent or its service could not be reached.
         var error = isNode && (cause == nil || cause == .noAgent) ? ProxyError.declined : .unreachable
         error.cause = cause

@@ -7,28 +7,13 @@ import PikoEngine
 
 /// A request for an upstream.
 package struct UpstreamRequest {
-    /// Empty on an agent.
-    package var endpoint: String
+    package var query: UpstreamQuery
     var requestID = ""
-    /// A node forwarded the request: only tunnels of this node may be used.
-    package var localOnly = false
-    /// The exception to `localOnly`: if this node has no tunnel, a request that its sender cannot retry goes to a peer.
-    package var mayForwardAgain = false
-    /// The loop to prefer, because the client's connection has already served requests there (UpstreamTable.select);
-    /// nil for strict round robin.
-    package var preferredLoop: Int?
-    /// The client's connection cannot leave `preferredLoop`, so only tunnels of that loop may be used.
-    package var isBound = false
     /// A stream of a session to another node may be used: the request can be retried and needs no connection of its
     /// own.
     package var mayShare = false
-    /// Which of the endpoint's tunnels may be used.
-    package var filter = TunnelFilter(.http)
-    package var attempts = Attempts()
     /// The request cannot be retried.
     var isOnlyChance = false
-    /// The body is buffered, so a node that has forwarded the request can send it again.
-    package var isBuffered = true
     /// nil for an HTTP request.
     package var tcp: TCPClientHandshake?
     /// The request is a gRPC call, which needs HTTP/2.
@@ -132,33 +117,19 @@ package enum UpstreamAnswer {
     case opened(OpenedUpstream)
     /// This pool is dialling. The receiver is notified later, never inside the call, unless it cancels first.
     case pending(ConnectionPool)
-    /// The tunnel lives on another loop: the caller moves there and asks again, with this tunnel as `selected`.
-    case elsewhere(TunnelID)
-    /// An agent or a service may be back soon: the receiver is told to select again, unless it cancels first.
-    case later(UpstreamWait)
-    /// The tunnel was quiet and got a ping. Like `later`; the caller asks again with this tunnel as `selected`.
-    case probing(TunnelID)
+    /// The tunnel lives on another loop: the caller moves there and asks again.
+    case elsewhere(loop: Int)
+    /// The request is queued, or waits for a quiet tunnel's ping. The receiver is told to select again, unless it
+    /// cancels first. At the deadline, it cancels and selects again by itself.
+    case later(until: Deadline)
     case none(ProxyError)
-}
-
-/// What a request waits for, and until when by the loop's clock.
-package struct UpstreamWait: Sendable {
-
-    package init(reason: Reason, end: Deadline) {
-        (self.reason, self.end) = (reason, end)
-    }
-    /// `sticky`: other services could answer, but not the client's own.
-    package enum Reason { case agent, service, sticky }
-
-    package let reason: Reason
-    package let end: Deadline
 }
 
 /// Receives the result of a pending request for an upstream: exactly one of these calls, once.
 package protocol UpstreamReceiver: AnyObject {
     func upstreamDidOpen(_ upstream: OpenedUpstream)
     func upstreamDidFail(_ error: ProxyError)
-    /// Ends `later` and `probing`.
+    /// Ends `later`.
     func selectAgain()
     /// The address of the client, as far as it is known.
     var sender: NumericAddress? { get }
@@ -167,9 +138,13 @@ package protocol UpstreamReceiver: AnyObject {
 /// Selects and opens upstreams. One per loop, on an agent one per listener and loop; loop-confined.
 package protocol UpstreamProvider: AnyObject {
     /// Returns the upstream immediately or passes it to `receiver` later, never both.
-    func acquire(_ request: UpstreamRequest, for receiver: any UpstreamReceiver) -> UpstreamAnswer
-    /// After `later` or `probing`.
+    func acquire(
+        _ request: UpstreamRequest, search: inout UpstreamSearch, for receiver: any UpstreamReceiver, now: Deadline
+    ) -> UpstreamAnswer
+    /// After `later`.
     func cancel(_ receiver: any UpstreamReceiver)
+    /// In the whole cluster.
+    func tunnelCount(of endpoint: String) -> Int
 }
 
 extension UpstreamReceiver {
@@ -179,4 +154,5 @@ extension UpstreamReceiver {
 
 extension UpstreamProvider {
     func cancel(_ receiver: any UpstreamReceiver) {}
+    package func tunnelCount(of endpoint: String) -> Int { 0 }
 }

@@ -48,10 +48,12 @@ import Testing
         for (endsTogether, fate) in [(true, ClientFate.close), (false, .keep)] {
             var exchange = HTTPExchange(get(), body: .whole, mayKeepClient: true)
             exchange.endsWithUpstream = endsTogether
-            _ = exchange.handle(.upstreamOpened(confirmed: true, isLast: false))
-            let said = Array(exchange.handle(.responseHead(response(keepAlive: false))))
+            var search = UpstreamSearch()
+            _ = exchange.handle(.upstreamOpened(confirmed: true, isLast: false), search: &search)
+            let said = Array(exchange.handle(.responseHead(response(keepAlive: false)), search: &search))
             #expect(said.contains(.writeResponse(closes: endsTogether)))
-            #expect(Array(exchange.handle(.downloadEnded(.complete))).last == .finish(.complete, fate))
+            let end = Array(exchange.handle(.downloadEnded(.complete), search: &search))
+            #expect(end.last == .finish(.complete, fate))
         }
     }
 }

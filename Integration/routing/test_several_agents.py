@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: MIT
+# More agents never make a request fail: it goes on to the next agent, and one whose dials time out goes last.
+
+import concurrent.futures
+import json
+import socket
+import time
+
+import pytest
+from harness.blackhole import DETACH_FILTER, drop_packets
+from harness.ports import free_port
+from harness.usage import eventually
+from peer.balancer import FakeBalancer
+from peer.client import Client, fetch
+from peer.service import Service, echo
+from support.routing import KEYS, knows, node_id, proof
+
+QUICK_STOP = ["--grace-period", "1s"]
+KINDS = pytest.mark.parametrize("kind", ["http", "tcp"])
+
+
+def closing_echo(conn, head):
+    """Each request needs a dial."""
+    conn.reply(200, conn.read_body(head).body, [("Connection", "close")])
+    conn.close()
+
+
+def failed_dials(*agents):
+    return sum(line["msg"] == "service not reached" for agent in agents for line in agent.lines())
+
+
+def post(address, body=b"order", timeout=40):
+    response = fetch(address, "shop", "/", "POST", body=body, timeout=timeout)
+    assert (response.status, response.body) == (200, body)
+
+
+def entrance(piko, node, kind):
+    return piko.forward(node, "shop").addr if kind == "tcp" else node.proxy
+
+
+@KINDS
+@pytest.mark.parametrize(
+    ("count", "blocked", "timeout"),
+    [(2, 1, "2s"), *(pytest.param(*row, marks=pytest.mark.slow) for row in [(5, 2, "0"), (2, 1, "15s")])],
+)
+def test_a_blocked_agent_goes_last_until_it_reaches_its_service_again(piko, kind, count, blocked, timeout):
+    home, entry = piko.servers(2, QUICK_STOP)
+    with Service(closing_echo) as near, Service(closing_echo) as far:
+        agents = [
+            piko.agent(kind, home, "shop", (far if number < blocked else near).addr, "--timeout", timeout)
+            for number in range(count)
+        ]
+        piko.until(entry, lambda: sum(peer["upstreams"] for peer in entry.nodes) == count)
+        address = entrance(piko, entry, kind)
+
+        drop_packets(far.listener)
+        sent = 0
+        while not all(map(failed_dials, agents[:blocked])):
+            post(address)
+            sent += 1
+        for _ in range(20):
+            post(address)
+        assert (failed_dials(*agents), near.count) == (blocked, sent + 20)
+
+        served = []
+        far.fresh(lambda conn, head: (served.append(head), closing_echo(conn, head)))
+        far.listener.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+        eventually(lambda: post(address) or served, 15, "the repaired agent gets traffic")
+        assert far.count <= len(served) + blocked, "the first successful probe is the last"
+
+
+@pytest.mark.slow
+def test_a_blocked_agent_goes_last_although_its_clients_give_up_first(piko):
+    node = piko.server(*QUICK_STOP)
+    with Service(closing_echo) as near, Service(closing_echo) as far:
+        for service in (far, near):
+            piko.agent("http", node, "shop", service.addr)
+        drop_packets(far.listener)
+        with pytest.raises(TimeoutError):
+            post(node.proxy, timeout=1.5)
+        eventually(lambda: b"does not respond" in node.ask("/status/endpoints").body)
+        for _ in range(10):
+            post(node.proxy, timeout=5)
+
+
+def test_the_only_agent_keeps_getting_requests_and_dials_once_for_each(piko):
+    nodes = piko.servers(2, QUICK_STOP)
+    with Service(closing_echo) as service, FakeBalancer(*(node.upstream for node in nodes)) as balancer:
+        agent = piko.agent("http", f"{piko.scheme}://{balancer.addr}", "shop", service.addr, "--timeout", "1s")
+        for node in nodes:
+            piko.until(node, knows(node, 2))
+        drop_packets(service.listener)
+        for node in nodes:
+            response = fetch(node.proxy, "shop")
+            assert (response.status, json.loads(response.body)["cause"]) == (504, "connecting to the service timed out")
+            assert response.get("x-piko-refused") is None and response.get("x-piko-search") is None
+
+        service.listener.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+        post(nodes[0].proxy)
+        agent.stop()
+    assert failed_dials(agent) == 2
+
+
+@KINDS
+def test_a_request_waits_for_a_restart_behind_five_agents(piko, kind):
+    node, port = piko.server(*QUICK_STOP, "--proxy.queue-timeout", "5m"), free_port()
+    agents = [piko.agent(kind, node, "shop", f"127.0.0.1:{port}") for _ in range(5)]
+    address = entrance(piko, node, kind)
+    with Service(closing_echo, port=port):
+        for _ in agents:
+            post(address)
+
+    with concurrent.futures.ThreadPoolExecutor() as client:
+        response = client.submit(post, address)
+        eventually(lambda: failed_dials(*agents) == 5 or response.done())
+        with Service(closing_echo, port=port):
+            response.result()
+    assert failed_dials(*agents) == 5
+
+
+def test_a_streamed_body_goes_to_the_next_agent_if_none_of_it_has_flowed(piko):
+    def ask_for_body(conn, head):
+        conn.send(b"HTTP/1.1 100 Continue\r\n\r\n")
+        echo(conn, head)
+
+    node, body = piko.server(*QUICK_STOP), bytes(range(256)) * 1000
+    with Service(ask_for_body) as service, Client(node.proxy) as client:
+        dead = piko.agent("http", node, "shop", f"127.0.0.1:{free_port()}")
+        piko.agent("http", node, "shop", service.addr)
+        client.request("shop", "/", "POST", [("Expect", "100-continue"), ("Content-Length", str(len(body)))])
+        assert client.head().status == 100
+        client.send(body)
+        assert client.response().body == body
+    eventually(lambda: failed_dials(dead) == 1)
+
+
+def test_only_a_peer_can_pass_on_how_long_a_request_has_waited(piko, service):
+    home, entry = piko.servers(2, [*KEYS, *QUICK_STOP, "--proxy.queue-timeout", "5m"])
+    piko.agent("http", home, "shop", service.addr).stop()
+    waited = ("x-piko-search", "waited=299700")
+    forwarded = [("x-piko-forward", "true"), proof(home), ("x-piko-node", node_id(home, entry)), waited]
+    response = fetch(home.proxy, "shop", "/", "POST", forwarded, [b"chunk"])
+    assert response.status == 502 and int(response.get("x-piko-search").partition(b"=")[2]) >= 300_000
+
+    with concurrent.futures.ThreadPoolExecutor() as client:
+        response = client.submit(fetch, home.proxy, "shop", headers=[waited])
+        time.sleep(0.6)
+        piko.agent("http", home, "shop", service.addr)
+        assert response.result().body == b"hello" and service.request().head.get("x-piko-search") is None

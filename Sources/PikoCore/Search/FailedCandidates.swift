@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: MIT
+// The tunnels and peers at which one request has failed, and when each may get it again. A plain value.
+
+enum UpstreamCandidate: Equatable, Sendable {
+    case tunnel(TunnelID)
+    case peer(String)
+
+    func status(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> CandidateStatus? {
+        switch self {
+        case .tunnel(let id): candidates.status(ofTunnel: id)
+        case .peer(let id): candidates.status(ofPeer: id, for: query)
+        }
+    }
+}
+
+/// A candidate that has failed is excluded from selection until its status improves. Statuses are compared, so no
+/// change is missed while the request is at another loop or node. Gossip may not show a quick restart at all, so a
+/// temporary failure also expires, with exponential backoff.
+struct FailedCandidates: Sendable {
+    enum Outlook: Equatable, Sendable {
+        /// The agent, its tunnel or its node was missing.
+        case absent
+        case restarting
+        /// Waiting would not help.
+        case final
+        /// The tunnel is silent, and still has the request.
+        case occupied
+    }
+
+    struct Entry: Sendable {
+        let candidate: UpstreamCandidate
+        var outlook: Outlook
+        /// nil while the candidate is not listed.
+        var status: CandidateStatus?
+        var failures: Int = 0
+        var finalFailures: Int = 0
+        /// When the backoff ends; nil if the candidate is no longer excluded.
+        var excludedUntil: Deadline?
+    }
+
+    private static let firstBackoff: TimeAmount = .milliseconds(100)
+    static let maxBackoff: TimeAmount = .seconds(2)
+
+    private(set) var entries: [Entry] = []
+
+    var excludedTunnels: [TunnelID] {
+        entries.compactMap { if case .tunnel(let id) = $0.candidate, $0.excludedUntil != nil { id } else { nil } }
+    }
+
+    var excludedPeers: [String] {
+        entries.compactMap { if case .peer(let id) = $0.candidate, $0.excludedUntil != nil { id } else { nil } }
+    }
+
+    var includesTunnel: Bool { entries.contains { if case .tunnel = $0.candidate { true } else { false } } }
+
+    func includes(_ candidate: UpstreamCandidate) -> Bool { entries.contains { $0.candidate == candidate } }
+
+    /// Whether a candidate with this outlook is still listed. What the others have answered no longer matters.
+    func hasListed(_ outlook: Outlook) -> Bool { entries.contains { $0.outlook == outlook && $0.status != nil } }
+
+    /// - Parameter timeLeft: of the queue timeout. The last retry is at its end.
+    mutating func record(
+        _ candidate: UpstreamCandidate, outlook: Outlook, status: CandidateStatus?, timeLeft: TimeAmount, now: Deadline
+    ) {
+        let index = entries.firstIndex { $0.candidate == candidate } ?? entries.count
+        if index == entries.count { entries.append(Entry(candidate: candidate, outlook: outlook)) }
+
+        let backoff = min(Self.firstBackoff * (1 << UInt64(min(entries[index].failures, 8))), Self.maxBackoff)
+        entries[index].outlook = outlook
+        entries[index].status = status
+        entries[index].failures += 1
+        if outlook == .final { entries[index].finalFailures += 1 }
+        entries[index].excludedUntil = timeLeft > .zero ? now + min(backoff, timeLeft) : .distantFuture
+    }
+
+    /// Reads all statuses again. If `mayRetry`, readmits the candidates that have improved.
+    /// - Returns: whether one of them had failed for a final reason.
+    mutating func refresh(for query: UpstreamQuery, among candidates: some UpstreamCandidates, mayRetry: Bool) -> Bool {
+        var hasRecovered = false
+        for (index, entry) in entries.enumerated() {
+            let status = entry.candidate.status(for: query, among: candidates)
+            entries[index].status = status
+
+            // A service that passes probes and fails requests would otherwise keep the search alive.
+            guard mayRetry, entry.outlook != .occupied, entry.finalFailures < 2,
+                status?.isBetter(than: entry.status) == true
+            else { continue }
+            entries[index].excludedUntil = nil
+            hasRecovered = hasRecovered || entry.outlook == .final
+        }
+        return hasRecovered
+    }
+
+    /// When the next backoff ends.
+    var nextRetry: Deadline { entries.lazy.map(Self.retryTime).min() ?? .distantFuture }
+
+    /// Readmits the candidate whose backoff has ended first. Returns false if none has ended.
+    mutating func readmitNextDue(now: Deadline) -> Bool {
+        let due = nextRetry
+        guard due <= now, let index = entries.firstIndex(where: { Self.retryTime(of: $0) == due }) else { return false }
+        entries[index].excludedUntil = nil
+        return true
+    }
+
+    private static func retryTime(of entry: Entry) -> Deadline {
+        let isTemporary = entry.outlook == .absent || entry.outlook == .restarting
+        guard isTemporary, entry.status?.isRestarting == false else { return .distantFuture }
+        return entry.excludedUntil ?? .distantFuture
+    }
+
+    /// The silent tunnel no longer has the request.
+    mutating func vacate() {
+        for index in entries.indices where entries[index].outlook == .occupied { entries[index].outlook = .absent }
+    }
+}

@@ -1,0 +1,361 @@
+// SPDX-License-Identifier: MIT
+// The state machine that finds a request's upstream: events in, actions out. It has no sockets or clock, and allocates
+// nothing before a failure.
+
+/// One request's search for an upstream: what was tried, why it failed, and how much time is left.
+///
+/// A request that no service can have seen goes on while there is an untried agent or time to wait for one, unless a
+/// listed reason is final. Untried candidates come first, one at a time, each with a dial timeout of its own. Without
+/// one, the request waits for a change, and retries temporary failures with backoff (`FailedCandidates`). Only that
+/// uses up the queue timeout. `ProxyError.Retry.never` ends the search, and `isFinal` ends it for one candidate.
+///
+/// An agent has one service and selects nothing, so it never calls `nextAction`.
+public struct UpstreamSearch: Sendable {
+    public enum Action: Equatable, Sendable {
+        /// Open a stream. After a move to the tunnel's loop, or after a ping, `nextAction` returns the same tunnel.
+        case open(TunnelID)
+        case forward(NodeChoice)
+        /// Call `nextAction` at this time, or as soon as the endpoint's tunnels or peers change.
+        case wait(until: Deadline)
+        case fail(ProxyError)
+    }
+
+    /// When the request can be sent again.
+    enum Replay: Sendable { case never, ifUnseen, always }
+
+    private struct Attempt: Sendable {
+        let candidate: UpstreamCandidate
+        let start: Deadline
+    }
+
+    private enum State: Sendable {
+        case idle
+        case opening(Attempt)
+        case sent(Attempt)
+        case failed(Attempt, ProxyError)
+        case waiting(since: Deadline)
+    }
+
+    /// How often services may get an idempotent request. It may be what crashes them.
+    static let maxDeliveries: UInt8 = 3
+    /// Ends a search although new tunnels keep appearing.
+    private static let maxCandidates: Int = 256
+    /// Time for which a streamed request avoids the nodes that it has passed. They had no agent a moment ago, whatever
+    /// gossip says, and could not forward it again.
+    private static let trailTimeout: TimeAmount = .seconds(1)
+
+    private var state: State = .idle
+    private var failed = FailedCandidates()
+    public private(set) var progress = SearchProgress()
+    /// The part of `progress.waited` that has passed on this node.
+    private var waitedHere: TimeAmount = .zero
+    /// Until when the client waits for its sticky agent; nil before that wait.
+    private var stickyEnd: Deadline?
+    /// The attempt that stays open beside the current one.
+    private var silent: Attempt?
+    /// The most informative error of an upstream, and why this node last refused to use one of its tunnels.
+    private var upstreamError: ProxyError?
+    private var localError: ProxyError?
+    /// How many failed attempts a service may have seen.
+    private var deliveries: UInt8 = 0
+    /// A retry uses a connection instead, which reaches all loops of a peer.
+    public private(set) var hasUsedPeerSession: Bool = false
+    public private(set) var hasUsedTunnel: Bool = false
+    private var hasUsedPeer: Bool = false
+    /// An upstream has got early bytes and has not refused the request, so no other one may be tried.
+    public private(set) var mayHaveDeliveredEarlyBytes: Bool = false
+
+    public init() {}
+
+    /// How long a TCP client waits for one upstream to accept it. Only a refusal lets it go on, so the time grows if
+    /// there is more to try: an agent may have a longer dial timeout, and a peer dials through one agent after another.
+    public static func acceptTimeout(forOneDial timeout: TimeAmount, tunnels: Int) -> TimeAmount {
+        timeout * UInt64(min(max(tunnels, 1), 5))
+    }
+}
+
+// MARK: Events
+
+extension UpstreamSearch {
+    /// A peer has sent its progress, with the request or with its refusal.
+    public mutating func receive(_ other: SearchProgress) {
+        progress.waited = max(progress.waited, other.waited)
+        progress.isLastResort = other.isLastResort
+        for agent in other.failedAgents { progress.recordFailure(of: agent) }
+    }
+
+    public mutating func upstreamDidOpen(isPeerSession: Bool) {
+        guard case .opening(let attempt) = state else { return }
+        state = .sent(attempt)
+        if isPeerSession { hasUsedPeerSession = true }
+        if case .tunnel = attempt.candidate { hasUsedTunnel = true } else { hasUsedPeer = true }
+    }
+
+    /// This node cannot carry out `open` or `forward`.
+    public mutating func couldNotOpen(_ error: ProxyError) {
+        guard case .opening(let attempt) = state else { return assertionFailure("nothing was selected") }
+        state = .failed(attempt, error)
+        if Self.isFinal(error) || error == .noNode { localError = error }
+    }
+
+    /// This node cannot carry out `wait`.
+    public mutating func queueIsFull() {
+        progress.waited = .max
+        stickyEnd = .distantPast
+    }
+
+    /// The next failure says nothing about the peer: the connection was dead already, or led to the wrong loop.
+    public mutating func connectionWasStale() {
+        if case .sent = state { state = .idle }
+    }
+
+    public mutating func didSendEarlyBytes() { mayHaveDeliveredEarlyBytes = true }
+
+    /// The upstream has confirmed that its service got no byte.
+    public mutating func upstreamWroteNothing() { mayHaveDeliveredEarlyBytes = false }
+
+    /// Returns the client's error, or nil if the search goes on.
+    mutating func upstreamDidFail(_ error: ProxyError, replay: Replay) -> ProxyError? {
+        let wasSeen = deliveries > 0
+        if error.retry == .idempotent { deliveries += 1 }
+        if upstreamError.map(Self.isFinal) != true || error.kind == .tooManyConnections { upstreamError = error }
+
+        switch state {
+        case .opening(let attempt), .sent(let attempt): state = .failed(attempt, error)
+        case .idle, .failed, .waiting: break
+        }
+
+        // RFC 9110 9.2.2: a request that a service may have acted on is retried only if its method is idempotent.
+        switch (error.retry, replay) {
+        case (.always, .ifUnseen), (.always, .always): return mayHaveDeliveredEarlyBytes ? .lost : nil
+        case (.idempotent, .always): return mayHaveDeliveredEarlyBytes || deliveries >= Self.maxDeliveries ? .lost : nil
+        default: return wasSeen ? .lost : error
+        }
+    }
+
+    /// Nothing was sent. Returns the client's error, or nil if the search goes on.
+    mutating func dialDidFail(_ error: ProxyError) -> ProxyError? {
+        // The service has stopped or is blocked, which has also broken a pooled connection. Only an idempotent request
+        // gets here after such a loss, so the agent's refusal lets the node try another agent.
+        if error.cause == .refused || error.cause == .dialTimeout { return error }
+        return upstreamDidFail(error, replay: .ifUnseen)
+    }
+
+    /// Returns whether the request is sent elsewhere, too. Only the first silent upstream stays open.
+    mutating func upstreamDidFallSilent() -> Bool {
+        guard deliveries + 1 < Self.maxDeliveries else { return false }
+        if silent == nil, case .sent(let attempt) = state { silent = attempt }
+        return upstreamDidFail(.lost, replay: .always) == nil
+    }
+
+    /// The request continues with its silent upstream only.
+    mutating func returnToSilentUpstream() {
+        state = silent.map { .sent($0) } ?? .idle
+        silentUpstreamDidClose()
+    }
+
+    mutating func silentUpstreamDidClose() {
+        silent = nil
+        failed.vacate()
+    }
+
+    /// The client's error if the search ends with this one. Once a service may have seen the request, it has to say so.
+    func errorForClient(_ error: ProxyError) -> ProxyError {
+        if deliveries > 0 { return .lost }
+        let isTemporary = error == .overloaded || error == .restarting || error.kind == .tooManyConnections
+        return isTemporary ? error : upstreamError ?? error
+    }
+
+    /// The reasons for which a candidate gets no retry. Every other failure is temporary.
+    private static func isFinal(_ error: ProxyError) -> Bool {
+        switch error.cause {
+        // The service is down. If only since a moment, the status of its tunnel says that it restarts.
+        case .refused, .unresolved, .noRoute, .dialTimeout, .declined: true
+        case .untrusted, .tls, .speaksTLS, .sharesLogins: true
+        case .fairShare, .tenantLimit: true
+        // A policy, a disabled listener, a limit, or an agent's refusal without a reason.
+        case nil: error.source == .client || error.kind == .overloaded || error == .unreachable
+        default: false
+        }
+    }
+}
+
+// MARK: The next action
+
+extension UpstreamSearch {
+    public mutating func nextAction(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Action {
+        switch state {
+        case .idle: break
+        case .opening(let attempt):
+            if case .tunnel(let tunnel) = attempt.candidate { return .open(tunnel) }
+        case .sent: assertionFailure("a request has one upstream at a time")
+        case .failed(let attempt, let error): record(attempt, error: error, for: query, among: candidates, now: now)
+        case .waiting(let since): charge(now - since)
+        }
+        state = .idle
+
+        if !failed.entries.isEmpty {
+            guard failed.entries.count < Self.maxCandidates else { return .fail(.overloaded) }
+            let mayRetry = timeLeft(for: query, among: candidates) > .zero
+            if failed.refresh(for: query, among: candidates, mayRetry: mayRetry) { progress.forgetFailedAgents() }
+        }
+        if !query.stickyAgents.isEmpty, let end = stickyWait(for: query, among: candidates, now: now) {
+            return .wait(until: end)
+        }
+
+        repeat {
+            if let action = select(for: query, among: candidates, now: now) { return action }
+        } while failed.readmitNextDue(now: now)
+        return waitOrFail(for: query, among: candidates, now: now)
+    }
+
+    private func timeLeft(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> TimeAmount {
+        // A request waits at its entry node, which can try all others. But that node cannot send a streamed body again.
+        let waitsHere = !query.isFromPeer || !query.isBuffered && !hasUsedPeer
+        return waitsHere && query.holder == nil ? candidates.queueTimeout - progress.waited : .zero
+    }
+
+    /// A peer passes a streamed request on only once. Otherwise refusals would send it along every path of the cluster.
+    private func mayForward(_ query: UpstreamQuery) -> Bool {
+        !query.isFromPeer || !query.trail.isEmpty && !hasUsedPeer
+    }
+
+    private mutating func charge(_ time: TimeAmount) {
+        progress.waited += time
+        waitedHere += time
+    }
+
+    private mutating func record(
+        _ attempt: Attempt, error: ProxyError, for query: UpstreamQuery, among candidates: some UpstreamCandidates,
+        now: Deadline
+    ) {
+        let status = attempt.candidate.status(for: query, among: candidates)
+        let isOfService = error.source == .upstream && Self.isFinal(error)
+
+        var outlook: FailedCandidates.Outlook = Self.isFinal(error) ? .final : .absent
+        if error.cause == .restarting || isOfService && status?.isRestarting == true { outlook = .restarting }
+        if case .tunnel = attempt.candidate, attempt.candidate == silent?.candidate { outlook = .occupied }
+        if outlook == .final, isOfService, query.holder == nil, let agent = status?.agent {
+            progress.recordFailure(of: agent)
+        }
+
+        // A retry is a way of waiting. Otherwise two peers whose dials time out could take turns forever.
+        if failed.includes(attempt.candidate) { charge(min(now - attempt.start, FailedCandidates.maxBackoff)) }
+        let timeLeft = timeLeft(for: query, among: candidates)
+        failed.record(attempt.candidate, outlook: outlook, status: status, timeLeft: timeLeft, now: now)
+    }
+
+    private var excludedTunnels: [TunnelID] { failed.entries.isEmpty ? [] : failed.excludedTunnels }
+
+    private func excludedPeers(for query: UpstreamQuery) -> [String] {
+        let peers = failed.entries.isEmpty ? [] : failed.excludedPeers
+        return avoidsTrail(of: query) ? peers + query.trail.withUnsafeBytes(NodeTrail.nodes) : peers
+    }
+
+    private func avoidsTrail(of query: UpstreamQuery) -> Bool { !query.trail.isEmpty && waitedHere < Self.trailTimeout }
+
+    /// Returns nil if every candidate is excluded.
+    private mutating func select(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Action? {
+        // The limit of a tenant applies to all of its tunnels on this node.
+        while localError?.cause != .tenantLimit || !failed.hasListed(.final) {
+            if prefersPeer(for: query, among: candidates) {
+                guard mayForward(query) else {
+                    // The sender's view is out of date. It tries the other node, and may come back.
+                    upstreamError = nil
+                    return .fail(.noUpstreams)
+                }
+                if let action = selectPeer(for: query, among: candidates, now: now) { return action }
+            }
+            guard let tunnel = candidates.selectTunnel(for: query, excluding: excludedTunnels) else { break }
+
+            let attempt = Attempt(candidate: .tunnel(tunnel), start: now)
+            guard !progress.failedAgents.isEmpty, let agent = candidates.status(ofTunnel: tunnel)?.agent,
+                progress.failedAgents.contains(agent)
+            else {
+                state = .opening(attempt)
+                return .open(tunnel)
+            }
+            localError = localError ?? .refusedByAgent
+            record(attempt, error: .refusedByAgent, for: query, among: candidates, now: now)
+        }
+        return mayForward(query) ? selectPeer(for: query, among: candidates, now: now) : nil
+    }
+
+    private mutating func selectPeer(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Action? {
+        guard let peer = candidates.selectPeer(for: query, excluding: excludedPeers(for: query)) else { return nil }
+        state = .opening(Attempt(candidate: .peer(peer.id), start: now))
+        progress.isLastResort =
+            !failed.entries.isEmpty
+            && (failed.includes(.peer(peer.id))
+                || candidates.status(ofPeer: peer.id, for: query)?.fitness == .unhealthy)
+        return .forward(peer)
+    }
+
+    /// Whether a peer should get the request although this node has a tunnel for it.
+    private func prefersPeer(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> Bool {
+        let isChoosy = !query.isFromPeer && (candidates.balancesAcrossCluster || !query.stickyAgents.isEmpty)
+        guard isChoosy || candidates.hasUnfitTunnels, query.holder == nil,
+            let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels),
+            isChoosy || here.fitness != .healthy,
+            let there = candidates.rankOfPeers(for: query, excluding: excludedPeers(for: query))
+        else { return false }
+
+        if query.isFromPeer {
+            let canGoOn = query.isBuffered ? !progress.isLastResort : mayForward(query)
+            return canGoOn && here.fitness == .unhealthy && there.fitness != .unhealthy
+        }
+        guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }
+        return candidates.isTurnOfPeers(for: query, excluding: excludedTunnels, and: excludedPeers(for: query))
+    }
+
+    /// Another service would take a sticky client over for good, so the client waits a moment for its own.
+    private mutating func stickyWait(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Deadline? {
+        let hasReachedAgent = upstreamError.map { Self.isFinal($0) || $0.cause == .restarting } ?? false
+        guard query.holder == nil, !hasReachedAgent, now < stickyEnd ?? .distantFuture else { return nil }
+
+        let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels)
+        if here?.isSticky == true { return nil }
+        let there = query.isFromPeer ? nil : candidates.rankOfPeers(for: query, excluding: excludedPeers(for: query))
+        guard here != nil || there != nil, there?.isSticky != true,
+            let seen = candidates.stickyServiceLastSeen(for: query)
+        else { return nil }
+
+        let end = stickyEnd ?? seen + min(RecentlyLostStickyAgents.maxWait, candidates.queueTimeout)
+        stickyEnd = end
+        return now < end ? end : nil
+    }
+
+    private mutating func waitOrFail(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Action {
+        let mismatch = failed.includesTunnel ? nil : candidates.protocolMismatch(for: query)
+        var time = timeLeft(for: query, among: candidates)
+
+        // A candidate that is still listed has an agent that the request has not reached.
+        if time > .zero, !failed.hasListed(.restarting), !failed.hasListed(.absent) {
+            let isFinal = mismatch != nil || failed.hasListed(.final)
+            time = isFinal ? .zero : min(time, candidates.reconnectWindow(for: query))
+        }
+
+        guard time > .zero else {
+            if failed.hasListed(.restarting) { return .fail(.restarting) }
+            // Without a cause, the entry node could not tell an agent's refusal from a lost tunnel.
+            if query.isFromPeer, upstreamError == .unreachable { upstreamError = .refusedByAgent }
+            return .fail(
+                mismatch ?? localError ?? candidates.absenceError(for: query, excluding: excludedPeers(for: query)))
+        }
+
+        if avoidsTrail(of: query) { time = min(time, Self.trailTimeout - waitedHere) }
+        state = .waiting(since: now)
+        stickyEnd = .distantPast
+        return .wait(until: min(now + time, failed.nextRetry))
+    }
+}
