@@ -368,6 +368,8 @@ package final class GossipShell {
     }
 
     private func updateProgress() {
+        let seedsCanChange = joining.progress.canChange || !gossip.aliases.isEmpty
+        view.mayFindPeers.store(!gossip.isJoined && seedsCanChange, ordering: .relaxed)
         if gossip.isJoined { joining.progress.joined() }
         joining.progress.update(loop.now)
         if mayBeIsolated, !seedTimeouts.isSettled, loop.now < joining.seedWaitEnd { return }

@@ -156,7 +156,9 @@ extension Gossip {
         let addresses = activeAddresses
         let others = seeds.filter { !isOwn($0) }
         let isComplete = isJoined && !seeds.isEmpty && others.allSatisfy { addresses.contains($0) }
-        let isSearching = !isJoined && (seeds.isEmpty || !others.isEmpty)
+        // A load balancer that has picked this node may pick a peer next time.
+        let mayBeBalanced = !aliases.isEmpty && settings.interval * ticks < Limit.expiry
+        let isSearching = !isJoined && (seeds.isEmpty || !others.isEmpty || mayBeBalanced)
         let wait = isSearching ? Limit.seeds.joining : isComplete ? Limit.seeds.complete : Limit.seeds.missing
         nextSeedCheck = now + wait + TimeAmount.random(in: .zero...wait / 10, using: &random)
         out.append(.resolveSeeds)
