@@ -133,7 +133,7 @@ let package = Package(
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
             name: "PikoClusterTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoCluster", "TestSupport"]),
+            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoCluster", "PikoDirectory", "TestSupport"]),
         .testTarget(name: "PikoConfigTests", dependencies: ["PikoCore", "PikoConfig", "TestSupport"]),
         .testTarget(
             name: "PikoControlTests",

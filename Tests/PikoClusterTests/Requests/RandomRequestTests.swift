@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: MIT
+// Random scenarios for `RequestSimulation`. A scenario is an endpoint with its agents, their faults and its requests.
+// Gossip costs most, so the scenarios of a seed share one cluster and the faults of its nodes.
+// PIKO_SCENARIOS=100000 runs more of them, and PIKO_SEED=7 repeats one seed.
+
+import Foundation
+import Testing
+
+@testable import PikoCore
+
+extension RequestSimulation {
+    private static let faultTimes: ClosedRange<UInt64> = 7_000...13_000
+
+    /// The first seeds are small, so that a short run has many clusters.
+    static func scenarioCount(of seed: UInt64) -> Int { seed < 100 ? 10 : 50 }
+
+    static func random(seed: UInt64) -> RequestSimulation {
+        var network = SimulatedCluster.Network()
+        if seed % 3 == 0 { network = .init(loss: 0.05, delay: 1...200) }
+        let simulation = RequestSimulation(
+            nodes: Int(seed % 10) + 1, loops: Int(seed % 17 % 16) + 1, seed: seed, network: network)
+        simulation.balancesAcrossCluster = simulation.oneIn(4)
+        for _ in 0..<simulation.index(below: 4) { simulation.addNodeFault() }
+        for number in 0..<scenarioCount(of: seed) { simulation.addScenario("e\(number)") }
+        return simulation
+    }
+
+    private var faultDuration: UInt64 { oneIn(3) ? number(3_000...20_000) : number(10...3_000) }
+
+    private func addNodeFault() {
+        at(number(Self.faultTimes)) { [self] in
+            switch index(below: 3) {
+            case 0: crash(index(below: nodes.count), for: faultDuration)
+            case 1: drain(index(below: nodes.count), for: faultDuration)
+            default: partition(Set(nodes.indices.filter { _ in oneIn(3) }), for: faultDuration)
+            }
+        }
+    }
+
+    private func addScenario(_ endpoint: String) {
+        let speaks: ServiceProtocol = oneIn(3) ? .tcp : .http
+        let agents = (0...index(below: 5)).map { _ in
+            let homes = oneIn(3) ? [index(below: nodes.count)] : nil
+            let agent = SimulatedAgent(of: endpoint, speaks: oneIn(30) ? .udp : speaks, at: homes, in: self)
+            agent.allowsClients = !oneIn(30)
+            return agent.start()
+        }
+
+        let times = (0...index(below: 3)).map { _ in number(Self.faultTimes) }
+        for time in times {
+            let hitsAll = oneIn(3)
+            addFault(to: agents.filter { _ in hitsAll || oneIn(2) }, at: time)
+        }
+
+        let kinds = SimulatedRequest.Kind.allCases.filter { $0.speaks == speaks }
+        for _ in 0..<6 {
+            // Races are close to a fault.
+            let start = times[index(below: times.count)] - 100 + number(oneIn(2) ? 0...150 : 0...3_000)
+            SimulatedRequest(
+                kinds[index(below: kinds.count)], to: endpoint, via: index(below: nodes.count), at: start, in: self)
+        }
+    }
+
+    private func addFault(to agents: [SimulatedAgent], at time: UInt64) {
+        let fault = index(below: 5)
+        for agent in agents {
+            let duration = faultDuration
+            switch fault {
+            case 0: agent.outages.append((time..<time + duration, .refuses))
+            case 1: agent.outages.append((time..<time + duration, .dropsPackets))
+            case 2:
+                at(time) { agent.kill() }
+                at(time + duration) { agent.start() }
+            case 3: at(time) { for tunnel in agent.openTunnels { tunnel.close() } }
+            default:
+                let delay = number(1...3_000)
+                at(time) { for tunnel in agent.openTunnels { tunnel.dropPackets(for: duration, noticedAfter: delay) } }
+            }
+        }
+    }
+}
+
+@Suite struct RandomRequestTests {
+    @Test func theThreeAssertionsHold() {
+        let environment = ProcessInfo.processInfo.environment
+        let first = environment["PIKO_SEED"].flatMap { UInt64($0) }
+        let wanted = environment["PIKO_SCENARIOS"].flatMap { Int($0) } ?? (first == nil ? 400 : 1)
+
+        var seed = first ?? 0
+        var scenarios = 0
+        var served = 0
+        var attempts = 0
+        while scenarios < wanted {
+            let simulation = RequestSimulation.random(seed: seed)
+            for violation in simulation.run().prefix(2) { Issue.record("PIKO_SEED=\(seed), assertion \(violation)") }
+            served += simulation.requests.count { $0.outcome == .served }
+            attempts += simulation.requests.reduce(0) { $0 + $1.attempts }
+            scenarios += RequestSimulation.scenarioCount(of: seed)
+            seed += 1
+        }
+        print("\(scenarios) scenarios: \(served) requests served, \(attempts) attempts")
+    }
+
+    @Test func aSeedRepeatsItsRun() {
+        let traces = (0..<2).map { _ in
+            let simulation = RequestSimulation.random(seed: 3)
+            _ = simulation.run()
+            return simulation.requests.map(\.description)
+        }
+        #expect(traces[0] == traces[1])
+    }
+}

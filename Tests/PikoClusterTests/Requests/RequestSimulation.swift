@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: MIT
+// Requests in a `SimulatedCluster`. Gossip, the directory, the selection, `HTTPExchange`, `UpstreamSearch` and
+// `OutageTracker` are real. Sockets, clocks, agents and services are models. Times are virtual milliseconds.
+
+@testable import PikoCluster
+@testable import PikoCore
+@testable import PikoDirectory
+
+final class RequestSimulation {
+    static let queueTimeout: UInt64 = 10_000
+    static let dialTimeout: UInt64 = 10_000
+    /// Time in which gossip spreads a change, even on the worst of the simulated networks.
+    static let settlingTime: UInt64 = 4_000
+
+    var cluster: SimulatedCluster
+    var random: SeededRandomGenerator
+    let loops: Int
+    var balancesAcrossCluster = false
+    private(set) var now: UInt64
+    private(set) var nodes: [SimulatedNode] = []
+    var agents: [SimulatedAgent] = []
+    var requests: [SimulatedRequest] = []
+    var unfinished = 0
+    var lastSession: UInt64 = 0
+    private var partitions: [(time: Range<UInt64>, side: Set<Int>)] = []
+    private var events: [UInt64: [() -> Void]] = [:]
+    private var changes: [(node: Int, change: ClusterChange)] = []
+
+    var deadline: Deadline { Deadline(uptime: .milliseconds(now)) }
+    var wallTime: WallTime { WallTime(unixSeconds: 1_700_000_000.0) + .milliseconds(now) }
+
+    init(nodes count: Int, loops: Int = 1, seed: UInt64 = 1, network: SimulatedCluster.Network = .init()) {
+        self.loops = loops
+        random = SeededRandomGenerator(seed: seed)
+        cluster = SimulatedCluster(count, seed: seed, network: network, interval: 200, endpoints: 0)
+        now = cluster.now
+        cluster.onChange = { [unowned self] node, _, change in changes.append((node, change)) }
+        nodes = (0..<count).map { SimulatedNode($0, in: self) }
+        cluster.startAll()
+    }
+
+    func number(_ range: ClosedRange<UInt64>) -> UInt64 { range.lowerBound + random.next() % UInt64(range.count) }
+    func index(below count: Int) -> Int { Int(random.next() % UInt64(count)) }
+    func oneIn(_ count: Int) -> Bool { index(below: count) == 0 }
+
+    func at(_ time: UInt64, _ event: @escaping () -> Void) { events[max(time, now + 1), default: []].append(event) }
+    func after(_ delay: UInt64, _ event: @escaping () -> Void) { at(now + delay, event) }
+
+    /// Runs until all requests have ended, and returns the violated assertions.
+    func run() -> [String] {
+        // Whether a request has failed too early shows only later.
+        let horizon = (requests.map(\.start).max() ?? 0) + Self.queueTimeout
+        while (unfinished > 0 || now < horizon) && now < 200_000 {
+            now += 1
+            if unfinished > 0 { cluster.run(1) }
+            if now % 1000 == 0 { for node in nodes { node.directory.handle(.tick, now: wallTime) } }
+            if let due = events.removeValue(forKey: now) { for event in due { event() } }
+            while !changes.isEmpty {
+                for (node, change) in exchange(&changes, with: []) { nodes[node].apply(change) }
+            }
+        }
+        events = [:]
+
+        let byEndpoint = Dictionary(grouping: agents, by: \.endpoint)
+        return requests.flatMap { request in
+            violations(of: request, agents: byEndpoint[request.endpoint] ?? []).map { "\($0): \(request)" }
+        }
+    }
+
+    // MARK: Faults of nodes
+
+    func crash(_ index: Int, for duration: UInt64) {
+        guard nodes[index].isUp else { return }
+        cluster.kill(index)
+        nodes[index].stop()
+        after(duration) { [self] in
+            cluster.nodes[index].truth = [:]
+            nodes[index] = SimulatedNode(index, in: self)
+            cluster.start(index)
+        }
+    }
+
+    func drain(_ index: Int, for duration: UInt64) {
+        let node = nodes[index]
+        guard node.isUp, !node.isDraining else { return }
+        node.isDraining = true
+        cluster.hand(index, .drain)
+        for tunnel in node.openTunnels { after(number(1...1500)) { tunnel.close() } }
+        after(2000) { [self] in if node.isUp { cluster.leave(index) } }
+        after(2500) { [self] in if node.isUp { crash(index, for: duration) } }
+    }
+
+    /// Drops all packets between these nodes and the others. Agents and clients still reach both sides.
+    func partition(_ side: Set<Int>, for duration: UInt64) {
+        let bit = 1 << partitions.count
+        partitions.append((now..<now + duration, side))
+        for index in side { cluster.nodes[index].group ^= bit }
+        after(duration) { [self] in for index in side { cluster.nodes[index].group ^= bit } }
+    }
+
+    func areConnected(_ one: Int, _ other: Int, during time: Range<UInt64>? = nil) -> Bool {
+        !partitions.contains {
+            $0.time.overlaps(time ?? now..<now + 1) && $0.side.contains(one) != $0.side.contains(other)
+        }
+    }
+
+    // MARK: The three assertions
+
+    private func violations(of request: SimulatedRequest, agents: [SimulatedAgent]) -> [String] {
+        var found: [String] = []
+        if request.deliveries > 1, !request.kind.isIdempotent { found.append("1: delivered twice") }
+        if request.usedForbiddenTunnel { found.append("1: sent through a forbidden tunnel") }
+
+        guard request.endings.count == 1, let ending = request.endings.first else {
+            return found + ["2: ended \(request.endings.count) times"]
+        }
+        let maxTime = 2 * Self.queueTimeout + UInt64(agents.count + 1) * Self.dialTimeout + request.stalledFor
+        if ending.time - request.start > maxTime { found.append("2: too slow") }
+        if request.dials > 3 * agents.count + 3 { found.append("2: too many dials") }
+        if request.attempts > 12 * nodes.count + 3 * agents.count { found.append("2: too many attempts") }
+
+        if case .failed = ending.outcome, request.deliveries == 0, !request.mayHaveBeenSeen, !request.hasBodyFlowed,
+            hadHealthyAgent(request, until: ending.time, among: agents)
+        {
+            found.append("3: failed beside a healthy agent")
+        }
+        return found
+    }
+
+    private func hadHealthyAgent(_ request: SimulatedRequest, until end: UInt64, among agents: [SimulatedAgent]) -> Bool
+    {
+        func wasReachable(_ time: Range<UInt64>) -> Bool {
+            agents.contains { agent in
+                agent.mayServe(request) && !agent.outages.contains { $0.time.overlaps(time) }
+                    && agent.tunnels.contains {
+                        $0.worked(during: time) && areConnected($0.home, request.entry, during: time)
+                    }
+            }
+        }
+
+        guard !request.metRefusalOfPeer else { return false }
+        // A node that reaches none of its seeds knows no peer, and can only wait.
+        if request.endedBeforeJoin, request.duration >= Self.queueTimeout { return false }
+        let start = request.start
+        if wasReachable(start - Self.settlingTime..<end + 1) { return true }
+        // The endpoint has worked a moment ago, and is back well within the queue timeout.
+        let before = start - min(start, Self.settlingTime + 2000)..<start - 2000
+        return !request.metFinalReason && request.entryUpSince <= before.lowerBound && wasReachable(before)
+            && wasReachable(start + 3000..<max(end, start + Self.queueTimeout))
+    }
+}
+
+/// One run of a node's process.
+final class SimulatedNode {
+    unowned let simulation: RequestSimulation
+    let index: Int
+    let id: String
+    let startedAt: UInt64
+    var table = UpstreamTable()
+    var directory: EndpointDirectory
+    var tunnels: [TunnelID: SimulatedTunnel] = [:]
+    var hops: [SimulatedHop] = []
+    var isUp = true
+    var isDraining = false
+
+    init(_ index: Int, in simulation: RequestSimulation) {
+        self.simulation = simulation
+        self.index = index
+        id = "node-\(index)"
+        startedAt = simulation.now
+        directory = EndpointDirectory(localID: id)
+    }
+
+    var openTunnels: [SimulatedTunnel] { tunnels.values.sorted { $0.id.session < $1.id.session } }
+    var isJoining: Bool {
+        simulation.nodes.count > 1 && simulation.cluster.nodes[index].gossip?.isJoined != true
+    }
+    /// After a restart, a node gets agents only once it has joined.
+    var isReady: Bool { isUp && !isDraining && (simulation.cluster.nodes[index].life == 1 || !isJoining) }
+    private var view: ClusterView { simulation.cluster.nodes[index].view }
+
+    func stop() {
+        isUp = false
+        for hop in hops { hop.nodeDidStop() }
+        for tunnel in openTunnels { tunnel.close() }
+    }
+
+    func tunnelsDidChange(of endpoint: String) {
+        wake(endpoint)
+        // Gossip has a loop of its own.
+        simulation.after(5) { [self] in
+            guard isUp, simulation.unfinished > 0 else { return }
+            simulation.cluster.set(index, endpoint, table.listenerCount(endpoint))
+            // A set of several marks has another order in each process, so a seed would not repeat the run.
+            let marks = table.marks(of: endpoint).intersection([.unhealthy])
+            simulation.cluster.hand(index, .marks(endpoint: endpoint, marks))
+        }
+    }
+
+    func apply(_ change: ClusterChange) {
+        switch change {
+        case .endpoint(let node, let endpoint, let count):
+            directory.handle(.tunnels(node: node, endpoint: endpoint, count: count), now: simulation.wallTime)
+            wake(endpoint)
+        case .mark(let node, let endpoint, let mark, let isSet):
+            directory.handle(.mark(node: node, endpoint: endpoint, mark, isSet: isSet), now: simulation.wallTime)
+            wake(endpoint)
+        default:
+            let members = view.nodes.map { PeerMembershipTracker.Member(id: $0.id, status: $0.status, address: $0.id) }
+            directory.handle(.members(members), now: simulation.wallTime)
+            if case .status(let node, .unreachable) = change { for hop in hops { hop.giveUp(on: node) } }
+            wake(nil)
+        }
+    }
+
+    private func wake(_ endpoint: String?) {
+        for hop in hops where endpoint == nil || hop.request.endpoint == endpoint { hop.wake() }
+    }
+}
+
+extension SimulatedNode: UpstreamCandidates {
+    var queueTimeout: TimeAmount { .milliseconds(RequestSimulation.queueTimeout) }
+    var balancesAcrossCluster: Bool { simulation.balancesAcrossCluster }
+    var hasUnfitTunnels: Bool { table.unfitCount > 0 }
+
+    func selectTunnel(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> TunnelID? {
+        table.select(
+            endpoint: query.endpoint, preferredLoop: query.preferredLoop, isBound: query.isBound, filter: query.filter,
+            excluding: tunnels)
+    }
+
+    func selectPeer(for query: UpstreamQuery, excluding peers: [String]) -> NodeChoice? {
+        view.select(endpoint: query.endpoint, excluding: peers, using: &simulation.random)
+    }
+
+    func rankOfTunnels(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> UpstreamRank? {
+        table.rank(of: query.endpoint, filter: query.filter, preferring: [], excluding: tunnels)
+    }
+
+    func rankOfPeers(for query: UpstreamQuery, excluding peers: [String]) -> UpstreamRank? {
+        view.rank(of: query.endpoint, preferring: [], excluding: peers)
+    }
+
+    func isTurnOfPeers(for query: UpstreamQuery, excluding tunnels: [TunnelID], and peers: [String]) -> Bool {
+        simulation.oneIn(2)
+    }
+
+    func status(ofTunnel tunnel: TunnelID) -> CandidateStatus? { table.status(of: tunnel) }
+
+    func status(ofPeer peer: String, for query: UpstreamQuery) -> CandidateStatus? {
+        view.status(of: peer, at: query.endpoint)
+    }
+
+    func protocolMismatch(for query: UpstreamQuery) -> ProxyError? {
+        table.protocolMismatch(of: query.endpoint, filter: query.filter)
+    }
+
+    func absenceError(for query: UpstreamQuery, excluding peers: [String]) -> ProxyError { .noUpstreams }
+
+    func reconnectWindow(for query: UpstreamQuery) -> TimeAmount {
+        if isJoining || view.isServed(query.endpoint) { return queueTimeout }
+        return directory.reconnectWindow(of: query.endpoint, timeout: queueTimeout, now: simulation.wallTime)
+    }
+
+    func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? { nil }
+}

@@ -1,0 +1,338 @@
+// SPDX-License-Identifier: MIT
+// A client's request, and the shell that carries out the directives of its exchange and its search on each node.
+
+@testable import PikoCore
+
+final class SimulatedRequest: CustomStringConvertible {
+    enum Kind: CaseIterable {
+        case get, put, post, slowPost, streamed, streamedAfterContinue, session, sessionWithEarlyBytes
+
+        var isIdempotent: Bool { self == .get || self == .put }
+        var speaks: ServiceProtocol { self == .session || self == .sessionWithEarlyBytes ? .tcp : .http }
+        var body: RequestBody {
+            self == .streamed || self == .streamedAfterContinue ? .streamed : self == .slowPost ? .held : .whole
+        }
+    }
+
+    enum Outcome: Equatable {
+        case served, disconnected
+        case failed(ProxyError)
+    }
+
+    let kind: Kind
+    let endpoint: String
+    let entry: Int
+    let start: UInt64
+    var endings: [(time: UInt64, outcome: Outcome)] = []
+    var trace: [(time: UInt64, node: Int, action: UpstreamSearch.Action)] = []
+
+    // What the models have observed. The assertions use only this, and nothing that the search has concluded.
+    var entryUpSince: UInt64 = 0
+    var endedBeforeJoin = false
+    var attempts = 0
+    var dials = 0
+    var deliveries = 0
+    var stalledFor: UInt64 = 0
+    var usedForbiddenTunnel = false
+    /// A connection that carried it has broken or stalled, so no node knows whether a service got it.
+    var mayHaveBeenSeen = false
+    var hasBodyFlowed = false
+    var metFinalReason = false
+    /// A peer's 403 is the response.
+    var metRefusalOfPeer = false
+
+    @discardableResult
+    init(
+        _ kind: Kind, to endpoint: String = "web", via entry: Int = 0, at start: UInt64,
+        in simulation: RequestSimulation
+    ) {
+        self.kind = kind
+        self.endpoint = endpoint
+        self.entry = entry
+        self.start = start
+        simulation.requests.append(self)
+        simulation.unfinished += 1
+        simulation.at(start) { [unowned simulation] in
+            self.entryUpSince = simulation.nodes[entry].startedAt
+            SimulatedHop(self, on: simulation.nodes[entry]) { outcome, _ in
+                if self.endings.isEmpty { simulation.unfinished -= 1 }
+                self.endedBeforeJoin = simulation.nodes[entry].isJoining
+                self.endings.append((simulation.now, outcome))
+            }.begin()
+        }
+    }
+
+    var outcome: Outcome? { endings.first?.outcome }
+    var duration: UInt64 { (endings.first?.time ?? .max) - start }
+
+    var description: String {
+        let steps = trace.prefix(60).map { "\n  \($0.time) node-\($0.node) \($0.action)" }
+        return "\(kind) to \(endpoint), \(dials) dials, \(endings)\(steps.joined())"
+    }
+}
+
+/// A request on one node: the counterpart of `ClientConnection` and `TunnelUpstreams`.
+final class SimulatedHop {
+    private final class Leg {
+        var tunnel: SimulatedTunnel?
+        var peer: String?
+        weak var next: SimulatedHop?
+        var isSent = false
+    }
+
+    let request: SimulatedRequest
+    private unowned let simulation: RequestSimulation
+    private let node: SimulatedNode
+    private let completion: (SimulatedRequest.Outcome, SimulatedHop) -> Void
+    private var exchange: HTTPExchange
+    private var search = UpstreamSearch()
+    private var query: UpstreamQuery
+    private var loop: Int
+    private var leg: Leg?
+    private var silent: Leg?
+    /// Changes whenever a wait or a move ends, which cancels its events.
+    private var selection = 0
+    private var isQueued = false
+
+    init(
+        _ request: SimulatedRequest, on node: SimulatedNode,
+        completion: @escaping (SimulatedRequest.Outcome, SimulatedHop) -> Void
+    ) {
+        self.request = request
+        self.node = node
+        self.completion = completion
+        simulation = node.simulation
+        loop = simulation.index(below: simulation.loops)
+
+        var traits = RequestTraits()
+        traits.isUpgrade = request.kind.speaks == .tcp
+        traits.method = request.kind == .get || traits.isUpgrade ? .get : request.kind == .put ? .put : .post
+        exchange = HTTPExchange(traits, body: request.kind.body, mayKeepClient: false)
+        query = UpstreamQuery(endpoint: request.endpoint, filter: TunnelFilter(request.kind.speaks))
+        query.isBuffered = exchange.isBuffered
+        query.preferredLoop = simulation.oneIn(2) ? loop : nil
+    }
+
+    func begin() {
+        guard node.isUp else { return completion(.disconnected, self) }
+        node.hops.append(self)
+        if request.kind == .slowPost { simulation.after(200) { self.handle(.uploadEnded(.complete)) } }
+        perform(exchange.begin())
+    }
+
+    private func handle(_ event: ExchangeEvent) {
+        perform(exchange.handle(event, search: &search))
+        if !exchange.hasSilent { silent = nil }
+    }
+
+    private func perform(_ directives: Directives) {
+        for directive in directives {
+            switch directive {
+            case .select: select()
+            case .cancelSelection, .abortUpstream: dropLeg()
+            case .startUpload: if request.kind == .streamed { request.hasBodyFlowed = true }
+            case .setAside: (silent, leg) = (leg, nil)
+            case .takeBack: (silent, leg) = (nil, silent)
+            case .writeResponse: completion(.served, self)
+            case .startDownload: handle(.downloadEnded(.complete))
+            case .respond(let error, _): completion(.failed(search.mayHaveDeliveredEarlyBytes ? .lost : error), self)
+            case .finish: node.hops.removeAll { $0 === self }
+            default: break
+            }
+        }
+    }
+
+    private func dropLeg() {
+        selection += 1
+        isQueued = false
+        if let next = leg?.next { transmit(to: next.node) { next.handle(.clientGone) } }
+        leg = nil
+    }
+
+    // MARK: The search's actions
+
+    private func select() {
+        selection += 1
+        isQueued = false
+        // A search that does not end stays unfinished, instead of hanging the test.
+        guard request.trace.count < 2000 else { return }
+        let action = search.nextAction(for: query, among: node, now: simulation.deadline)
+        request.trace.append((simulation.now, node.index, action))
+
+        switch action {
+        case .open(let id) where id.loop != loop:
+            if query.isBound { request.usedForbiddenTunnel = true }
+            if silent != nil { handle(.silentClosed) }
+            loop = id.loop
+            selectAgain(at: simulation.now + 1)
+        case .open(let id): open(node.tunnels[id])
+        case .forward(let peer): dial(simulation.nodes.first { $0.id == peer.id }!)
+        case .wait(let end):
+            isQueued = true
+            selectAgain(at: end.uptime.milliseconds)
+        case .fail(let error):
+            if error.source == .client { request.metFinalReason = true }
+            handle(.refused(error))
+        }
+    }
+
+    func wake() { if isQueued { selectAgain(at: simulation.now) } }
+
+    private func selectAgain(at time: UInt64) {
+        simulation.at(time) { [self, number = selection] in if number == selection { select() } }
+    }
+
+    private func couldNotOpen(_ error: ProxyError) {
+        search.couldNotOpen(error)
+        select()
+    }
+
+    private func didOpen(isPeerSession: Bool) {
+        search.upstreamDidOpen(isPeerSession: isPeerSession)
+        handle(.upstreamOpened(confirmed: true, isLast: false))
+        if request.kind == .sessionWithEarlyBytes { search.didSendEarlyBytes() }
+    }
+
+    private func open(_ tunnel: SimulatedTunnel?) {
+        guard let tunnel, tunnel.isOpen, !tunnel.isSilent else { return couldNotOpen(.noUpstreams) }
+        guard tunnel.agent.allowsClients else {
+            request.metFinalReason = true
+            return couldNotOpen(.refusedByPolicy)
+        }
+        if tunnel.isRestarting { return couldNotOpen(.restarting) }
+        if !tunnel.agent.mayServe(request) || tunnel.agent.endpoint != request.endpoint {
+            request.usedForbiddenTunnel = true
+        }
+
+        let leg = Leg()
+        leg.tunnel = tunnel
+        self.leg = leg
+        request.attempts += 1
+        didOpen(isPeerSession: false)
+        simulation.after(2) { [self] in
+            guard self.leg === leg else { return }
+            leg.isSent = true
+            request.stalledFor += tunnel.stallLeft
+            tunnel.transmit { self.arrive(leg, through: tunnel) }
+        }
+    }
+
+    /// At the agent. It serves the request even if the node has given up meanwhile.
+    private func arrive(_ leg: Leg, through tunnel: SimulatedTunnel) {
+        request.dials += 1
+        tunnel.agent.dial { [self] fault in
+            // The bytes of a session flow only once the client has its response.
+            if fault == nil, request.kind != .session { request.deliveries += 1 }
+            simulation.after(fault == nil ? simulation.number(1...300) : 1) { [self] in
+                request.stalledFor += tunnel.stallLeft
+                tunnel.transmit { [self] in
+                    guard let fault else { return receive(.served, on: leg) }
+                    if !tunnel.isRestarting { request.metFinalReason = true }
+                    let refused = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .refused)
+                    receive(.failed(fault == .refuses ? refused : .dialTimeout), on: leg)
+                }
+            }
+        }
+    }
+
+    // MARK: Peers
+
+    private func transmit(to peer: SimulatedNode, _ arrival: @escaping () -> Void) {
+        guard !simulation.areConnected(node.index, peer.index) else { return simulation.after(1, arrival) }
+        request.stalledFor += 200
+        simulation.after(200) { self.transmit(to: peer, arrival) }
+    }
+
+    private func dial(_ peer: SimulatedNode) {
+        let leg = Leg()
+        leg.peer = peer.id
+        self.leg = leg
+        request.attempts += 1
+
+        let isConnected = simulation.areConnected(node.index, peer.index)
+        simulation.after(isConnected ? 1 : 1000) { [self] in
+            guard self.leg === leg else { return }
+            if isConnected, peer.isUp { return forward(leg, to: peer) }
+            self.leg = nil
+            handle(.dialFailed(ProxyError(.unreachable, source: .upstream, retry: .always, cause: .noNode)))
+        }
+    }
+
+    private func forward(_ leg: Leg, to peer: SimulatedNode) {
+        let next = SimulatedHop(request, on: peer) { [self] outcome, next in
+            let loops = peer.table.loops(of: request.endpoint, filter: query.filter)
+            transmit(to: peer) { [self] in
+                guard self.leg === leg else { return }
+                if case .failed(let error) = outcome {
+                    next.sendProgress(to: self)
+                    if next.query.isBound, error.reachedNoService, loops.contains(where: { $0 != next.loop }) {
+                        search.connectionWasStale()
+                    }
+                    if error.source == .client { request.metRefusalOfPeer = true }
+                }
+                receive(outcome, on: leg)
+            }
+        }
+
+        next.query.isFromPeer = true
+        next.query.isBound = query.isBuffered && !search.hasUsedPeerSession && simulation.oneIn(2)
+        if next.query.isBound { next.query.preferredLoop = next.loop }
+        let trail = query.trail + Array(", \(node.id)".utf8)
+        if !query.isBuffered, !trail.withUnsafeBytes({ NodeTrail.ends($0, at: peer.id) }) { next.query.trail = trail }
+        sendProgress(to: next)
+
+        leg.next = next
+        leg.isSent = true
+        didOpen(isPeerSession: next.query.isBound)
+        transmit(to: peer) { next.begin() }
+    }
+
+    private func sendProgress(to other: SimulatedHop) {
+        if let value = search.progress.fieldValue { other.search.receive(SearchProgress(fieldValue: value.utf8)) }
+    }
+
+    // MARK: Events of the upstream
+
+    private func receive(_ outcome: SimulatedRequest.Outcome, on leg: Leg) {
+        if leg === silent { handle(outcome == .disconnected ? .silentClosed : .silentHeard) }
+        guard leg === self.leg else { return }
+
+        switch outcome {
+        case .served:
+            var response = ResponseTraits()
+            response.status = 200
+            handle(.responseHead(response))
+        case .disconnected:
+            if request.kind != .session || leg.tunnel == nil { request.mayHaveBeenSeen = true }
+            handle(request.kind.speaks == .tcp && leg.tunnel != nil ? .upstreamDeclined(.interrupted) : .upstreamClosed)
+        case .failed(let error):
+            if error.reachedNoService {
+                search.upstreamWroteNothing()
+                if request.kind == .streamedAfterContinue { handle(.uploadUntouched) }
+            }
+            handle(.upstreamDeclined(error))
+        }
+    }
+
+    func tunnelDidClose(_ tunnel: SimulatedTunnel) {
+        for case let leg? in [silent, leg] where leg.tunnel === tunnel {
+            receive(leg.isSent ? .disconnected : .failed(.noUpstreams), on: leg)
+        }
+    }
+
+    func tunnelDidFallSilent(_ tunnel: SimulatedTunnel) {
+        guard let leg, leg.tunnel === tunnel else { return }
+        guard leg.isSent else { return receive(.failed(.noUpstreams), on: leg) }
+        if request.kind == .get || request.kind == .sessionWithEarlyBytes { request.mayHaveBeenSeen = true }
+        handle(request.kind.speaks == .tcp ? .upstreamDeclined(.declined) : .upstreamSilent)
+    }
+
+    func giveUp(on peer: String) {
+        if let leg, leg.peer == peer, leg.isSent { receive(.disconnected, on: leg) }
+    }
+
+    func nodeDidStop() {
+        handle(.clientGone)
+        completion(.disconnected, self)
+    }
+}
