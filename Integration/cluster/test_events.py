@@ -16,6 +16,7 @@ from .reference import events, outages
 from .reference.network import DOMAIN
 from .reference.outages import Observer
 from .reference.production import INGRESSES
+from .reference.replicas import Replicas
 from .reference.workload import RESUMABLE, Workload
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.namespaces, pytest.mark.timeout(600)]
@@ -174,6 +175,38 @@ def test_requests_survive_a_cut_tunnel(deployment, result, name):
     assert not outcome.admitted
     missed = misses(Row(event, pause), outcome, [])
     assert not [miss for miss in missed if not judged or miss.partition(":")[0] in (*judged, "critical problems")]
+
+
+@pytest.mark.parametrize(("blocked", "count"), [(1, 2), (2, 5)])
+def test_a_firewall_blocks_some_agents_from_their_services(deployment, result, blocked, count):
+    deployment = deployment()
+    replicas = Replicas(deployment, count)
+    workload = Workload(deployment)
+    for _ in range(2):
+        usual = max(replicas.burst() for _ in range(3))
+        # Nodes prefer their own agents, so the forward may not use all of them.
+        used = replicas.uses().keys()
+        numbers = sorted(range(count), key=lambda number: -sum(agent == number for agent, _ in used))[:blocked]
+        listeners = {listener for listener in used if listener[0] in numbers}
+
+        before, slowest = replicas.timeouts(), 0
+        with replicas.blocked(numbers):
+            while not listeners <= (replicas.timeouts() - before).keys():
+                slowest = max(slowest, replicas.burst())
+            later = max(replicas.burst() for _ in range(3))
+
+        before, repaired = replicas.uses(), time.monotonic()
+        while not listeners <= (replicas.uses() - before).keys():
+            assert time.monotonic() - repaired < 15, "the agents get traffic again"
+            replicas.burst()
+        figures = {"usual": usual, "slowest": slowest, "later": later, "back_after": time.monotonic() - repaired}
+        result.setdefault("seconds", []).append({name: round(value, 1) for name, value in figures.items()})
+        print(result["seconds"][-1])
+        assert later < usual + 2
+
+    outcome = workload.finish()
+    result.update(outcome.figures)
+    assert not (outcome.admitted or outcome.failed or outcome.broken)
 
 
 @dataclass
