@@ -83,6 +83,7 @@ static int take_value(cw_resume *end, cw_resume_event *event) {
     case CW_RESUME_LEAVE: end->peer_leaves = true; return 0;
     case CW_RESUME_RESET:
     case CW_RESUME_DISCARD:
+    case CW_RESUME_BACKLOG:
     case CW_RESUME_PING:
     case CW_RESUME_PONG: event->number = read_number(end->head + CW_RESUME_HEAD); return 0;
     default: event->kind = 0; return 0;
@@ -97,6 +98,7 @@ static uint32_t length_of(uint8_t kind) {
     case CW_RESUME_LEAVE: return 0;
     case CW_RESUME_RESET:
     case CW_RESUME_DISCARD:
+    case CW_RESUME_BACKLOG:
     case CW_RESUME_PING:
     case CW_RESUME_PONG: return 8;
     default: return UINT32_MAX;

@@ -35,6 +35,8 @@ final class ResumableArrivals {
     private var usedEarlyBytes = RecentIDs()
     /// Connections that a forward was told do not exist. It starts over, so they must not begin late.
     private var disowned = RecentIDs()
+    /// Connections that have ended in order. A forward that has missed the last frame must not report a loss.
+    private var completed: RecentIDs = RecentIDs(generationSize: 1024)
     private var lateCount = 0
     /// Whether no more streams arrive, so that lost connections cannot be continued.
     private var isClosed = false
@@ -107,7 +109,8 @@ final class ResumableArrivals {
             if let self { wait(for: id) } else { resumable.giveUp(.expired) }
         }
         resumable.onUnconfirmedEarlyBytes = { [weak self] in self?.usedEarlyBytes.insert(id) }
-        resumable.onClose = { [weak self] in
+        resumable.onClose = { [weak self, unowned resumable] in
+            if resumable.isCompleted { self?.completed.insert(id) }
             self?.stopWaiting(id)
             self?.entries[id] = nil
         }
@@ -135,7 +138,8 @@ final class ResumableArrivals {
     private func resume(_ ticket: ResumptionTicket, on stream: Connection) {
         guard let entry = entries[ticket.id] else {
             if !ticket.isFarewell { disowned.insert(ticket.id) }
-            return ResumableConnection.refuse(stream, hasUsedEarlyBytes: usedEarlyBytes.contains(ticket.id))
+            if usedEarlyBytes.contains(ticket.id) { return ResumableConnection.refuse(stream, as: .usedEarlyBytes) }
+            return ResumableConnection.refuse(stream, as: completed.contains(ticket.id) ? .completed : .unknown)
         }
         guard ticket.attempt > entry.latest else { return stream.abort() }
         entries[ticket.id]?.latest = ticket.attempt
@@ -192,15 +196,16 @@ final class ResumableArrivals {
 
 /// Remembers at least the last `generationSize` ids.
 private struct RecentIDs {
-    private static let generationSize = 8192
-
+    private let generationSize: Int
     private var current: Set<ResumptionID> = []
     private var previous: Set<ResumptionID> = []
+
+    init(generationSize: Int = 8192) { self.generationSize = generationSize }
 
     func contains(_ id: ResumptionID) -> Bool { current.contains(id) || previous.contains(id) }
 
     mutating func insert(_ id: ResumptionID) {
-        if current.count >= Self.generationSize { previous = exchange(&current, with: []) }
+        if current.count >= generationSize { previous = exchange(&current, with: []) }
         current.insert(id)
     }
 }

@@ -16,6 +16,8 @@ public final class ResumableConnection {
     fileprivate var onLargeTransfer: () -> Void = {}
     /// Called before `onClose` if `hasUnconfirmedEarlyBytes` was true at the end.
     public var onUnconfirmedEarlyBytes: () -> Void = {}
+    /// Whether it has closed after the peer acknowledged all of its bytes. Set before `onClose` runs.
+    public fileprivate(set) var isCompleted: Bool = false
     /// Called once, when the connection has closed.
     public var onClose: () -> Void = {}
 
@@ -43,11 +45,12 @@ public final class ResumableConnection {
 
     /// Continues on another open connection, which must not be used afterwards. An old carrier that is still open
     /// ends.
-    public func resume(on carrier: Connection) {
+    /// - Parameter isShared: the carrier is one of many streams. Call `watchSize` next, which also reports a backlog.
+    public func resume(on carrier: Connection, isShared: Bool = false) {
         guard let below = carrier.stream, !carrier.isClosing else { return }
         carrier.handOver()
         guard let stream = connection.stream else { return cuv_resume_refuse(below, Int32(CW_RESUME_UNKNOWN)) }
-        cuv_resume_continue(stream, below)
+        if isShared { cuv_resume_continue_shared(stream, below) } else { cuv_resume_continue(stream, below) }
     }
 
     /// Calls `onStall` with true when a carrier that is a WebSocket has stalled, and with false when it works again.
@@ -128,13 +131,25 @@ public final class ResumableConnection {
         }
     }
 
-    /// Tells the peer of a carrier that this process does not know its connection. The carrier must not be used
+    /// What this process knows of a connection that it does not continue.
+    public enum Fate {
+        case unknown
+        /// It has existed, and the peer must not send its early bytes again.
+        case usedEarlyBytes
+        /// See `isCompleted`. The peer gets an ordinary reset, which is no error after the end of a direction.
+        case completed
+    }
+
+    /// Tells the peer of a carrier that this process does not have its connection. The carrier must not be used
     /// afterwards.
-    /// - Parameter hasUsedEarlyBytes: the connection has existed, and the peer must not send its early bytes again.
-    public static func refuse(_ carrier: Connection, hasUsedEarlyBytes: Bool = false) {
+    public static func refuse(_ carrier: Connection, as fate: Fate = .unknown) {
         guard let stream = carrier.stream, !carrier.isClosing else { return }
         carrier.handOver()
-        cuv_resume_refuse(stream, Int32(hasUsedEarlyBytes ? CW_RESUME_EXPIRED : CW_RESUME_UNKNOWN))
+        switch fate {
+        case .unknown: cuv_resume_refuse(stream, Int32(CW_RESUME_UNKNOWN))
+        case .usedEarlyBytes: cuv_resume_refuse(stream, Int32(CW_RESUME_EXPIRED))
+        case .completed: cuv_resume_refuse(stream, Int32(CW_RESUME_ABORTED))
+        }
     }
 }
 
@@ -162,6 +177,7 @@ nonisolated(unsafe) private let resumeTable: UnsafePointer<cuv_resume_events> = 
     cuv_resume_events(
         on_lost: { context, _, error in resumable(context).onLoss(EngineError(code: error)) },
         on_early_unconfirmed: { context in resumable(context).onUnconfirmedEarlyBytes() },
+        on_completed: { context in resumable(context).isCompleted = true },
         on_released: { context in
             let this = resumable(context)
             let onClose = this.onClose

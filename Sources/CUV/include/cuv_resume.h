@@ -15,6 +15,9 @@ typedef struct cuv_resume_events {
     /// Called before on_released if the reader may have used early bytes (CW_RESUME_EARLY), and the peer was never
     /// heard. The peer may then ask whether it can send them again. May be NULL.
     void (*on_early_unconfirmed)(void *ctx);
+    /// Called before on_released if the user has closed the stream, and the peer has acknowledged all of its bytes.
+    /// The peer may still miss the last frame, and try to continue. May be NULL.
+    void (*on_completed)(void *ctx);
     /// The last call, after the owner's on_closed.
     void (*on_released)(void *ctx);
 } cuv_resume_events;
@@ -30,6 +33,9 @@ cuv_stream *cuv_resume_new(
 /// Continues the stream on another carrier, and ends the old one if it still has one. The stream owns the carrier from
 /// now on. Loop thread only.
 void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier);
+/// The same for a carrier whose connection other streams share. Call cuv_resume_watch_size next. If either end has a
+/// backlog, that counts as a large transfer, and neither sends data until the stream has moved or stays.
+void cuv_resume_continue_shared(cuv_stream *stream, cuv_stream *carrier);
 
 /// Tells the peer that this process is about to end. If the carrier breaks from now on, the peer's stream fails at once
 /// instead of waiting. Loop thread only.

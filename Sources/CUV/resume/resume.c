@@ -26,6 +26,8 @@ enum {
     MOVING_WINDOW = 16 * 1024, // unacknowledged bytes of a large transfer, while others share its carrier's connection
     LARGE_BYTES = 128 * 1024,  // a transfer is large when it is this far ahead of ...
     MODEST_RATE = 8,           // ... so many bytes per millisecond
+    BACKLOG_BYTES = 32 * 1024, // so many bytes that wait for a new carrier are a large transfer, too
+    BUSY_MS = 2000,            // a transfer without a byte for this long has ended
 };
 
 typedef struct resumable {
@@ -39,13 +41,16 @@ typedef struct resumable {
     cuv_timer *timer;          // exists only while an ACK or the peer's end is due
     path_monitor *watch;         // only at the end that dials
     void (*on_large)(void *ctx);
-    uint64_t burst;            // with on_large: a leaky bucket of the bytes in both directions
+    uint64_t burst;            // with watch: a leaky bucket of the bytes in both directions
     uint64_t burst_ms;         // when it was last filled
     const cuv_resume_events *events;
     void *events_ctx;
     bool was_heard;            // the peer has sent something besides early bytes
     bool was_refused;          // it ended before its tunnel stream was accepted, so nothing has read its bytes
     bool is_large;             // on_large has run, and the stream has not left its carrier yet
+    bool is_held;              // this end has not sent its first ACK on a shared carrier, so the peer sends no data
+    bool has_backlog;          // the peer has reported one, or a large transfer was running when the path failed
+    bool is_completed;         // see on_completed
     bool moves;                // this end replaces a carrier that works
     bool awaits_ack;           // a ping has asked the peer for an ACK
     bool is_closed;            // the user has closed the stream
@@ -142,18 +147,27 @@ static void end_replaced_carrier(cuv_stream *carrier) {
     start_closing_carrier(carrier, e);
 }
 
-static void detect_large_transfer(resumable *r, size_t count) {
-    if (!r->on_large) return;
-    uint64_t now = cuv_loop_now_ms(r->base.loop);
-    r->burst -= cuv_smaller(r->burst, (now - r->burst_ms) * MODEST_RATE);
-    r->burst += count;
-    r->burst_ms = now;
-    if (r->burst < LARGE_BYTES) return;
-
+static void report_large_transfer(resumable *r) {
     void (*on_large)(void *) = r->on_large;
+    if (!on_large) return;
     r->on_large = NULL;
     r->is_large = true;
     on_large(r->events_ctx);
+}
+
+static void detect_large_transfer(resumable *r, size_t count) {
+    if (!r->watch) return;
+    uint64_t now = cuv_loop_now_ms(r->base.loop);
+    r->burst -= cuv_smaller(r->burst, (now - r->burst_ms) * MODEST_RATE);
+    r->burst = cuv_smaller(r->burst + count, LARGE_BYTES);
+    r->burst_ms = now;
+    if (r->burst == LARGE_BYTES) report_large_transfer(r);
+}
+
+// Whether a large transfer was running when the path last worked. Older peers do not report their backlog.
+static bool was_busy(const resumable *r) {
+    uint64_t worked_ms = cuv_loop_now_ms(r->base.loop) - path_monitor_silent_ms(r->watch);
+    return r->burst > LARGE_BYTES - BACKLOG_BYTES && r->burst_ms + BUSY_MS > worked_ms;
 }
 
 static bool has_unconfirmed_early(const resumable *r) { return r->end.early > 0 && !r->was_heard && !r->was_refused; }
@@ -209,7 +223,15 @@ static void send_leave_frame(resumable *r) {
     cuv_stream_write(r->base.carrier, out, cw_resume_put_leave(out), false);
 }
 
-static void send_ack(resumable *r) { resume_send_ack(r->base.carrier, &r->end); }
+static void send_ack(resumable *r) {
+    if (!r->is_held) resume_send_ack(r->base.carrier, &r->end);
+}
+
+static void release_hold(resumable *r) {
+    if (!r->is_held) return;
+    r->is_held = false;
+    send_ack(r);
+}
 
 // The peer delays its ACK until a quarter of its window is used, which a small allowance never reaches. A ping gets
 // the ACK at once.
@@ -221,6 +243,7 @@ static void ask_for_ack(resumable *r) {
 
 static void send_pending(resumable *r, bool more) {
     if (r->leaves && !r->has_told) send_leave_frame(r);
+    if (r->is_held) return;
     while (r->base.carrier && cuv_stream_queued(r->base.carrier) < CUV_QUEUE_LOW && send_batch(r, more)) {}
     ask_for_ack(r);
     cuv_memory_set_extra_bytes(&r->base, r->end.is_ready ? (size_t)(r->end.sent - r->end.acked) : 0);
@@ -259,6 +282,7 @@ static void end_exchange(resumable *r, int reason) {
     cuv_stream *carrier = r->base.carrier;
     bool is_accepted = carrier && !cuv_yamux_holds_ack(carrier);
     if (carrier && !is_accepted) r->was_refused = true;
+    release_hold(r);
     if (is_accepted && reason >= 0) resume_send_control_frame(carrier, CW_RESUME_RESET, (uint64_t)reason);
     if (is_accepted && r->end.told != r->end.received) send_ack(r);
     r->base.carrier = NULL;
@@ -272,7 +296,9 @@ static void end_exchange(resumable *r, int reason) {
 static void fail(resumable *r, int error, int reason);
 
 static void finish_if_done(resumable *r) {
-    if ((r->base.flags & CUV_S_INCOMPLETE) && r->kept.count == 0) end_exchange(r, CW_RESUME_ABORTED);
+    bool is_broken_off = (r->base.flags & CUV_S_INCOMPLETE) && r->kept.count == 0;
+    if (!r->is_over && r->was_heard) r->is_completed = is_broken_off || cw_resume_is_over(&r->end);
+    if (is_broken_off) end_exchange(r, CW_RESUME_ABORTED);
     if (cw_resume_is_over(&r->end)) end_exchange(r, -1);
     else if (is_delivered(r)) fail(r, CUV_E_RESET, CW_RESUME_ABORTED);
     if (r->is_over && r->is_closed) cuv_stream_finish_soon(&r->base, 0);
@@ -332,8 +358,12 @@ static void handle_reset(resumable *r, uint64_t reason) {
     cuv_stream_break_writing(&r->base, error);
 }
 
+// On a shared carrier, the peer's first ACK shows whether there is a backlog. It would fill the buffers of an ingress,
+// and all other streams of the connection would wait behind it.
 static void handle_ack(resumable *r, size_t count) {
     cuv_queue_drop(r->base.loop, &r->kept, count);
+    if (r->is_held && (r->has_backlog || r->kept.count >= BACKLOG_BYTES)) report_large_transfer(r);
+    if (!r->is_large) release_hold(r);
     if (count > 0 || r->end.sent == r->end.acked) path_monitor_record_ack(r->watch, r->end.sent - r->end.acked);
     r->awaits_ack = false;
     grow_send_room(r);
@@ -362,6 +392,7 @@ static void handle_frame(resumable *r, const cw_resume_event *event) {
     case CW_RESUME_ACK: handle_ack(r, event->count); break;
     case CW_RESUME_END: cuv_stream_deliver_end(&r->base); break;
     case CW_RESUME_RESET: handle_reset(r, event->number); break;
+    case CW_RESUME_BACKLOG: r->has_backlog = true; break;
     case CW_RESUME_PING: answer_ping(r, event->number); break;
     case CW_RESUME_PONG: handle_pong(r, event->number); break;
     default: break;
@@ -397,6 +428,7 @@ static size_t carrier_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes,
 // Carriers.
 
 static void handle_carrier_loss(resumable *r, int error, bool was_accepted) {
+    r->has_backlog = was_busy(r);
     r->base.carrier = NULL;
     path_monitor_set_carrier(r->watch, NULL);
     drop_timer(r);
@@ -446,29 +478,41 @@ static void attach_carrier(resumable *r, cuv_stream *carrier) {
     cuv_stream_read_start(carrier);
 }
 
-void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier) {
-    resumable *r = resumable_of(stream);
+static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     if (r->is_over) {
-        cuv_resume_refuse(carrier, has_unconfirmed_early(r) ? CW_RESUME_EXPIRED : CW_RESUME_UNKNOWN);
+        int reason = has_unconfirmed_early(r) ? CW_RESUME_EXPIRED : CW_RESUME_UNKNOWN;
+        cuv_resume_refuse(carrier, r->is_completed ? CW_RESUME_ABORTED : reason);
         return;
     }
     cuv_stream *old = r->base.carrier;
+    if (old) r->has_backlog = was_busy(r);
     // Only the end that dials knows whether the old carrier has stalled.
     bool may_work = old && (r->watch ? r->moves : !cuv_yamux_holds_ack(old));
     if (may_work) end_replaced_carrier(old);
     else if (old) resume_abort_carrier(old);
     r->moves = false;
     r->is_large = false;
+    r->is_held = is_shared;
     r->on_large = NULL;
     cw_resume_restart(&r->end);
     yamux_growth_move(&r->growth);
     attach_carrier(r, carrier);
     path_monitor_set_carrier(r->watch, carrier);
     path_monitor_record_sent(r->watch);   // the peer begins each carrier with an ACK
+    // A peer that was never heard is asking whether the connection exists, and expects the ACK first.
+    if (!r->watch && r->was_heard && r->kept.count >= BACKLOG_BYTES) {
+        resume_send_control_frame(carrier, CW_RESUME_BACKLOG, r->kept.count);
+    }
     send_ack(r);
     r->has_told = false;
     if (r->leaves) send_leave_frame(r);
     if (r->is_closed) arm_close_timeout(r);
+}
+
+void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier) { continue_on(resumable_of(stream), carrier, false); }
+
+void cuv_resume_continue_shared(cuv_stream *stream, cuv_stream *carrier) {
+    continue_on(resumable_of(stream), carrier, true);
 }
 
 void cuv_resume_leave(cuv_stream *stream) {
@@ -511,6 +555,7 @@ void cuv_resume_cancel_move(cuv_stream *stream) {
     resumable *r = resumable_of(stream);
     r->moves = false;
     r->is_large = false;
+    release_hold(r);
     if (stream->carrier) send_pending(r, false);
 }
 
@@ -611,6 +656,7 @@ static void free_stream(cuv_stream *stream) {
     const cuv_resume_events *events = r->events;
     void *ctx = r->events_ctx;
     if (has_unconfirmed_early(r) && events->on_early_unconfirmed) events->on_early_unconfirmed(ctx);
+    if (r->is_completed && events->on_completed) events->on_completed(ctx);
     drop_timer(r);
     path_monitor_free(r->watch);
     yamux_window_end(&r->window, &r->growth);

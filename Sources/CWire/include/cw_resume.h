@@ -24,6 +24,7 @@ enum {
     CW_RESUME_LEAVE = 7,    ///< no value: the sender is about to end, and this carrier is its last one
     CW_RESUME_DISCARD = 8,  ///< value: a stream of the yamux session in these bytes, to be reset before they are read
     CW_RESUME_EARLY = 9,    ///< value: a copy of the stream's first bytes; DATA repeats them, and they are read once
+    CW_RESUME_BACKLOG = 10, ///< value: the number of bytes that wait for the peer's first ACK on this carrier
 };
 
 /// Reasons of a reset.
