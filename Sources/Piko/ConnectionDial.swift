@@ -9,14 +9,18 @@ struct ConnectionDial: Sendable {
     private typealias Waiter = CheckedContinuation<StreamBridge, any Error>
 
     private enum Stage {
-        case dialling(EndpointConnector, Waiter)
+        case dialling(EndpointSession)
         /// The task was cancelled, perhaps before the dial began.
         case cancelled
     }
 
     private let stage: LoopBound<Stage>
+    private let pool: LoopBound<EndpointConnectionPool>
 
-    init(on loop: EventLoop) { stage = LoopBound(on: loop) }
+    init(in pool: LoopBound<EndpointConnectionPool>) {
+        self.pool = pool
+        stage = LoopBound(on: pool.loop)
+    }
 
     /// Call it once. Cancelling the task cancels the dial.
     func run(_ endpoint: String, _ settings: EndpointDial) async throws -> StreamBridge {
@@ -31,26 +35,21 @@ struct ConnectionDial: Sendable {
 
     private func start(_ endpoint: String, _ settings: EndpointDial, _ waiter: Waiter) {
         if case .cancelled = stage.value { return waiter.resume(throwing: CancellationError()) }
-        do throws(DialFailure) {
-            let dial = try EndpointConnector.connect(to: endpoint, settings, on: stage.loop) {
-                stage.value = nil
-                switch $0 {
-                case .success(let socket): waiter.resume(returning: StreamBridge(socket))
-                case .failure(let failure):
-                    waiter.resume(throwing: PikoError(failure, at: settings.server.url.description))
-                }
+        let session: EndpointSession = EndpointSession(
+            to: endpoint, settings: settings, pool: pool.value, on: stage.loop)
+        stage.value = .dialling(session)
+        session.start { result in
+            stage.value = nil
+            switch result {
+            case .success(let socket): waiter.resume(returning: StreamBridge(socket))
+            case .failure(let failure): waiter.resume(throwing: PikoError(failure, at: settings.server.url.description))
+            case nil: waiter.resume(throwing: CancellationError())
             }
-            stage.value = .dialling(dial, waiter)
-        } catch {
-            waiter.resume(throwing: PikoError(error, at: settings.server.url.description))
         }
     }
 
     private func cancel() {
-        if case .dialling(let dial, let waiter) = stage.value {
-            dial.cancel()
-            waiter.resume(throwing: CancellationError())
-        }
+        if case .dialling(let session) = stage.value { session.cancel() }
         stage.value = .cancelled
     }
 }

@@ -109,7 +109,7 @@ public struct Piko: Sendable {
     /// - Throws: ``PikoError``, with ``PikoError/Code/noListener`` if nothing serves the endpoint now, and
     ///   `CancellationError`.
     public func connect(_ endpoint: String) async throws -> PikoConnection {
-        let dial = ConnectionDial(on: try Loops.shared.next())
+        let dial = ConnectionDial(in: access.pool(on: try Loops.shared.next()))
         return PikoConnection(try await dial.run(endpoint, try access.dial()), endpoint: endpoint)
     }
 

@@ -10,6 +10,7 @@ import PikoEngine
 final class PortBridge: Sendable {
     private struct Parts {
         let listener: Listener
+        let pool: EndpointConnectionPool = EndpointConnectionPool()
         var open: [ObjectIdentifier: ForwardedConnection] = [:]
         /// Runs when the last connection has closed after `close`.
         var onEmpty: (() -> Void)?
@@ -50,6 +51,7 @@ final class PortBridge: Sendable {
 
     private func accept(_ client: Connection, _ settings: EndpointDial) {
         let forwarded = ForwardedConnection(client)
+        forwarded.sharedConnections = parts.value?.pool
         parts.value?.open[ObjectIdentifier(forwarded)] = forwarded
         forwarded.start(endpoint, settings) { [self, unowned forwarded] end in
             if case .notReached(let failure) = end {
@@ -65,6 +67,7 @@ final class PortBridge: Sendable {
 
     private func endIfEmpty() {
         guard let onEmpty = parts.value?.onEmpty, parts.value?.open.isEmpty == true else { return }
+        parts.value?.pool.retireAll()
         parts.value = nil
         onEmpty()
     }

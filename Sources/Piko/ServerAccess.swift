@@ -6,6 +6,7 @@ import Logging
 import PikoClient
 import PikoCore
 import PikoEngine
+import Synchronization
 
 /// The URLs, the token and the certificates for one server.
 final class ServerAccess: Sendable {
@@ -18,6 +19,7 @@ final class ServerAccess: Sendable {
     private let token: PikoToken?
     private let options: PikoOptions
     private let certificates: Certificates
+    private let pools: Mutex<[LoopBound<EndpointConnectionPool>]> = Mutex([])
 
     init(upstream: URLText, proxy: URLText, _ token: PikoToken?, _ options: PikoOptions, _ logger: Logger) {
         self.upstream = upstream
@@ -26,6 +28,21 @@ final class ServerAccess: Sendable {
         self.options = options
         self.logger = logger
         certificates = Certificates(options)
+    }
+
+    deinit {
+        for pool in pools.withLock({ $0 }) { pool.postOnce { $0.retireAll() } }
+    }
+
+    /// The connections that the sessions of `connect` share on this loop.
+    func pool(on loop: EventLoop) -> LoopBound<EndpointConnectionPool> {
+        pools.withLock { pools in
+            if let pool = pools.first(where: { $0.loop === loop }) { return pool }
+            let pool: LoopBound<EndpointConnectionPool> = LoopBound(on: loop)
+            loop.post { pool.value = EndpointConnectionPool() }
+            pools.append(pool)
+            return pool
+        }
     }
 
     /// The settings of a listener's tunnels.

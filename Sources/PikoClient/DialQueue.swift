@@ -45,10 +45,7 @@ public final class DialQueue {
     /// - Parameter isShared: the dials are streams of shared connections, which need no TLS handshake.
     public init(on loop: EventLoop, isShared: Bool = false) {
         self.loop = loop
-        limit =
-            isShared
-            ? AdaptiveDialLimit(512...1024, first: 512, slow: .seconds(2))
-            : AdaptiveDialLimit(16...256, first: 16, slow: .seconds(2))
+        limit = isShared ? AdaptiveDialLimit(512...1024, first: 512, slow: .seconds(2)) : .forHandshakes
     }
 
     /// Calls `begin` when it is this dial's turn. `release` must follow, even if the dial is no longer needed.
@@ -89,6 +86,9 @@ public final class DialQueue {
 
 /// An adaptive limit on concurrent dials: a fast dial raises it by one, and a slow dial lowers it by one.
 public struct AdaptiveDialLimit: Sendable {
+    /// For dials with a TCP and a TLS handshake.
+    static let forHandshakes: AdaptiveDialLimit = AdaptiveDialLimit(16...256, first: 16, slow: .seconds(2))
+
     private let bounds: ClosedRange<Int>
     private let slow: TimeAmount
     public private(set) var count: Int

@@ -16,14 +16,13 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     private let client: Connection
-    private var dial: EndpointConnector?
-    /// Continues the connection after an interruption.
-    private var connector: EndpointConnector?
+    private var session: EndpointSession?
+    /// The session, until it is open.
+    private var opening: EndpointSession?
+    private var hasClientSent: Bool = false
     private var relay: (any Relaying)?
-    /// Joins the client and the connection to the endpoint.
-    package var startRelay: (Connection, Connection, _ onEnd: @escaping (RelayEnd) -> Void) -> any Relaying = {
-        Relay.join($0, $1, onEnd: $2)
-    }
+    /// Joins the client and the connection to the endpoint, if the client's request is rewritten; nil for a `Relay`.
+    package var startRelay: ((Connection, Connection, _ onEnd: @escaping (RelayEnd) -> Void) -> any Relaying)?
     private var onEnd: ((End) -> Void)?
     /// How long a client that was not served stays connected. Those of UDP would begin again with their
     /// next packet.
@@ -48,41 +47,46 @@ public final class ForwardedConnection: ConnectionHandler {
     /// The refusal that has kept the connection from resuming. Set before `onEnd` runs.
     public private(set) var denial: DialFailure?
 
+    /// Whether the session is open, also while it waits to resume.
+    package var isOpen: Bool { relay != nil }
+    package var isInterrupted: Bool { session?.isInterrupted == true }
+    /// For early bytes, and to notice a client that gives up.
+    private var readsWhileOpening: Bool { sharedConnections != nil && startRelay == nil }
+
     public init(_ client: Connection) {
         self.client = client
         client.handler = self
     }
 
-    /// Dials the server. Meanwhile the client's bytes stay unread, and a client that disconnects is not
-    /// noticed before the dial has finished or timed out. `onEnd` runs once, perhaps inside this call.
+    /// Opens the session. Meanwhile the client's bytes stay unread. `onEnd` runs once, perhaps inside this call.
     public func start(_ endpoint: String, _ settings: EndpointDial, onEnd: @escaping (End) -> Void) {
         self.onEnd = onEnd
         // Early bytes can reach the service before the relay starts.
         client.resetIfKilled()
 
-        do throws(DialFailure) {
-            dial = try EndpointConnector.connect(
-                to: endpoint, settings, sharing: sharedConnections, sendsEarlyBytes: sendsEarlyBytes, on: client.loop
-            ) { [self] in
-                connector = dial
-                connector?.onResume = onResume
-                connector?.onClamp = onClamp
-                connector?.onInterruption = onInterruption
-                dial = nil
-                switch $0 {
-                case .success(let socket):
-                    if settings.service == .udp {
-                        client.expectDatagramOffer(at: settings.server.proxy == nil ? socket.peerAddress : nil)
-                    }
-                    join(socket)
-                    if hasClientExited { drain(hasClientExited: true) }
-                case .failure(let failure): fail(failure)
+        let session: EndpointSession = EndpointSession(
+            to: endpoint, settings: settings, pool: sharedConnections, sendsEarlyBytes: sendsEarlyBytes,
+            on: client.loop)
+        session.onResume = onResume
+        session.onClamp = onClamp
+        session.onInterruption = onInterruption
+        opening = session
+        session.start { [self] result in
+            self.session = opening.take()
+            switch result {
+            case .success(let socket):
+                if settings.service == .udp {
+                    client.expectDatagramOffer(at: settings.server.proxy == nil ? socket.peerAddress : nil)
                 }
+                join(socket)
+                if hasClientExited { drain(hasClientExited: true) }
+            case .failure(let failure): fail(failure)
+            case nil:
+                client.abort()
+                end(.cancelled)
             }
-            if sendsEarlyBytes { client.startReading() }
-        } catch {
-            fail(error)
         }
+        if opening != nil, readsWhileOpening { client.startReading() }
     }
 
     private func join(_ socket: Connection) {
@@ -91,11 +95,12 @@ public final class ForwardedConnection: ConnectionHandler {
             return end(.cancelled)
         }
         reply?(nil).withUnsafeBytes { _ = client.write($0) }
-        relay = startRelay(client, socket) { [self] result in
+        let onEnd: (RelayEnd) -> Void = { [self] result in
             relay = nil
-            guard let connector else { return end(.closed(result)) }
-            connector.afterFarewell { [self] in end(.closed(result)) }
+            guard let session else { return end(.closed(result)) }
+            session.afterFarewell { [self] in end(.closed(result)) }
         }
+        relay = startRelay?(client, socket, onEnd) ?? Relay.join(client, socket, onEnd: onEnd)
         if let upload, let relay = relay as? Relay { upload.relayDidStart(relay) }
     }
 
@@ -103,8 +108,8 @@ public final class ForwardedConnection: ConnectionHandler {
     /// - Parameter hasClientExited: also ends it as soon as the agent has the client's last bytes.
     public func drain(hasClientExited: Bool = false) {
         self.hasClientExited = hasClientExited
-        connector?.stopResuming()
-        if hasClientExited { connector?.endWithClient() }
+        session?.stopResuming()
+        if hasClientExited { session?.endWithClient() }
     }
 
     private func fail(_ failure: DialFailure) {
@@ -125,32 +130,33 @@ public final class ForwardedConnection: ConnectionHandler {
     private func end(_ end: End) {
         let onEnd = self.onEnd
         self.onEnd = nil
-        denial = connector?.denial
-        connector = nil
+        denial = session?.denial
+        session = nil
         onEnd?(end)
     }
 
     public func abort() {
         upload?.sessionDidFail()
         if let relay { return relay.abort() }
-        dial?.cancel()
-        dial = nil
+        opening?.cancel()
         client.abort()
         end(.cancelled)
     }
 
     public func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
         upload?.clientDidSend()
-        dial?.send(earlyBytes: Array(bytes.prefix(EarlyBytes.maxCount)))
+        hasClientSent = true
+        opening?.send(earlyBytes: Array(bytes.prefix(EarlyBytes.maxCount)))
         if bytes.count >= EarlyBytes.maxCount { connection.stopReading() }
         return 0
     }
 
+    public func connectionDidEnd(_ connection: Connection) {
+        if !hasClientSent { opening?.clientDidEndEmpty() }
+    }
+
     public func connectionDidClose(_ connection: Connection, error: EngineError?) {
-        // The agent may have connected to the service already. It learns of the reset when the dial has finished.
-        guard let dial, !sendsEarlyBytes else { return }
-        dial.cancel()
-        self.dial = nil
-        end(.cancelled)
+        // The agent may have connected to the service already. It learns of the reset when the session is open.
+        if readsWhileOpening { connectionDidEnd(connection) } else { opening?.cancel() }
     }
 }

@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: MIT
+// A yamux session with a node, whose streams are the TCP sessions of one endpoint. Loop-confined.
+
+import PikoCore
+import PikoEngine
+
+final class SharedEndpointConnection: TunnelSessionHandler {
+    /// How long the connection stays open without streams.
+    private static let idleTimeout: TimeAmount = .seconds(50)
+    private static let checkInterval: TimeAmount = .seconds(5)
+    private static let pingInterval: TimeAmount = .milliseconds(2800)
+    private static let pingTimeout: TimeAmount = .seconds(2)
+    /// How long a silent connection stays open. Resumable sessions move elsewhere much earlier; the long timeout lets
+    /// the other sessions survive an outage, as plain TCP would.
+    private static let lostTimeout: TimeAmount = .minutes(10)
+
+    let id: SharedConnectionID
+    /// The TLS context with which the connection was dialled.
+    let tls: TLSContext?
+    private(set) var session: TunnelSession?
+    /// Whether the node has accepted one of its streams.
+    var hasServed: Bool = false
+    private let owner: EndpointConnection
+    private var timer: Timer?
+    private var lastUsed: Deadline
+    private var lastStall: Deadline = .distantPast
+    private var isRetired: Bool = false
+    private var isSilent: Bool = false
+
+    private var now: Deadline { owner.loop.now }
+
+    init(on socket: Connection, tls: TLSContext?, owner: EndpointConnection) throws(EngineError) {
+        self.owner = owner
+        self.tls = tls
+        id = owner.makeID()
+        lastUsed = owner.loop.now
+
+        var settings: TunnelSettings = TunnelSettings(isClient: true)
+        settings.pingInterval = Self.pingInterval
+        settings.pingTimeout = Self.pingTimeout
+        settings.lostTimeout = Self.lostTimeout
+        settings.peerServesLate = true
+        session = try TunnelSession.start(on: socket, settings: settings, handler: self)
+
+        timer = Timer(on: owner.loop) { [unowned self] in closeIfUnused() }
+        timer?.arm(Self.checkInterval)
+    }
+
+    func recordUse() { lastUsed = now }
+
+    /// Closes the connection after its last stream has ended.
+    func retire() {
+        isRetired = true
+        timer?.arm(.zero)
+    }
+
+    /// Notifies all of its sessions of a stall. Idle sessions send no pings, so they would not notice it themselves.
+    func didStall(for silence: TimeAmount) {
+        owner.run { owner.machine.connectionStalled(id, now: now) }
+        // Only once in a ping timeout, because each stalled session calls this method again.
+        guard now >= lastStall + Self.pingTimeout else { return }
+        lastStall = now
+        for session in owner.sessions.values { session.suspect(self, silentFor: silence) }
+    }
+
+    func close() {
+        owner.run { owner.machine.connectionEnded(id, now: now) }
+        timer = nil
+        if isSilent { session?.abort() } else { session?.close() }
+    }
+
+    private func closeIfUnused() {
+        let hasStreams: Bool = session?.streamCount != 0
+        if hasStreams { recordUse() }
+
+        if !hasStreams, isRetired || now - lastUsed >= Self.idleTimeout { return close() }
+        timer?.arm(Self.checkInterval)
+    }
+
+    func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
+        owner.run { owner.machine.connectionEnded(id, now: now) }
+    }
+
+    func session(_ session: TunnelSession, isSilent: Bool) {
+        self.isSilent = isSilent
+        guard isSilent else { return }
+        lastStall = .distantPast
+        didStall(for: Self.pingInterval + Self.pingTimeout)
+    }
+
+    func sessionDidClose(_ session: TunnelSession, error: EngineError?) {
+        self.session = nil
+        timer = nil
+        owner.sharedConnectionDidClose(id)
+    }
+}
