@@ -96,7 +96,7 @@ struct ConfigSurfaceTests {
             below("connect", connect)
             + below("proxy", ["addr", "password", "password_file", "state_dir", "port_range", "max_connections"])
             + ["ports", "log.level", "log.format", "log.subsystems", "engine.loops", "grace_period"]
-            + ["amplification_limits"]
+            + ["server.enabled", "server.bind_addr", "amplification_limits"]
         #expect(ForwardConfiguration.keys.map(\.path).sorted() == forward.sorted())
         let bench =
             [

@@ -10,7 +10,7 @@ import PikoRuntime
 final class AgentControl: EndingControl {
     private let signals: ProcessSignals
     let statusServer: StatusServer
-    private let port: HTTPServer
+    let port: MetricsPort
     /// nil if the agent has no configuration file.
     var switchWatcher: SwitchFileWatcher?
     var features: [any AgentFeature] = []
@@ -32,9 +32,8 @@ final class AgentControl: EndingControl {
             let listeners = parts.flatMap(\.listeners).sorted { $0.lexicographicallyPrecedes($1) }.joined()
             return parts.prefix(1).flatMap(\.connect.statusLines) + listeners
         }
-        let pages = AgentPages(loops: loops, loop: loop, log: log)
-        port = HTTPServer(loop: loop)
-        pages.addRoutes(to: port)
+        let pages = AgentPages(loops: loops, loop: loop)
+        port = MetricsPort(pages: pages, log: log, on: loop)
         pages.control = self
         ListenerSwitchReport.registerHandler(on: statusServer, from: loops, file: switchFile) { [weak self] in
             self?.switchWatcher?.poll()
@@ -42,9 +41,6 @@ final class AgentControl: EndingControl {
     }
 
     deinit { for release in releases { release() } }
-
-    /// Serves `/metrics` at this address.
-    func listen(at address: SocketAddress) throws(EngineError) { try port.listen(at: address) }
 
     /// Stops handling signals and closes the ports.
     func end() {

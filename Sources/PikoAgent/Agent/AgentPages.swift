@@ -8,30 +8,19 @@ import PikoProxy
 import PikoRuntime
 
 /// The pages of an agent's port: `/metrics`, `/health` and `/ready`.
-final class AgentPages {
+final class AgentPages: MetricsPortPages {
     private let loops: LoopGroup<AgentLoop>
     private let loop: EventLoop
-    private let log: Log
-    /// The port that serves these pages.
-    private weak var port: HTTPServer?
     weak var control: AgentControl?
 
-    init(loops: LoopGroup<AgentLoop>, loop: EventLoop, log: Log) {
+    init(loops: LoopGroup<AgentLoop>, loop: EventLoop) {
         self.loops = loops
         self.loop = loop
-        self.log = log
-    }
-
-    func addRoutes(to server: HTTPServer) {
-        port = server
-        server.add(RoutePattern([.get, .head], path: ["health"])) { $1.respond(.text(200)) }
-        server.add(RoutePattern([.get, .head], path: ["ready"])) { [self] in answerReady($1.respond) }
-        server.add(RoutePattern([.get, .head], path: ["metrics"])) { [self] in answerMetrics($1.respond) }
     }
 
     /// Answers 200 if every listener has a tunnel, and 503 otherwise. A Service of Kubernetes that the server refuses
     /// does not count while others are accepted: one mistake must not stop an update of all agents.
-    private func answerReady(_ answer: @escaping (HTTPResponse) -> Void) {
+    func answerReady(_ answer: @escaping (HTTPResponse) -> Void) {
         let services = control?.listeners
         guard services?.isReady != false else { return answer(.error(503, message: "the services are not known yet")) }
         LoopQuery.start(from: loops, to: loop) {
@@ -48,15 +37,15 @@ final class AgentPages {
         }
     }
 
-    private func answerMetrics(_ answer: @escaping (HTTPResponse) -> Void) {
+    func collectMetrics(_ completion: @escaping (PrometheusText) -> Void) {
         LoopQuery.start(from: loops, to: loop) {
             ($0.metrics.mapValues(\.snapshot), $0.faults)
         } completion: { [self] parts in
-            answer(HTTPResponse(contentType: PrometheusText.contentType, body: Array(page(parts).utf8)))
+            completion(page(parts))
         }
     }
 
-    private func page(_ parts: [([String: ProxySnapshot], AgentFaults)]) -> String {
+    private func page(_ parts: [([String: ProxySnapshot], AgentFaults)]) -> PrometheusText {
         var sum: [String: ProxySnapshot] = [:]
         for (snapshots, _) in parts {
             for (endpoint, snapshot) in snapshots { sum[endpoint, default: ProxySnapshot()].add(snapshot) }
@@ -67,12 +56,6 @@ final class AgentPages {
             prefix: "piko_agent")
         // All loops share these counters.
         page.add(parts.first?.1.all ?? [])
-        if let port {
-            page.add([port.refused])
-            page.add(exhaustedDescriptors: port.exhausted)
-        }
-        page.add(droppedLines: log.dropped)
-        page.addProcess()
-        return page.text
+        return page
     }
 }

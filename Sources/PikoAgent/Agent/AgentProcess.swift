@@ -60,7 +60,7 @@ package final class AgentProcess {
                 occupy(loops, tls)
                 watchSwitch(control, loops)
                 _ = control.sync { $0.statusServer.listen(log: log) }
-                listen(control)
+                MetricsPort.listen(configuration.server, on: control, log: log) { $0.port }
                 guard awaitCredential(control, loops) else { return }
                 log.write(.info, .agentStarted) {
                     $0.add("listeners", configuration.listeners.count)
@@ -147,18 +147,6 @@ package final class AgentProcess {
                 status.recordDisconnected([], onLoop: -1)
             }
             $0.listeners?.start()
-        }
-    }
-
-    /// An address that is already in use does not stop the agent, because the tunnels matter more than this port.
-    private func listen(_ control: LoopBound<AgentControl>) {
-        guard configuration.server.enabled else { return }
-        do throws(BindFailure) {
-            try Binding.listen(at: configuration.server.bindAddr, key: "server.bind_addr", on: control) {
-                control, address throws(EngineError) in try control.listen(at: address)
-            }
-        } catch {
-            log.warn("cannot serve metrics and health checks") { $0.add("error", error.description) }
         }
     }
 

@@ -14,6 +14,7 @@ final class ForwardControl: EndingControl {
     private var signals: ProcessSignals?
     let statusServer: StatusServer
     private let reminder: TokenExpiryReminder
+    let port: MetricsPort
     /// The command's process; nil unless it is running.
     private var child: ChildProcess?
 
@@ -28,6 +29,7 @@ final class ForwardControl: EndingControl {
             UnverifiedToken(of: configuration.connect), loops: loops, log: shared.log.named("forward"), on: loop)
         statusServer = StatusServer(
             shared.status, from: loops, on: loop, ask: { $0.status }, details: ForwardStatusSnapshot.statusLines)
+        port = MetricsPort(pages: ForwardPages(loops: loops, loop: loop, shared: shared), log: shared.log, on: loop)
         signals = try ProcessSignals(watchedSignals, on: loop) { [unowned self] in handleSignal($0) }
     }
 
@@ -104,6 +106,7 @@ final class ForwardControl: EndingControl {
     func end() {
         statusServer.stop()
         reminder.stop()
+        port.stop()
         signals?.end()
     }
 }

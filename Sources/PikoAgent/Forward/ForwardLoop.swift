@@ -27,7 +27,10 @@ final class ForwardLoop: EndingLoop {
     private var onReachable: (() -> Void)?
     /// Time until a server that was not reached is asked again, for `piko forward status`.
     private static let pause: TimeAmount = .seconds(10)
+    /// What a proxy, which may have no ports, can ask about: the route of its last client.
+    private var lastRoute: ForwardPortConfiguration?
     private var nextProbe: Timer?
+    private var lastInterruption: Deadline = .distantPast
     private var isStopping = false
     /// On the first loop of `piko forward proxy`.
     var proxy: ForwardProxy?
@@ -49,6 +52,10 @@ final class ForwardLoop: EndingLoop {
     }
 
     var status: ForwardStatusSnapshot { ForwardStatusSnapshot(connect: configuration.connect, ports: ports) }
+
+    var sessionCounts: (open: Int, interrupted: Int) {
+        (forwarded.values.count(where: \.isOpen), forwarded.values.count(where: \.isInterrupted))
+    }
 
     func add(_ port: LocalPort, as id: Int) { ports[id] = port }
 
@@ -113,6 +120,13 @@ final class ForwardLoop: EndingLoop {
         }
         guard probe == nil else { return }
         if onReachable != nil, configuration.sharesConnections { connectForCommand() } else { probeNext() }
+    }
+
+    /// Checks whether the server is back, unless a check is running.
+    func probeAgain() {
+        guard probe == nil, onReachable == nil, !isStopping else { return }
+        if unprobed.isEmpty, let port = configuration.ports.first ?? lastRoute { unprobed = [port] }
+        probeNext(isRepeated: true)
     }
 
     /// A command connects next, so the check of its port opens the shared connection.
@@ -212,6 +226,9 @@ final class ForwardLoop: EndingLoop {
         _ client: Connection, at port: LocalPort, to route: EndpointNetworkTarget,
         prepare: (ForwardedConnection) -> Void
     ) {
+        lastRoute = ForwardPortConfiguration()
+        lastRoute?.endpointID = route.endpoint
+        lastRoute?.target = route.target
         accept(client, at: port, route: route, prepare: prepare)
     }
 
@@ -253,9 +270,10 @@ final class ForwardLoop: EndingLoop {
 
     private func logInterruptions(of forwarded: ForwardedConnection, to endpoint: String) {
         var wasReported = false
-        forwarded.onInterruption = { [log, shared, hints] failure in
+        forwarded.onInterruption = { [unowned self, log, shared, hints] failure in
             wasReported = true
-            if let failure, !failure.isOfEndpoint {
+            // The sessions of a pool report the same failure in one turn.
+            if let failure, !failure.isOfEndpoint, exchange(&lastInterruption, with: loop.now) != loop.now {
                 shared.status.record(failure, of: endpoint, hint: hints.describeInterruption(failure).hint)
             }
             log.writeRateLimited(.warn, .connectionInterrupted) {
@@ -271,6 +289,7 @@ final class ForwardLoop: EndingLoop {
         forwarded.onClamp = { [log, url = configuration.connect.url] in log.warnOfMSSClamp(to: url) }
         forwarded.onResume = { [log, shared, isAttached = configuration.isAttached] pause in
             shared.didReachEndpoint(endpoint)
+            shared.counters.resumptions.increment()
             // A user who has seen the warning above must also see its end.
             log.write(wasReported && isAttached ? .warn : .info, .connectionResumed) {
                 $0.add("endpoint_id", endpoint)
@@ -304,7 +323,8 @@ final class ForwardLoop: EndingLoop {
         switch end {
         case .closed(let end):
             let isLost = end.error?.isOfInterruption ?? false
-            shared.didReachEndpoint(endpoint)
+            if isLost { shared.counters.count(.lost) }
+            if end.error != .interrupted { shared.didReachEndpoint(endpoint) }
             log.write(isLost ? .warn : log.isForPeople ? .info : .debug, .connectionEnded) {
                 $0.add("endpoint_id", endpoint)
                 if let target { $0.add("target", target.description) }
@@ -318,7 +338,9 @@ final class ForwardLoop: EndingLoop {
                     $0.add("hint", hint)
                 }
             }
-        case .notReached(let failure): report(failure, of: endpoint, .warn, target: target)
+        case .notReached(let failure):
+            shared.counters.count(failure.isOfEndpoint ? .endpoint : .server)
+            report(failure, of: endpoint, .warn, target: target)
         case .cancelled: break
         }
     }

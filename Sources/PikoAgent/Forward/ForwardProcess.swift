@@ -44,6 +44,7 @@ public final class ForwardProcess {
                 let opened = try ports.reconcileOpenPorts(with: configuration.ports)
                 try ForwardProxy.start(configuration, on: loops.members[0], shared: shared)
                 start(opened, loops, control)
+                MetricsPort.listen(configuration.server, on: control, log: log) { $0.port }
             } reload: { _ in
                 live.reload { plan throws(ConfigurationError) in try reload(plan.configuration, ports, loops) }
             } drain: { _ in

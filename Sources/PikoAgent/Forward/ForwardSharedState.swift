@@ -13,6 +13,7 @@ final class ForwardSharedState: Sendable {
     let mainThread = MainThread()
     let status = ProcessStatus(of: .forward)
     let affinity = AgentAffinity()
+    let counters: ForwardCounters = ForwardCounters()
     /// Whether any client has connected to a local port.
     private let hasAccepted = Atomic(false)
     /// Whether the command was started.

@@ -105,9 +105,9 @@ extension AgentConfiguration {
         ]
     }
 
-    private static var serverKeys: [ConfigurationKey<AgentServerConfiguration>] {
+    static var serverKeys: [ConfigurationKey<AgentServerConfiguration>] {
         [
-            .init("enabled", \.enabled, .boolean, "Serve /metrics, /health and /ready of this agent."),
+            .init("enabled", \.enabled, .boolean, "Serve /metrics, /health and /ready of this process."),
             ConfigurationKey(
                 "bind_addr", \.bindAddr, .address(5000),
                 "Address for metrics and health checks. Without a host: all interfaces."

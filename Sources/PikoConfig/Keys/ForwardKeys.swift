@@ -16,6 +16,7 @@ extension ForwardConfiguration {
             """)
         return connectKeys.under("connect", \.connect)
             + ForwardProxyConfiguration.keys.under("proxy", \.proxy)
+            + AgentConfiguration.serverKeys.under("server", \.server)
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT exits immediately"), limits, ports.live()]

@@ -15,6 +15,7 @@ public struct ForwardConfiguration: Equatable, Sendable {
     /// Limits the replies on UDP ports that other machines can reach.
     public var amplificationLimits = true
     public var connect = ForwardConnectConfiguration()
+    public var server: AgentServerConfiguration = AgentServerConfiguration()
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()
     /// How long open connections may continue after SIGTERM.

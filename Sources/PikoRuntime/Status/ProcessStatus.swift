@@ -34,7 +34,7 @@ public final class ProcessStatus: Sendable {
 
     var failureLines: [String] { failure.withLock { $0.lines } }
 
-    var text: String {
+    package var text: String {
         let byLoop = missing.withLock { $0 }
         if byLoop.isEmpty { return "starting" }
         let all = byLoop.values.joined().sorted()
