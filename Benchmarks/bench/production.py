@@ -142,13 +142,18 @@ class Production:
     def forward_flags(self) -> list[str]:
         return self._connect(self.entry.proxy, self.client_token)
 
+    def forward(self, endpoint: str, server_port: int, prefix: Sequence[str] = ()) -> tuple[Any, int]:
+        """Returns the process and its port."""
+        (port,) = free_ports(1)
+        process = piko(self.stage, f"forward-{endpoint}", "forward", "tcp", f"{HOME}:{port}", endpoint,
+                       *self._connect(server_port, self.client_token), prefix=prefix, level="info")
+        wait_listener(self.stage, port, prefix)
+        return process, port
+
     def tcp_chain(self, endpoint: str, service: int, site: Sequence[str] = (), laptop: Sequence[str] = ()) -> Chain:
         """forward → entry node → node with the tunnel ← agent. `site` and `laptop` enter their namespaces."""
         agent = self.agent("tcp", endpoint, service, site)
-        (port,) = free_ports(1)
-        forward = piko(self.stage, f"forward-{endpoint}", "forward", "tcp", f"{HOME}:{port}", endpoint,
-                       *self.forward_flags, prefix=laptop, level="info")
-        wait_listener(self.stage, port, laptop)
+        forward, port = self.forward(endpoint, self.entry.proxy, laptop)
         return Chain("piko", port, [forward, self.entry.process, self.holder.process, agent])
 
 

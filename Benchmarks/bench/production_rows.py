@@ -22,15 +22,16 @@ from typing import Any
 from . import load
 from .figure import Figure
 from .link import NODE, SITE, Link, Network, network, together, within
-from .process import BenchError, Stage, status_kib
+from .process import BenchError, Stage, cpu_seconds, free_ports, status_kib
 from .production import HOME, TENANT, Postgres, Production, ssh_chain, until
 from .shielded import nginx_hop
-from .subjects import MEBIBYTE, PIKO, Chain, http_service
+from .subjects import HAPROXY, MEBIBYTE, PIKO, Chain, http_service
 from .wan_load import Service, Target, busy
 
 DATABASE, WEB = f"{TENANT}-db", f"{TENANT}-web"
 FAR = Link(100)
 POOL, SESSIONS, DOWNLOADS, DOWNLOAD_BYTES = 20, 2000, 40, 8 * MEBIBYTE
+LARGE_POOL, OUTAGE_SECONDS = 1000, 4
 ENDPOINTS_OF_TENANT = 5
 # The first message of a PostgreSQL client, which asks for TLS.
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
@@ -192,14 +193,18 @@ def wakeups(process: Any) -> int:
     return sum(int(count) for text in texts for count in re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", text))
 
 
+def request(client: socket.socket) -> None:
+    client.sendall(b"GET / HTTP/1.1\r\nHost: any\r\n\r\n")
+    if not client.recv(1000).endswith(b"Hello World!"):
+        raise BenchError("a session got no answer")
+
+
 def open_sessions(stack: ExitStack, port: int, count: int) -> list[socket.socket]:
     """Each has made one request."""
 
     def session(_: int) -> socket.socket:
         client = stack.enter_context(socket.create_connection((HOME, port), 30))
-        client.sendall(b"GET / HTTP/1.1\r\nHost: any\r\n\r\n")
-        if not client.recv(1000).endswith(b"Hello World!"):
-            raise BenchError("a session got no answer")
+        request(client)
         return client
 
     with ThreadPoolExecutor(8) as threads:
@@ -222,6 +227,40 @@ def session_memory(plan: Any) -> list[Figure]:
         time.sleep(8)
         grown = anonymous_kib(chain.hops) - before
     return [Figure("production-sessions", work, "KiB", 25, True, grown / SESSIONS, compares=False)]
+
+
+def recovery(plan: Any) -> list[Figure]:
+    work = f"{LARGE_POOL:,} sessions resume after {OUTAGE_SECONDS} s without the ingress"
+    cpu = Figure("production-recovery", work + ", vs. opening them: CPU of the forward", "ms", 2, True)
+    pause = Figure("production-recovery", work + ": time until all have an answer", "s", 2, True, compares=False)
+    raise_descriptor_limit()
+    rounds = []
+    with Stage() as stage:
+        production = Production(stage)
+        production.agent("tcp", DATABASE, http_service(stage))
+        (front,) = free_ports(1)
+        config = stage.write("ingress.cfg", HAPROXY.format(port=front, to=production.entry.proxy))
+        start_ingress = partial(stage.start, "ingress", "haproxy", "-db", "-q", "-f", config)
+        ingress = start_ingress()
+        stage.wait_port(front)
+        forward, port = production.forward(DATABASE, front)
+
+        for _ in range(plan.rounds):
+            time.sleep(2)  # the previous sessions close
+            with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
+                before = cpu_seconds([forward])
+                pool = open_sessions(stack, port, LARGE_POOL)
+                opened = cpu_seconds([forward])
+                stage.stop(ingress)
+                time.sleep(OUTAGE_SECONDS)
+                ingress, start = start_ingress(), time.monotonic()
+                list(threads.map(request, pool))
+                rounds.append((opened - before, cpu_seconds([forward]) - opened, time.monotonic() - start))
+
+    cpu.yardstick = statistics.median(opening * 1e3 for opening, _, _ in rounds)
+    cpu.set_rounds(resuming * 1e3 for _, resuming, _ in rounds)
+    pause.set_rounds(seconds for _, _, seconds in rounds)
+    return [cpu, pause]
 
 
 def download(client: socket.socket) -> None:
@@ -317,6 +356,7 @@ def rows(alternate: Any, fill: Any) -> dict[str, Callable[[Any], list[Figure]]]:
         "connect": partial(new_connections, alternate, fill),
         "http": partial(small_requests, alternate, fill),
         "sessions": session_memory,
+        "recovery": recovery,
         "idle": at_rest,
         "tenants": tenants,
     }
