@@ -15,8 +15,7 @@ pytestmark = [pytest.mark.namespaces, pytest.mark.timeout(300)]
 def test_a_rolling_restart_under_mixed_load_loses_nothing(deployment, result):
     deployment = deployment(grace=3)
     # A download that reaches a node just after its signal must finish within the grace period, even on a busy machine.
-    # A client's timeout is a limit for pauses too, which reach 10 s beside a compiler and nine other tests.
-    workload = Workload(deployment, download=256 << 10, timeout=25)
+    workload = Workload(deployment, download=256 << 10)
     rolling_restart(deployment)
     outcome = workload.finish()
     result.update(outcome.figures)

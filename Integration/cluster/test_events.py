@@ -22,6 +22,8 @@ from .reference.workload import RESUMABLE, Workload
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.namespaces, pytest.mark.timeout(600)]
 
 WEB_STREAMS = ("websocket", "events")
+# The idle PostgreSQL sessions of the laptop.
+POOL = 200
 
 
 @dataclass
@@ -124,7 +126,7 @@ def test_event(deployment, result, name, ingress):
     if ingress == "nginx":
         row = replace(row, **BEHIND_NGINX.get(name, {}))
     deployment = deployment(supervisor=row.supervisor, grace=row.grace, ingress=ingress)
-    workload = Workload(deployment)
+    workload = Workload(deployment, pool=POOL)
     faults = []
     for _ in range(2):
         eventually(deployment.lanes, 60, "a lane for the download")
@@ -161,7 +163,7 @@ def test_requests_survive_a_cut_tunnel(deployment, result, name):
         deployment.agent.restart()
         deployment.settle()
 
-    workload = Workload(deployment)
+    workload = Workload(deployment, pool=POOL)
     node, flags = deployment.nodes[-1].address("proxy"), ("--name", f"web.{DOMAIN}", "--token", workload.token)
     workload.load("direct", node, 8, 5, *flags)
     workload.stream("direct websocket", node, "websocket", 4, 0.1, *flags)

@@ -111,7 +111,7 @@ def postgres_tools():
 class Postgres(Process):
     """User `postgres`, no password, database `postgres`. With a certificate in `identity`, it also speaks TLS."""
 
-    def __init__(self, directory, identity=None):
+    def __init__(self, directory, identity=None, max_connections=100):
         user, tools = plain_user("postgres"), postgres_tools()
         base = self.base = owned(user)
         data = base / "data"
@@ -139,7 +139,7 @@ class Postgres(Process):
             "-c",
             "fsync=off",
             "-c",
-            "max_connections=100",
+            f"max_connections={max_connections}",
         ]
         if identity:
             for source, name in ((identity.cert, "server.crt"), (identity.key, "server.key")):

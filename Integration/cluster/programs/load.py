@@ -18,6 +18,7 @@ from lines import Lines
 from payloads import DOWNLOAD
 from route import Route
 
+TIMEOUT = 10.0
 KINDS = ["get-kept", "post-kept", "get-fresh", "post-fresh"]
 
 
@@ -28,9 +29,9 @@ class Failed(Exception):
 class Connection:
     """One connection; `used` counts its finished requests."""
 
-    def __init__(self, route, timeout):
+    def __init__(self, route):
         try:
-            self.sock = route.connect(timeout)
+            self.sock = route.connect(TIMEOUT)
         except TimeoutError:
             raise Failed("dial-timeout")
         except OSError as error:
@@ -75,7 +76,6 @@ class Connection:
 class Worker:
     def __init__(self, options, number, out):
         self.route = Route(options)
-        self.timeout = options.timeout
         self.target = f"Host: {options.name}" if options.name else f"Host: a\r\nx-piko-endpoint: {options.endpoint}"
         self.download = options.download
         self.token = f"x-piko-authorization: Bearer {options.token}\r\n" if options.token else ""
@@ -106,7 +106,7 @@ class Worker:
         if self.connection and ("fresh" in self.kind or self.connection.is_over()):
             self.drop()
         if not self.connection:
-            self.connection = Connection(self.route, self.timeout)
+            self.connection = Connection(self.route)
         status, head, body = self.connection.exchange(self.request(name))
         if b"connection: close" in head:
             self.drop()
@@ -137,7 +137,6 @@ def main():
     parser.add_argument("--rate", type=float, default=40, help="requests a second of each worker, at most")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--download", type=int, metavar="BYTES")
-    parser.add_argument("--timeout", type=float, default=10.0)
     options = parser.parse_args()
     sys.setswitchinterval(0.001)
     stop = threading.Event()
@@ -150,7 +149,7 @@ def main():
         [thread.start() for thread in threads]
         while not stop.wait(0.2):
             pass
-        [thread.join(2 * options.timeout) for thread in threads]
+        [thread.join(2 * TIMEOUT) for thread in threads]
 
 
 main()

@@ -149,7 +149,7 @@ class Deployment:
         with site.entered():
             self.proxy = Tinyproxy(site.directory, prefix=site.prefix)
             self.cleanup.callback(self.proxy.kill)
-            database = self.database = Postgres(site.directory)
+            database = self.database = Postgres(site.directory, max_connections=450)
             self.cleanup.callback(database.kill)
         tcp = {"db-orders": database.addr, "api": site.service.web, "echo": site.service.echo}
         listeners = [{"endpoint_id": name, "addr": addr, "protocol": "tcp"} for name, addr in tcp.items()]

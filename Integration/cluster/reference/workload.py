@@ -133,9 +133,8 @@ class Outcome:
 class Workload:
     """Runs from its creation until `finish`."""
 
-    def __init__(self, deployment, download=1 << 20, timeout=10):
+    def __init__(self, deployment, download=1 << 20, pool=8):
         self.deployment = deployment
-        self.timeout = timeout
         self.loads, self.streams = {}, {}
         self.watchers = deployment.cleanup.enter_context(contextlib.ExitStack())
         self.intruder = self.watchers.enter_context(Intruder(deployment))
@@ -152,7 +151,7 @@ class Workload:
             self.stream("events", INGRESS, "events", 2, 0, *self.https(device))
             self.stream("tcp", PORTS["echo"], "tcp", 8, 0.2)
             self.stream("postgres", PORTS["db-orders"], "postgres", 2, 0.1)
-            self.stream("idle pool", PORTS["db-orders"], "postgres", 8, 86_400)
+            self.stream("idle pool", PORTS["db-orders"], "postgres", pool, 86_400)
             self.stream("udp", PORTS["udp"], "udp", 2, 0.1)
         self.begin = time.monotonic()
 
@@ -160,7 +159,6 @@ class Workload:
         return ["--name", f"{endpoint}.{DOMAIN}", "--roots", self.deployment.roots, "--token", self.token]
 
     def load(self, name, address, workers, rate, *flags):
-        flags = [f"--timeout={self.timeout}", *flags]
         self.loads[name] = Load(self.deployment.directory, address, "api", workers, rate, name=name, flags=flags)
         self.deployment.cleanup.callback(self.loads[name].kill)
 
