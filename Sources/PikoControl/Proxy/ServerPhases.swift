@@ -125,10 +125,9 @@ final class ServerPhases: RequestPhases {
         return server.forwardConnections.openSharedConnection(for: client, head: head, exposure: exposure(to: client))
     }
 
-    /// Whether an agent has connected to the bare name of `domain`.
+    /// Whether an agent has connected to the bare name of `domain`, or of one of `proxy.domains`.
     private func opensTunnel(_ head: RequestHead, _ client: ClientConnection) -> Bool {
-        guard client.request.resolution.site.loginRole == .home, client.proxy.settings.takesAgents,
-            client.kind == .direct,
+        guard client.request.resolution.site.acceptsAgents, client.proxy.settings.takesAgents, client.kind == .direct,
             head.pathAndQuery.starts(with: "/piko/v1/".utf8)
         else { return false }
         let isRedirected = client.lacksTLS && client.proxy.settings.redirectsToTLS

@@ -15,6 +15,9 @@ public struct ServedHosts: Sendable, Equatable {
         }
     }
 
+    /// Whether a host name in lower case is one of the domains itself, and not a subdomain.
+    public func isBareName(_ name: String) -> Bool { domains.contains(name) }
+
     /// Whether the port accepts this value of a Host field. Addresses and names without a dot are always accepted,
     /// because no other site can use them.
     public func contains(_ host: UnsafeRawBufferPointer) -> Bool {

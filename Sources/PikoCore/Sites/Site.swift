@@ -28,6 +28,8 @@ public final class Site: Sendable {
     public let isForeign: Bool
     /// The host name is a custom domain. Peers may not know it, so forwarded requests name the endpoint.
     public let isConfigured: Bool
+    /// The host name is one of `proxy.domains` itself, and no custom domain.
+    private let isBareDomain: Bool
     /// The Host and `x-piko-endpoint` as sent, and the `SiteTable` version that resolved them; nil if the site must not
     /// be cached.
     private let source: (names: RequestRoutingHeaders.OwnedCopy, version: UInt64)?
@@ -47,7 +49,7 @@ public final class Site: Sendable {
     ///   - access: nil denies all clients.
     public init(
         endpoint: String?, host: String = "", place: LoginRole = .elsewhere, hasField: Bool = false,
-        isForeign: Bool = false, isConfigured: Bool = false, ownsHost: Bool = false,
+        isForeign: Bool = false, isConfigured: Bool = false, ownsHost: Bool = false, isBareDomain: Bool = false,
         source: (names: RequestRoutingHeaders.OwnedCopy, version: UInt64)? = nil, parts: [String] = [],
         access: AccessRules? = nil
     ) {
@@ -59,12 +61,13 @@ public final class Site: Sendable {
         self.isForeign = isForeign
         self.isConfigured = isConfigured
         self.ownsHost = ownsHost
+        self.isBareDomain = isBareDomain
         self.source = source
 
         self.parts = parts.map {
             Site(
                 endpoint: $0, host: host, place: place, hasField: hasField, isForeign: isForeign,
-                isConfigured: isConfigured, access: access)
+                isConfigured: isConfigured, isBareDomain: isBareDomain, access: access)
         }
         routeIndex = parts.count < RouteIndex.minRoutes ? nil : RouteIndex(self.parts.map(\.rules.route))
         rules = EndpointRules(for: endpoint ?? "", by: access)
@@ -109,6 +112,9 @@ public final class Site: Sendable {
 
     /// Web pages can send `x-piko-endpoint`, so a request with that header cannot use a login.
     public var loginRole: LoginRole { hasField ? .elsewhere : hostRole }
+
+    /// Whether agents may dial this host name, on a server with `domain`.
+    public var acceptsAgents: Bool { !hasField && (hostRole == .home || isBareDomain) }
 
     /// The first label of the host name, if it accepts logins.
     /// - Parameter isSettled: another node has admitted the login, and may have added `x-piko-endpoint` itself.

@@ -105,6 +105,7 @@ public struct SiteTable: Sendable {
             Site(
                 endpoint: endpoint, host: host, place: place, hasField: names.endpoint != nil, isForeign: isForeign,
                 isConfigured: isConfigured, ownsHost: configured != nil && endpoint == configured,
+                isBareDomain: configured == nil && domains?.isBareName(host) == true,
                 source: isSettled ? (RequestRoutingHeaders.OwnedCopy(names), version) : nil,
                 parts: endpoint.map { parts.routes(of: $0, host: label) } ?? [], access: access)
         }
