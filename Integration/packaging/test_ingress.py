@@ -21,7 +21,7 @@ from websockets.sync.server import serve
 
 from cluster.place import Namespaces, run
 from harness.blackhole import drop_packets, unresponsive
-from harness.piko import ROOT, listening
+from harness.piko import ROOT, binary, listening
 from harness.ports import free_port
 from harness.process import PikoProcess, Process
 from harness.usage import eventually
@@ -173,6 +173,39 @@ def test_the_heartbeats_for_a_slow_service_reach_the_forward(start, piko, author
         with unresponsive(service.listener, 6.5):
             assert subprocess.check_output(["curl", "-sS", "--max-time", "30", forward.addr]) == b"hello"
         assert sum(line["msg"] == "session started" for line in agent.lines()) == 1
+    finally:
+        piko.stop()
+        ingress.end(signal.SIGTERM)
+
+
+@pytest.mark.slow
+def test_one_backend_with_the_settings_of_the_manual_serves_everything(piko, authority, site, tmp_path):
+    def token(kind):
+        command = [binary(), "token", kind, "*", "--secret-file", tmp_path / "secret"]
+        return subprocess.check_output(command, text=True).strip()
+
+    page = (ROOT / "docs/operations/load-balancers.md").read_text()
+    settings = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]
+    (tmp_path / "server.yaml").write_text(settings.replace("piko.example.com", "piko.localhost").replace("/etc/piko", str(tmp_path)))
+    (tmp_path / "secret").write_text(os.urandom(32).hex())
+    node, port = piko.server("--config.path", tmp_path / "server.yaml"), free_port()
+    identity = authority.identity("DNS:piko.localhost,DNS:web.piko.localhost")
+    (tmp_path / "bundle.pem").write_text("".join(pathlib.Path(part).read_text() for part in (identity.cert, identity.key)))
+    (tmp_path / "haproxy.cfg").write_text(
+        f"listen piko\n mode http\n bind 127.0.0.1:{port} ssl crt {tmp_path}/bundle.pem\n option log-health-checks\n"
+        f" option httpchk GET /_piko/ready\n server one {node.proxy} check\n")
+    ingress = Process(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"], tmp_path, "haproxy")
+    try:
+        eventually(lambda: "Layer7 check passed" in ingress.log)
+        url, flags = f"https://piko.localhost:{port}", ["--connect.tls.root-cas", authority.roots, "--connect.token"]
+        for kind, endpoint in (("http", "web"), ("tcp", "raw")):
+            agent = piko.agent(kind, url, endpoint, site, *flags, token("agent"))
+            agent.wait_line(lambda line: line["msg"] == "connected to server")
+
+        get = ["curl", "-sS", "--max-time", "10", "--cacert", authority.roots]
+        bearer = f"Authorization: Bearer {token('client')}"
+        assert subprocess.check_output([*get, "-H", bearer, f"https://web.piko.localhost:{port}/"]) == b"hello"
+        assert subprocess.check_output([*get, piko.forward(url, "raw", *flags, token("client")).addr]) == b"hello"
     finally:
         piko.stop()
         ingress.end(signal.SIGTERM)

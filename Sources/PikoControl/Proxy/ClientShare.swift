@@ -41,7 +41,7 @@ extension ServerPhases {
             client.isShed = true
             return .nowhere(.fairShare)
         case .session: _ = node.share.admit(overdraft, to: nil)
-        case .nowhere: client.isShed = true
+        case .nowhere, .probe: client.isShed = true
         case .tunnel: break
         }
         return destination

@@ -97,6 +97,9 @@ final class ServerPhases: RequestPhases {
         client.request.use(resolution ?? ResolvedRequest(head, at: site))
         guard let server else { return .nowhere(.notFound) }
         if service != nil { return connection(head, client, server) }
+        if ReservedPath.isReadinessProbe(head) {
+            return .probe(isReady: server.node.readiness.isReadyForClients(server.node.tokens))
+        }
         if client.kind == .direct, server.node.verifyRelayedDial(in: head) != nil { return .tunnel }
         let isSession = ReservedPath.isPeerSessionPath(head.pathAndQuery) && client.request.isForwarded
         return isSession ? .session : .nowhere(.notFound)

@@ -105,6 +105,10 @@ final class UpstreamHandshake: ConnectionHandler {
     }
 
     private func didReadHead(_ connection: Connection, _ bytes: UnsafeRawBufferPointer) -> Progress {
+        if ReservedPath.isReadinessProbe(head) {
+            let isReady = server.node.readiness.isReadyForClients(server.node.tokens)
+            return send(.readiness(isReady: isReady), on: connection)
+        }
         if ReservedPath.parseServicePath(head.pathAndQuery) != nil {
             return refuse(connection, .portForAgents)
         }

@@ -55,6 +55,16 @@ public struct ErrorResponse {
         self.text = text
     }
 
+    /// The response to a readiness probe: a status without details.
+    public static func readiness(isReady: Bool) -> ErrorResponse {
+        var response = ErrorResponse(isReady ? 200 : 503, "")
+        response.lines = "cache-control: no-store\r\n"
+        return response
+    }
+
+    /// Whether the response reports an error. Only then does it have an error's body, and count as a failure.
+    public var isError: Bool { status >= 400 && text.utf8CodeUnitCount > 0 }
+
     /// Appends the response. Returns the length of the body in bytes.
     @discardableResult
     public func append(to writer: HeadWriter) -> Int {
@@ -106,7 +116,7 @@ public struct ErrorResponse {
     }
 
     private var body: String {
-        if !document.isEmpty || json.isEmpty && status < 400 { return document }
+        if !document.isEmpty || json.isEmpty && !isError { return document }
         if let page {
             let reason = Self.reason(status)
             let notice = notice ?? ErrorNotice(String(describing: reason), "")

@@ -49,6 +49,12 @@ public enum ReservedPath {
         return false
     }
 
+    /// Whether the request is a load balancer's health check. The upstream port answers it too.
+    public static func isReadinessProbe(_ head: RequestHead) -> Bool {
+        guard head.traits.method == .get || head.traits.method == .head else { return false }
+        return head.pathAndQuery.prefix { $0 != UInt8(ascii: "?") }.elementsEqual("/_piko/ready".utf8)
+    }
+
     public static func isPeerSessionPath(_ target: UnsafeRawBufferPointer) -> Bool {
         target.elementsEqual(nodeSession.utf8)
     }

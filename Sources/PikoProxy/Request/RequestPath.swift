@@ -37,7 +37,8 @@ extension ClientConnection {
         guard let destination = admit(to: wanted, canWait: bytes.copy == nil) else { return 0 }
         headDidEnd()
         request.take(head)
-        let buffered = beginExchange(count, behind: bytes.all.count - count)
+        let isProbe = if case .probe = destination { true } else { false }
+        let buffered = beginExchange(count, behind: bytes.all.count - count, isProbe: isProbe)
         switch destination {
         case .site:
             startRecording(head)
@@ -47,6 +48,10 @@ extension ClientConnection {
             return openSession(head, bytes.all, count + buffered)
         case .tunnel:
             refuse(head, .portForClients)  // a very long head cannot be read again
+            return count + buffered
+        case .probe(let isReady):
+            admission.refusal = .answer(.readiness(isReady: isReady))
+            handle(.refused(.refusedByPolicy))
             return count + buffered
         case .nowhere(let error):
             refuse(head, error)
@@ -83,6 +88,7 @@ extension ClientConnection {
     @inline(__always)
     private func askPolicies(_ destination: Destination, canWait: Bool) -> Destination? {
         if case .session = destination { return destination }
+        if case .probe = destination { return destination }
         // A policy might answer a request that a forward's stream must not make.
         if kind == .forwardStream, case .nowhere = destination { return destination }
         if proxy.edits != nil { proxy.edits = nil }
@@ -100,7 +106,7 @@ extension ClientConnection {
     }
 
     /// Starts the exchange. Returns how many bytes of the body have already arrived and will be buffered.
-    func beginExchange(_ count: Int, behind: Int) -> Int {
+    func beginExchange(_ count: Int, behind: Int, isProbe: Bool = false) -> Int {
         state = .exchange
         let traits = request.traits
         var body = RequestBody.whole
@@ -129,7 +135,7 @@ extension ClientConnection {
         if writeTimeout > .zero { request.deadlines.write = now + writeTimeout }
         if request.tokenEnd < .distantFuture { request.deadlines.token = now + Self.tokenGrace }
         known.beganAt = now
-        if known.requests == 0, !request.isForwarded, request.carries != .udp { proxy.arrivals &+= 1 }
+        if known.requests == 0, !request.isForwarded, request.carries != .udp, !isProbe { proxy.arrivals &+= 1 }
         return buffered
     }
 }
@@ -604,7 +610,7 @@ extension ClientConnection {
             admission.refusal = .pass
         }
         if request.search.hasUsedTunnel { request.tcp?.refusals.increment(String(response.status)) }
-        if response.status >= 400 {
+        if response.isError {
             logFailure(error.source == .client || error == .restarting ? .debug : .warn, response.text, response.cause)
             let reason = response.tokenFault.map { ProxyError($0) } ?? error
             proxy.phases.record(.rejected(reason, status: response.status, text: response.text), of: self)
@@ -629,7 +635,7 @@ extension ClientConnection {
         proxy.phases.explain(&response, of: error, to: self)
         // Other nodes pass such an error on as it is, and make pages for all others themselves.
         let isPassedOn = error == .refusedByPolicy
-        if request.traits.prefersHTML, kind.isExternal || isPassedOn, response.status >= 400 {
+        if request.traits.prefersHTML, kind.isExternal || isPassedOn, response.isError {
             response.page = proxy.settings.errorPage
             response.isPrivate = response.isPrivate || isPassedOn
             // A page that asks for this one must not learn who the person is.

@@ -15,6 +15,8 @@ package enum Destination {
     case forwardConnection
     /// An agent opens a tunnel. It has tokens of its own.
     case tunnel
+    /// A load balancer's health check. It is no client: policies, the access log, metrics and the drain ignore it.
+    case probe(isReady: Bool)
     case nowhere(ProxyError)
 }
 
