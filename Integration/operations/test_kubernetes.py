@@ -90,6 +90,25 @@ def test_an_annotation_overrides_the_protocol_of_the_port(piko: Piko, api: API, 
     assert not node.listeners("other")
 
 
+def test_an_annotation_sets_the_host_header(piko: Piko, api: API, node: Node, web: Service) -> None:
+    def received_host() -> str | None:
+        return web.request().get("host").decode() if fetch(node.proxy, "web").status == 200 else None
+
+    start(piko, api, node)
+    for value, host in (("rewrite", f"web.shop.svc:{port(web)}"), ("wiki.corp", "wiki.corp")):
+        api.apply(service("web", port(web), **{"host-header": value}))
+        eventually(lambda host=host: received_host() == host, what=host)
+
+    api.apply(service("other", port(web), **{"host-header": "a b"}))
+    api.apply(service("database", port(web), protocol="tcp", **{"host-header": "rewrite"}))
+    eventually(lambda: len(api.events) == 2, what="two Events")
+    assert {event["message"] for event in api.events.values()} == {
+        "annotation piko/host-header: expected a host, host:port or rewrite, got a b",
+        "annotation piko/host-header: expected an HTTP port, got tcp",
+    }
+    assert not node.listeners("other") and not node.listeners("database")
+
+
 def test_a_change_cuts_no_other_connection(piko: Piko, api: API, node: Node, web: Service) -> None:
     with Service(reply(body=b"other")) as other:
         api.apply(service("web", port(web)))

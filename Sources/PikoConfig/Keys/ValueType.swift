@@ -238,7 +238,7 @@ extension ValueType<String> {
     static var serverName: Self { .name("TEXT", "a text") { _ in true } }
 
     /// The value of a Host header, or a keyword.
-    static var hostHeader: Self {
+    public static var hostHeader: Self {
         .name("HOST", "a host, host:port or rewrite") { text in
             Array(text.utf8).withUnsafeBytes { HostValue($0) != nil }
         }

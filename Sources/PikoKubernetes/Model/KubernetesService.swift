@@ -52,6 +52,7 @@ struct KubernetesService: Decodable, Equatable, Sendable {
     private static let endpointKey = "piko/endpoint"
     private static let portKey = "piko/port"
     private static let protocolKey = "piko/protocol"
+    private static let hostHeaderKey = "piko/host-header"
 
     let metadata: Metadata
     let spec: Spec
@@ -74,11 +75,29 @@ struct KubernetesService: Decodable, Equatable, Sendable {
                 try Self.applyProtocol(try annotatedProtocol ?? port.appProtocol, to: &listener)
             }
 
+            listener.hostHeader = try hostHeader(for: listener.protocol)
+
             let scheme = listener.protocol == .http ? "http://" : ""
             // Dial the DNS name, because the cluster IP changes if the Service is deleted and created again.
             listener.addr = "\(scheme)\(metadata.name).\(metadata.namespace).svc:\(try portToDial(for: port))"
             return listener
         }
+    }
+
+    /// The listener's `host_header`. In a mesh that routes by `Host`, it confines clients to this Service. So an
+    /// annotation that cannot apply throws, instead of being ignored.
+    private func hostHeader(for service: ServiceProtocol) throws(ExposureError) -> String {
+        guard let text = metadata.annotations?[Self.hostHeaderKey] else { return "" }
+        guard service == .http else {
+            throw ExposureError(
+                text: "annotation \(Self.hostHeaderKey): expected an HTTP port, got \(service.rawValue)")
+        }
+
+        let type = ValueType<String>.hostHeader
+        guard let host = type.read([text]), !host.isEmpty else {
+            throw ExposureError(text: "annotation \(Self.hostHeaderKey): expected \(type.expected), got \(text)")
+        }
+        return host
     }
 
     /// The protocol in the annotation `piko/protocol`. It overrides `appProtocol`, which many Helm charts cannot set.
