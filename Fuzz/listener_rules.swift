@@ -19,7 +19,7 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     let (head, end) = (RequestHead(), Array(bytes).firstRange(of: Array("\r\n\r\n".utf8))?.upperBound ?? size)
     guard head.parse(UnsafeRawBufferPointer(rebasing: bytes[..<end])) == nil else { return 0 }
     _ = MethodOverrideScanner.scanForm(on: head, body: UnsafeRawBufferPointer(rebasing: bytes[end...]))
-    guard RequestAllowList(["POST /api/*"]).permits(head) else { return 0 }
+    guard RequestAllowList(["POST /api/*"]).refusal(of: head) == nil else { return 0 }
     let reading = AmbiguousPath(Array(head.pathAndQuery.prefix { $0 != UInt8(ascii: "?") }))
     guard head.traits.method == .post, reading.mayBe(in: "api"), !reading.mayBe(in: "admin") else {
         fatalError("a request leaves its rule")

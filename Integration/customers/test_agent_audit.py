@@ -216,13 +216,22 @@ def test_allow_requests_forwards_the_listed_requests_only(piko):
             ("POST", "/rest/api/2/issue", [FORM], b"a=1&_method=DELETE"),
             ("POST", "/rest/api/2/issue", [FORM], b"][_method=DELETE"),
             ("POST", "/rest/api/2/issue", [PARTS], b"--x\r\nContent-ID: _method\r\n\r\nPUT\r\n--x--\r\n"),
+            ("POST", "/rest/api/2/%69ssue", [FORM, ("Content-Encoding", "gzip")], b"a"),
+            ("GET", "/rest/api/2%2Fissue", [], None),
         ]
+        causes = []
         for method, path, headers, body in refused:
             response = fetch(node.proxy, "jira", path, method, [BEARER, *headers], body)
             assert (response.status, json.loads(response.body)["error"]) == (403, NOT_LISTED), (method, path)
+            causes.append(json.loads(response.body).get("cause"))
+        words = ["ambiguous", "upgrade", "header", *["parameter"] * 4, "compressed", "encoded slash"]
+        assert causes[:2] == [None, None] and all(word in cause for word, cause in zip(words, causes[2:], strict=True))
         assert service.count == 0
         lines = customer.wait("session refused", len(refused))
         assert [(line["user"], line["error"]) for line in lines] == [("ann", NOT_LISTED)] * len(refused)
+        assert [line.get("cause") for line in lines] == causes
+        assert fetch(node.proxy, "jira", "/rest/api/2/fix%2Fone", headers=[BEARER]).status == 200
+        assert service.request().head.target == b"/rest/api/2/fix%2Fone"
         assert fetch(node.proxy, "jira", "/rest/api/2/issue/7?fields=a", headers=[BEARER]).status == 200
         assert service.request().get("authorization") == b"Basic c2VjcmV0"
         # A form that arrives in pieces is checked as a whole.

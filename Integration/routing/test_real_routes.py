@@ -3,22 +3,19 @@
 # agents to another. `scripts/install-deps apps` installs the applications.
 
 import base64
-import getpass
 import json
 import os
 import re
-import shutil
-import subprocess
 import sys
 import textwrap
 from types import SimpleNamespace
 
 import pytest
+from harness.gitea import installed_gitea
 from harness.people import Office
-from harness.piko import ROOT, listening
+from harness.piko import listening
 from harness.ports import free_port
 from harness.process import Process
-from harness.real import owned, plain_user
 from harness.usage import eventually
 from peer.service import reply
 from support.pages import Page
@@ -67,40 +64,11 @@ def shop(piko, browser, service, tmp_path):
     assert is_healthy, shop.agent.log
 
 
-GITEA = """
-RUN_USER = {user}
-[server]
-HTTP_ADDR = 127.0.0.1
-HTTP_PORT = {port}
-ROOT_URL = {url}/git/
-DISABLE_SSH = true
-OFFLINE_MODE = true
-[database]
-DB_TYPE = sqlite3
-[security]
-INSTALL_LOCK = true
-[cron.update_checker]
-ENABLED = false
-"""
-
-
 @pytest.fixture
 def gitea(shop):
-    """Gitea with the user ann. It refuses to run as root, and the other user may not reach the checkout."""
-    user = plain_user("nobody")
-    home = owned(user)
-    program = shutil.copy(shutil.which("gitea") or ROOT / ".venv/gitea/bin/gitea", home)
-    config = home / "app.ini"
-    config.write_text(GITEA.format(user=user.pw_name if user else getpass.getuser(), port=shop.port, url=shop.url))
-    config.chmod(0o666)
-    env = {"HOME": str(home), "USER": user.pw_name if user else getpass.getuser(), "PATH": "/usr/bin:/bin"}
-    command = [program, "--work-path", home, "--config", config]
-    account = ["--username", "ann", "--password", "correct horse", "--email", "ann@example.com"]
-    for words in (["migrate"], ["admin", "user", "create", *account, "--must-change-password=false"]):
-        subprocess.run([*command, *words], check=True, env=env, cwd=home, user=user and user.pw_uid, timeout=120)
-    shop.serve("git", *command, "web", health="/api/healthz", env=env, user=user, cwd=home)
-    yield
-    shutil.rmtree(home, ignore_errors=True)
+    with installed_gitea(shop.port, f"{shop.url}/git/") as (command, options):
+        shop.serve("git", *command, health="/api/healthz", **options)
+        yield
 
 
 def test_a_user_logs_in_to_gitea_creates_a_repository_and_logs_out(shop, gitea, browser):

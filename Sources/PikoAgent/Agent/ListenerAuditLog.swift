@@ -90,7 +90,7 @@ final class ListenerAuditLog {
             session, received: relay.sent, sent: relay.received, error: relay.error?.description, extraFields: more)
     }
 
-    func recordRefusal(_ header: StreamAuditHeader, reason: StaticString) {
+    func recordRefusal(_ header: StreamAuditHeader, reason: StaticString, cause: StaticString? = nil) {
         if summaryTimer == nil {
             summaryTimer = Timer(on: loop) { [unowned self] in flushRefusalSummary() }
             summaryTimer?.arm(RefusalLogThrottle.interval)
@@ -101,6 +101,7 @@ final class ListenerAuditLog {
         write(.warn, event: .sessionRefused) {
             addSessionFields(header, to: &$0)
             $0.add("error", refusal.reason)
+            if let cause { $0.add("cause", String(describing: cause)) }
         }
     }
 

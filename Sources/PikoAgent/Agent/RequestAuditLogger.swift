@@ -26,7 +26,7 @@ struct RequestAuditLogger {
 
     /// Logs a refused request. Call it while the request's head is being read.
     func recordRefusal(of client: ClientConnection, error: StaticString) {
-        sessions.recordRefusal(makeSessionHeader(of: client), reason: error)
+        sessions.recordRefusal(makeSessionHeader(of: client), reason: error, cause: client.request.record.cause)
     }
 
     /// Describes the request without its query, which can contain secrets.

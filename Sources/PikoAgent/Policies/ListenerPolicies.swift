@@ -17,7 +17,7 @@ struct RequestAllowListPolicy: Policy {
     }
 
     func decide(about request: any PolicyInput) -> PolicyDecision {
-        list.permits(request.head) ? .pass : .refuse(.notListed)
+        list.refusal(of: request.head).map { .refuse($0) } ?? .pass
     }
 }
 

@@ -216,10 +216,12 @@ extension ListenerConfiguration {
     }
 
     private static var allowRequestsKey: ConfigurationKey<Self> {
-        let expected = "a list such as \"GET /api/*\": a method other than TRACE, and a path in which * is a segment"
+        let expected =
+            "a list such as \"GET /items/{id}\": a method other than TRACE, and a path without %2F in which {name} "
+            + "or * is a whole segment"
         return ConfigurationKey(
             "allow_requests", \.allowRequests, .texts(expected, RequestAllowList.isValidRule).neverEmpty(),
-            "The only requests that the agent forwards, such as \"GET /api/*\". Default: all."
+            "The only requests that the agent forwards, such as \"GET /items/{id}\". Default: all."
         ).live()
     }
 

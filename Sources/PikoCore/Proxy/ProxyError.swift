@@ -94,6 +94,8 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         /// The service has stopped accepting connections a moment ago.
         case restarting
         case fairShare, tenantLimit
+        /// Why `allow_requests` refuses a request that may look as if a rule matched.
+        case ambiguousPath, encodedSlash, upgrade, overridingHeader, overridingParameter, unscannableForm
 
         /// Lower case ASCII without quotes. Travels in `x-piko-cause`.
         public var text: StaticString {
@@ -116,6 +118,12 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
             case .fairShare: "the node is at its limit, and this tenant has the most connections"
             case .tenantLimit: "the tenant has reached its limit of connections"
             case .noEndpoint: "neither the host name nor x-piko-endpoint names an endpoint"
+            case .ambiguousPath: "the path is ambiguous: services read it in different ways"
+            case .encodedSlash: "one rule must match the encoded slash both as a separator and as part of a segment"
+            case .upgrade: "upgrades are not allowed"
+            case .overridingHeader: "a header overrides the method or the path"
+            case .overridingParameter: "a query or form parameter may override the method or the path"
+            case .unscannableForm: "the form is chunked, compressed or too large to check for overrides"
             }
         }
 
@@ -208,6 +216,10 @@ extension ProxyError {
     public static let onlyNetwork = ProxyError(.onlyNetwork, source: .client)
     public static let anonymous = ProxyError(.anonymous, source: .client)
     public static let notListed = ProxyError(.notListed, source: .client)
+
+    public static func notListed(because cause: Cause) -> ProxyError {
+        ProxyError(.notListed, source: .client, cause: cause)
+    }
 
     /// Whether it is certain that no service has seen the request, so that the sender may safely send it elsewhere.
     public var reachedNoService: Bool {

@@ -8,8 +8,10 @@ public enum MethodOverrideScanner {
 
     public enum Verdict: Equatable, Sendable {
         case absent
-        /// The form has an override, or cannot be checked.
+        /// The form has an override.
         case possible
+        /// The form is chunked, compressed or too large.
+        case unscannable
         case needsMore
     }
 
@@ -20,7 +22,7 @@ public enum MethodOverrideScanner {
         }
         guard case .length(let length) = head.traits.framing, length <= UInt64(maxLength),
             head.fields.value(of: .contentEncoding) == nil
-        else { return .possible }
+        else { return .unscannable }
         guard body.count >= Int(length) else { return .needsMore }
 
         let form = body[..<Int(length)]

@@ -76,7 +76,8 @@ extension ClientConnection {
             }
             reader.reset()
             return false
-        case .needsMore, .possible: destination = .nowhere(.notListed)
+        case .needsMore, .unscannable: destination = .nowhere(.notListed(because: .unscannableForm))
+        case .possible: destination = .nowhere(.notListed(because: .overridingParameter))
         }
         return true
     }
