@@ -88,7 +88,7 @@ def test_a_second_install_keeps_the_restrictions_of_the_listener(machine, node, 
     assert statuses == [200, 403] and "kept allow_requests" in printed and "reader" not in printed
     request = service.request()
     assert (request.get("host"), request.get("x-role")) == (b"wiki.corp", b"reader")
-    printed, statuses = again("--allow-requests", "GET /b")
+    printed, statuses = again("--allow-requests", "GET /b,GET /a/{id}")
     assert statuses == [403, 200] and "changed allow_requests of web" in printed
     file.write_text(file.read_text() + "  enabled: false\n")
     assert again()[1] == [403, 403]
@@ -146,6 +146,15 @@ def test_install_runs_a_file_as_it_was_reviewed(machine, node, service, tmp_path
         assert done.returncode == 1 and error in done.stderr and installed.read_text() == text
     uninstall(machine, "web")
     assert [file.name for file in machine.files.iterdir()] == ["agent-web.yaml.switch"]
+
+
+def test_a_file_that_replaces_a_restriction_prints_both_values_but_no_secret(machine, node, service, tmp_path):
+    for rule, key in (("GET /items/{id}", "hunter2"), ("GET /*", "hunter3")):
+        limits = f"allow_requests: ['{rule}', PUT /a], set_request_headers: ['X-Key: {key}']"
+        (tmp_path / "a.yaml").write_text(reviewed(node, f"- {{endpoint_id: web, addr: '{service.addr}', {limits}}}\n"))
+        connected(done := machine.piko("agent", "install", "--config.path", "a.yaml"))
+    assert "changed allow_requests of web\n  old: GET /items/{id}, PUT /a\n  new: GET /*, PUT /a\n" in done.stdout
+    assert "new: X-Key: [redacted]" in done.stdout and "hunter" not in done.stdout
 
 
 def test_a_file_that_is_in_its_place_already_stays_the_file_of_the_user(machine, node, service):

@@ -112,7 +112,7 @@ extension InstalledService {
         }
     }
 
-    /// Prints which keys were dropped or changed. It omits the values, because headers can be secrets.
+    /// Prints which keys were dropped or changed. A new value may be wider, so the owner sees both.
     private static func printChanges(from old: YAMLNode, to new: YAMLNode) {
         for leaf in old.leaves where new.value(at: leaf.path) == nil {
             print("dropped \(UntrustedText.escaped(leaf.path, for: .terminal)) of \(displayName(of: old))")
@@ -120,7 +120,21 @@ extension InstalledService {
         for leaf in old.leaves where restrictingKeys.contains(leaf.path) || leaf.path == "addr" {
             guard let value = new.value(at: leaf.path), text(of: value) != text(of: leaf.node) else { continue }
             print("changed \(leaf.path) of \(displayName(of: old))")
+            print("  old: \(displayValue(of: leaf.node, at: leaf.path))")
+            print("  new: \(displayValue(of: value, at: leaf.path))")
         }
+    }
+
+    /// Omits the values of headers and the credentials in an address, which can be secrets.
+    private static func displayValue(of node: YAMLNode, at path: String) -> String {
+        var elements = [node]
+        if case .sequence(let listed) = node.content { elements = listed }
+
+        let texts = elements.compactMap(\.text).map { text -> String in
+            if path.hasPrefix("set_") { return "\(text.prefix { $0 != ":" && $0 != " " }): \(ShownText.mask)" }
+            return path == "addr" ? ShownText.masked(text) : text
+        }
+        return UntrustedText.escaped(texts.joined(separator: ", "), for: .terminal)
     }
 
     private static func text(of node: YAMLNode) -> String {
