@@ -101,6 +101,7 @@ def test_the_policies_for_a_gateway_cover_all_routes(
         if platform == "envoy":
             [selector] = items["BackendTrafficPolicy", "piko"]["spec"]["targetSelectors"]
             assert selector["matchLabels"].items() <= route["metadata"]["labels"].items()
+            assert items["BackendTrafficPolicy", "piko"]["spec"]["timeout"]["http"]["connectionIdleTimeout"] == "4m"
         else:
             targets = {items[kind, "piko"]["spec"]["targetRef"]["name"] for kind in ("HealthCheckPolicy", "GCPBackendPolicy")}
             assert targets == {rule["backendRefs"][0]["name"] for rule in route["spec"]["rules"]}

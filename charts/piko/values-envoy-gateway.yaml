@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # For Envoy Gateway and a release named piko. Pass it after your gateway's values. Helm replaces lists, so merge
-# extraObjects with your own. Written from Envoy Gateway's documentation: only a plain Envoy has run such settings.
+# extraObjects with your own. Written from Envoy Gateway's documentation: only a plain Envoy has run the
+# circuit breakers and the protocol.
 gateway: {grpc: false}  # useClientProtocol covers it
 networkPolicy:
   clients:
@@ -16,3 +17,5 @@ extraObjects:
       circuitBreaker: {maxConnections: 100000, maxParallelRequests: 100000, maxPendingRequests: 100000}
       # HTTP/2 for gRPC, and HTTP/1.1 for WebSockets. Declaring the whole port as h2c breaks forwards.
       useClientProtocol: true
+      # Below piko's idle timeout, or a request can meet a closing connection. The default is 1 hour.
+      timeout: {http: {connectionIdleTimeout: 4m}}
