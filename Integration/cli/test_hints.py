@@ -265,6 +265,13 @@ def test_another_port_is_not_taken_for_an_older_server(piko, run):
         assert run("server", "tenant", "list", "--server.url", url).error.endswith("admin port, by default 8002")
 
 
-@pytest.mark.parametrize("words", ["db psql -U x", "5432 db psql --username x", "db --log.level warn mysql -uroot"])
+@pytest.mark.parametrize(
+    "words",
+    ["db psql -U x", "5432 db psql --username x", "db --log.level warn mysql -uroot", "db1 psql", "db psql orders"],
+)
 def test_a_command_without_dashes_leads_to_them(run, words):
     assert run("forward", *words.split()).error.endswith("piko forward ENDPOINT -- COMMAND")
+
+
+def test_a_unix_socket_is_not_taken_for_a_command(run):
+    assert "COMMAND" not in run("forward", "unix:/tmp/db", "db", "--frob").error

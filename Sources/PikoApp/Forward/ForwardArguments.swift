@@ -13,6 +13,13 @@ extension Loaded<ForwardConfiguration> {
     /// it begins when their last bytes are delivered.
     private static var gracePeriodAfterCommand: Duration { .seconds(5) }
 
+    static var dashesHint: String { "put -- before a command: piko forward ENDPOINT -- COMMAND" }
+
+    /// Whether the word looks like an endpoint or a program, and not like an address or a file.
+    static func isBareWord(_ word: String) -> Bool {
+        word.first?.isLetter == true && !word.contains(where: { $0 == ":" || $0 == "." })
+    }
+
     /// Applies the arguments that are not flags. They name the ports to forward, or the endpoint to connect to standard
     /// input and output, and optionally a child command.
     mutating func applyPositionalArguments(for service: ServiceProtocol) throws {
@@ -74,6 +81,9 @@ extension Loaded<ForwardConfiguration> {
         if words[0] == "-", words.count > 2 { throw CommandExit.unexpected(words[2]) }
         if words.count.isMultiple(of: 2) { return }
         if Self.isAddress(last) { throw missingArgumentError("ENDPOINT") }
+        if words.count > 1, countBeforeDashes == nil, Self.isBareWord(last) {
+            throw CommandExit.failure("unexpected argument: \(ShownText.value(last)); \(Self.dashesHint)")
+        }
         throw words.count == 1 ? missingArgumentError("ADDR, or -- COMMAND") : CommandExit.unexpected(last)
     }
 
@@ -103,7 +113,10 @@ extension Loaded<ForwardConfiguration> {
             return port
         } catch {
             // If the swapped arguments parse, the user has probably used the order of 'piko agent'.
-            guard (try? ForwardPortConfiguration(addr: endpoint, endpoint: addr)) != nil else { throw error }
+            guard (try? ForwardPortConfiguration(addr: endpoint, endpoint: addr)) != nil else {
+                if isBareWord(addr) { throw CommandExit.failure("\(error); \(dashesHint)") }
+                throw error
+            }
             throw CommandExit.failure("ADDR comes before ENDPOINT: piko forward \(endpoint) \(addr)")
         }
     }

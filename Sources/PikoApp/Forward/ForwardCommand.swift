@@ -86,7 +86,7 @@ struct ForwardTCP: KeyedCommand {
         do {
             loaded = try Forward.load(arguments, help, flags: flags)
         } catch let error as ConfigurationError where lacksDashesBeforeCommand(arguments) {
-            throw CommandExit.failure("\(error); put -- before a command: piko forward ENDPOINT -- COMMAND")
+            throw CommandExit.failure("\(error); \(Loaded<ForwardConfiguration>.dashesHint)")
         }
         try loaded.applyPositionalArguments(for: service)
         loaded.configuration.proxy.addr = ""
@@ -103,7 +103,7 @@ struct ForwardTCP: KeyedCommand {
         if arguments.contains(where: { $0.first == "-" && $0.dropFirst().first?.isLetter == true }) { return true }
         let words = arguments.prefix { !$0.hasPrefix("-") }
         return words.count > 1
-            && words.enumerated().contains { $0.isMultiple(of: 2) && !$1.contains(where: \.isNumber) }
+            && words.enumerated().contains { $0.isMultiple(of: 2) && Loaded<ForwardConfiguration>.isBareWord($1) }
     }
 }
 
