@@ -12,6 +12,7 @@ import types
 
 import pytest
 from harness.certificates import EC, Authority, openssl
+from harness.customer import AS_ANN, AUTH
 from harness.fleet import device_key
 from harness.piko import listening
 from harness.ports import free_port
@@ -259,3 +260,30 @@ def test_http_to_a_tcp_endpoint_names_the_forward(piko, greeting):
             answer = fetch(node.proxy, "db")
             assert answer.status == 502 and "'piko forward'" in json.loads(answer.body)["hint"]
         assert b"piko forward" not in fetch(nodes[0].proxy, "web").body
+
+
+def reports_service(piko, agent, step, addr):
+    line = agent.wait_line(lambda line: line["msg"] == "service not reached")
+    assert (line["step"], line["remote_addr"]) == (step, addr)
+    assert f"step={step} remote_addr={addr}" in status(piko, "agent")
+
+
+@as_root
+def test_a_network_listener_shows_the_failed_dial_of_a_target(piko):
+    node, closed = piko.server(*AUTH), f"127.0.0.1:{free_port()}"
+    agent = piko.agent("network", node, "acme", closed, user=USER)
+    forward = piko.forward(node, "acme", "--to", closed, *AS_ANN)
+    with contextlib.suppress(ConnectionError), connect(forward.addr) as client:
+        client.recv(1)
+    reports_service(piko, agent, "tcp", closed)
+
+
+@as_root
+def test_a_udp_listener_shows_the_address_that_refuses_packets(piko):
+    node, closed = piko.server(), f"127.0.0.1:{free_port()}"
+    agent = piko.agent("udp", node, "game", closed, user=USER)
+    port = free_port()
+    piko.start(PikoProcess, "forward", ["forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", node.proxy_url])
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        eventually(lambda: client.sendto(b"x", ("127.0.0.1", port)) and "service not reached" in agent.log)
+    reports_service(piko, agent, "udp", closed)

@@ -79,7 +79,8 @@ final class AgentListener: UpstreamTunnelsHandler {
         case .udp: UDPService(configuration, url: url, sessions: sessions, owner: owner)
         case .network:
             NetworkListenerService(
-                configuration, sessions: sessions, openConnections: owner.openConnections, on: owner.loop)
+                configuration, sessions: sessions, openConnections: owner.openConnections,
+                log: owner.log.named("agent.tcp"), on: owner.loop)
         }
     }
 
@@ -248,7 +249,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         if let failure = health?.lastFailure ?? service.outages?.lastFailure, let url = configuration.service {
             lines += failure.statusLines(dialling: "the service", hint: failure.serviceHint(owner.names, url: url))
         }
-        return lines
+        return lines + service.failureLines
     }
 
     /// Drains the listener and removes it after its last stream, or after the grace period.

@@ -24,6 +24,12 @@ protocol AgentService: AnyObject {
     var outages: OutageMonitor? { get set }
     /// The number of streams that have not closed yet.
     var count: Int { get }
+    /// For `piko agent status`: the last failed dial, if `outages` does not record it.
+    var failureLines: [String] { get }
+}
+
+extension AgentService {
+    var failureLines: [String] { [] }
 }
 
 extension ListenerConfiguration {
@@ -32,10 +38,10 @@ extension ListenerConfiguration {
 }
 
 extension Log {
-    func serviceNotReached(_ endpoint: String, at url: ConfiguredURL, _ error: EngineError, facts: DialFacts? = nil) {
+    func serviceNotReached(_ endpoint: String, at address: String, _ error: EngineError, facts: DialFacts? = nil) {
         writeRateLimited(.warn, .serviceNotReached) {
             $0.add("endpoint_id", endpoint)
-            $0.add("addr", url.hostPort.description)
+            $0.add("addr", address)
             $0.add("error", error.description)
             guard let facts else { return }
             if error.cause == .refused, let hint = facts.containerHint { $0.add("hint", hint) }

@@ -18,15 +18,19 @@ final class NetworkListenerService: AgentService {
     private var open: [AuditSession: NetworkSession] = [:]
     /// There is no single service to monitor.
     var outages: OutageMonitor?
+    private let log: Log
+    /// The last failed dial; nil once that target has accepted a connection.
+    private var lastFailure: (target: NetworkTarget, failure: DialFailure)?
 
     init(
         _ configuration: ListenerConfiguration, sessions: ListenerAuditLog, openConnections: OpenConnections,
-        on loop: EventLoop
+        log: Log, on loop: EventLoop
     ) {
         list = TargetAllowList(configuration.addr)
         self.configuration = configuration
         self.sessions = sessions
         self.openConnections = openConnections
+        self.log = log
         self.loop = loop
     }
 
@@ -67,6 +71,20 @@ final class NetworkListenerService: AgentService {
         open[audited] = session
         openConnections.add(session) { session.abort() }
         session.start(on: loop)
+    }
+
+    var failureLines: [String] {
+        guard let lastFailure else { return [] }
+        return lastFailure.failure.statusLines(dialling: lastFailure.target.description, hint: nil)
+    }
+
+    fileprivate func didReach(_ target: NetworkTarget) {
+        if lastFailure?.target == target { lastFailure = nil }
+    }
+
+    fileprivate func didNotReach(_ target: NetworkTarget, _ error: EngineError, facts: DialFacts) {
+        lastFailure = (target: target, failure: DialFailure(.transport(error), facts: facts))
+        log.serviceNotReached(configuration.endpointID, at: target.description, error, facts: facts)
     }
 
     fileprivate func remove(_ session: NetworkSession) {
@@ -110,7 +128,7 @@ private final class NetworkSession: ConnectionHandler {
     }
 
     func start(on loop: EventLoop) {
-        timeout = Timer(on: loop) { [unowned self] in fail(.timeout, error: EngineError.timeout.description) }
+        timeout = Timer(on: loop) { [unowned self] in dialDidFail(.timeout, error: .timeout) }
         timeout?.arm(service.configuration.dialTimeout)
 
         switch target.host {
@@ -121,7 +139,7 @@ private final class NetworkSession: ConnectionHandler {
                 resolver = nil
                 switch $0 {
                 case .success(let found): dial(found, on: loop)
-                case .failure(let error): fail(.unresolved, error: error.description)
+                case .failure(let error): dialDidFail(.unresolved, error: error)
                 }
             }
         }
@@ -138,12 +156,13 @@ private final class NetworkSession: ConnectionHandler {
             switch $0 {
             case .success(let connection):
                 dialer = nil
+                service.didReach(target)
                 startRelay(to: connection)
             case .failure(let error):
                 switch error.cause {
-                case .refused: fail(.refused, error: error.description)
-                case .unreachable: fail(.noRoute, error: error.description)
-                default: fail(.declined, error: error.description)
+                case .refused: dialDidFail(.refused, error: error)
+                case .unreachable: dialDidFail(.noRoute, error: error)
+                default: dialDidFail(.declined, error: error)
                 }
             }
         }
@@ -169,6 +188,12 @@ private final class NetworkSession: ConnectionHandler {
             service.sessions.endSession(audited, relay: end) { if let peer { $0.add("addr", peer.description) } }
             service.remove(self)
         }
+    }
+
+    private func dialDidFail(_ answer: TargetDialResult, error: EngineError) {
+        let step: DialFacts.Step = addresses.isEmpty ? .dns : .tcp
+        service.didNotReach(target, error, facts: dialer?.facts ?? DialFacts(step: step))
+        fail(answer, error: error.description)
     }
 
     private func fail(_ answer: TargetDialResult, error: String) {

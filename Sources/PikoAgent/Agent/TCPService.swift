@@ -73,7 +73,7 @@ final class TCPService: AgentService {
         owner.openConnections.remove(served)
         streams.remove(served)
         sessions.endSession(served.session, error: error.description)
-        log.serviceNotReached(endpoint, at: url, error, facts: facts)
+        log.serviceNotReached(endpoint, at: url.hostPort.description, error, facts: facts)
     }
 
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {

@@ -41,8 +41,12 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     /// Receives ICMP errors. They do not end the clients, because the service may come back.
     private lazy var failures = UDPUnreachableHandlers(
         onUnreachable: { [weak self] in self?.order.recordFailure(of: $0) },
-        onOutage: { [weak self] in self?.reportUnreachable($0) })
+        onOutage: { [weak self] in self?.reportUnreachable($0, step: .udp) })
     private var order = FailedAddressSorter<SocketAddress>()
+    /// The address that the newest client was connected to.
+    private var dialledAddress: SocketAddress?
+    /// UDP reports no success, so each new client clears them.
+    private(set) var failureLines: [String] = []
 
     init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerAuditLog, owner: AgentLoop) {
         self.sessions = sessions
@@ -217,7 +221,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
             for client in waiting.values where !client.connection.isClosing { connectToService(client, at: addresses) }
             waiting = [:]
         case .failure(let error):
-            reportUnreachable(error)
+            reportUnreachable(error, step: .dns)
             abortWaitingClients()
         }
     }
@@ -233,6 +237,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         let first = waiting.firstPacket
         let session = sessions.beginSession(waiting.header).session
         assert(first.count <= UInt16.max, "it was part of a packet with a two-byte length")
+        dialledAddress = addresses.first
+        failureLines = []
 
         do throws(EngineError) {
             let service = try Connection.dialUDP(
@@ -252,7 +258,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         } catch {
             client.abort()
             sessions.endSession(session, error: error.description)
-            reportUnreachable(error)
+            reportUnreachable(error, step: .udp)
         }
     }
 
@@ -263,10 +269,16 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         accessLog.connection(level, to: configuration.endpointID, isUDP: true, end)
     }
 
-    private func reportUnreachable(_ error: EngineError) {
+    private func reportUnreachable(_ error: EngineError, step: DialFacts.Step) {
+        let address: SocketAddress? = step == .udp ? dialledAddress : nil
+        var facts = DialFacts(step: step, address: address?.description)
+        if let address { facts.isContainerLoopback = NumericAddress(address).isLoopback && ThisProcess.isInContainer }
+        let failure = DialFailure(.transport(error), facts: facts)
+        failureLines = failure.statusLines(dialling: "the service", hint: failure.serviceHint(owner.names, url: url))
+
         outages?.onError(AgentError(.sessionFailed, error: error))
         owner.faults.countService(of: configuration.endpointID)
-        log.serviceNotReached(configuration.endpointID, at: url, error)
+        log.serviceNotReached(configuration.endpointID, at: url.hostPort.description, error, facts: facts)
     }
 }
 

@@ -4,7 +4,7 @@
 
 public struct DialFacts: Equatable, Sendable {
     public enum Step: String, Sendable {
-        case dns, proxy, tcp, tls, upgrade, token
+        case dns, proxy, tcp, udp, tls, upgrade, token
     }
 
     /// A certificate that failed verification. Its texts are shortened and escaped.
