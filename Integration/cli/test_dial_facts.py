@@ -287,3 +287,13 @@ def test_a_udp_listener_shows_the_address_that_refuses_packets(piko):
     with socket.socket(type=socket.SOCK_DGRAM) as client:
         eventually(lambda: client.sendto(b"x", ("127.0.0.1", port)) and "service not reached" in agent.log)
     reports_service(piko, agent, "udp", closed)
+
+
+@as_root
+@pytest.mark.slow
+def test_the_status_shows_a_health_check_whose_dial_times_out(piko):
+    addr = f"127.0.0.1:{free_port()}"
+    # Linux drops further SYNs while the backlog is full.
+    with socket.create_server(address(addr), backlog=0), connect(addr):
+        piko.agent("tcp", piko.server(), "db", addr, "--health", "tcp", wait=False, user=USER)
+        eventually(lambda: f"step=tcp remote_addr={addr}" in status(piko, "agent"), 20)

@@ -63,7 +63,9 @@ final class HealthCheck {
 
         plan = HealthCheckSchedule(health)
         timer = Timer(on: loop) { [unowned self] in
-            if cancel == nil { startCheck() } else { finishCheck(with: .isSilent) }
+            if cancel == nil { return startCheck() }
+            lastFailure = dialer.map { DialFailure(.transport(.timeout), facts: $0.facts) }
+            finishCheck(with: .isSilent)
         }
         timer?.arm(.milliseconds(1))
     }
