@@ -124,6 +124,33 @@ def test_only_sessions_with_a_backlog_leave_the_connection_after_an_outage(scene
 
 
 @pytest.mark.slow
+def test_a_backlog_leaves_the_connection_even_if_the_forwards_first_ack_was_lost(scene):
+    backlog, is_down, is_sent = bytes(range(250)) * 400, threading.Event(), threading.Event()
+
+    def serve(conn):
+        scene.link.forget(downstream=False)
+        scene.link.rate = None
+        conn.send(b"!")
+        is_down.wait(30)
+        conn.send(backlog)
+        is_sent.set()
+        echo(conn)
+
+    scene = scene(serve)
+    # The relay pauses after the request, so it still has the ack when the service accepts.
+    scene.link.rate = 1000
+    client = scene.connect()
+    assert client.read_exact(1) == b"!"
+
+    with scene.link.outage():
+        is_down.set()
+        assert is_sent.wait(30)
+        scene.wait_for("connection interrupted")
+    assert client.read_exact(len(backlog)) == backlog
+    assert len(scene.link.live) == 2
+
+
+@pytest.mark.slow
 def test_a_session_is_a_stream_again_after_its_transfer(scene):
     scene = scene()
     pool = scene.pool(2)

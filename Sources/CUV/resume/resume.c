@@ -360,10 +360,17 @@ static void handle_reset(resumable *r, uint64_t reason) {
 
 // On a shared carrier, the peer's first ACK shows whether there is a backlog. It would fill the buffers of an ingress,
 // and all other streams of the connection would wait behind it.
+static void check_backlog(resumable *r) {
+    if (r->has_backlog || r->kept.count >= BACKLOG_BYTES) report_large_transfer(r);
+    if (r->is_large) return;
+
+    release_hold(r);
+    send_pending(r, false);
+    cuv_stream_set_queued(&r->base, unsent_bytes(r));
+}
+
 static void handle_ack(resumable *r, size_t count) {
     cuv_queue_drop(r->base.loop, &r->kept, count);
-    if (r->is_held && (r->has_backlog || r->kept.count >= BACKLOG_BYTES)) report_large_transfer(r);
-    if (!r->is_large) release_hold(r);
     if (count > 0 || r->end.sent == r->end.acked) path_monitor_record_ack(r->watch, r->end.sent - r->end.acked);
     r->awaits_ack = false;
     grow_send_room(r);
@@ -420,6 +427,7 @@ static size_t carrier_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes,
         if (event.kind && event.kind != CW_RESUME_EARLY) r->was_heard = true;
         handle_frame(r, &event);
     }
+    if (r->base.carrier == carrier && r->is_held && r->end.is_ready) check_backlog(r);
     if (r->base.carrier == carrier) send_or_schedule_ack(r);
     finish_if_done(r);
     return count;
@@ -478,6 +486,15 @@ static void attach_carrier(resumable *r, cuv_stream *carrier) {
     cuv_stream_read_start(carrier);
 }
 
+// A peer that was never heard may be asking whether the connection exists, and then expects the ACK first. One write
+// keeps both frames together.
+static void send_ack_with_backlog(resumable *r, cuv_stream *carrier) {
+    uint8_t out[CW_RESUME_ACK_SIZE + CW_RESUME_NUMBER_SIZE];
+    cw_resume_put_ack(&r->end, out + (r->was_heard ? CW_RESUME_NUMBER_SIZE : 0));
+    cw_resume_put_number(out + (r->was_heard ? 0 : CW_RESUME_ACK_SIZE), CW_RESUME_BACKLOG, r->kept.count);
+    cuv_stream_write(carrier, out, sizeof out, false);
+}
+
 static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     if (r->is_over) {
         int reason = has_unconfirmed_early(r) ? CW_RESUME_EXPIRED : CW_RESUME_UNKNOWN;
@@ -499,11 +516,8 @@ static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     attach_carrier(r, carrier);
     path_monitor_set_carrier(r->watch, carrier);
     path_monitor_record_sent(r->watch);   // the peer begins each carrier with an ACK
-    // A peer that was never heard is asking whether the connection exists, and expects the ACK first.
-    if (!r->watch && r->was_heard && r->kept.count >= BACKLOG_BYTES) {
-        resume_send_control_frame(carrier, CW_RESUME_BACKLOG, r->kept.count);
-    }
-    send_ack(r);
+    if (!r->watch && r->kept.count >= BACKLOG_BYTES) send_ack_with_backlog(r, carrier);
+    else send_ack(r);
     r->has_told = false;
     if (r->leaves) send_leave_frame(r);
     if (r->is_closed) arm_close_timeout(r);
