@@ -89,6 +89,23 @@ def test_a_pool_dials_like_one_session_and_resumes_in_one_connection(scene, size
         assert (len(scene.link.live), scene.service.count) == (1, size)
 
 
+@pytest.mark.slow
+def test_requests_that_wait_behind_others_are_not_repeated(scene):
+    """The requests take longer to pass the link than a forward waits for a silent node."""
+
+    def serve(conn):
+        conn.send(b"!")
+        echo(conn)
+
+    scene = scene(serve)
+    scene.link.rate = 8000
+    clients = [scene.connect() for _ in range(150)]
+    assert {client.read_exact(1) for client in clients} == {b"!"}
+    scene.link.rate = None
+    assert_echoes(clients)
+    assert scene.service.count == len(clients)
+
+
 @timed(1.5)
 def test_only_sessions_with_a_backlog_leave_the_connection_after_an_outage(scene, limit):
     backlog, is_down, sent = bytes(range(250)) * 800, threading.Event(), queue.Queue()

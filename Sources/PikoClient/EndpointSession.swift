@@ -116,9 +116,15 @@ public final class EndpointSession: ConnectionHandler {
                 timer = nil
                 return
             }
-            timer = timer ?? Timer(on: connection.loop) { [weak self] in self?.handle { $0.timedOut(now: $1) } }
+            timer = timer ?? Timer(on: connection.loop) { [weak self] in self?.timerDidFire() }
             timer?.arm(deadline - now)
         }
+    }
+
+    /// A response in another stream counts as a heartbeat: the node is alive, and this request waits behind others.
+    private func timerDidFire() {
+        if let respondedAt = attempt?.shared?.lastResponse { machine.heartbeatReceived(now: respondedAt) }
+        handle { $0.timedOut(now: $1) }
     }
 
     func share(_ failure: AttemptFailure, cause: DialFailure?) {
@@ -234,6 +240,7 @@ public final class EndpointSession: ConnectionHandler {
     }
 
     private func heartbeatDidArrive() {
+        if let shared = attempt?.shared { shared.lastResponse = now }
         connection.machine.heartbeatReceived(for: id, now: now)
         handle { machine, now in
             machine.heartbeatReceived(now: now)
@@ -254,6 +261,7 @@ public final class EndpointSession: ConnectionHandler {
         case .success(let socket):
             self.attempt = nil
             attempt.shared?.hasServed = true
+            attempt.shared?.lastResponse = now
             newTransport = (socket, attempt)
             if machine.isInterrupted, settings.server.segmentClamp.dialDidSucceed() { onClamp() }
             connection.machine.attemptSucceeded(for: id, listener: listener, now: now)

@@ -20,6 +20,8 @@ final class SharedEndpointConnection: TunnelSessionHandler {
     private(set) var session: TunnelSession?
     /// Whether the node has accepted one of its streams.
     var hasServed: Bool = false
+    /// When the node last accepted a stream or sent a heartbeat.
+    var lastResponse: Deadline = .distantPast
     private let owner: EndpointConnection
     private var timer: Timer?
     private var lastUsed: Deadline

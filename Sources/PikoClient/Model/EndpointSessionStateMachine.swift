@@ -226,8 +226,8 @@ struct EndpointSessionStateMachine {
     // MARK: Results of attempts
 
     mutating func heartbeatReceived(now: Deadline) {
-        guard case .opening(var opening) = state, case .dialling(let route, .some) = opening.step else { return }
-        opening.step = .dialling(route, silentAt: now + opening.silenceTimeout)
+        guard case .opening(var opening) = state, case .dialling(let route, let due?) = opening.step else { return }
+        opening.step = .dialling(route, silentAt: max(due, now + opening.silenceTimeout))
         state = .opening(opening)
     }
 
