@@ -73,6 +73,22 @@ def test_a_tunnel_whose_token_would_be_refused_is_critical_until_the_token_is_va
     assert eventually(lambda: problems(server), 30)["refused"]["problem"] == "The token of shop would be refused now."
 
 
+@pytest.mark.slow
+def test_a_token_that_is_renewed_in_its_file_or_short_lived_is_not_critical(piko, service):
+    server = PrivateServer(piko, "one", OLD, upstream={"auth": {"disable_disconnect_on_expiry": True, "leeway": "0s"}})
+    server.agent("http", "job", service.addr, server.token("agent", "job", "--name", "job", "--expiry", "5s"))
+    renewed, late = (
+        server.agent("http", name, service.addr, server.token("agent", name, "--name", name)) for name in ("web", "db")
+    )
+    server.write(NEW)
+    renewed.file.write_text(server.token("agent", "web", "--name", "web"))
+    assert server.reload(NEW) is None
+    assert eventually(lambda: problems(server), 30)["refused"]["problem"] == "The token of db would be refused now."
+
+    late.file.write_text(server.token("agent", "db", "--name", "db"))
+    eventually(lambda: not problems(server), 30)
+
+
 def test_a_terminal_shows_when_a_new_token_expires(piko, tmp_path):
     (tmp_path / "secret").write_text(OLD)
     words = ["token", "admin", "--expiry", "1y", "--secret-file", tmp_path / "secret"]

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Finds the open tunnels whose agents could not reconnect with their tokens. Control loop only.
 
+import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -9,7 +10,8 @@ import PikoTokens
 /// A tunnel stays open when the key of its token is removed, so the mistake would show only at the next restart.
 ///
 /// After each change of the keys, the scanner verifies the tunnels' tokens again, in the background. It repeats that
-/// until no tunnel has a refused token, and meanwhile remembers the accepted ones.
+/// until no tunnel has a refused token, and meanwhile remembers the accepted ones. An agent may already have a newer
+/// token in its file. So it is asked to present that, and is reported only if the next scan finds it again.
 final class RefusedTokenScanner {
     private struct Candidate: Sendable {
         let name: String
@@ -33,7 +35,9 @@ final class RefusedTokenScanner {
     private var verifiesUntil: Deadline = .distantPast
     private var accepted: Grants = [:]
     private var isScanning: Bool = false
-    /// The agents that the last scan has found, sorted.
+    /// The agents that the last scan has found.
+    private var suspects: Set<String> = []
+    /// The agents that the last two scans have found, sorted.
     private(set) var names: [String] = []
 
     init(_ node: ServerNode, on loop: EventLoop) {
@@ -54,8 +58,9 @@ final class RefusedTokenScanner {
 
         let upstream = node.configuration.upstream
         let outlivesExpiry = ([upstream.auth] + upstream.tenants.map(\.auth)).contains { $0.disableDisconnectOnExpiry }
-        guard tokens.areAsked, loop.now < verifiesUntil || !names.isEmpty || outlivesExpiry else {
+        guard tokens.areAsked, loop.now < verifiesUntil || !suspects.isEmpty || outlivesExpiry else {
             accepted = [:]
+            suspects = []
             names = []
             return
         }
@@ -71,6 +76,9 @@ final class RefusedTokenScanner {
     private static func makeCandidate(_ tunnel: ServerTunnel) -> Candidate? {
         let agent = tunnel.agent
         guard tunnel.isSettled, agent.grant?.identity == nil else { return nil }
+        // A short-lived token that has expired is presumably renewed, and not every agent can present the new one.
+        if let grant = agent.grant, grant.warningStart == .distantFuture, grant.end <= WallTime.now { return nil }
+
         return Candidate(
             name: agent.bearer?.name ?? tunnel.endpoint, tenant: agent.tenant, grant: agent.grant,
             device: agent.device == nil ? nil : TunnelStatusRow(tunnel, node: ""))
@@ -90,13 +98,27 @@ final class RefusedTokenScanner {
                 return false
             }
 
+            let tokenIDs: Set<String> = Set(refused.compactMap { $0.grant?.bearer.tokenID })
+            if !tokenIDs.isEmpty { RefusedTokenScanner.requestRenewal(ofTokens: tokenIDs, on: node) }
+
             let devices = node.markingAgentsThatNeedOldKeys(refused.compactMap(\.device)).filter(\.needsOldKey)
             let names = refused.filter { $0.device == nil }.map(\.name) + devices.compactMap(\.name)
             return (accepted, Set(names.map(FleetAgent.StableIdentity.truncatedToMaxLength)).sorted())
         } then: { [weak self] result in
-            self?.accepted = result.accepted
-            self?.names = result.names
-            self?.isScanning = false
+            guard let self else { return }
+            self.accepted = result.accepted
+            self.names = result.names.filter { self.suspects.contains($0) }
+            self.suspects = Set(result.names)
+            self.isScanning = false
+        }
+    }
+
+    private static func requestRenewal(ofTokens ids: Set<String>, on node: ServerNode) {
+        node.loops.post { server in
+            let tunnels = server.tunnels.values.filter { ids.contains($0.agent.bearer?.tokenID ?? "") }
+            for tunnel in tunnels where tunnel.onRenewal != nil {
+                tunnel.session?.note(code: GoAwayCode.tokenExpires.rawValue)
+            }
         }
     }
 }
