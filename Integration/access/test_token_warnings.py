@@ -89,6 +89,15 @@ def test_a_token_that_is_renewed_in_its_file_or_short_lived_is_not_critical(piko
     eventually(lambda: not problems(server), 30)
 
 
+@pytest.mark.slow
+def test_when_a_port_begins_to_require_tokens_only_agents_without_one_are_critical(piko, service):
+    server = PrivateServer(piko, "one", gossip={"keys": [derived(OLD, "gossip")]})
+    server.agent("http", "web", service.addr, aged("upstream", "web", left=100))
+    piko.agent("http", server.node, "db", service.addr)
+    assert server.reload(OLD) is None
+    assert eventually(lambda: problems(server), 30)["refused"]["problem"] == "The token of db would be refused now."
+
+
 def test_a_terminal_shows_when_a_new_token_expires(piko, tmp_path):
     (tmp_path / "secret").write_text(OLD)
     words = ["token", "admin", "--expiry", "1y", "--secret-file", tmp_path / "secret"]

@@ -76,6 +76,8 @@ final class RefusedTokenScanner {
     private static func makeCandidate(_ tunnel: ServerTunnel) -> Candidate? {
         let agent = tunnel.agent
         guard tunnel.isSettled, agent.grant?.identity == nil else { return nil }
+        // The port has ignored this agent's token, which may well be valid.
+        if agent.grant == nil, agent.hasSentCredentials { return nil }
         // A short-lived token that has expired is presumably renewed, and not every agent can present the new one.
         if let grant = agent.grant, grant.warningStart == .distantFuture, grant.end <= WallTime.now { return nil }
 

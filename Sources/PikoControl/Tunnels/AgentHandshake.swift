@@ -27,6 +27,8 @@ package struct AgentHandshake: Sendable {
     var version = ""
     /// What the agent's token or login permits; nil if the port requires no authentication.
     package var grant: TokenGrant?
+    /// Whether the request had credentials, even if the port ignored them.
+    var hasSentCredentials: Bool = false
     /// The agent's identity, from its token or login.
     package var bearer: TokenIdentifiers? { grant?.bearer }
     /// A random id of the agent's process, so that a reconnect is not taken for a second agent. nil for Piko 0.9.
@@ -62,6 +64,8 @@ package struct AgentHandshake: Sendable {
         self.address = address
         self.client = client
         self.grant = grant
+        hasSentCredentials =
+            fields.value(named: "authorization") != nil || fields.value(named: "x-piko-authorization") != nil
         if let name = fields.value(named: "user-agent"), name.starts(with: "piko/".utf8) {
             version = String(decoding: name.dropFirst(5).prefix(32), as: UTF8.self)
         }
