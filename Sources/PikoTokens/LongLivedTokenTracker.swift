@@ -9,6 +9,8 @@ package final class LongLivedTokenTracker: Sendable {
         package let grant: TokenGrant
         /// Equal for a token and its successors: a digest of the subject, or without one, of the permissions.
         package let holder: String
+        /// A digest of the scope and the endpoints.
+        package let permissions: String
         package let first: WallTime
         package fileprivate(set) var last: WallTime
     }
@@ -31,7 +33,9 @@ package final class LongLivedTokenTracker: Sendable {
         state.withLock { state in
             var use =
                 state.recent[id] ?? state.older.removeValue(forKey: id)
-                ?? Use(grant: grant, holder: Self.holder(of: grant), first: now, last: now)
+                ?? Use(
+                    grant: grant, holder: Self.holder(of: grant), permissions: Self.permissions(of: grant), first: now,
+                    last: now)
             use.last = now
             state.recent[id] = use
             if state.recent.count >= Self.maxRecent { state.older = exchange(&state.recent, with: [:]) }
@@ -43,8 +47,13 @@ package final class LongLivedTokenTracker: Sendable {
         return Array(state.recent.values) + state.older.values
     }
 
+    private static func permissions(of grant: TokenGrant) -> String {
+        let parts: [String] = [grant.scope?.rawValue ?? ""] + grant.endpoints.sorted()
+        return TokenID.shortDigest(of: Array(parts.joined(separator: "\n").utf8), key: "piko token permissions")
+    }
+
     private static func holder(of grant: TokenGrant) -> String {
-        let parts = grant.bearer.subject.map { [$0] } ?? ["", grant.scope?.rawValue ?? ""] + grant.endpoints.sorted()
+        let parts = grant.bearer.subject.map { [$0] } ?? ["", permissions(of: grant)]
         let text = ([grant.bearer.tenant ?? ""] + parts).joined(separator: "\n")
         return TokenID.shortDigest(of: Array(text.utf8), key: "piko token holder")
     }

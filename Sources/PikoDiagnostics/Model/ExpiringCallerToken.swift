@@ -12,12 +12,15 @@ struct ExpiringCallerToken: Codable, Equatable, Sendable {
     /// As in `LongLivedTokenTracker.Use`.
     var holder: String
     var ends: WallTime
-    /// The minute of the last use; set only for a token without a subject.
-    var used: WallTime?
+    /// The minute of the last use.
+    var used: WallTime
+    /// As in `LongLivedTokenTracker.Use`; nil for a token without a subject.
+    var permissions: String?
 
     /// Whether another token of the same holder replaces this one; not if it is about to expire too. Tokens without a
-    /// subject may belong to different callers, so the use of such a token must also have ended when the other began.
-    func isReplaced(byTokenThatExpires expiry: WallTime, firstUsed: WallTime) -> Bool {
-        expiry > ends + TokenExpiryWarning.period && firstUsed >= used ?? .epoch
+    /// subject may belong to different callers, and one subject may have a token for each customer. So unless subject
+    /// and permissions are equal, the use of this token must also have ended when that of the other began.
+    func isReplaced(byTokenThatExpires expiry: WallTime, permissions other: String, firstUsed: WallTime) -> Bool {
+        expiry > ends + TokenExpiryWarning.period && (permissions == other || firstUsed >= used)
     }
 }

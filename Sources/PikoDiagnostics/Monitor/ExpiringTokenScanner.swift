@@ -80,7 +80,7 @@ final class ExpiringTokenScanner {
             return ExpiringCallerToken(
                 id: bearer.tokenID, name: FleetAgent.StableIdentity.truncatedToMaxLength(bearer.name),
                 isOfOperator: ofOperators, holder: use.holder, ends: use.grant.end,
-                used: bearer.subject == nil ? minute : nil)
+                used: minute, permissions: bearer.subject == nil ? nil : use.permissions)
         }
 
         let replaced = findReplaced(among: tokens)
@@ -97,10 +97,10 @@ final class ExpiringTokenScanner {
             let byHolder = Dictionary(grouping: uses, by: \.holder)
 
             // If several nodes have seen a token, the latest use decides.
-            let latest = Dictionary(group.map { ($0.id, $0) }) { $0.used ?? .epoch < $1.used ?? .epoch ? $1 : $0 }
+            let latest = Dictionary(group.map { ($0.id, $0) }) { $0.used < $1.used ? $1 : $0 }
             for token in latest.values {
                 let hasSuccessor = byHolder[token.holder]?.contains {
-                    token.isReplaced(byTokenThatExpires: $0.grant.end, firstUsed: $0.first)
+                    token.isReplaced(byTokenThatExpires: $0.grant.end, permissions: $0.permissions, firstUsed: $0.first)
                 }
                 if hasSuccessor == true { replaced.insert(token.id) }
             }
