@@ -253,7 +253,7 @@ package final class ConnectionPool {
             let http2 = self.http2 ?? HTTP2Upstreams(on: loop, idleTimeout: settings.idleTimeout)
             self.http2 = http2
             http2.add(connection)
-            guard let stream = http2.open(dial.handler) else { return dial.receiver.upstreamDidFail(.unreachable) }
+            guard let stream = http2.open(dial.handler) else { return dial.receiver.upstreamDidFail(failure(.closed)) }
             dial.receiver.upstreamDidOpen(OpenedUpstream(stream, streamOf: self))
         case .failure(let error):
             didFail(error, facts: dial.dialer.facts)
