@@ -203,6 +203,21 @@ import Testing
         }
     }
 
+    @Test("if the only peer has reached a limit, the client gets a 502 without a retry")
+    func overloadedPeer() throws {
+        try NodeStage.run { stage in
+            let other = try TestSocket.listening()
+            stage.add("other", at: other.port)
+            let client = try stage.connect()
+            try client.send(Self.get)
+            let peer = try other.accept()
+            try peer.serve("HTTP/1.1 503 Service Unavailable\r\nx-piko-refused: 1\r\nContent-Length: 2\r\n\r\n{}")
+            let response = try client.read(until: "}\n")
+            #expect(response.hasPrefix("HTTP/1.1 502 ") && response.contains("no available upstreams"))
+            #expect(stage.requests == ["other": 1])
+        }
+    }
+
     @Test("an error from another node without x-piko-refused is passed on like any other response")
     func plainError() throws {
         try NodeStage.run { stage in

@@ -172,8 +172,8 @@ extension ProxyError {
     public static let interrupted = ProxyError(.unreachable, source: .node, retry: .always)
     /// The agent has abandoned its dial, and has written nothing.
     public static let dialTimeout = ProxyError(.timeout, source: .upstream, retry: .always, cause: .dialTimeout)
-    /// A peer has reached a limit.
-    public static let peerOverloaded = ProxyError(.overloaded, source: .node, retry: .always)
+    /// A peer has reached a limit. The client gets the same response as for `declined`, but does not wait.
+    public static let peerOverloaded = ProxyError(.noUpstreams, source: .node, retry: .always)
     /// The agent did not accept a TCP connection.
     public static let refusedByAgent = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .declined)
     /// The request may wait for the service.

@@ -174,7 +174,7 @@ extension UpstreamSearch {
         case .untrusted, .tls, .speaksTLS, .sharesLogins: true
         case .fairShare, .tenantLimit: true
         // A policy, a disabled listener, a limit, or an agent's refusal without a reason.
-        case nil: error.source == .client || error.kind == .overloaded || error == .unreachable
+        case nil: error.source == .client || [ProxyError.overloaded, .peerOverloaded, .unreachable].contains(error)
         default: false
         }
     }
