@@ -233,6 +233,7 @@ arm64:
 # An agent for ARM at a server of this machine, and the reverse. Few tests at a time, because emulation is slow.
 EMULATED := /tcp/test_tcp.py Integration/traffic/test_http_messages.py Integration/traffic/test_http_upgrades.py Integration/tls/test_tls.py
 emulated: arm64
+	@scripts/install-deps emulator
 	scripts/arm64/boot
 	PIKO_AGENT_BIN=.build/arm64/emulated $(PYTEST)$(EMULATED) -n 2
 	PIKO_SERVER_BIN=.build/arm64/emulated $(PYTEST)$(EMULATED) -n 2
