@@ -223,7 +223,8 @@ private struct DialHint {
         switch error.cause {
         case .name: "the proxy's host name does not resolve: correct \(settings)"
         case .refused: "start the proxy, or correct \(settings)" + (facts.containerHint.map { "; \($0)" } ?? "")
-        case .notTLS: "the proxy speaks plain HTTP: write http:// instead of https:// in \(settings)"
+        case .notTLS:
+            "the proxy speaks plain HTTP, or a firewall has responded: check the port and scheme in \(settings)"
         case .authority:
             "the proxy's certificate is from an unknown CA: add that CA to the system's bundle, or to SSL_CERT_FILE"
         case .otherName: "use a name in \(settings) that the proxy's certificate contains"
