@@ -13,8 +13,12 @@ public enum AgentSigningSecretFile {
     /// Reads the secrets in this folder. There is at least one, and the first signs.
     public static func read(in folder: String) throws(ConfigurationError) -> [String] {
         let path = filePath(in: folder)
-        guard let text = FileSystem.contentsIfReadable(of: path, atMost: 4096) else {
-            let reason = exists(in: folder) ? "only root and the user of the server can read it" : "there is none"
+        let text: [UInt8]
+        do throws(EngineError) {
+            text = try FileSystem.read(path, atMost: 4096)
+        } catch {
+            let advice = error == .accessDenied ? "; only root and the user of the server can read it" : ""
+            let reason = error.isMissingFile ? "there is none" : "cannot read it: \(error.systemText)\(advice)"
             throw ConfigurationError("\(path): expected the secret of a server, but \(reason)")
         }
 
