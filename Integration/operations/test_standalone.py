@@ -73,7 +73,7 @@ def test_addresses_are_random():
 @pytest.mark.slow
 def test_the_program_needs_no_system_call_that_linux_4_18_lacks(piko, service, tmp_path):
     older, last = tmp_path / "old_kernel", {"x86_64": "334", "aarch64": "293"}[platform.machine()]
-    subprocess.run(["gcc", "-O1", OLD_KERNEL, "-o", older], check=True)
+    subprocess.run(["clang", "-O1", OLD_KERNEL, "-o", older], check=True)
     node = piko.server(prefix=[older, last])
     piko.agent("http", node, "web", service.addr, prefix=[older, last])
     assert fetch(node.proxy, "web").status == 200
@@ -83,7 +83,7 @@ def test_memory_behind_the_heap_does_not_end_the_program(tmp_path):
     """The C library's malloc would abort, as it did in one of a hundred emulated servers."""
     program = tmp_path / "blocked_heap"
     own = [BLOCKED_HEAP, ROOT / "scripts/static/program.c"]
-    subprocess.run(["clang", "-static-pie", "-fPIE", *own, "-o", program], check=True)
+    subprocess.run(["gcc", "-static-pie", "-fPIE", *own, "-o", program], check=True)
     subprocess.run([program], check=True)
 
 
