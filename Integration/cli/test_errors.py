@@ -122,7 +122,7 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
         ("forward", "missing argument: ADDR; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
         ("forward tcp 1", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
         ("forward my-db 5432", "ADDR comes before ENDPOINT: piko forward 5432 my-db"),
-        ("forward x.y e", 'ADDR: expected a port, host:port or unix.y/path, got "x.y"'),
+        ("forward x.y e", 'ADDR: expected a port, host:port or unix:/path, got "x.y"'),
         ("forward db", "missing argument: ADDR, or -- COMMAND; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
         ("forward 1 a 2", "missing argument: ENDPOINT; usage: piko forward ADDR ENDPOINT [ADDR ENDPOINT...] [flags]"),
         ("forward 1 a b", "unexpected argument: b; put -- before a command: piko forward ENDPOINT -- COMMAND"),
@@ -143,7 +143,7 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
         ("agent --connect.url", f"agent: missing command, {AGENT_COMMANDS}"),
         ("agent --connect.url http://h", f"agent: missing command, {AGENT_COMMANDS}"),
         ("--frob", "--frob: unknown flag"),
-        ("forward --connect.timeout 5s x.y e", 'ADDR: expected a port, host:port or unix.y/path, got "x.y"'),
+        ("forward --connect.timeout 5s x.y e", 'ADDR: expected a port, host:port or unix:/path, got "x.y"'),
         ("server --log.level info status upstream endpoints", "--log.level: unknown flag"),
         (
             "forward 1 e --connect.url ftp://h",

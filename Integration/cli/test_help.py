@@ -53,7 +53,7 @@ LEAVES = [
 LAYOUT = re.compile(
     r"[A-Z].*\n(?:.*\n)*?\nUsage: piko .*\n(?: {7}piko .*\n)*"
     r"(?:\nExamples:\n(?:  # .+\n  piko .+\n)+)?"
-    r"(?:\nCommands:\n(?P<commands>(?:  [a-z]+  +[A-Z].+\n)+))?"
+    r"(?:\nCommands:\n(?P<commands>(?:  [a-z-]+  +[A-Z].+\n)+))?"
     r"\n(?:Usual flags|Flags):\n(?:  .+\n)*  -h, --help\n +Print this help\.\n"
 )
 
