@@ -64,7 +64,9 @@ def test_a_state_folder_opens_whole(piko, stored):
     locked_out = json.loads(node.ask("/revoked", [operator()]).body)
     known = agents(node)
     (name,) = [name for name in known if name.startswith("device-") and name in json.dumps(locked_out)]
-    assert known[name]["last_seen"] and len(known) == len([path for path in before if path.parts[0] == "agents"])
+    # The agent of the removed tenant is not listed.
+    rows = [path for path in before if path.parts[0] == "agents" and b"globex" not in (state / path).read_bytes()]
+    assert known[name]["last_seen"] and len(known) == len(rows) and "globex-web" not in known
     texts = [path.read_text(errors="replace") for path in (state / "certificate").iterdir()]
     assert any(certificate(node.proxy, "web.piko.example.com") in text for text in texts)
     secret = piko.run("token", "--state-dir", state)
