@@ -100,7 +100,11 @@ import Testing
         let forward = pool(of: 0) { $0.handshake = .seconds(6) }
         for _ in 0..<100 { forward.connect() }
         forward.advance(.seconds(12))
-        #expect(forward.working.count == 100)
+        #expect(forward.working.count == 99)
+
+        // A third dial began 5 s after the second. It carries its session's request, so it runs to its end.
+        forward.advance(.seconds(4))
+        #expect(forward.working.count == 100 && forward.dials == 3)
     }
 
     @Test func anOfflineAgentDoesNotDelayTheSessionsOfAnother() {
