@@ -55,7 +55,7 @@ import Testing
             ("keep-alive", .keepAlive), ("set-cookie", .setCookie), ("content-type", .contentType),
             ("authorization", .authorization),
             ("cache-control", .cacheControl), ("content-length", .contentLength), ("x-piko-forward", .xPikoForward),
-            ("x-piko-refused", .xPikoRefused), ("x-piko-caller", .xPikoCaller),
+            ("x-piko-refused", .xPikoRefused), ("x-piko-caller", .xPikoCaller), ("x-piko-search", .xPikoSearch),
             ("x-piko-node", .xPikoNode), ("x-piko-loops", .xPikoLoops), ("x-piko-member", .xPikoMember),
             ("x-piko-user", .xPikoUser), ("x-piko-email", .xPikoEmail), ("x-piko-groups", .xPikoGroups),
             ("http2-settings", .http2Settings), ("x-piko-endpoint", .xPikoEndpoint),
