@@ -95,9 +95,9 @@ function tokenTable(tokens, {may_suspend: maySuspend}) {
   const columns = [
     {title: 'Token', className: 'text', cell: (token) => token.token_id},
     {title: 'State', cell: (token) => token.revoked ? 'Revoked' : token.old_key ? 'Old secret' : token.kept ? 'Kept' : 'Valid'},
-    {title: 'First seen', cell: (token) => day(token.first_seen)},
-    {title: 'From', className: 'text', cell: (token) => token.addr},
-    {title: 'Expires', cell: ({expires}) => expires ? day(expires) : 'Never'},
+    {title: 'First seen', className: 'wide', cell: (token) => day(token.first_seen)},
+    {title: 'From', className: 'text wide', cell: (token) => token.addr},
+    {title: 'Expires', className: 'wide', cell: ({expires}) => expires ? day(expires) : 'Never'},
     {title: 'Agents', className: 'text', cell: ({agents}) => [joined(agents.slice(0, 3).map(agentLink)), agents.length > 3 && ` and ${figure(agents.length - 3)} more`]},
     {title: 'Action', className: 'number', cell: (token) => maySuspend && !token.revoked && make('button', {onclick: () => proposeRevoking(token.token_id)}, 'Revoke')},
   ];
