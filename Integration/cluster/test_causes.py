@@ -93,6 +93,16 @@ def test_a_stranger_is_a_warning_without_their_text_beside_the_true_cause(piko, 
     assert {one["level"] for one in problems(node)} == {"soon"} and "call-me" not in str(problems(node))
 
 
+@pytest.mark.slow
+def test_an_agent_is_no_stranger_to_a_server_that_restarts_with_another_secret(piko, service, tmp_path):
+    node = piko.server("--state-dir", tmp_path / "state", "--upstream.auth.hmac-secret-key", SECRET)
+    piko.agent("http", node, "shop", service.addr, "--connect.token", token(sub="till"))
+    node.stop()
+    node.command[node.command.index(SECRET)] = OTHER_SECRET
+    again = start_again(piko, node)
+    eventually(lambda: [(one["level"], "till" in one["problem"]) for one in problems(again)] == [("now", True)], 40)
+
+
 def test_unhealthy_services_do_not_hide_a_reached_limit(piko):
     node = piko.server("--proxy.limits.connections", "1")
     with Service(lambda conn, head: conn.reply(503)) as service:

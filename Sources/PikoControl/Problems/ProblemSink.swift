@@ -13,7 +13,7 @@ struct ProblemSink: Sendable {
     let reports: ProblemReports
     let onAgentEvent: @Sendable (AgentConnectionEvent) -> Void
 
-    /// - Parameter owner: the name in a refused token, if its signature is valid.
+    /// - Parameter owner: the name in a refused token, if its signature is valid, or that of a known process.
     func record(_ kind: AgentConnectionEvent.Kind, of agent: AgentHandshake, at endpoint: String, owner: String? = nil)
     {
         var described = FleetAgent(agent, endpoint: endpoint)

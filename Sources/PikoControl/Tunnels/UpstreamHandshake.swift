@@ -443,8 +443,9 @@ final class UpstreamHandshake: ConnectionHandler {
         let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: refusal.fault?.disclosed) : nil
         // The agent of a refused lane, resumption or renewal still has its tunnel.
         if !request.continuesTunnel, renewing == nil {
+            let known = owner ?? agent.processID.flatMap(server.node.agents.stored.agentName(ofProcess:))
             server.node.problems.recordRefusalIfMisconfigured(
-                of: agent, head: head, refusal: refusal, reason: reason, owner: owner)
+                of: agent, head: head, refusal: refusal, reason: reason, owner: known)
         }
         if isAudited {
             server.node.audit.recordRefusal(
