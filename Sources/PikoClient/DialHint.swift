@@ -164,7 +164,8 @@ private struct DialHint {
         case .missingEndpoint, .notFound: return wrongPort
         case .upgradeRequired:
             return "a proxy or ingress removed the Upgrade header: allow WebSockets to \(url.hostPort) there (squid: "
-                + "http_upgrade_request_protocols, or no TLS inspection; nginx: pass Upgrade and Connection)"
+                + "http_upgrade_request_protocols, or no TLS inspection; nginx: pass Upgrade and Connection, "
+                + "with proxy_http_version 1.1)"
         case .noUpstreams: return "start an agent for this endpoint, or correct its name"
         case .unreachable: return "the agent cannot connect to its service: start the service"
         case .notUDP: return "start 'piko agent udp' for this endpoint"
