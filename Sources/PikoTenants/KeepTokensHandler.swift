@@ -25,7 +25,9 @@ struct KeepTokensHandler {
         // A reload must not change the vouching secret after the caller is checked.
         let configuration = host.configuration
         guard let caller = request.caller, Self.isAuthorizedWithoutOldSecret(caller.bearer, by: configuration) else {
-            let reason = "an old secret has signed this admin token: get a new one with 'piko token admin'"
+            let reason =
+                "an old secret has signed this admin token: reload the nodes with the new line first, "
+                + "then get a new token with 'piko token admin'"
             host.audit.warn("tokens not kept") {
                 $0.add("error", reason)
                 Self.addCaller(of: request, to: &$0)
