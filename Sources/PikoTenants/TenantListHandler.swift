@@ -96,7 +96,7 @@ final class TenantListHandler {
             let state: [(String, JSONValue)] = [
                 ("kept", .flag(record.isKept)), ("old_key", .flag(record.keyID != context.keys.first?.id)),
                 ("revoked", .flag(context.isRevoked(record.id))),
-                ("agents", .list(agents.map { .object($0.jsonFields(endpoints: $0.endpoints.sorted())) })),
+                ("agents", .list(agents.map { ClusterEvent.json($0) })),
             ]
             return .object(record.publicFields + state)
         }

@@ -39,7 +39,7 @@ enum ClusterEvent: Equatable, Sendable {
         .list(texts.sorted().map { .text($0) })
     }
 
-    private static func json(_ agent: FleetAgent) -> JSONValue {
+    static func json(_ agent: FleetAgent) -> JSONValue {
         .object([
             ("id", .text(agent.id)), ("name", .text(agent.name)), ("tenant_id", .text(agent.tenant)),
             ("addr", .text(agent.address)), ("version", .text(agent.version)),
