@@ -21,7 +21,8 @@ def section_of(row):
     """None for a row that is printed, but not on the page."""
     if row.startswith("production-"):
         return PRODUCTION
-    return {"wan-lanes": None, "defaults": DEFAULTS}.get(row, NETWORK if row.startswith("wan-") else OTHERS)
+    sections = {"wan-lanes": None, "scale": None, "defaults": DEFAULTS}
+    return sections.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 
 def table(figures):

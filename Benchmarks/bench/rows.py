@@ -11,7 +11,7 @@ import time
 import urllib.error
 import urllib.request
 
-from . import load, loss_rows, production_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows
+from . import load, loss_rows, production_rows, scale_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, haproxy_chain, http_service, nginx_chain,
@@ -517,4 +517,5 @@ ROWS = {
     "storm": storm_rows.storm,
     "pieces": pieces,
     "sdk": sdk,
+    **scale_rows.ROWS,
 }
