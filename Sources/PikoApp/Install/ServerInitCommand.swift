@@ -136,6 +136,9 @@ private struct ServerInitWriter {
             lines.append("overwrite the secret with that of the first. cp keeps the owner and mode:")
             lines.append(
                 "  \(isSystemFolder ? "sudo " : "")cp COPY \(UntrustedText.escaped(secretFile, for: .command))")
+            lines.append(
+                "Keep the ports \(server.admin.bindAddr.port) (admin) and \(server.cluster.gossipAddress.port) "
+                    + "(gossip, TCP and UDP) private: open them only between the nodes.")
         }
         if !server.domain.isEmpty {
             lines.append("Create DNS records for \(server.domain) and *.\(server.domain), and open ports 80 and 443.")
