@@ -81,7 +81,7 @@ package final class Cluster: Sendable {
             if !endpoints.isEmpty { onEndpoints(view, endpoints) }
         }
         switch change {
-        case .endpoint, .mark, .note, .table, .facts: return
+        case .endpoint, .mark, .note, .table, .facts, .departure: return
         default: break
         }
         hasUnfitPeers.store(!unfitPeers.isEmpty, ordering: .sequentiallyConsistent)

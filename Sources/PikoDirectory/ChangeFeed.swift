@@ -7,7 +7,8 @@ import PikoCore
 ///
 /// An agent that moves to another node is briefly missing from all reports, and subscribers should not see that as an
 /// outage. So a new agent is reported at once, but a missing agent or a changed endpoint state only after a grace
-/// period. The feed remembers what it has published, and emits only the differences.
+/// period. The feed remembers what it has published, and emits only the differences. After the first round, nodes
+/// report only the agents that have changed, and the feed visits only these.
 package struct ChangeFeed: Sendable {
     package enum Change: Equatable, Sendable {
         /// An agent has connected or disconnected. The dictionary has the statuses of its endpoints.
@@ -36,18 +37,23 @@ package struct ChangeFeed: Sendable {
         var isFailingOver = false
     }
 
+    /// The last report of each node, without its agents.
     private var reports: [String: NodeAgentsReport] = [:]
+    /// What the nodes have reported, by the agent's id.
+    private var parts: [String: [(node: String, agent: FleetAgent)]] = [:]
     private var known: [TenantAndAgentID: KnownAgent] = [:]
     private var missing: Set<TenantAndAgentID> = []
     /// The endpoint statuses that were last published to subscribers.
     package private(set) var statuses: [String: EndpointStatus] = [:]
     /// The endpoints whose state differs from `statuses`, and since when.
     private var pending: [String: Deadline] = [:]
+    /// The endpoints that were published as online before gossip announced them.
+    private var assumedOnline: Set<String> = []
     private var revision: UInt64?
 
     package init() {}
 
-    /// The stamp of each node's last report. The next poll sends it, so that an unchanged node omits its agents.
+    /// The stamp of each node's last report. The next poll sends it, so that the node omits unchanged agents.
     package var stamps: [String: String] { reports.filter { !$0.value.stamp.isEmpty }.mapValues(\.stamp) }
     package var silentNodes: [String] { reports.values.filter(\.isSilent).map(\.node).sorted() }
     package var agents: [FleetAgent] { Self.sorted(known.values.map(\.agent)) }
@@ -57,17 +63,14 @@ package struct ChangeFeed: Sendable {
         _ round: [NodeAgentsReport], directory: EndpointDirectory, now: Deadline
     ) -> [Change] {
         if revision == nil { statuses = directory.statuses }
-        let hasNews = round.contains { $0.agents != nil } || round.count != reports.count
-
-        let before = reports
-        reports = [:]
-        for var report in round {
-            report.agents = report.agents ?? before[report.node]?.agents
-            reports[report.node] = report
-        }
+        var touched = directory.journal.changes(since: revision) ?? Set(statuses.keys).union(directory.entries.keys)
+        revision = directory.journal.revision
+        assumedOnline.subtract(touched)
 
         var changes: [Change] = []
-        for agent in hasNews ? updateKnownAgents(now: now) : [] {
+        for agent in updateKnownAgents(updateParts(from: round), now: now) {
+            assumedOnline.formUnion(agent.endpoints.filter { !directory.isServed($0) })
+            touched.formUnion(agent.endpoints)
             // A node's report can list a new agent before gossip announces its endpoints, so treat these as online.
             let online = EndpointStatus(.online, since: agent.since)
             let states = recordPublishedStatuses(of: agent.endpoints) {
@@ -75,14 +78,12 @@ package struct ChangeFeed: Sendable {
             }
             changes.append(.agentConnected(agent, states))
         }
-        for agent in expireMissingAgents(now: now) {
+        for agent in expireMissingAgents(directory: directory, now: now) {
             changes.append(
                 .agentDisconnected(agent, recordPublishedStatuses(of: agent.endpoints, status: directory.status(of:))))
         }
 
-        guard revision != directory.revision || !pending.isEmpty || !changes.isEmpty else { return [] }
-        revision = directory.revision
-        return changes + takeDueEndpointChanges(in: directory, now: now)
+        return changes + takeDueEndpointChanges(among: touched.union(pending.keys), in: directory, now: now)
     }
 
     private mutating func recordPublishedStatuses(of endpoints: Set<String>, status: (String) -> EndpointStatus?)
@@ -94,11 +95,13 @@ package struct ChangeFeed: Sendable {
         return states
     }
 
-    private mutating func takeDueEndpointChanges(in directory: EndpointDirectory, now: Deadline) -> [Change] {
-        var differing = statuses.keys.filter { directory.status(of: $0) == nil }
-        for (endpoint, entry) in directory.entries {
-            guard let status = entry.status, status != statuses[endpoint] else { continue }
-            if status.state == statuses[endpoint]?.state {
+    private mutating func takeDueEndpointChanges(
+        among endpoints: Set<String>, in directory: EndpointDirectory, now: Deadline
+    ) -> [Change] {
+        var differing: [String] = []
+        for endpoint in endpoints {
+            let status = directory.status(of: endpoint)
+            if status?.state == statuses[endpoint]?.state {
                 statuses[endpoint] = status
             } else {
                 differing.append(endpoint)
@@ -106,10 +109,13 @@ package struct ChangeFeed: Sendable {
         }
 
         pending = Dictionary(uniqueKeysWithValues: differing.map { ($0, pending[$0] ?? now) })
+        assumedOnline.formIntersection(differing)
 
         let awaited = Set(missing.flatMap { known[$0]?.agent.endpoints ?? [] })
         var changes: [Change] = []
-        for endpoint in differing.sorted() where now - (pending[endpoint] ?? now) >= Self.grace {
+        for endpoint in differing.sorted() {
+            let grace = assumedOnline.contains(endpoint) ? Self.failoverGrace : Self.grace
+            guard now - (pending[endpoint] ?? now) >= grace else { continue }
             let status = directory.status(of: endpoint)
             if status?.state ?? .offline == .offline, awaited.contains(endpoint) { continue }
             statuses[endpoint] = status
@@ -120,32 +126,71 @@ package struct ChangeFeed: Sendable {
         return changes
     }
 
-    /// Merges the nodes' reports into `known`, and marks absent agents as missing. Returns the agents that are new.
-    private mutating func updateKnownAgents(now: Deadline) -> [FleetAgent] {
-        var connected: [FleetAgent] = []
-        missing = Set(known.keys)
-        for agent in FleetTable.mergedByTenant(reports.values.flatMap { $0.agents ?? [] }) {
-            let key = TenantAndAgentID(tenant: agent.tenant, id: agent.id)
-            missing.remove(key)
-            if known.updateValue(KnownAgent(agent: agent), forKey: key) == nil { connected.append(agent) }
+    /// Returns the agents that may have changed.
+    private mutating func updateParts(from round: [NodeAgentsReport]) -> Set<TenantAndAgentID> {
+        let gone = Set(reports.keys).subtracting(round.map(\.node)).map { NodeAgentsReport(node: $0, agents: []) }
+
+        var affected: Set<TenantAndAgentID> = []
+        for report in round + gone {
+            guard let agents = report.agents else { continue }
+            for id in report.changed ?? (reports[report.node] == nil ? [] : Set(parts.keys)) {
+                for part in parts[id] ?? [] where part.node == report.node {
+                    affected.insert(TenantAndAgentID(tenant: part.agent.tenant, id: id))
+                }
+                parts[id]?.removeAll { $0.node == report.node }
+                if parts[id]?.isEmpty == true { parts[id] = nil }
+            }
+            for agent in agents {
+                affected.insert(TenantAndAgentID(tenant: agent.tenant, id: agent.id))
+                parts[agent.id, default: []].append((report.node, agent))
+            }
         }
-        for key in missing where known[key]?.missingSince == nil { known[key]?.missingSince = now }
+
+        let before = exchange(&reports, with: [:])
+        for var report in round {
+            report.agents = nil
+            if report.isSilent { report.stamp = before[report.node]?.stamp ?? "" }
+            reports[report.node] = report
+        }
+        return affected
+    }
+
+    /// Merges the parts of these agents into `known`, and marks absent ones as missing. Returns those that are new.
+    private mutating func updateKnownAgents(_ keys: Set<TenantAndAgentID>, now: Deadline) -> [FleetAgent] {
+        var connected: [FleetAgent] = []
+        for key in keys {
+            let own = (parts[key.id] ?? []).map(\.agent).filter { $0.tenant == key.tenant }
+            if let agent = FleetTable.mergedByAgentID(own).first {
+                missing.remove(key)
+                if known.updateValue(KnownAgent(agent: agent), forKey: key) == nil { connected.append(agent) }
+            } else if known[key] != nil, missing.insert(key).inserted {
+                known[key]?.missingSince = now
+            }
+        }
         return Self.sorted(connected)
     }
 
     /// Returns the agents that have been missing for too long.
-    private mutating func expireMissingAgents(now: Deadline) -> [FleetAgent] {
+    private mutating func expireMissingAgents(directory: EndpointDirectory, now: Deadline) -> [FleetAgent] {
         assert(
             missing.allSatisfy { known[$0]?.missingSince != nil },
             "`updateKnownAgents` dates each missing agent")
         var disconnected: [FleetAgent] = []
+        func namesAgents(_ node: String) -> Bool {
+            node == directory.local.node || directory.peers.isActive(node) && directory.peers.isCurrent(node)
+        }
 
         for key in missing {
             guard var entry = known[key], let since = entry.missingSince else { continue }
             let lostNode = entry.agent.nodes.contains { reports[$0].map { $0.isSilent || $0.isLeaving } ?? true }
             entry.isFailingOver = entry.isFailingOver || lostNode
 
-            let isOver = now - since >= (entry.isFailingOver ? Self.failoverGrace : Self.grace)
+            // The event includes the states of the endpoints, so it waits until gossip has brought them.
+            let fingerprint = AgentFingerprint(id: key.id)
+            let isAnnounced = entry.agent.endpoints.contains {
+                directory.announcesAgent(at: $0, on: namesAgents) { $0.id == fingerprint.id }
+            }
+            let isOver = now - since >= (entry.isFailingOver || isAnnounced ? Self.failoverGrace : Self.grace)
             known[key] = isOver ? nil : entry
             guard isOver else { continue }
             missing.remove(key)

@@ -44,6 +44,7 @@ package struct DirectoryReport: Codable, Equatable, Sendable {
         let since: WallTime
     }
 
+    /// The list of problems reads `offline` and `lost`. Only older peers get them.
     package var offline: [OfflineAgent]?
     package var lost: [UnattributedOfflineEndpoint]?
     /// The unreachable nodes that an operator has dismissed.
@@ -57,10 +58,17 @@ package struct DirectoryReport: Codable, Equatable, Sendable {
     /// `MassOutage`.
     var agents: [String]?
     var agentCount: UInt32?
+    /// 2 if the node gossips departures and `AgentFingerprint`s as keys, and selects pages of agents; nil before that.
+    var format: Int?
 
     package init() {}
 
     var isOfOlderVersion: Bool { impaired == nil }
+
+    /// Whether both report the same missing and dismissed nodes.
+    package func hasSameMembership(as other: DirectoryReport) -> Bool {
+        dismissed == other.dismissed && missing == other.missing && missesPeers == other.missesPeers
+    }
 
     /// The report with at most `limit` elements in each list.
     package func withListsTruncated(to limit: Int) -> DirectoryReport {
@@ -79,35 +87,12 @@ package struct DirectoryReport: Codable, Equatable, Sendable {
         report.impaired = impaired.map { Array($0.prefix(limit)) }
         return report
     }
-
-    func departures(removing skew: ClockOffset?) -> [(endpoint: String, departure: AgentDeparture)] {
-        var all: [(endpoint: String, departure: AgentDeparture)] = []
-        for row in offline ?? [] {
-            var agent = FleetAgent(id: row.process)
-            agent.name = row.agent.name
-            agent.tenant = row.agent.tenant
-            agent.address = row.agent.address
-            agent.owner = FairShareOwner(tenant: row.agent.tenant)
-            let departure = AgentDeparture(row.cause, of: agent, at: row.since.correctedForClockOffset(skew))
-            for endpoint in row.endpoints { all.append((endpoint, departure)) }
-        }
-
-        for row in lost ?? [] {
-            guard let earliest = row.earliest?.correctedForClockOffset(skew) else { continue }
-            all.append(
-                (
-                    row.endpoint,
-                    AgentDeparture(.unknown, at: row.since.correctedForClockOffset(skew), earliest: earliest)
-                ))
-        }
-        return all
-    }
 }
 
 extension EndpointDirectory {
-    /// Builds the report that this node gossips. The newest outages come first, and owners are interleaved, so that
-    /// truncating the list is fair to all of them.
-    package func makeGossipReport(now: WallTime) -> DirectoryReport {
+    /// The lists of a report. The newest outages come first, and owners are interleaved, so that truncating the list is
+    /// fair to all of them. It sorts `faultCount` rows.
+    package func listFaults(now: WallTime) -> DirectoryReport {
         let newestFirst = outages.sorted { ($1.value.time, $0.key) < ($0.value.time, $1.key) }
         let rows = Self.groupByAgent(newestFirst.filter { $0.value.cause != .unknown })
             .interleaved { owner(of: $0.endpoints[0]) }
@@ -120,8 +105,14 @@ extension EndpointDirectory {
         report.impaired = impaired.smallest(100, by: <).compactMap { endpoint in
             status(of: endpoint).map { .init(endpoint: endpoint, state: $0.state.rawValue, since: $0.since ?? now) }
         }
+        return report
+    }
 
-        if rows.count >= MassOutage.minCount, servedCounts.count < MassOutage.minCount {
+    /// - Parameter faults: an earlier result of `listFaults`.
+    package func makeGossipReport(faults: DirectoryReport? = nil, now: WallTime) -> DirectoryReport {
+        var report = faults ?? listFaults(now: now)
+        report.format = 2
+        if report.offline?.count ?? 0 >= MassOutage.minCount, mayHaveLostMostAgents {
             report.agents = local.servingCounts.keys.smallest(100, by: <)
             report.agentCount = UInt32(clamping: local.servingCounts.count)
         }

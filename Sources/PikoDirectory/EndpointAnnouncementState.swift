@@ -8,7 +8,7 @@ struct EndpointAnnouncementState: Sendable {
     struct NodeAnnouncement: Sendable {
         let node: String
         var tunnels = 0
-        /// The gossiped attributes about the endpoint's health and owner. Other attributes are not stored here.
+        /// The gossiped attributes about the endpoint's health, owner and agents. Others are not stored here.
         var marks: [EndpointGossipAttribute] = []
     }
 
@@ -24,6 +24,13 @@ struct EndpointAnnouncementState: Sendable {
     var changedAt = WallTime.epoch
     /// The last time that a node's tunnel count for the endpoint rose from zero.
     var lastArrival = WallTime.epoch
+    /// Until this time, nodes without an announcement may know agents of the endpoint.
+    var settlesAt = WallTime.epoch
+
+    /// After one tunnel has opened, gossip may still be delivering others. A closed one stays listed by its node.
+    mutating func recordAgentChange(isArrival: Bool, now: WallTime) {
+        settlesAt = max(settlesAt, now + (isArrival ? EndpointDirectory.gossipDelay : EndpointDirectory.memory))
+    }
 
     mutating func updateAnnouncement(of node: String, with change: (inout NodeAnnouncement) -> Void) {
         let index = announcements.firstIndex { $0.node == node } ?? announcements.count

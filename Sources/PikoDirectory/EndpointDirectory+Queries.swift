@@ -40,10 +40,15 @@ extension EndpointDirectory {
 
     /// The last departure of each endpoint that is not served.
     package var outages: [String: AgentDeparture] { departures.filter { !isServed($0.key) } }
+    package func outage(of endpoint: String) -> AgentDeparture? { isServed(endpoint) ? nil : departures[endpoint] }
+
+    /// The endpoints that may be in another state than online, and about their number.
+    package var faultyEndpoints: Set<String> { impaired.union(departures.keys) }
+    package var faultCount: Int { impaired.count + departures.count }
 
     /// What this node announces about the endpoint.
     package func localGossipAttributes(of endpoint: String) -> Set<EndpointGossipAttribute> {
-        var marks = local.healthGossipAttributes(of: endpoint)
+        var marks = local.gossipAttributes(of: endpoint)
         if let last = departures[endpoint], last.isLocal, last.cause == .withdrawn, !local.serves(endpoint) {
             marks.insert(.withdrawn(unixSeconds: last.time.wholeUnixSeconds))
         }

@@ -11,7 +11,7 @@ import PikoCore
 /// which takes an event and returns effects. The state of a served endpoint follows from what the nodes announce by
 /// gossip: their number of tunnels, and marks for the health of the services. This node's own tunnels take the same
 /// path, so all nodes have the same input. The state of any other endpoint follows from its last `AgentDeparture`,
-/// which nodes exchange in a `DirectoryReport`.
+/// which nodes exchange as `PublishedDepartures`.
 ///
 /// Only `refreshStatus(of:now:)` derives a state. An endpoint has an entry as long as a node announces it or it has a
 /// departure. Offline endpoints expire after `memory`, and their number is limited, with a fair share for each owner.
@@ -25,6 +25,8 @@ package struct EndpointDirectory: Sendable {
         /// A node, perhaps this one, announces its number of tunnels.
         case tunnels(node: String, endpoint: String, count: Int)
         case mark(node: String, endpoint: String, EndpointGossipAttribute, isSet: Bool)
+        /// A peer has set or deleted the key of `Effect.publish`.
+        case departure(node: String, endpoint: String, String?)
         case members([PeerMembershipTracker.Member])
         case nodeRemoved(String)
         /// An operator has dismissed an unreachable node.
@@ -49,13 +51,13 @@ package struct EndpointDirectory: Sendable {
     package enum Effect: Equatable, Sendable {
         /// The node must gossip the endpoint's `localGossipAttributes(of:)` again.
         case announce(endpoint: String)
+        /// The node must set its gossip key for the departure, or delete it. Only a tick has this effect.
+        case publish(endpoint: String, departure: String?)
         case limitReached(FixedLimit)
     }
 
     /// Time for which offline endpoints and agents are listed.
     package static let memory: TimeAmount = .hours(1)
-    /// Clock offsets below this are ignored.
-    private static let clockTolerance: TimeAmount = .seconds(30)
     /// Time within which gossip reaches all nodes.
     static let gossipDelay: TimeAmount = .seconds(3)
 
@@ -63,8 +65,12 @@ package struct EndpointDirectory: Sendable {
     package private(set) var peers = PeerMembershipTracker()
     /// Finds the agents of interrupted TCP sessions.
     package var search: MissingAgentTracker
-    /// Incremented whenever the status of an endpoint changes.
-    package private(set) var revision: UInt64 = 0
+    /// The endpoints whose status or departure has changed.
+    package private(set) var journal = ChangeJournal()
+    /// The number of listed endpoints in each state, and of those that are offline because of a revocation.
+    package private(set) var stateCounts: [EndpointState: Int] = [:]
+    package private(set) var revokedCount = 0
+    private(set) var locations = AgentLocations()
 
     private(set) var entries: [String: EndpointAnnouncementState] = [:]
     private(set) var departures: [String: AgentDeparture] = [:]
@@ -78,11 +84,16 @@ package struct EndpointDirectory: Sendable {
     private var failing: [String: EndpointStatus] = [:]
     /// Caps the number of offline endpoints that are remembered. Each takes one slot.
     private var slots = FairShareLimiter<String>()
+    private var published: PublishedDepartures
+    private var expiries = ExpirySchedule<String>()
+    /// The endpoints whose departure the next tick must adopt, expire or publish.
+    private var unreviewed: Set<String> = []
     private var effects: [Effect] = []
 
     package init(localID: String) {
         local = LocalAgents(node: localID)
         search = MissingAgentTracker(localID: localID)
+        published = PublishedDepartures(localID: localID)
     }
 
     @discardableResult
@@ -97,8 +108,12 @@ package struct EndpointDirectory: Sendable {
         case .tunnels(let node, let endpoint, let count): setTunnelCount(count, of: endpoint, on: node, now: now)
         case .mark(let node, let endpoint, let mark, let isSet):
             applyGossipAttribute(mark, to: isSet, of: endpoint, on: node, now: now)
+        case .departure(let node, let endpoint, let text):
+            published.receive(text.flatMap { AgentDeparture(text: $0) }, of: endpoint, from: node)
+            unreviewed.insert(endpoint)
         case .members(let members):
             let changed = peers.updateMembers(members, now: now)
+            unreviewed.formUnion(published.endpoints(publishedBy: changed))
             for endpoint in endpoints(on: changed) { refreshStatus(of: endpoint, now: now) }
         case .nodeRemoved(let node): remove(node: node, now: now)
         case .nodeDismissed(let node): peers.dismissUnreachableNode(node, now: now)
@@ -169,9 +184,11 @@ package struct EndpointDirectory: Sendable {
     ) {
         switch mark {
         case .withdrawn(let seconds) where isSet:
-            let time = WallTime(unixSeconds: seconds).correctedForClockOffset(clockSkew(of: node))
+            let time = WallTime(unixSeconds: seconds).correctedForClockOffset(peers.clock(of: node).skew)
             recordDeparture(AgentDeparture(.withdrawn, at: time), of: endpoint, now: now)
-        case .owner, .service, .unhealthy, .draining:
+        case .owner, .service, .unhealthy, .draining, .process:
+            if case .process(let agent) = mark { locations.update(agent, at: endpoint, on: node, isConnected: isSet) }
+
             // Create the entry if necessary: gossip can deliver an attribute before the number of tunnels.
             entries[endpoint, default: EndpointAnnouncementState(firstSeen: now)].updateAnnouncement(of: node) {
                 holding in
@@ -179,6 +196,7 @@ package struct EndpointDirectory: Sendable {
                 if isSet { holding.marks.append(mark) }
             }
 
+            if case .process = mark { entries[endpoint]?.recordAgentChange(isArrival: isSet, now: now) }
             if isSet, case .owner(let new) = mark {
                 if isServed(endpoint) {
                     servedCounts.adjustCount(-1, to: owner(of: endpoint))
@@ -199,8 +217,16 @@ package struct EndpointDirectory: Sendable {
 
     private mutating func remove(node: String, now: WallTime) {
         for endpoint in endpoints(on: [node]) {
+            let marks = entries[endpoint]?.announcements.first { $0.node == node }?.marks
+            for case .process(let agent) in marks ?? [] {
+                locations.update(agent, at: endpoint, on: node, isConnected: false)
+            }
             entries[endpoint]?.announcements.removeAll { $0.node == node }
             refreshStatus(of: endpoint, now: now)
+        }
+        for endpoint in published.endpoints(publishedBy: [node]) {
+            published.receive(nil, of: endpoint, from: node)
+            unreviewed.insert(endpoint)
         }
         peers.remove(node)
         search.removeNode(node)
@@ -221,7 +247,7 @@ package struct EndpointDirectory: Sendable {
         refreshStatus(of: endpoint, now: now)
     }
 
-    /// Records a newer departure, so that it supersedes the last one in the reports of peers.
+    /// Records a newer departure, so that it supersedes the last one on all nodes.
     private mutating func supersedeDeparture(of endpoint: String, with cause: AgentDeparture.Cause, now: WallTime) {
         guard let last = departures[endpoint] else { return }
         recordDeparture(
@@ -248,6 +274,8 @@ package struct EndpointDirectory: Sendable {
             effects.append(.announce(endpoint: endpoint))
         }
         departures[endpoint] = new
+        journal.record(endpoint)
+        unreviewed.insert(endpoint)
         if new == nil { slots.remove(endpoint) }
     }
 
@@ -279,7 +307,7 @@ package struct EndpointDirectory: Sendable {
         }
 
         if entry.isServed, status?.state != .online { impaired.insert(endpoint) } else { impaired.remove(endpoint) }
-        if status != entry.status { revision &+= 1 }
+        if status != entry.status { recordStatusChange(of: endpoint, from: entry.status, to: status) }
         entry.status = status
 
         assert(!entry.isServed || !slots.contains(endpoint), "only offline endpoints have a slot")
@@ -292,6 +320,15 @@ package struct EndpointDirectory: Sendable {
             entry.indexedOwner = owner
         }
         entries[endpoint] = isKept ? entry : nil
+    }
+
+    private mutating func recordStatusChange(of endpoint: String, from old: EndpointStatus?, to new: EndpointStatus?) {
+        journal.record(endpoint)
+        if departures[endpoint] != nil { unreviewed.insert(endpoint) }
+
+        if let old { stateCounts.adjustCount(-1, to: old.state) }
+        if let new { stateCounts.adjustCount(1, to: new.state) }
+        revokedCount += (new?.isRevoked == true ? 1 : 0) - (old?.isRevoked == true ? 1 : 0)
     }
 
     private mutating func reserveOfflineSlot(for endpoint: String, of owner: FairShareOwner, now: WallTime) -> Bool {
@@ -312,49 +349,53 @@ package struct EndpointDirectory: Sendable {
     private mutating func handleTick(now: WallTime) {
         local.expireDisconnectedAgents(now: now)
         peers.refreshUnreachableNodes(now: now)
+        adoptDeparturesOfOlderPeers(now: now)
 
-        for (endpoint, departure) in departures {
-            assert(entries[endpoint] != nil, "a departure keeps its entry")
-            guard let entry = entries[endpoint] else { continue }
-            let settled = max(departure.time, entry.changedAt) + departure.cause.settlingTime
-            let end = entry.isServed ? settled : departure.time + Self.memory
-            // An outage does not expire while requests for the endpoint keep failing. A stopped agent is an exception,
-            // because crawlers request a retired site forever.
-            guard now >= end, entry.isServed || failing[endpoint] == nil || departure.cause == .stopped else {
-                continue
+        for endpoint in exchange(&unreviewed, with: []).union(expiries.dueKeys(at: now)) {
+            for (node, departure) in published.records(of: endpoint) where !isServed(endpoint) {
+                adopt(departure, of: endpoint, from: node, now: now)
             }
-            setDeparture(nil, of: endpoint)
-            refreshStatus(of: endpoint, now: now)
+            expireDeparture(of: endpoint, now: now)
+            published.review(outage(of: endpoint), of: endpoint, peers: peers, now: now)
+            unreviewed.remove(endpoint)
         }
+        effects += published.takeDueKeys(nodeCount: peers.active.count, now: now)
 
-        for (node, last) in peers.reports where peers.isActive(node) {
-            adoptDepartures(in: last.report, from: node, now: now)
-        }
+        for (node, last) in peers.reports where peers.isActive(node) { adoptStartTimes(in: last.report, from: node) }
     }
 
-    /// The offset of a peer's clock; nil if it is small. The measurement includes the report's age, so it is imprecise.
-    private func clockSkew(of node: String) -> ClockOffset? {
-        peers.reports[node].flatMap { $0.lead.magnitude > Self.clockTolerance ? $0.lead : nil }
+    mutating func adopt(_ departure: AgentDeparture, of endpoint: String, from node: String, now: WallTime) {
+        let clock = peers.clock(of: node)
+        recordDeparture(departure.removing(clock.skew), of: endpoint, tolerance: clock.tolerance, now: now)
     }
 
-    /// Adopts the departures in a peer's report, so that they outlive a rolling restart.
-    private mutating func adoptDepartures(in report: DirectoryReport, from node: String, now: WallTime) {
-        let skew = clockSkew(of: node)
+    private mutating func expireDeparture(of endpoint: String, now: WallTime) {
+        expiries.schedule(endpoint, at: nil)
+        assert(departures[endpoint] == nil || entries[endpoint] != nil, "a departure keeps its entry")
+        guard let departure = departures[endpoint], let entry = entries[endpoint] else { return }
 
-        for (endpoint, departure) in report.departures(removing: skew) where !isServed(endpoint) {
-            // Ignore an older node's report if the cause is already known. Older nodes treat a withdrawal as an outage,
-            // and repeat this node's reports without their causes.
-            if report.isOfOlderVersion, let known = departures[endpoint], known.cause != .unknown { continue }
-            recordDeparture(departure, of: endpoint, tolerance: skew == nil ? .zero : Self.clockTolerance, now: now)
+        let settled = max(departure.time, entry.changedAt) + departure.cause.settlingTime
+        let end = entry.isServed ? settled : departure.time + Self.memory
+        // An outage does not expire while requests for the endpoint keep failing. A stopped agent is an exception,
+        // because crawlers request a retired site forever.
+        guard now >= end, entry.isServed || failing[endpoint] == nil || departure.cause == .stopped else {
+            return expiries.schedule(endpoint, at: end)
         }
+        setDeparture(nil, of: endpoint)
+        refreshStatus(of: endpoint, now: now)
+    }
 
+    /// If an endpoint was already impaired when this node learned of it, a peer knows since when.
+    private mutating func adoptStartTimes(in report: DirectoryReport, from node: String) {
         for row in report.impaired ?? [] {
             guard let entry = entries[row.endpoint], entry.isServed, entry.status?.state.rawValue == row.state,
                 let since = entry.status?.since, since < entry.firstSeen + Self.gossipDelay
             else { continue }
-            // The endpoint was already in this state when this node learned of it, so adopt the peer's earlier start
-            // time.
-            entries[row.endpoint]?.status?.since = min(since, row.since.correctedForClockOffset(skew))
+
+            let start = row.since.correctedForClockOffset(peers.clock(of: node).skew)
+            guard start < since else { continue }
+            entries[row.endpoint]?.status?.since = start
+            journal.record(row.endpoint)
         }
     }
 }

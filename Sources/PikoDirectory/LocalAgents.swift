@@ -12,6 +12,13 @@ package enum TunnelState: Equatable, Sendable {
 
     var health: ServiceHealth? { if case .serving(let health) = self { health } else { nil } }
 
+    fileprivate var isConnected: Bool {
+        switch self {
+        case .serving, .draining: true
+        case .silent, .closed: false
+        }
+    }
+
     var cause: AgentDeparture.Cause? {
         switch self {
         case .serving: nil
@@ -29,13 +36,28 @@ package struct LocalAgents: Sendable {
         var state = TunnelState.serving(.healthy)
     }
 
+    /// What a page of agents is filtered and sorted by.
+    struct Summary: Sendable {
+        let fingerprint: AgentFingerprint
+        let version: String
+        /// The cursor in the default order; nil if it depends on the endpoints.
+        let cursor: String?
+    }
+
     /// Identifies a disconnected agent. The key stays the same over restarts, so such an agent is listed only once.
     private struct DisconnectedAgentKey: Hashable {
         let endpoint: String
         let name: String
     }
 
-    private let node: String
+    let node: String
+    /// The ids of the agents whose part of `connected` has changed.
+    package private(set) var journal = ChangeJournal()
+    /// By the agent's id: the number of its tunnels that are not silent, for each endpoint.
+    private var endpointCounts: [String: [String: Int]] = [:]
+    private(set) var summaries: [String: Summary] = [:]
+    /// The number of silent tunnels, for each endpoint.
+    private var silentCounts: [String: Int] = [:]
     private var tunnels: [String: [Tunnel]] = [:]
     /// The number of serving tunnels, by the id of their agent.
     private(set) var servingCounts: [String: Int] = [:]
@@ -43,7 +65,7 @@ package struct LocalAgents: Sendable {
     /// The keys of `former`, by tenant.
     private var formerKeys: [String: Set<DisconnectedAgentKey>] = [:]
     private var slots = FairShareLimiter<DisconnectedAgentKey>()
-    private var lastExpiry = WallTime.epoch
+    private var expiries = ExpirySchedule<DisconnectedAgentKey>()
 
     init(node: String) { self.node = node }
 
@@ -54,16 +76,32 @@ package struct LocalAgents: Sendable {
         return FleetTable.mergedByTenant(parts)
     }
 
-    /// The agents whose tunnels to this node have closed. They may still have other tunnels.
-    package var disconnected: [FleetAgent] {
-        FleetTable.mergedByTenant(former.map { withEndpointAndNode($0.value, endpoint: $0.key.endpoint) })
+    /// The agent's part of `connected`: one element for each of its tenants.
+    package func connected(id: String) -> [FleetAgent] {
+        let parts = endpoints(ofAgent: id).flatMap { endpoint in
+            (tunnels[endpoint] ?? []).filter { $0.state != .silent && $0.agent.id == id }
+                .map { withEndpointAndNode($0.agent, endpoint: endpoint) }
+        }
+        return parts.count == 1 ? parts : FleetTable.mergedByTenant(parts)
     }
 
-    package func disconnectedAgents(ofTenant id: String) -> [FleetAgent] {
-        FleetTable.mergedByAgentID(
-            (formerKeys[id] ?? []).compactMap { key in
-                former[key].map { withEndpointAndNode($0, endpoint: key.endpoint) }
-            })
+    package func endpoints(ofAgent id: String) -> [String] { endpointCounts[id].map { Array($0.keys) } ?? [] }
+    package var endpointsWithSilentTunnels: [String] { Array(silentCounts.keys) }
+
+    /// The agents whose tunnels to this node have closed. They may still have other tunnels.
+    package func disconnected(matching selection: FleetFilter) -> [FleetAgent] {
+        let keys = selection.tenants.map { $0.flatMap { formerKeys[$0] ?? [] } } ?? Array(former.keys)
+        var ids: Set<String>? = selection.agent.map { [$0] }
+        if let endpoint = selection.endpoint {
+            ids = Set(keys.filter { $0.endpoint == endpoint }.compactMap { former[$0]?.id })
+        }
+        guard ids?.isEmpty != true else { return [] }
+
+        let parts = keys.compactMap { key -> FleetAgent? in
+            guard let agent = former[key], ids?.contains(agent.id) ?? true else { return nil }
+            return withEndpointAndNode(agent, endpoint: key.endpoint)
+        }
+        return FleetTable.mergedByTenant(parts).filter(selection.matches)
     }
 
     package func agents(of endpoint: String) -> [FleetAgent] {
@@ -79,10 +117,14 @@ package struct LocalAgents: Sendable {
         return part
     }
 
-    /// Empty if all services are healthy, so that a healthy endpoint adds nothing to gossip.
-    func healthGossipAttributes(of endpoint: String) -> Set<EndpointGossipAttribute> {
+    /// The endpoint's agents, and the health of its services unless all are healthy.
+    func gossipAttributes(of endpoint: String) -> Set<EndpointGossipAttribute> {
         let all = tunnels[endpoint]?.compactMap(\.state.health) ?? []
-        return all.allSatisfy { $0 == .healthy } ? [] : Set(all.map(EndpointGossipAttribute.service))
+        var marks = all.allSatisfy { $0 == .healthy } ? [] : Set(all.map(EndpointGossipAttribute.service))
+        for tunnel in tunnels[endpoint] ?? [] where tunnel.state != .silent {
+            marks.insert(.process(AgentFingerprint(id: tunnel.agent.id, name: tunnel.agent.name)))
+        }
+        return marks
     }
 
     mutating func addTunnel(_ id: TunnelID, endpoint: String, agent: FleetAgent) {
@@ -91,6 +133,28 @@ package struct LocalAgents: Sendable {
         agent.nodes = []
         servingCounts.adjustCount(1, to: agent.id)
         tunnels[endpoint, default: []].append(Tunnel(id: id, agent: agent))
+        adjustTunnelCount(1, ofAgent: agent.id, at: endpoint)
+
+        if former[DisconnectedAgentKey(endpoint: endpoint, name: agent.name)]?.id == agent.id {
+            forgetDisconnected(name: agent.name, at: endpoint)
+        }
+    }
+
+    /// Call it after `tunnels` has changed.
+    private mutating func adjustTunnelCount(_ change: Int, ofAgent id: String, at endpoint: String) {
+        journal.record(id)
+        endpointCounts[id, default: [:]].adjustCount(change, to: endpoint)
+        guard let remaining = endpointCounts[id]?.keys.first,
+            let agent = tunnels[remaining]?.first(where: { $0.agent.id == id && $0.state != .silent })?.agent
+        else {
+            endpointCounts[id] = nil
+            summaries[id] = nil
+            return
+        }
+
+        summaries[id] = Summary(
+            fingerprint: AgentFingerprint(id: id, name: agent.name), version: agent.version,
+            cursor: agent.name.isEmpty ? nil : FleetTable.cursor(of: agent, sortKey: agent.tenant))
     }
 
     mutating func setRevocableNames(_ names: [PrincipalName], of id: TunnelID, endpoint: String) {
@@ -101,14 +165,20 @@ package struct LocalAgents: Sendable {
     /// Returns the tunnel as it was before; nil if it is unknown.
     mutating func updateTunnel(_ id: TunnelID, endpoint: String, to state: TunnelState) -> Tunnel? {
         guard let index = tunnels[endpoint]?.firstIndex(where: { $0.id == id }) else { return nil }
-        let before = tunnels[endpoint]?[index]
-        if let before, (before.state.health == nil) != (state.health == nil) {
+        guard let before = tunnels[endpoint]?[index] else { return nil }
+        if (before.state.health == nil) != (state.health == nil) {
             servingCounts.adjustCount(state.health == nil ? -1 : 1, to: before.agent.id)
         }
 
         tunnels[endpoint]?[index].state = state
         if case .closed = state { tunnels[endpoint]?.remove(at: index) }
         if tunnels[endpoint]?.isEmpty == true { tunnels[endpoint] = nil }
+
+        if before.state == .silent { silentCounts.adjustCount(-1, to: endpoint) }
+        if state == .silent { silentCounts.adjustCount(1, to: endpoint) }
+        if before.state.isConnected != state.isConnected {
+            adjustTunnelCount(state.isConnected ? 1 : -1, ofAgent: before.agent.id, at: endpoint)
+        }
         return before
     }
 
@@ -124,12 +194,14 @@ package struct LocalAgents: Sendable {
         agent.since = now.rounded(.down)
         removeDisconnectedAgent(key)
         former[key] = agent
+        expiries.schedule(key, at: agent.since + EndpointDirectory.memory)
         if !agent.tenant.isEmpty { formerKeys[agent.tenant, default: []].insert(key) }
         return slot == .added
     }
 
     private mutating func removeDisconnectedAgent(_ key: DisconnectedAgentKey) {
         if let agent = former.removeValue(forKey: key) { formerKeys.remove(key, from: agent.tenant) }
+        expiries.schedule(key, at: nil)
     }
 
     mutating func forgetDisconnected(name: String, at endpoint: String) {
@@ -139,11 +211,6 @@ package struct LocalAgents: Sendable {
     }
 
     mutating func expireDisconnectedAgents(now: WallTime) {
-        // There can be 100,000 entries, so they are not scanned on every tick.
-        guard now.distance(to: lastExpiry) >= .seconds(10) else { return }
-        lastExpiry = now
-        for (key, agent) in former where now - agent.since >= EndpointDirectory.memory {
-            forgetDisconnected(name: key.name, at: key.endpoint)
-        }
+        for key in expiries.dueKeys(at: now) { forgetDisconnected(name: key.name, at: key.endpoint) }
     }
 }

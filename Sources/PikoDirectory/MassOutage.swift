@@ -61,6 +61,16 @@ package struct MassOutage: Equatable, Sendable {
 }
 
 extension EndpointDirectory {
+    /// Whether agents must be counted to detect an outage, because there are too few owners.
+    var mayHaveLostMostAgents: Bool {
+        servedCounts.count < MassOutage.minCount && departures.count > local.servingCounts.count
+    }
+
+    /// While these are unchanged, so is the result of `detectMassOutage`.
+    package func massOutageInputs(now: WallTime) -> [UInt64] {
+        [journal.revision, peers.isPartitioned(at: now) ? 1 : 0, UInt64(mayHaveLostMostAgents ? connectedAgents : 0)]
+    }
+
     package func detectMassOutage(now: WallTime) -> MassOutage? {
         let isPartitioned = peers.isPartitioned(at: now)
         var owners: [FairShareOwner: MassOutage.DepartureGroup] = [:]
@@ -87,6 +97,7 @@ extension EndpointDirectory {
     /// unnamed agent with tunnels to two nodes is counted twice.
     private var connectedAgents: Int {
         let endpoints = servedCounts.values.reduce(0, +)
+        guard mayHaveLostMostAgents else { return endpoints }
         var ids = Set(local.servingCounts.keys)
         var unnamed = 0
         for (node, last) in peers.reports where peers.isActive(node) {

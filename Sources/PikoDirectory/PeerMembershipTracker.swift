@@ -33,6 +33,11 @@ package struct PeerMembershipTracker: Sendable {
     /// so that its peers adopt it.
     private static let relayTime: TimeAmount = .minutes(1)
 
+    /// Clock offsets below this are ignored.
+    private static let clockTolerance: TimeAmount = .seconds(30)
+
+    /// The ids of the active nodes, including this one.
+    package private(set) var active: [String] = []
     private var inactive: Set<String> = []
     private var lost: [String: UnreachableNode] = [:]
     private var relayed: [String: WallTime] = [:]
@@ -41,7 +46,15 @@ package struct PeerMembershipTracker: Sendable {
     var isInMinority = false
 
     func isActive(_ node: String) -> Bool { !inactive.contains(node) }
-    func runsOlderVersion(_ node: String) -> Bool { reports[node]?.report.isOfOlderVersion ?? false }
+    package func runsOlderVersion(_ node: String) -> Bool { reports[node]?.report.isOfOlderVersion ?? false }
+    /// Whether the peer is known to be newer than release 0.3.0.
+    package func isCurrent(_ node: String) -> Bool { reports[node]?.report.format != nil }
+
+    /// The offset of a peer's clock, or nil if it is small, and its error. The measurement includes the report's age.
+    func clock(of node: String) -> (skew: ClockOffset?, tolerance: TimeAmount) {
+        guard let lead = reports[node]?.lead, lead.magnitude > Self.clockTolerance else { return (nil, .zero) }
+        return (lead, Self.clockTolerance)
+    }
 
     /// When each unreachable node was lost. Nodes that were dismissed, or have restarted with another id, are omitted.
     package var missing: [String: WallTime] {
@@ -68,6 +81,7 @@ package struct PeerMembershipTracker: Sendable {
     /// - Returns: the ids of the nodes that have become active or inactive.
     mutating func updateMembers(_ members: [Member], now: WallTime) -> Set<String> {
         let before = inactive
+        active = members.filter { $0.status == .active }.map(\.id)
         for member in members {
             if member.status == .active {
                 inactive.remove(member.id)

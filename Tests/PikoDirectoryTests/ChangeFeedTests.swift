@@ -51,6 +51,30 @@ extension ChangeFeed {
         #expect(feed.events(at: 90_000, report("a", nil), report("b", nil)) == [])
     }
 
+    @Test("a report of changes leaves the node's other agents connected")
+    func delta() {
+        var (feed, changes) = (ChangeFeed(), report("a", ["z"]))
+        changes.changed = ["x", "z"]
+        _ = feed.events(at: 0, report("a", ["x", "y"]))
+        #expect(feed.events(at: 500, changes) + feed.events(at: 90_000, report("a", nil)) == ["+z", "-x"])
+        #expect(feed.agents.map(\.id) == ["y", "z"])
+    }
+
+    @Test("gossip that is seconds late causes no further event")
+    func lateGossip() {
+        var (feed, directory, present) = (ChangeFeed(), EndpointDirectory(localID: "a"), report("a", ["x"]))
+        present.agents?[0].endpoints = ["db"]
+        var events: [ChangeFeed.Change] = []
+        for second in 0..<30 {
+            if second == 5 || second == 15 {
+                directory.handle(.tunnels(node: "a", endpoint: "db", count: second == 5 ? 1 : 0), now: 100)
+            }
+            let round = [second < 10 ? present : report("a", [])]
+            events += feed.applyReports(round, directory: directory, now: .at(second * 1000))
+        }
+        #expect(events.count == 2 && feed.statuses["db"]?.state == .offline)
+    }
+
     @Test("an active node that does not answer keeps its agents")
     func silence() {
         var (feed, silent) = (ChangeFeed(), report("a", nil))

@@ -17,6 +17,7 @@ private struct History {
     struct Announcement: Equatable {
         var tunnels = 0
         var marks: Set<EndpointGossipAttribute> = []
+        var departure: String?
     }
 
     static let ids = ["a", "b", "c"]
@@ -31,6 +32,8 @@ private struct History {
     ]
     /// What gossip has delivered, by receiver, sender and endpoint.
     var delivered = [Announcement](repeating: Announcement(), count: 27)
+    /// The departures that each node publishes, by endpoint.
+    var published = [[String: String]](repeating: [:], count: 3)
     var down: (node: Int, status: NodeStatus)?
     var isolated: Int?
     var alarms = 0
@@ -71,8 +74,11 @@ private struct History {
         for sender in running.shuffled(using: &random) {
             let receivers = running.filter { reaches($0, sender) }
             for index in Self.endpoints.indices { announce(index, from: sender, to: receivers) }
-            nodes[sender].handle(.tick, now: now)
-            let report = nodes[sender].makeGossipReport(now: now)
+            for case .publish(let endpoint, let text) in nodes[sender].handle(.tick, now: now) {
+                published[sender][endpoint] = text
+            }
+            for index in Self.endpoints.indices { announce(index, from: sender, to: receivers) }
+            let report = nodes[sender].reportForPeers(nodes[sender].makeGossipReport(now: now))
             for receiver in receivers where receiver != sender {
                 nodes[receiver].handle(.peerReport(node: Self.ids[sender], report, lead: .zero), now: now)
             }
@@ -86,7 +92,9 @@ private struct History {
     mutating func announce(_ index: Int, from sender: Int, to receivers: [Int]) {
         let endpoint = Self.endpoints[index]
         let count = agents.count { $0.nodes.contains(sender) && $0.listeners[endpoint] != nil }
-        let new = Announcement(tunnels: count, marks: nodes[sender].localGossipAttributes(of: endpoint))
+        let new = Announcement(
+            tunnels: count, marks: nodes[sender].localGossipAttributes(of: endpoint),
+            departure: published[sender][endpoint])
         for receiver in receivers {
             let old = exchange(&delivered[receiver * 9 + sender * 3 + index], with: new)
             guard old != new else { continue }
@@ -97,6 +105,9 @@ private struct History {
                 .mark(node: id, endpoint: endpoint, $0, isSet: new.marks.contains($0))
             }
             events.append(.tunnels(node: id, endpoint: endpoint, count: count))
+            if receiver != sender, old.departure != new.departure {
+                events.append(.departure(node: id, endpoint: endpoint, new.departure))
+            }
             for event in events.shuffled(using: &random) { nodes[receiver].handle(event, now: now) }
         }
     }
@@ -167,6 +178,7 @@ private struct History {
 
         for agent in moving { connect(agent, to: (node + 1) % 3) }
         nodes[node] = EndpointDirectory(localID: Self.ids[node])
+        published[node] = [:]
         for index in 0..<9 { delivered[node * 9 + index] = Announcement() }
         down = nil
         updateMembers()
@@ -202,7 +214,8 @@ private struct History {
     mutating func settle() {
         isolated = nil
         updateMembers()
-        for _ in 0..<3 { gossip() }
+        // The last node waits four seconds for the others to publish.
+        for _ in 0..<7 { gossip() }
     }
 
     func trueState(of endpoint: String) -> EndpointState? {

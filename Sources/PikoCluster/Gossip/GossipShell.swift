@@ -262,6 +262,8 @@ package final class GossipShell {
     /// Tells the other nodes what this one knows that could be wrong, in the parts of GossipFragments.
     package func tell(_ facts: [String]) { handle(.facts(facts)) }
 
+    package func publish(departure text: String?, of endpoint: String) { handle(.departure(endpoint: endpoint, text)) }
+
     /// Updates the number of tunnels of this node's endpoints.
     /// - Parameter marks: what else is true of an endpoint.
     package func setListeners(_ changes: [String: Int], marks: (String) -> Set<EndpointGossipAttribute> = { _ in [] }) {

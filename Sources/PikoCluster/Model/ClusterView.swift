@@ -31,6 +31,8 @@ package enum ClusterChange: Equatable, Sendable {
     case table(id: String, TableRevision?)
     /// A part of what a node knows that could be wrong; nil: it has no such part any more.
     case facts(id: String, part: Int, String?)
+    /// A peer publishes how an endpoint lost its last agent; nil retracts that.
+    case departure(id: String, endpoint: String, String?)
 }
 
 /// One node of the cluster.
@@ -88,6 +90,7 @@ package struct ClusterView: Sendable {
         case .draining(let id, false): draining.remove(id)
         case .features(let id, let names): known[id]?.features = names
         case .endpoint(let id, let endpoint, let listeners): set(id, endpoint, listeners)
+        case .departure, .mark(_, _, .process, _): break  // for EndpointDirectory
         case .mark(let id, let endpoint, let mark, let isSet): set(id, endpoint, mark, isSet)
         case .note, .table, .facts: break  // for MissingAgentTracker, TableSyncState and GossipFragments
         }
@@ -154,6 +157,7 @@ package struct ClusterView: Sendable {
     /// The endpoints whose services can change with a change.
     func endpoints(in change: ClusterChange) -> [String] {
         switch change {
+        case .mark(_, _, .process, _): []
         case .endpoint(_, let endpoint, _), .mark(_, let endpoint, _, _): [endpoint]
         case .removed(let id): known[id].map { Array($0.endpoints.keys) } ?? []
         default: []

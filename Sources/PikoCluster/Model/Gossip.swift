@@ -139,6 +139,7 @@ struct Gossip: Sendable {
         case .drain: _ = own.mark(GossipKey.draining, true)
         case .features(let names): own.set(GossipKey.features, names.joined(separator: " "), isInternal: true)
         case .facts(let parts): publish(parts)
+        case .departure(let endpoint, let text): publish(departure: text, of: endpoint)
         case .leave: leave()
         case .rejected(let reason, let source): reject(reason, source)
         }
@@ -178,6 +179,15 @@ struct Gossip: Sendable {
             return
         }
         out.append(.change(.note(id: settings.peer.id, note, isSet: isSet)))
+    }
+
+    private mutating func publish(departure text: String?, of endpoint: String) {
+        let key = GossipKey.departurePrefix + endpoint
+        if let text, fits(GossipEntry(key: key, value: text, version: own.version + 1)) {
+            own.set(key, text, isInternal: true)
+        } else {
+            _ = own.mark(key, false)
+        }
     }
 
     private mutating func publish(_ facts: [String]) {
@@ -239,7 +249,8 @@ struct Gossip: Sendable {
     /// Returns the keys of a node in the order of their versions, without its secret, or nil if the node is unknown.
     func entries(_ id: String) -> [GossipEntry]? {
         let entries = id == settings.peer.id ? own.entries.entries() : members[id]?.entries.entries()
-        return entries?.filter { $0.key != GossipKey.member && !$0.key.hasPrefix(GossipKey.factsPrefix) }
+        let hidden = [GossipKey.factsPrefix, GossipKey.departurePrefix, "_internal:process-"]
+        return entries?.filter { $0.key != GossipKey.member && !hidden.contains(where: $0.key.hasPrefix) }
     }
 
     /// Whether an address belongs to this node: its own address, or a seed that turned out to be this node.

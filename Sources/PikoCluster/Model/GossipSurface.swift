@@ -69,6 +69,8 @@ enum GossipEvent: Sendable {
     case features([String])
     /// What this node knows that could be wrong, in parts that fit into packets (GossipFragments).
     case facts([String])
+    /// This node publishes how an endpoint lost its last agent; nil retracts that.
+    case departure(endpoint: String, String?)
     /// This node leaves the cluster. It still replies to other nodes.
     case leave
     /// Received data was rejected. Gossip counts it and may log it.

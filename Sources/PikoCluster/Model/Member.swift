@@ -109,6 +109,10 @@ struct Member: Sendable {
             let endpoint = String(entry.key.dropFirst(GossipKey.endpointPrefix.count))
             return .endpoint(id: id, endpoint: endpoint, listeners: min(max(count, 0), maxListeners))
         }
+        if entry.key.hasPrefix(GossipKey.departurePrefix) {
+            let endpoint = String(entry.key.dropFirst(GossipKey.departurePrefix.count))
+            return .departure(id: id, endpoint: endpoint, entry.isDeleted ? nil : entry.value)
+        }
         if let (mark, endpoint) = GossipKey.mark(in: entry.key) {
             return .mark(id: id, endpoint: endpoint, mark, isSet: !entry.isDeleted)
         }

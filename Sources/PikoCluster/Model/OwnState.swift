@@ -37,6 +37,8 @@ enum GossipKey {
     static let features = "_internal:features"
     /// A part of what the node knows that could be wrong (GossipFragments), followed by the number of the part.
     static let factsPrefix = "_internal:facts:"
+    /// How an endpoint lost its last agent (PublishedDepartures).
+    static let departurePrefix = "_internal:departure:"
     /// The node misses an agent, or has one that another node misses (MissingAgentTracker).
     static let missesPrefix = "_internal:misses:"
     static let hasPrefix = "_internal:has:"

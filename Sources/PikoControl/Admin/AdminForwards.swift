@@ -9,7 +9,24 @@ import PikoRuntime
 
 /// The requests that other nodes are answering. Loop-confined.
 final class AdminForwards {
+    struct PeerReply: Sendable {
+        let node: String
+        let answer: HTTPResponse
+        /// Whether the peer runs an older version, and has responded to the fallback.
+        var isFallback = false
+    }
+
+    private struct PeerRequest {
+        let peer: String
+        let address: HostPort
+        let request: AdminRequest
+        let timeout: TimeAmount
+        let answer: (HTTPResponse) -> Void
+    }
+
     private let loop: EventLoop
+    private var queue = PeerRequestQueue<PeerRequest>()
+    private var credentials: PeerCredentials
     private var exchanges: [ObjectIdentifier: HTTPClient] = [:]
 
     /// Timeout for the whole answer.
@@ -18,33 +35,69 @@ final class AdminForwards {
     static func timeout(of peer: ClusterNode) -> TimeAmount {
         timeout + .milliseconds(UInt64(clamping: min(peer.upstreamCount, 80_000)) / 2)
     }
-    /// Maximum number of concurrent requests.
-    private static let limit = 64
     /// Memory limit for all answers together, until they have been sent to the clients.
     private let budget = ByteBudget(bytes: min(SystemLimits.current.memory / 8, AdminQuery.maxResponse))
 
     /// nil if the admin ports of other nodes do not use TLS.
     private let tls: TLSIdentity?
 
-    init(loop: EventLoop, tls: TLSIdentity?) {
+    init(_ node: ServerNode, loop: EventLoop) {
         self.loop = loop
-        self.tls = tls
+        tls = node.tls.admins
+        credentials = PeerCredentials(node)
+    }
+
+    var isFull: Bool { queue.isFull }
+
+    /// Sends a GET request to each of these peers.
+    /// - Parameters:
+    ///   - fallback: the path to request instead if a peer responds with 404.
+    ///   - timeout: the timeout for a peer without tunnels. Peers with tunnels get longer.
+    ///   - target: returns the path to request, given the peer's id.
+    func ask(
+        _ peers: [ClusterNode], for request: AdminRequest, fallback: String? = nil,
+        timeout: TimeAmount = AdminForwards.timeout, target: (String) -> String,
+        completion: @escaping ([PeerReply]) -> Void
+    ) {
+        guard !peers.isEmpty else { return completion([]) }
+
+        var replies: [PeerReply] = []
+        let count = peers.count
+        func get(_ page: String, from id: String, at address: String, timeout: TimeAmount) {
+            let lookup = AdminRequest(page, caller: request.caller, credentials: request.credentials)
+            ask(id, at: address, lookup, timeout: timeout) { answer in
+                if answer.status == 404, let fallback, page != fallback {
+                    return get(fallback, from: id, at: address, timeout: timeout)
+                }
+                replies.append(PeerReply(node: id, answer: answer, isFallback: page == fallback))
+                if replies.count == count { completion(replies) }
+            }
+        }
+
+        for peer in peers {
+            let timeout = Self.timeout(of: peer) - Self.timeout + timeout
+            get(target(peer.id), from: peer.id, at: peer.adminAddress, timeout: timeout)
+        }
     }
 
     /// Sends a request to the admin port at "host:port". Calls `answer` once, unless `end` is called before.
     func ask(
-        _ address: String, _ request: AdminRequest, timeout: TimeAmount = AdminForwards.timeout,
+        _ peer: String, at address: String, _ request: AdminRequest, timeout: TimeAmount,
         _ answer: @escaping (HTTPResponse) -> Void
     ) {
         guard let hostPort = HostPort(address), !hostPort.host.isEmpty else {
             return answer(.error(502, message: "node unreachable: no address"))
         }
-        guard exchanges.count < Self.limit else { return answer(.error(503, message: "too many questions under way")) }
-        let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: hostPort.host, port: hostPort.port)
-        var page = HTTPClientRequest(url: url, target: request.http.target, timeout: timeout)
+        let call = PeerRequest(peer: peer, address: hostPort, request: request, timeout: timeout, answer: answer)
+        for next in queue.enqueue(call, to: peer).send { send(next) }
+    }
+
+    private func send(_ call: PeerRequest) {
+        let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: call.address.host, port: call.address.port)
+        var page = HTTPClientRequest(url: url, target: call.request.http.target, timeout: call.timeout)
         page.tls = tls
         page.longest = AdminQuery.maxResponse
-        page.fields = [("x-piko-forward", "true")] + request.credentials
+        page.fields = [("x-piko-forward", "true")] + credentials.fields(for: call.request, to: call.peer)
         var key: ObjectIdentifier?
         let lease = ByteBudget.Lease(of: budget)
         let exchange = HTTPClient(page, lease: lease, on: loop) { [weak self] in
@@ -56,8 +109,9 @@ final class AdminForwards {
                 for name in HTTPResponse.pageFields {
                     if let value = reply.fields[name] { page.fields += "\(name): \(value)\r\n" }
                 }
-                answer(page)
-            case .failure(let failure): answer(.error(502, message: "node unreachable: \(failure.reason)"))
+                self?.finish(call, with: page, isFromPeer: true)
+            case .failure(let failure):
+                self?.finish(call, with: .error(502, message: "node unreachable: \(failure.reason)"), isFromPeer: false)
             }
         }
         key = ObjectIdentifier(exchange)
@@ -65,7 +119,14 @@ final class AdminForwards {
         exchange.start()
     }
 
+    private func finish(_ call: PeerRequest, with response: HTTPResponse, isFromPeer: Bool) {
+        let actions = queue.finishRequest(to: call.peer, hasResponse: isFromPeer)
+        for next in actions.send { send(next) }
+        for finished in [call] + actions.fail { finished.answer(response) }
+    }
+
     func end() {
+        queue = PeerRequestQueue()
         for exchange in Array(exchanges.values) { exchange.cancel() }
         exchanges = [:]
     }

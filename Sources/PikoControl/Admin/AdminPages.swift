@@ -29,17 +29,10 @@ final class AdminPages {
         self.node = node
         self.gossip = gossip
         self.loop = loop
-        forwards = AdminForwards(loop: loop, tls: node.tls.admins)
+        forwards = AdminForwards(node, loop: loop)
         builder = BackgroundJobQueue(on: loop)
         metricsBuilder = BackgroundJobQueue(on: loop)
-        agents = AgentListHandler(
-            loops: node.loops, cluster: node.cluster, node: node, forwards: forwards, builder: builder,
-            loop: loop, registry: node.registry, readiness: node.readiness,
-            annotate: { rows in
-                EndpointExposureSnapshot(node).markingPublicRows(node.markingAgentsThatNeedOldKeys(rows)).map {
-                    $0.withStatus(in: node.directory)
-                }
-            })
+        agents = AgentListHandler(node: node, forwards: forwards, builder: builder, loop: loop)
         orders = RevocationHandler(node: node, gossip: gossip, forwards: forwards, loop: loop)
         operators = AdminAuthorizer(node)
     }
@@ -77,6 +70,7 @@ final class AdminPages {
             agents.listLocalTunnels(for: $0, query: try ListQuery($0.query), completion: $1)
         }
         page("status/upstream/fleet") { [self] in agents.listLocalAgents($0.query, completion: $1) }
+        page("status/upstream/fleet/share") { [self] in try agents.respondWithShare($0.query, completion: $1) }
         page("status/endpoints") { [self] in
             let query = try EndpointQuery($0.query)
             let exposed = EndpointExposureSnapshot(node)
@@ -208,7 +202,7 @@ final class AdminPages {
         page.add(http2Faults: proxy)
         page.add(proxy.endpoints)
         page.add(
-            endpointStates: node.directory.snapshot.statuses, limit: node.configuration.metrics.endpoints,
+            endpointStates: node.directory.snapshot, limit: node.configuration.metrics.endpoints,
             owner: node.agents.owners.owner(of:))
         page.add(tenants: proxy.tenants)
         page.add(upstreams)

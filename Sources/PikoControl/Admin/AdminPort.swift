@@ -110,12 +110,15 @@ final class AdminPort {
                 mayRevoke: AdminAction.order.denialMessage(for: $0) == nil,
                 maySuspend: AdminAction.revokeTenant.denialMessage(for: $0) == nil)
         }
+        if forwards.isFull, request.action == .read, !request.isForwarded, !server.isEssential(request.http) {
+            return client.respond(.error(503, message: "too many questions under way"))
+        }
         switch route.destination(of: request, localID: node.id) {
         case .here: respond(to: request, by: grant, route.handler, client)
         case .nowhere(let reason): client.respond(.error(404, message: reason))
         case .node(let id):
             guard let peer = node.cluster.node(id) else { return client.respond(.error(404, message: "no node \(id)")) }
-            forwards.ask(peer.adminAddress, request, timeout: AdminForwards.timeout(of: peer), client.respond)
+            forwards.ask(id, at: peer.adminAddress, request, timeout: AdminForwards.timeout(of: peer), client.respond)
         }
     }
 

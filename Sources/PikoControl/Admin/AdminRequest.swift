@@ -8,7 +8,6 @@ package struct AdminRequest: Sendable {
     /// The first path segments of the routes that always need a token, even to read.
     static let privilegedRoots = ["revoked", "names", "routes", "dismissed"]
 
-    /// The HTTP request. When it is forwarded, its credentials go with it, because the peer checks the token too.
     var http: HTTPRequest
     /// Whether another node has forwarded the request.
     var isForwarded = false
@@ -30,9 +29,10 @@ package struct AdminRequest: Sendable {
 
 extension AdminRequest {
     /// A GET request for a peer.
-    init(_ target: String, credentials: [(name: String, value: String)]) {
+    init(_ target: String, caller: AdminCaller?, credentials: [(name: String, value: String)]) {
         http = HTTPRequest(target)
         http.credentials = credentials
+        self.caller = caller
     }
 }
 

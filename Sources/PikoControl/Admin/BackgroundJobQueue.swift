@@ -30,6 +30,14 @@ extension HTTPResponse {
     /// The header fields that describe a page. They pass through a node that forwards the request.
     static let pageFields = ["x-total-count", "link"]
 
+    /// The number of rows on all pages, in a peer's response.
+    var totalCount: Int? { pageField("x-total-count: ").flatMap { UInt32($0) }.map { Int($0) } }
+    var hasNextPage: Bool { pageField("link: ") != nil }
+
+    private func pageField(_ prefix: String) -> Substring? {
+        fields.text.split(whereSeparator: \.isNewline).first { $0.hasPrefix(prefix) }?.dropFirst(prefix.count)
+    }
+
     /// Returns one page of a list. The body has the same form as the whole list, so the total and the link to the next
     /// page (RFC 8288) are header fields.
     package static func paginated<Row>(_ page: ListPage<Row>, for query: QueryFields, body: ([Row]) -> JSONValue)

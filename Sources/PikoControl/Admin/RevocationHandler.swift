@@ -169,7 +169,7 @@ final class RevocationHandler {
         let lookup = AdminRequest(
             AuthenticatedPrincipalTracker.peerLookupRequestTarget(
                 for: request.name, revocations: request.revokes ? outcome.versions : []),
-            credentials: request.credentials)
+            caller: request.by, credentials: request.credentials)
         let others = node.otherNodes
 
         var sum = AuthenticatedPrincipalTracker.LookupResult()
@@ -181,7 +181,7 @@ final class RevocationHandler {
         }
 
         for other in others {
-            forwards.ask(other.adminAddress, lookup, timeout: Self.timeout) {
+            forwards.ask(other.id, at: other.adminAddress, lookup, timeout: Self.timeout) {
                 take($0.status == 200 ? AuthenticatedPrincipalTracker.LookupResult(json: $0.body) : nil)
             }
         }

@@ -2,6 +2,7 @@
 // The states of all endpoints, as `/status/endpoints` and as metrics. Pure.
 
 import PikoCore
+import PikoDirectory
 import PikoRuntime
 
 struct EndpointQuery: Sendable {
@@ -42,10 +43,11 @@ struct EndpointQuery: Sendable {
 extension PrometheusText {
     /// - Parameter limit: the maximum number of per-endpoint series (`metrics.endpoints`). Endpoints in the worst
     ///   states come first, and the series are shared fairly between owners.
-    mutating func add(endpointStates states: [String: EndpointStatus], limit: Int, owner: (String) -> FairShareOwner) {
+    mutating func add(endpointStates directory: EndpointDirectory, limit: Int, owner: (String) -> FairShareOwner) {
+        let states = directory.statuses(of: directory.faultyEndpoints)
         let groups = Dictionary(grouping: states.keys) { states[$0]?.state }
         begin("piko_endpoints", .gauge, "Endpoints of the cluster, by state.")
-        for state in EndpointState.allCases { sample([("state", state.rawValue)], groups[state]?.count ?? 0) }
+        for state in EndpointState.allCases { sample([("state", state.rawValue)], directory.stateCounts[state] ?? 0) }
 
         begin(
             "piko_endpoint_state_since_seconds", .gauge,

@@ -16,6 +16,8 @@ package final class LockedEndpointDirectory: Sendable {
     private let misses = Mutex<Set<String>>([])
     private let registry: TunnelRegistry
     private let log: Log
+    /// Set when a tenant was changed or removed, so that the next tick checks the agents of all outages.
+    let haveTenantsChanged = Atomic(false)
 
     init(localID: String, registry: TunnelRegistry, log: Log) {
         state = Mutex(EndpointDirectory(localID: localID))
@@ -34,10 +36,14 @@ package final class LockedEndpointDirectory: Sendable {
     package func status(of endpoint: String) -> EndpointStatus? { read { $0.status(of: endpoint) } }
     package var isPartitioned: Bool { read { $0.peers.isPartitioned(at: WallTime.now) } }
 
-    package func handle(_ event: EndpointDirectory.Event) {
+    /// - Parameter publish: gets the departures that a tick has for gossip.
+    package func handle(
+        _ event: EndpointDirectory.Event, publish: (_ endpoint: String, _ departure: String?) -> Void = { _, _ in }
+    ) {
         for effect in state.withLock({ $0.handle(event, now: WallTime.now) }) {
             switch effect {
             case .announce(let endpoint): registry.announce(endpoint)
+            case .publish(let endpoint, let departure): publish(endpoint, departure)
             case .limitReached(let limit): log.recordLimitReached(limit)
             }
         }
@@ -65,6 +71,7 @@ package final class LockedEndpointDirectory: Sendable {
         case .endpoint(let id, let endpoint, let count): handle(.tunnels(node: id, endpoint: endpoint, count: count))
         case .mark(let id, let endpoint, let mark, let isSet):
             handle(.mark(node: id, endpoint: endpoint, mark, isSet: isSet))
+        case .departure(let id, let endpoint, let text): handle(.departure(node: id, endpoint: endpoint, text))
         case .status, .proxyAddress, .adminAddress:
             handle(.members(cluster.nodes.map { .init(id: $0.id, status: $0.status, address: $0.proxyAddress) }))
         case .removed(let id): handle(.nodeRemoved(id))

@@ -17,12 +17,12 @@ import PikoTokens
 
 /// What a feature adds to the node's report.
 package struct ReportAttachment {
-    /// A JSON object.
-    package var json: [UInt8] = []
+    /// Returns a JSON object. Called only if the report is sent.
+    package var encode: () -> [UInt8] = { [] }
     /// Fingerprints of secrets, by section. They are encrypted.
     package var secrets: [String: String] = [:]
-    /// Whether the report must be sent at once, without waiting for the next interval.
-    package var isUrgent = false
+    /// Whether it differs from the last attachment in a way that peers need to know.
+    package var hasChanged = false
 
     package init() {}
 }
@@ -32,9 +32,7 @@ package typealias ReportHook = (DirectoryReport, _ completion: @escaping (Report
 
 final class ReportPublisher {
     private static let interval: TimeAmount = .seconds(1)
-    /// An unchanged report is sent again after this time.
-    private static let keepaliveInterval: TimeAmount = .seconds(10)
-    /// Time between two scans of the stored agents.
+    /// Time between two lookups of the stored agents.
     private static let recallInterval: TimeAmount = .seconds(5)
     /// Size limits of the `DirectoryReport`.
     private static let maxBytes = 14_000
@@ -50,6 +48,11 @@ final class ReportPublisher {
     /// The offline endpoints whose agent is revoked. This node tracks them itself, because peers may not know all names
     /// under which the agent can be revoked.
     private var revoked: Set<String> = []
+    /// The revisions of the directory and of the revocations for which `revoked` is up to date.
+    private var checked: (directory: UInt64, revocations: UInt64)?
+    private var faults = DirectoryReport()
+    private var faultsPacer = ScanPacer()
+    private var pacer = ReportPacer()
     var hook: ReportHook?
 
     init(_ node: ServerNode, gossip: LoopBound<GossipShell>, on loop: EventLoop) {
@@ -67,36 +70,49 @@ final class ReportPublisher {
 
     private func tick() {
         timer?.arm(Self.interval)
-        node.directory.handle(.tick)
+        node.directory.handle(.tick) { endpoint, text in gossip.post { $0.publish(departure: text, of: endpoint) } }
         restoreRequestedOfflineEndpoints()
         syncRevokedEndpoints()
 
-        var limit = Self.maxElements
-        var report = node.directory.snapshot.makeGossipReport(now: WallTime.now).withListsTruncated(to: limit)
-        while limit > 1, encode(report).count > Self.maxBytes {
-            limit = limit * 2 / 3
-            report = report.withListsTruncated(to: limit)
-        }
-
+        let report = makeReport(of: node.directory.snapshot, now: WallTime.now)
         guard let hook else { return publish(report, with: ReportAttachment()) }
-        hook(report) { [weak self, report] in self?.publish(report, with: $0) }
+        hook(report) { [weak self] in self?.publish(report, with: $0) }
+    }
+
+    private func makeReport(of directory: EndpointDirectory, now: WallTime) -> DirectoryReport {
+        if faultsPacer.beginScan(rows: directory.faultCount, inputs: [directory.journal.revision], now: now) {
+            faults = directory.listFaults(now: now).withListsTruncated(to: Self.maxElements)
+        }
+        return directory.makeGossipReport(faults: faults, now: now)
+    }
+
+    /// The endpoints that have changed since the last call; after a revocation, all that are offline.
+    private func takeEndpointsToCheck() -> Set<String> {
+        let version = node.revocations.version
+        let haveTenantsChanged = node.directory.haveTenantsChanged.exchange(false, ordering: .acquiring)
+        let known = haveTenantsChanged || checked?.revocations != version ? nil : checked?.directory
+
+        let (changes, revision) = node.directory.read { ($0.journal.changes(since: known), $0.journal.revision) }
+        checked = (revision, version)
+        return changes ?? revoked.union(node.directory.snapshot.faultyEndpoints)
     }
 
     private func syncRevokedEndpoints() {
-        let removed = node.directory.snapshot.outages.filter { _, departure in
-            guard departure.cause != .withdrawn, let tenant = departure.agent?.tenant else { return false }
-            return node.tenants.wasRemoved(tenant, after: departure.time)
-        }
-        node.directory.handle(.tenantsRemoved(endpoints: Array(removed.keys)))
+        for endpoint in takeEndpointsToCheck() {
+            let wasRevoked = revoked.remove(endpoint) != nil
+            guard let last = node.directory.read({ $0.outage(of: endpoint) }), last.cause != .withdrawn,
+                let agent = last.agent
+            else { continue }
 
-        let outages = node.directory.snapshot.outages.filter { _, departure in
-            guard departure.cause != .withdrawn, let agent = departure.agent else { return false }
-            return node.revocations.isRevokedOrTenantRemoved(agent.revocableNames + agent.label.names)
+            if node.tenants.wasRemoved(agent.tenant, after: last.time) {
+                node.directory.handle(.tenantsRemoved(endpoints: [endpoint]))
+            } else if node.revocations.isRevokedOrTenantRemoved(agent.revocableNames + agent.label.names) {
+                revoked.insert(endpoint)
+                if last.cause != .revoked { node.directory.handle(.agentsRevoked(endpoints: [endpoint])) }
+            } else if wasRevoked {
+                node.directory.handle(.agentsRestored(endpoints: [endpoint]))
+            }
         }
-        let changed = outages.filter { $0.value.cause != .revoked }
-        node.directory.handle(.agentsRevoked(endpoints: Array(changed.keys)))
-        node.directory.handle(.agentsRestored(endpoints: Array(revoked.subtracting(outages.keys))))
-        revoked = Set(outages.keys)
     }
 
     /// The directory forgets an outage after an hour or a restart. If clients request such an endpoint, and the shared
@@ -105,10 +121,7 @@ final class ReportPublisher {
         guard loop.now >= nextRecall else { return }
         nextRecall = loop.now + Self.recallInterval
         let misses = node.directory.takeRequestedUnknownEndpoints()
-        guard !misses.isEmpty else { return }
-
-        for row in node.storedAgents.rows(ofEndpoints: { misses.contains($0) })
-        where !node.tenants.isOfRemovedTenant(row) {
+        for row in misses.flatMap(node.storedAgents.rows(ofEndpoint:)) where !node.tenants.isOfRemovedTenant(row) {
             let agent = row.fleetPart
             guard !node.revocations.isRevokedOrTenantRemoved(agent.label.names + [PrincipalName(row.key ?? agent.name)])
             else {
@@ -118,19 +131,24 @@ final class ReportPublisher {
         }
     }
 
-    private func publish(_ report: DirectoryReport, with attachment: ReportAttachment) {
+    private func publish(_ whole: DirectoryReport, with attachment: ReportAttachment) {
         let header = makeHeader(secrets: attachment.secrets)
-        if var last = sent, !attachment.isUrgent, loop.now < last.at + Self.keepaliveInterval {
+        let report = node.directory.read { $0.reportForPeers(whole) }
+        var isUrgent = true
+        if var last = sent {
             let wasClockSet = header.time.distance(to: last.header.time + (loop.now - last.at)) > .seconds(1)
             last.header.time = header.time
-            if !wasClockSet, last.header == header, last.report == report { return }
+            isUrgent = wasClockSet || last.header != header || !last.report.hasSameMembership(as: report)
         }
 
+        let hasChanged = attachment.hasChanged || sent?.report != report
+        let count = node.directory.read { $0.peers.active.count }
+        guard pacer.tick(hasChanged: hasChanged, isUrgent: isUrgent, nodeCount: count, now: loop.now) else { return }
         sent = (header, report, loop.now)
 
         var names: Set<String> = []
         var fields: [(String, JSONValue)] = []
-        for json in [encode(header), encode(report), attachment.json] {
+        for json in [encode(header), encodeTruncating(report), attachment.encode()] {
             guard case .object(let more)? = JSONValue(parsing: json) else { continue }
             fields += more.filter { names.insert($0.0).inserted }
         }
@@ -150,6 +168,16 @@ final class ReportPublisher {
         if sealed?.secrets != secrets || sealed?.key != key { sealed = (secrets, key, secrets.sealed(with: key)) }
         header.sealed = sealed?.text
         return header
+    }
+
+    private func encodeTruncating(_ report: DirectoryReport) -> [UInt8] {
+        var limit = Self.maxElements
+        var json = encode(report)
+        while limit > 1, json.count > Self.maxBytes {
+            limit = limit * 2 / 3
+            json = encode(report.withListsTruncated(to: limit))
+        }
+        return json
     }
 
     private func encode(_ value: some Encodable) -> [UInt8] {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Finds the stored rows of one tenant or process without a scan of the shared table. Any thread; a lock is held for one
-// lookup or change.
+// Finds the stored rows of a tenant, endpoint or process without a scan of the shared table. Any thread; a lock is held
+// for one lookup or change.
 
 import PikoCluster
 import PikoCore
@@ -8,12 +8,34 @@ import PikoDirectory
 import Synchronization
 
 final class StoredAgentIndex: Sendable {
-    private let table: NodeTable
-    /// The names of the entries, by the id of the tenant that would own their endpoint.
-    private let names = Mutex<[String: Set<String>]>([:])
-    private let processes = Mutex<(byEntry: [String: String], entries: [String: Set<String>])>(([:], [:]))
+    /// One version of an entry. Decoding all rows could take seconds, so each is decoded once, when it is first needed.
+    private final class Row: Sendable {
+        let endpoint: String
+        let name: AgentFingerprint
+        let process: String?
+        /// Empty until the entry is decoded. An array keeps such a row small.
+        let decoded = Mutex<[FleetAgent]>([])
 
-    /// The same entries as `StoredAgents.kind`, but only their process id. Decoding all rows could take seconds.
+        init(entry: String, process: String?) {
+            let parts = entry.utf8.split(separator: UInt8(ascii: "\n"), maxSplits: 1, omittingEmptySubsequences: false)
+            endpoint = String(Substring(parts[0]))
+            name = AgentFingerprint(name: String(Substring(parts[parts.count - 1])))
+            self.process = process
+        }
+    }
+
+    private struct State {
+        var rows: [String: Row] = [:]
+        /// The names of the entries, by the id of the tenant that would own their endpoint.
+        var byTenant: [String: Set<String>] = [:]
+        var byEndpoint: [String: Set<String>] = [:]
+        var byProcess: [String: Set<String>] = [:]
+    }
+
+    private let table: NodeTable
+    private let state = Mutex(State())
+
+    /// The same entries as `StoredAgents.kind`, but only their process id.
     private static let processKind = TableKind<String>("agents", encode: { $0 }, decode: { parseProcess(in: $0) })
 
     private static func parseProcess(in json: String) -> String? {
@@ -28,30 +50,43 @@ final class StoredAgentIndex: Sendable {
     }
 
     /// - Parameter id: a tenant of the shared table.
-    func entryNames(ofTenant id: String) -> Set<String> { names.withLock { $0[id] ?? [] } }
+    func entryNames(ofTenant id: String) -> Set<String> { state.withLock { $0.byTenant[id] ?? [] } }
+    func entryNames(ofEndpoint name: String) -> Set<String> { state.withLock { $0.byEndpoint[name] ?? [] } }
+    func entryNames(ofProcess id: String) -> Set<String> { state.withLock { $0.byProcess[id] ?? [] } }
+    var entryNames: [String] { Array(state.withLock { $0.rows }.keys) }
+
+    /// The entries for whose endpoint and name no node announces an agent.
+    func entryNames(offlineIn directory: EndpointDirectory) -> [String] {
+        state.withLock { $0.rows }.compactMap { directory.hasAgent(named: $1.name, at: $1.endpoint) ? nil : $0 }
+    }
+
+    func agent(inEntry name: String) -> FleetAgent? {
+        state.withLock { $0.rows[name] }?.decoded.withLock { decoded in
+            if decoded.isEmpty, let row = table[StoredAgents.kind, name]?.value { decoded = [row.fleetPart] }
+            return decoded.first
+        }
+    }
 
     /// The name with which this process has had a tunnel, even before the node restarted.
     func agentName(ofProcess id: String) -> String? {
-        let entry = processes.withLock { $0.entries[id]?.first }
-        return entry.flatMap { table[StoredAgents.kind, $0]?.value?.name }
+        state.withLock { $0.byProcess[id]?.first }.flatMap { table[StoredAgents.kind, $0]?.value?.name }
     }
 
     private func reindex(_ changed: [String]) {
         for name in changed {
-            processes.withLock { processes in
-                if let old = processes.byEntry.removeValue(forKey: name) { processes.entries.remove(name, from: old) }
-                guard let process = table[Self.processKind, name]?.value else { return }
-                processes.byEntry[name] = process
-                processes.entries[process, default: []].insert(name)
-            }
-
-            let id = TenantID.candidateOwner(ofEndpoint: String(name.prefix { $0 != "\n" }))
-            names.withLock { names in
-                if table.version(of: StoredAgents.kind, named: name) != nil {
-                    names[id, default: []].insert(name)
-                } else {
-                    names.remove(name, from: id)
+            state.withLock { state in
+                if let old = state.rows.removeValue(forKey: name) {
+                    state.byTenant.remove(name, from: TenantID.candidateOwner(ofEndpoint: old.endpoint))
+                    state.byEndpoint.remove(name, from: old.endpoint)
+                    if let process = old.process { state.byProcess.remove(name, from: process) }
                 }
+
+                guard let entry = table[Self.processKind, name] else { return }
+                let row = Row(entry: name, process: entry.value)
+                state.rows[name] = row
+                state.byTenant[TenantID.candidateOwner(ofEndpoint: row.endpoint), default: []].insert(name)
+                state.byEndpoint[row.endpoint, default: []].insert(name)
+                if let process = row.process { state.byProcess[process, default: []].insert(name) }
             }
         }
     }

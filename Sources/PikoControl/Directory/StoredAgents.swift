@@ -4,6 +4,7 @@
 
 import PikoCluster
 import PikoCore
+import PikoDirectory
 import PikoEngine
 import PikoRuntime
 
@@ -111,16 +112,45 @@ struct StoredAgents: Sendable {
     )
         -> [FleetAgent]
     {
-        let records =
+        let names: [String] =
             if let endpoint = selection.endpoint {
-                table.entries(of: Self.kind, named: { $0.hasPrefix("\(endpoint)\n") })
-            } else if let tenant = selection.tenant, isStored(tenant) {
-                index.stored.entryNames(ofTenant: tenant).compactMap { table[Self.kind, $0] }
+                Array(index.stored.entryNames(ofEndpoint: endpoint))
+            } else if let id = selection.agent, FleetAgent(id: id).process == id {
+                Array(index.stored.entryNames(ofProcess: id))
+            } else if let tenants = selection.tenants, tenants.allSatisfy(isStored) {
+                tenants.flatMap(index.stored.entryNames(ofTenant:))
             } else {
-                table.entries(of: Self.kind, named: { _ in true })
+                index.stored.entryNames
             }
-        return records.filter { !identities.contains($0.name) }.compactMap { $0.value?.fleetPart }
+        return names.filter { !identities.contains($0) }.compactMap(index.stored.agent(inEntry:))
             .filter(selection.matches)
+    }
+
+    /// The stored agents that are not connected according to gossip, and have no connected successor.
+    func offlineAgents(in directory: EndpointDirectory) -> [FleetAgent] {
+        let offline = Set(index.stored.entryNames(offlineIn: directory))
+        let parts = offline.compactMap(index.stored.agent(inEntry:))
+        let ids = Set(parts.map(\.id)).filter {
+            !directory.isConnected(FleetAgent(id: $0))
+                && index.stored.entryNames(ofProcess: $0).isSubset(of: offline)
+        }
+        return parts.filter { ids.contains($0.id) }
+    }
+
+    /// Whether the table has recorded that this process disconnected at this time.
+    func hasRows(of agent: FleetAgent) -> Bool {
+        agent.identities.allSatisfy { name in
+            guard let row = index.stored.agent(inEntry: name) else { return false }
+            return row.id == agent.id && row.since.distance(to: agent.since) <= .seconds(2)
+        }
+    }
+
+    func rows(ofEndpoint endpoint: String) -> [TunnelStatusRow] {
+        rows(inEntries: index.stored.entryNames(ofEndpoint: endpoint))
+    }
+
+    func rows(inEntries names: some Sequence<String>) -> [TunnelStatusRow] {
+        names.compactMap { table[Self.kind, $0]?.value }
     }
 
     /// The last rows of the agents of some endpoints. Reads no other rows.
@@ -137,4 +167,9 @@ struct StoredAgents: Sendable {
             PrincipalName(entry.name[(entry.name.lastIndex(of: "\n") ?? entry.name.startIndex)...]) == name
         }.compactMap(\.value)
     }
+}
+
+extension FleetAgent {
+    /// The `TunnelStatusRow.identity` for each of its endpoints.
+    var identities: [String] { endpoints.map { "\($0)\n\(name)" } }
 }

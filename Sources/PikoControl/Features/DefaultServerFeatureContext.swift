@@ -66,7 +66,8 @@ struct DefaultServerFeatureContext: ServerFeatureContext {
     func isRevoked(_ name: String) -> Bool { node.revocations.isRevoked([PrincipalName(name)]) }
 
     var recheckAccess: @Sendable () -> Void {
-        { [loops = node.loops] in
+        { [loops = node.loops, directory] in
+            directory.haveTenantsChanged.store(true, ordering: .releasing)
             loops.post {
                 $0.closeDeniedConnections()
                 $0.usage.updateLimits()

@@ -60,7 +60,7 @@ package protocol ServerFeatureContext {
     func collectUsersOfOldSecrets(
         for request: AdminRequest, completion: @escaping ([SigningSecretUsage], _ silent: [String]) -> Void)
     /// The connected agents of each active node. `completion` runs in a later loop turn.
-    /// - Parameter stamps: the version stamp of each node's last report. Unchanged nodes omit their agents.
+    /// - Parameter stamps: the version stamp of each node's last report. Nodes omit unchanged agents.
     func collectAgentReports(
         for request: AdminRequest, since stamps: [String: String], completion: @escaping ([NodeAgentsReport]) -> Void)
 }

@@ -40,7 +40,7 @@ extension ServerNode {
 
         switch change {
         case .endpoint(_, let endpoint, _), .mark(_, let endpoint, _, _): wakeQueuedRequests(for: endpoint)
-        case .note, .table, .facts: break
+        case .note, .table, .facts, .departure: break
         default: wakeQueuedRequests(for: nil)
         }
     }

@@ -18,8 +18,6 @@ public final class TunnelRegistry: Sendable {
         /// Those of both that have a file descriptor.
         var sockets = FairShareLimiter<TunnelID>()
         var lastSession: UInt64 = 0
-        /// Starts at a random value, so that two runs of a node differ.
-        var stamp = UInt64.random(in: 0...UInt64.max)
         /// Endpoints whose number of tunnels has changed since the last `takeChanges`. Only tracked if there is a
         /// watcher.
         var changed: Set<String> = []
@@ -192,9 +190,6 @@ public final class TunnelRegistry: Sendable {
         }
     }
 
-    /// Changes whenever a tunnel opens, closes, or changes its state.
-    var stamp: UInt64 { state.withLock { $0.stamp } }
-
     /// What other nodes have to know about an endpoint.
     func marks(of endpoint: String) -> Set<EndpointGossipAttribute> { state.withLock { $0.table.marks(of: endpoint) } }
 
@@ -207,7 +202,6 @@ public final class TunnelRegistry: Sendable {
         var changed: String?
         let watcher = state.withLock { state -> (@Sendable () -> Void)? in
             defer { unfitCount.store(state.table.unfitCount, ordering: .relaxed) }
-            state.stamp &+= 1
             guard let endpoint = body(&state) else { return nil }
             changed = endpoint
             sites.updateTable {

@@ -9,22 +9,23 @@ enum TunnelScan {
     private static let batchSize = 200
 
     /// Calls `visit` on each worker loop, once for each batch. `completion` runs on `loop` with the results.
-    /// - Parameter selection: skips the tunnels of other endpoints or tenants. `visit` must apply its other filters.
+    /// It skips the tunnels of other `endpoints`, or else those of other `tenants`.
     static func start<Part: Sendable>(
-        from loops: LoopGroup<ServerLoop>, to loop: EventLoop, selection: FleetFilter = FleetFilter(),
-        visit: @escaping @Sendable ([ServerTunnel]) -> Part, completion: @escaping ([Part]) -> Void
+        from loops: LoopGroup<ServerLoop>, to loop: EventLoop, endpoints: Set<String>? = nil,
+        tenants: Set<String>? = nil, visit: @escaping @Sendable ([ServerTunnel]) -> Part,
+        completion: @escaping ([Part]) -> Void
     ) {
         LoopQuery<[Part]>.collect(from: loops, to: loop) { (server: ServerLoop, reply) in
-            visitNextBatch(
-                sessionIDs(of: selection, on: server)[...], on: server, after: [], visit: visit, reply: reply)
+            let ids = sessionIDs(endpoints: endpoints, tenants: tenants, on: server)
+            visitNextBatch(ids[...], on: server, after: [], visit: visit, reply: reply)
         } completion: {
             completion($0.flatMap { $0 })
         }
     }
 
-    private static func sessionIDs(of selection: FleetFilter, on server: ServerLoop) -> [UInt64] {
-        if let endpoint = selection.endpoint { return server.tunnels(of: endpoint).map(\.id.session) }
-        if let tenant = selection.tenant { return Array(server.tenantTunnels[tenant] ?? []) }
+    private static func sessionIDs(endpoints: Set<String>?, tenants: Set<String>?, on server: ServerLoop) -> [UInt64] {
+        if let endpoints { return endpoints.flatMap { server.tunnels(of: $0).map(\.id.session) } }
+        if let tenants { return tenants.flatMap { server.tenantTunnels[$0] ?? [] } }
         return Array(server.tunnels.keys)
     }
 

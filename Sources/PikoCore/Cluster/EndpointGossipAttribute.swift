@@ -28,6 +28,8 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
     case service(ServiceHealth)
     /// A running agent removed its listener at this time. The node keeps announcing this after the tunnels have closed.
     case withdrawn(unixSeconds: UInt64)
+    /// This agent has a tunnel for the endpoint that is not silent.
+    case process(AgentFingerprint)
 
     /// - Parameter text: as in gossip.
     public init?(text: some StringProtocol) {
@@ -37,6 +39,8 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
             self = .stopping
         } else if text == "draining" {
             self = .draining
+        } else if text.hasPrefix("process-"), let agent = AgentFingerprint(text: text.dropFirst(8)) {
+            self = .process(agent)
         } else if text.hasPrefix("agent-"), let agent = StickyAgentID(text.dropFirst(6)) {
             self = .agent(agent)
         } else if text.hasPrefix("listener-"), text.utf8.count <= 48 {
@@ -85,6 +89,7 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         case .owner(let owner): "owner-\(owner.text)"
         case .service(let health): "service-\(health.code)"
         case .withdrawn(let time): "withdrawn-\(time)"
+        case .process(let agent): "process-\(agent.text)"
         }
     }
 }

@@ -19,7 +19,11 @@ public enum EndpointState: String, CaseIterable, Comparable, Sendable {
 
     /// A JSON object with the number of endpoints in each state.
     public static func countsAsJSON(of states: [EndpointState]) -> JSONValue {
-        .object(allCases.map { state in (state.rawValue, JSONValue.number(UInt64(states.count { $0 == state }))) })
+        countsAsJSON(states.reduce(into: [:]) { $0[$1, default: 0] += 1 })
+    }
+
+    public static func countsAsJSON(_ counts: [EndpointState: Int]) -> JSONValue {
+        .object(allCases.map { ($0.rawValue, JSONValue.number(UInt64(counts[$0] ?? 0))) })
     }
 }
 

@@ -4,16 +4,21 @@
 /// Filters agents by the query parameters `tenant_id`, `endpoint_id` and `agent_id`. A node passes the filter to its
 /// peers, so that they return only matching agents.
 public struct FleetFilter: Hashable, Sendable {
-    public private(set) var tenant: String?
+    /// nil for all. Only nodes ask each other for several, with `tenant_ids`, which older nodes ignore.
+    public private(set) var tenants: Set<String>?
     public private(set) var endpoint: String?
     public private(set) var agent: String?
 
     /// - Parameter tenant: nil selects all agents.
-    public init(tenant: String? = nil) { self.tenant = tenant }
+    public init(tenant: String? = nil) { tenants = tenant.map { [$0] } }
+    public init(tenants: Set<String>) { self.tenants = tenants }
+
+    public var tenant: String? { tenants?.count == 1 ? tenants?.first : nil }
 
     public init(_ query: QueryFields) {
         func value(_ name: String) -> String? { query[name].flatMap { $0.isEmpty ? nil : $0 } }
-        tenant = value("tenant_id")
+        let several = value("tenant_ids")?.split(separator: "\n").map(String.init)
+        tenants = value("tenant_id").map { [$0] } ?? several.map { Set($0) }
         endpoint = value("endpoint_id")
         agent = value("agent_id")
     }
@@ -21,14 +26,16 @@ public struct FleetFilter: Hashable, Sendable {
     /// Returns the path with the filter appended as query parameters.
     public func appendedAsQuery(to path: String) -> String {
         var query: QueryFields = [:]
-        if let tenant { query.append(name: "tenant_id", value: tenant) }
+        if let tenants {
+            query.append(name: tenant == nil ? "tenant_ids" : "tenant_id", value: tenants.joined(separator: "\n"))
+        }
         if let endpoint { query.append(name: "endpoint_id", value: endpoint) }
         if let agent { query.append(name: "agent_id", value: agent) }
         return self == FleetFilter() ? path : query.appended(to: path)
     }
 
     public func matches(_ part: FleetAgent) -> Bool {
-        (tenant ?? part.tenant) == part.tenant && (agent ?? part.id) == part.id
+        (tenants?.contains(part.tenant) ?? true) && (agent ?? part.id) == part.id
             && (endpoint.map { part.endpoints.contains($0) } ?? true)
     }
 }
@@ -47,7 +54,10 @@ public struct FleetQuery: Sendable {
         case roundTrip = "round_trip"
     }
 
-    let list: ListQuery
+    /// Beyond this limit, a page costs about as much as the whole list.
+    private static let maxDivisibleLimit = 10_000
+
+    package let list: ListQuery
     public let selection: FleetFilter
     let state: StateFilter?
     private(set) var column = SortColumn.name
@@ -62,6 +72,38 @@ public struct FleetQuery: Sendable {
         let sort: QueryFields = ["sort": String(text.dropFirst(isDescending && text != "-" ? 1 : 0))]
         let chosen: SortColumn? = try sort.parseEnumParameter("sort")
         column = chosen ?? .name
+    }
+
+    /// Whether each node can select its share of the page. The other columns depend on all tunnels of an agent, so no
+    /// node can sort by them alone.
+    package var isDivisible: Bool {
+        guard selection == FleetFilter(), let limit = list.limit, limit <= Self.maxDivisibleLimit else { return false }
+        return limit == 0 || state == .offline || [.name, .version, .endpoints].contains(column)
+    }
+
+    package var isSortedByName: Bool { column == .name }
+    package func precedes(_ one: String, _ other: String) -> Bool { isDescending ? one > other : one < other }
+
+    /// - Parameter rank: that of the agent's version.
+    package func cursor(of agent: FleetAgent, rank: String) -> String {
+        FleetTable.cursor(of: agent, sortKey: FleetTable.paginationSortKey(of: agent, query: self, rank: rank))
+    }
+
+    /// Whether the agent matches `search`.
+    package func finds(_ agent: FleetAgent) -> Bool {
+        list.searchTermMatches([agent.name, agent.tenant, agent.address, agent.version])
+            || list.searchTermMatches(Array(agent.endpoints))
+    }
+
+    /// Whether an agent matches `state`.
+    package func selects(state actual: EndpointState, isOutdated: Bool) -> Bool {
+        switch state {
+        case nil: true
+        case .online: actual != .offline
+        case .outdated: isOutdated
+        case .healthy: actual == .online
+        case .offline, .degraded, .disabled, .serviceDown: actual.rawValue == state?.rawValue
+        }
     }
 }
 
@@ -101,36 +143,29 @@ public struct FleetTable: Sendable {
     }
 
     /// The JSON fields of the `/status/fleet` response for the page that the query selects.
-    /// - Parameter version: the server's version. Agents with a lower one are outdated.
-    public func jsonFieldsOfPage(
+    /// - Parameters:
+    ///   - version: the server's version. Agents with a lower one are outdated.
+    ///   - shares: what the nodes have counted, and the ids of the agents that they have already selected.
+    package func jsonFieldsOfPage(
         for query: FleetQuery, serverVersion version: String,
+        shares: (counts: FleetCounts, selected: Set<String>) = (FleetCounts(), []),
         status: (_ endpoint: String) -> EndpointStatus? = { _ in nil },
         protocols: (_ endpoint: String) -> [ServiceProtocol] = { _ in [] }
     ) -> [(String, JSONValue)] {
-        let ranks = Dictionary(
-            uniqueKeysWithValues: Set(agents.map(\.version)).map { ($0, Self.sortKey(ofVersion: $0)) })
-        let own = Self.sortKey(ofVersion: version)
+        var versions = VersionRanks(serverVersion: version)
+        var counts = shares.counts
+        let selected = agents.filter { agent in
+            if shares.selected.contains(agent.id) { return true }
+            guard query.finds(agent) else { return false }
 
-        func matches(_ agent: FleetAgent, state: FleetQuery.StateFilter?) -> Bool {
-            switch state {
-            case nil: true
-            case .online: agent.isOnline
-            case .offline: !agent.isOnline
-            case .outdated: ranks[agent.version, default: ""] < own
-            case .healthy: Self.status(of: agent, endpointStatus: status).state == .online
-            case .degraded, .disabled, .serviceDown:
-                Self.status(of: agent, endpointStatus: status).state.rawValue == state?.rawValue
-            }
+            let state = Self.status(of: agent, endpointStatus: status).state
+            let isOutdated = versions.lookUp(agent.version).isOutdated
+            let isSelected = query.selects(state: state, isOutdated: isOutdated)
+            counts.record(state, isOutdated: isOutdated, isSelected: isSelected)
+            return isSelected
         }
-
-        let found = agents.filter {
-            query.list.searchTermMatches([$0.name, $0.tenant, $0.address, $0.version])
-                || query.list.searchTermMatches(Array($0.endpoints))
-        }
-        let page = query.list.page(of: found.filter { matches($0, state: query.state) }, descending: query.isDescending)
-        {
-            "\(Self.paginationSortKey(of: $0, query: query, rank: ranks[$0.version, default: ""]))\n"
-                + "\(Self.displayName(of: $0))\n\($0.id)"
+        let page = query.list.page(of: selected, descending: query.isDescending) {
+            query.cursor(of: $0, rank: versions.lookUp($0.version).rank)
         }
 
         let rows = page.rows.map { agent -> JSONValue in
@@ -139,7 +174,7 @@ public struct FleetTable: Sendable {
             let spoken = agent.isOnline && !agent.version.isEmpty ? agent.endpoints.flatMap(protocols) : []
             let more: [(String, JSONValue)] = [
                 ("endpoint_count", .number(UInt64(agent.endpoints.count))),
-                ("outdated", .flag(matches(agent, state: .outdated))),
+                ("outdated", .flag(versions.lookUp(agent.version).isOutdated)),
                 ("protocols", .list(Set(spoken.map(\.rawValue)).sorted().map { .text($0) })),
             ]
             let shown =
@@ -148,14 +183,15 @@ public struct FleetTable: Sendable {
             return .object(agent.jsonFields(endpoints: named) + more + shown.jsonFields())
         }
 
-        let counts = [FleetQuery.StateFilter.online, .offline, .outdated].map { state -> (String, JSONValue) in
-            (state.rawValue, .number(UInt64(found.count { matches($0, state: state) })))
-        }
         return [
-            ("agents", .list(rows)), ("found", .number(UInt64(page.total))), ("counts", .object(counts)),
-            ("next", page.next.map { .text($0) } ?? .null),
-            ("states", EndpointState.countsAsJSON(of: found.map { Self.status(of: $0, endpointStatus: status).state })),
+            ("agents", .list(rows)), ("found", .number(UInt64(max(counts.selected, selected.count)))),
+            ("counts", counts.totalsJSON), ("next", page.next.map { .text($0) } ?? .null),
+            ("states", EndpointState.countsAsJSON(counts.states)),
         ]
+    }
+
+    package static func cursor(of agent: FleetAgent, sortKey: String) -> String {
+        "\(sortKey)\n\(displayName(of: agent))\n\(agent.id)"
     }
 
     /// Whether an agent's version is older than this program's.
@@ -190,7 +226,7 @@ public struct FleetTable: Sendable {
         (agent.name.isEmpty ? agent.endpoints.min() ?? "" : agent.name).lowercased()
     }
 
-    private static func paginationSortKey(of agent: FleetAgent, query: FleetQuery, rank: String) -> String {
+    fileprivate static func paginationSortKey(of agent: FleetAgent, query: FleetQuery, rank: String) -> String {
         switch query.column {
         case .name: agent.tenant
         case .addr: agent.address.contains(":") ? "~\(agent.address)" : sortKey(ofDottedNumbers: agent.address)
@@ -206,7 +242,7 @@ public struct FleetTable: Sendable {
     }
 
     /// A text that sorts like the version: 0.9.0 before 0.10.0, and 1.0.0-rc1 before 1.0.0. Piko 0.9 is first.
-    private static func sortKey(ofVersion version: String) -> String {
+    static func sortKey(ofVersion version: String) -> String {
         let release = version.prefix { $0 != "+" }
         let numbers = release.prefix { $0 != "-" }
         return sortKey(ofDottedNumbers: numbers) + (numbers.count < release.count ? "0" : "1")

@@ -40,6 +40,8 @@ public struct ListQuery: Sendable {
         limit = Int(clamping: number)
     }
 
+    public var hasSearchTerm: Bool { !search.isEmpty }
+
     /// Whether one of a row's texts contains the search term, in any case.
     public func searchTermMatches(_ texts: @autoclosure () -> [String?]) -> Bool {
         search.isEmpty || texts().contains { $0.map(containsSearchTerm) ?? false }
@@ -86,7 +88,7 @@ public struct ListQuery: Sendable {
 public struct ListPage<Row> {
     public let rows: [Row]
     /// The number of rows on all pages.
-    public let total: Int
+    public var total: Int
     /// The value of `after` for the next page; nil on the last page.
-    public let next: String?
+    public var next: String?
 }

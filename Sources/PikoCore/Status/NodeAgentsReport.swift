@@ -7,6 +7,8 @@ public struct NodeAgentsReport: Sendable {
     public var stamp = ""
     /// The node's agents; nil if they have not changed since the stamp in the query, or are unknown.
     public var agents: [FleetAgent]?
+    /// If set, `agents` covers only these ids. The others have not changed since the stamp in the query.
+    public var changed: Set<String>?
     /// The node drains, so its agents move to other nodes.
     public var isLeaving = false
     /// The node has not answered. The agents of its last report count as connected for as long as gossip lists the node
@@ -22,6 +24,7 @@ public struct NodeAgentsReport: Sendable {
         .object([
             ("stamp", .text(stamp)), ("leaving", .flag(isLeaving)),
             ("agents", agents.map { .list($0.map(\.json)) } ?? .null),
+            ("changed", changed.map { .list($0.map(JSONValue.text)) } ?? .null),
         ])
     }
 
@@ -30,6 +33,7 @@ public struct NodeAgentsReport: Sendable {
         self.init(node: node, agents: json["agents"]?.elements?.compactMap { FleetAgent($0) })
         self.stamp = stamp
         self.isLeaving = isLeaving
+        changed = json["changed"]?.elements.map { Set($0.compactMap(\.string)) }
     }
 }
 

@@ -2,6 +2,7 @@
 // Which agents' tunnels broke on this node, and which agents it refused. A plain value.
 
 import PikoCore
+import PikoDirectory
 
 /// Records the tunnels that closed unexpectedly and the dials that were refused, in one row for each agent. Recent rows
 /// are gossiped in `NodeDiagnosticFacts`, from which all nodes detect crash loops and refused agents. When the limit of
@@ -17,7 +18,7 @@ struct AgentFailureHistory: Sendable {
     /// refusals.
     private static let maxRefusals = 1_000
     private static let maxEndpoints = 100
-    /// Maximum number of rows to publish for each owner. It is one more than `NodeDiagnosticFacts` can gossip, so that
+    /// Maximum number of rows to publish. It is one more than `NodeDiagnosticFacts` can gossip, so that
     /// `NodeDiagnosticFacts` notices an overflow and marks the list as truncated.
     private static let maxRows = 101
     private static let maxAgentKeys = 200_000
@@ -33,6 +34,9 @@ struct AgentFailureHistory: Sendable {
     /// Finds an agent's row in `unstable`.
     private var rowIDs: [AgentKey: Int] = [:]
     private var lastRowID = 0
+    /// The rows of `unstable` to publish.
+    private var recentRows: [NodeDiagnosticFacts.UnstableAgent] = []
+    private var pacer = ScanPacer()
     private var unstableSlots = FairShareLimiter<Int>()
     private var refusalSlots = FairShareLimiter<String>()
     /// The refused agents, by process id. Piko 0.9 agents send no process id, so they are keyed by address.
@@ -123,13 +127,21 @@ struct AgentFailureHistory: Sendable {
         isRevoked: ([PrincipalName]) -> Bool
     ) {
         let now = facts.time
-        /// Returns the first `maxRows` rows of each owner, sorted by `precedes`.
-        func firstRowsPerOwner<Row>(_ rows: [Row], endpoint: (Row) -> String, by precedes: (Row, Row) -> Bool) -> [Row]
-        {
-            Dictionary(grouping: rows) { owners[endpoint($0)] }.values
-                .flatMap { $0.smallest(Self.maxRows, by: precedes) }.sorted(by: precedes)
+        if pacer.beginScan(rows: unstable.count, now: now) {
+            selectRecentRows(owners: owners, now: now, isRevoked: isRevoked)
         }
+        facts.unstable = recentRows
 
+        refusals = refusals.filter { now.distance(to: $0.value.last) < Self.refusalMemory }
+        for dialer in refusalSlots.all where refusals[dialer] == nil { refusalSlots.remove(dialer) }
+        let rows = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
+        // The list may be truncated, so agents with a verified token come first.
+        facts.refused = rows.filter { !$0.agent.name.isEmpty } + rows.filter(\.agent.name.isEmpty)
+    }
+
+    private mutating func selectRecentRows(
+        owners: [String: FairShareOwner], now: WallTime, isRevoked: ([PrincipalName]) -> Bool
+    ) {
         let before = unstable.count
         unstable = unstable.filter {
             now - $1.lastBreak < RecurringFailure.memory && !isRevoked($1.agent.names)
@@ -140,16 +152,9 @@ struct AgentFailureHistory: Sendable {
         }
 
         let recent = unstable.values.filter { $0.breaks.count > 1 || now - $0.lastBreak < Self.singleBreakMemory }
-        facts.unstable = firstRowsPerOwner(recent) {
-            $0.endpoints[0]
-        } by: {
+        let sorted = recent.sorted {
             ($1.breaks.count, $1.lastBreak, $0.endpoints[0]) < ($0.breaks.count, $0.lastBreak, $1.endpoints[0])
         }
-
-        refusals = refusals.filter { now.distance(to: $0.value.last) < Self.refusalMemory }
-        for dialer in refusalSlots.all where refusals[dialer] == nil { refusalSlots.remove(dialer) }
-        let rows = refusals.values.map(\.row).sorted { ($0.since, $0.process) < ($1.since, $1.process) }
-        // The list may be truncated, so agents with a verified token come first.
-        facts.refused = rows.filter { !$0.agent.name.isEmpty } + rows.filter(\.agent.name.isEmpty)
+        recentRows = Array(sorted.interleaved { owners[$0.endpoints[0]] }.prefix(Self.maxRows))
     }
 }

@@ -222,6 +222,15 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         if report.omitsAgents == true { shortened.append(Problem.Kind.agentGone.rawValue) }
     }
 
+    /// The part that is gossiped. Each node has the outages in its own directory.
+    var withoutOutages: NodeDiagnosticFacts {
+        var facts = self
+        facts.offline = []
+        facts.lost = []
+        facts.shortened.removeAll { $0 == Problem.Kind.agentGone.rawValue }
+        return facts
+    }
+
     /// Whether these facts must be gossiped at once, because they differ from `last`. If only counters have changed and
     /// no requests fail, the facts can wait for the next regular gossip round.
     func needsImmediateGossip(after last: NodeDiagnosticFacts) -> Bool {

@@ -4,6 +4,7 @@
 import PikoCluster
 import PikoControl
 import PikoCore
+import PikoDirectory
 import PikoEngine
 import PikoRuntime
 import PikoTokens
@@ -32,6 +33,7 @@ final class ExpiringTokenScanner {
     private let node: NodeDiagnosticsSource
     private let loop: EventLoop
     private var next: Deadline = .distantPast
+    private var pacer = ScanPacer()
     private var expiring: [NodeDiagnosticFacts.ExpiringToken] = []
     private var ofCallers: [ExpiringCallerToken] = []
 
@@ -47,6 +49,7 @@ final class ExpiringTokenScanner {
         let now = WallTime.now
         node.scanForRefusedTokens()
         ofCallers = [false, true].flatMap { findExpiringTokens(ofOperators: $0, now: now) }
+        guard pacer.beginScan(rows: node.tunnelCount, now: now) else { return }
         node.mapTunnelTokens { expiry, bearer -> NodeDiagnosticFacts.ExpiringToken? in
             guard expiry - now < TokenExpiryWarning.period,
                 expiry - (bearer.issuedAt ?? .epoch) > TokenExpiryWarning.minLifetime

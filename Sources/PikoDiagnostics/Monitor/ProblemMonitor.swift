@@ -48,6 +48,10 @@ final class ProblemMonitor {
     private var agentRequests = RequestOutcomeWindow()
     private var callerRequests = RequestOutcomeWindow()
     private var refusals = RefusalSurgeDetector()
+    /// The length of the lists with which the facts last fitted into gossip.
+    private var listLimit = ProblemMonitor.maxFacts.elements
+    private var massOutage: MassOutage?
+    private var massOutagePacer = ScanPacer()
     private var lastMassOutage: (outage: MassOutage, at: Deadline)?
     private var dials = AgentFailureHistory()
     private var crashes = PeerCrashTracker()
@@ -171,7 +175,11 @@ final class ProblemMonitor {
     /// Keeps a mass outage listed for a while after it ends. Agents reconnect one by one, and the last ones should not
     /// get entries of their own.
     private func currentOrRecentMassOutage(now: WallTime) -> MassOutage? {
-        if let outage = host.directory.snapshot.detectMassOutage(now: now) { lastMassOutage = (outage, loop.now) }
+        let (rows, inputs) = host.directory.read { ($0.faultCount, $0.massOutageInputs(now: now)) }
+        if massOutagePacer.beginScan(rows: rows, inputs: inputs, now: now) {
+            massOutage = host.directory.snapshot.detectMassOutage(now: now)
+        }
+        if let massOutage { lastMassOutage = (massOutage, loop.now) }
         return lastMassOutage.flatMap { loop.now - $0.at < UnresolvedProblemTracker.pause ? $0.outage : nil }
     }
 
@@ -282,6 +290,7 @@ final class ProblemMonitor {
         own.reports += refusals.reports
 
         // Scanners fail TLS handshakes all day, so keep only the reports from addresses of offline agents.
+        guard own.reports.contains(where: { $0.cause == .handshakeFailed }) else { return }
         let agents = Set(([own] + peers).flatMap(\.offline).map(\.agent.address))
         own.reports.removeAll { $0.cause == .handshakeFailed && !agents.contains($0.subject) }
     }
@@ -291,20 +300,26 @@ final class ProblemMonitor {
     private func makeGossipAttachment(truncating facts: inout NodeDiagnosticFacts, owners: [String: FairShareOwner])
         -> ReportAttachment
     {
-        let all = facts
-        var attachment = ReportAttachment()
-        var limit = Self.maxFacts.elements
-        repeat {
-            facts = all.truncatingLists(to: limit, owners: owners)
-            // Encoding fails only for a number that is not finite. The peers then keep this node's previous facts.
-            attachment.json = (try? JSONEncoder().encode(facts)).map { Array($0) } ?? []
-            limit = limit * 2 / 3
-        } while attachment.json.count > Self.maxFacts.bytes && limit > 0
+        let all = facts.withoutOutages
+        facts = facts.truncatingLists(to: listLimit, owners: owners)
+        let shared = facts.withoutOutages
 
+        var attachment = ReportAttachment()
+        attachment.encode = { [self] in encodeTruncating(all, owners: owners) }
         attachment.secrets = facts.settings?.secrets ?? [:]
-        attachment.isUrgent = previous.map(facts.needsImmediateGossip) ?? true
-        previous = facts
+        attachment.hasChanged = previous.map(shared.needsImmediateGossip) ?? true
+        previous = shared
         return attachment
+    }
+
+    private func encodeTruncating(_ facts: NodeDiagnosticFacts, owners: [String: FairShareOwner]) -> [UInt8] {
+        listLimit = Self.maxFacts.elements
+        while true {
+            // Encoding fails only for a number that is not finite. The peers then keep this node's previous facts.
+            let json = (try? JSONEncoder().encode(facts.truncatingLists(to: listLimit, owners: owners))) ?? Data()
+            guard json.count > Self.maxFacts.bytes, listLimit > 1 else { return Array(json) }
+            listLimit = listLimit * 2 / 3
+        }
     }
 
     private func logNewProblem(_ problem: Problem) {

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: MIT
+// The token with which a node reads a peer's admin port on behalf of an operator. Control loop only.
+
+import PikoCluster
+import PikoCore
+import PikoDirectory
+import PikoEngine
+import PikoRuntime
+import PikoTokens
+
+/// The operator's own token may be valid for a year and permit changes, and the link to a peer may have no TLS. So a
+/// node that has a secret signs a short-lived token that only reads. The peer verifies it like any other.
+struct PeerCredentials {
+    private static let lifetime: TimeAmount = .seconds(60)
+    /// An event stream polls twice a second, and a peer remembers each token that it sees.
+    private static let reuseTime: TimeAmount = .seconds(10)
+
+    private let node: ServerNode
+    private var tokens: [[String]: String] = [:]
+    private var reusedUntil: Deadline = .distantPast
+    private var hasWarned: Bool = false
+
+    init(_ node: ServerNode) { self.node = node }
+
+    mutating func fields(for request: AdminRequest, to peer: String) -> [(name: String, value: String)] {
+        guard let caller = request.caller else { return request.credentials }
+
+        // During a rotation, the secret of the caller's token is the one that peers are known to accept.
+        let auth = node.configuration.admin.auth
+        let signer = auth.secrets.first { SigningKeyFingerprints.fingerprint(of: $0) == caller.bearer.signer }
+        guard let secret = signer ?? auth.secrets.first else {
+            warnIfUnencrypted()
+            return request.credentials
+        }
+
+        let lead = node.peerReports.reportedKeysAndClock(of: peer)?.lead
+        let peerTime = WallTime(unixSeconds: WallTime.now.unixSeconds + (lead?.seconds ?? 0))
+        var content = TokenContent(endpoints: nil, expiry: peerTime + Self.lifetime)
+        // The prefix keeps a caller who uses no secret out of the list of those who need an old one.
+        let subject = (signer == nil ? SigningSecretUsageTracker.localPrefix : "") + caller.bearer.name
+        content.subject = subject
+        // A node from before scopes refuses a token that has one.
+        let hasTenants = node.cluster.node(peer)?.features.contains(FeatureName.tenants.rawValue) == true
+        let knowsScopes = hasTenants || lead != nil && !node.directory.read { $0.peers.runsOlderVersion(peer) }
+        content.scope = knowsScopes || !caller.mayRevoke ? .read : nil
+
+        if Deadline.now >= reusedUntil {
+            tokens = [:]
+            reusedUntil = Deadline.now + Self.reuseTime
+        }
+        let key = [peer, subject, secret, auth.audience, auth.issuer, content.scope?.rawValue ?? ""]
+        let token = tokens[key] ?? TokenMaker.token(content, for: auth, secret: secret)
+        tokens[key] = token
+        return [("authorization", "Bearer \(token)")]
+    }
+
+    private mutating func warnIfUnencrypted() {
+        guard node.tls.admins == nil, !hasWarned else { return }
+        hasWarned = true
+        node.log.warn("admin tokens are sent to peers without TLS") {
+            $0.add("hint", "set admin.tls, or keep the network between the nodes private")
+        }
+    }
+}

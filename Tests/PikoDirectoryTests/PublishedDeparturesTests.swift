@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: MIT
+// How often departures and reports are gossiped.
+
+import TestSupport
+import Testing
+
+@testable import PikoCore
+@testable import PikoDirectory
+
+@Suite struct PublishedDeparturesTests {
+    private var cluster = DirectoryCluster(size: 10)
+
+    private mutating func connectAndStop(_ name: String) {
+        for node in ["n4", "n7"] { cluster.connect(FleetAgent(id: name), at: name, to: node) }
+        cluster.disconnect(name)
+    }
+
+    @Test mutating func aDepartureIsSentOnceOutlivesItsNodesAndReachesALaterOne() {
+        connectAndStop("db")
+        let status = EndpointStatus(.offline, reason: "the agent was stopped", since: cluster.now)
+        cluster.run(seconds: 60)
+        #expect(cluster.sentKeys == 1)
+
+        cluster.kill("n4")
+        cluster.kill("n7")
+        cluster.join("later")
+        cluster.run(seconds: 60)
+        #expect(cluster.sentKeys == 2)
+        #expect(cluster.nodes.values.allSatisfy { $0.status(of: "db") == status })
+    }
+
+    @Test mutating func theKeyIsDeletedWhenTheAgentReturnsOrIsForgotten() {
+        connectAndStop("db")
+        connectAndStop("web")
+        cluster.run(seconds: 20)
+        cluster.connect(FleetAgent(id: "db"), at: "db", to: "n1")
+        cluster.run(seconds: 1)
+        #expect(cluster.keys.values.flatMap(\.keys) == ["web"])
+
+        cluster.now = cluster.now + EndpointDirectory.memory
+        cluster.run(seconds: 20)
+        #expect(cluster.keys.values.flatMap(\.keys) == [] && cluster.sentKeys == 2)
+        #expect(cluster.nodes.values.allSatisfy { $0.stateCounts == [.online: 1] })
+    }
+
+    @Test mutating func manyDeparturesArePacedAndStillSentOnce() {
+        for number in 0..<720 { connectAndStop("\(number)") }
+        cluster.run(seconds: 1)
+        #expect(cluster.sentKeys == 120)
+        cluster.run(seconds: 30)
+        #expect(cluster.sentKeys == 720)
+    }
+
+    @Test mutating func reportsHaveOutagesOnlyWhileAnOlderNodeIsActive() throws {
+        connectAndStop("db")
+        var directory = try #require(cluster.nodes["n4"])
+        var report = directory.makeGossipReport(now: cluster.now)
+        #expect(directory.reportForPeers(report).offline == nil)
+
+        report.format = nil
+        directory.handle(.peerReport(node: "n1", report, lead: .zero), now: cluster.now)
+        #expect(directory.reportForPeers(report).offline?.map(\.endpoints) == [["db"]])
+        directory.handle(.members([.init(id: "n1", status: .left, address: "n1")]), now: cluster.now)
+        #expect(directory.reportForPeers(report).offline == nil)
+    }
+
+    @Test(arguments: [(3, [0, 1, 2, 3, 4, 14]), (10, [0, 1, 7, 17]), (100, [0, 1, 9, 19])])
+    func aLargeClusterCollectsTheChangesOfAReport(nodes: Int, expected: [Int]) {
+        var pacer = ReportPacer()
+        let sent = (0..<20).filter {
+            pacer.tick(hasChanged: $0 < 5, isUrgent: false, nodeCount: nodes, now: .at($0 * 1000))
+        }
+        #expect(sent == expected)
+    }
+}
