@@ -12,8 +12,8 @@ final class TenantListHandler {
     /// Receives the agents that the nodes have reported, by tenant, and the nodes that have not responded.
     private typealias Completion = (_ parts: [String: [FleetAgent]], _ silent: [String]) -> Void
 
-    /// Maximum number of concurrent queries for single tenants. A node has few connections to its peers.
-    private static let maxQueries = 4
+    /// Beyond this many bytes of ids, a query to the peers asks for all tenants.
+    private static let maxSelectionBytes = 4_096
 
     private let host: any ServerFeatureContext
     private let store: TenantStore
@@ -31,7 +31,7 @@ final class TenantListHandler {
             let query = try ListQuery(request.query)
             let found = store.withRegistry(\.tenants).filter { query.searchTermMatches([$0.id, $0.displayName]) }
             let page = query.page(of: found, cursor: \.id)
-            buildRows(of: page.rows, selection: FleetFilter(), for: request) { rows in
+            buildRows(of: page.rows, withTokens: false, for: request) { rows in
                 answer(.paginated(page, for: request.query) { _ in .list(rows) })
             }
         } catch {
@@ -47,14 +47,14 @@ final class TenantListHandler {
         guard let tenant = store.withRegistry({ $0[id] }) else {
             return answer(.error(404, message: "no tenant \(id)"))
         }
-        buildRows(of: [tenant], selection: FleetFilter(tenant: id), for: request) { answer(.json($0[0])) }
+        buildRows(of: [tenant], withTokens: true, for: request) { answer(.json($0[0])) }
     }
 
     private func buildRows(
-        of tenants: [Tenant], selection: FleetFilter, for request: AdminRequest,
+        of tenants: [Tenant], withTokens: Bool, for request: AdminRequest,
         completion: @escaping ([JSONValue]) -> Void
     ) {
-        collectAgentsByTenant(selection, for: request) { [self] parts, silent in
+        collectAgents(of: tenants.map(\.id), for: request) { [self] parts, silent in
             let gossiped = Dictionary(
                 grouping: silent.isEmpty ? [] : host.servedEndpoints { _ in true }, by: TenantID.candidateOwner)
             let rows = tenants.map { tenant in
@@ -73,7 +73,7 @@ final class TenantListHandler {
                         var row = row
                         row.agents = FleetTable(parts[row.tenant.id] ?? []).agents
                         row.statuses = directory.read { $0.statuses(of: $0.endpoints(of: owner)) }
-                        if selection.tenant != nil {
+                        if withTokens {
                             row.tokens = Self.describeTokens(of: row.tenant, agents: row.agents, in: tokens)
                         }
                         return row.json
@@ -112,25 +112,37 @@ final class TenantListHandler {
             query.searchTermMatches([$0.tenant.id, $0.tenant.displayName])
         }
 
-        let respond: Completion = { [host] parts, silent in
-            let directory = host.directory.snapshot
-            host.pageBuilder.run(
-                { () -> HTTPResponse in
-                    let all = known.map { summary -> TenantDashboardRow in
-                        let owner = FairShareOwner(tenant: summary.tenant.id)
-                        var summary = summary
-                        summary.parts = parts[summary.tenant.id] ?? []
-                        summary.statuses = directory.endpoints(of: owner).compactMap(directory.status(of:))
-                        summary.tunnels = directory.tunnelCountsByNode(of: owner)
-                        return summary
-                    }
-                    let fields = TenantDashboardRow.makePageFields(of: all, state: state, query: query)
-                    return .json(.object(fields + [("silent", .list(silent.map { .text($0) }))]))
-                }, then: answer)
+        // The directory has the states, so only the rows of the page need agents from the peers.
+        host.pageBuilder.run { [directory = host.directory] () -> (all: [TenantDashboardRow], wanted: [String]) in
+            let all = known.map { summary -> TenantDashboardRow in
+                let owner = FairShareOwner(tenant: summary.tenant.id)
+                var summary = summary
+                summary.statuses = directory.read { $0.endpoints(of: owner).compactMap($0.status(of:)) }
+                return summary
+            }
+            return (all, TenantDashboardRow.idsThatNeedAgents(among: all, state: state, query: query))
+        } then: { [self] all, wanted in
+            collectAgents(of: wanted, for: request) { [host] parts, silent in
+                host.pageBuilder.run(
+                    { [directory = host.directory] () -> HTTPResponse in
+                        let rows = Self.add(parts, toRowsOf: Set(wanted), in: all, directory: directory)
+                        let fields = TenantDashboardRow.makePageFields(of: rows, state: state, query: query)
+                        return .json(.object(fields + [("silent", .list(silent.map { .text($0) }))]))
+                    }, then: answer)
+            }
         }
+    }
 
-        if known.isEmpty { return respond([:], []) }
-        collectAgentsByTenant(FleetFilter(tenant: id), for: request, completion: respond)
+    private static func add(
+        _ parts: [String: [FleetAgent]], toRowsOf ids: Set<String>, in all: [TenantDashboardRow],
+        directory: LockedEndpointDirectory
+    ) -> [TenantDashboardRow] {
+        var rows = all
+        for (index, row) in all.enumerated() where ids.contains(row.tenant.id) {
+            rows[index].parts = parts[row.tenant.id] ?? []
+            rows[index].tunnels = directory.read { $0.tunnelCountsByNode(of: FairShareOwner(tenant: row.tenant.id)) }
+        }
+        return rows
     }
 
     /// Returns the tenants of the shared table and of the configuration file, without their agents.
@@ -159,11 +171,11 @@ final class TenantListHandler {
 
     /// Queries all nodes for their agents. A request that arrives during a query waits for the next query, so that it
     /// never gets data from before its arrival.
-    private func collectAgentsByTenant(
-        _ selection: FleetFilter, for request: AdminRequest, completion: @escaping Completion
-    ) {
-        let hasRoom = waiting[selection] != nil || waiting.count < Self.maxQueries
-        let selection = hasRoom ? selection : FleetFilter()
+    private func collectAgents(of ids: [String], for request: AdminRequest, completion: @escaping Completion) {
+        guard !ids.isEmpty else { return completion([:], []) }
+
+        let fits = ids.reduce(0) { $0 + $1.utf8.count + 1 } <= Self.maxSelectionBytes
+        let selection = fits ? FleetFilter(tenants: Set(ids)) : FleetFilter()
         let isFetching = waiting[selection] != nil
         waiting[selection, default: []].append((request, completion))
         if !isFetching { runNextQuery(for: selection) }

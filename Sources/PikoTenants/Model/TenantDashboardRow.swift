@@ -37,8 +37,8 @@ struct TenantDashboardRow: Sendable {
 
     var state: State {
         if suspension != nil { return .suspended }
-        // Gossip also knows the agents of a node that has not responded.
-        if parts.contains(where: \.isOnline) || statuses.contains(where: { $0.state != .offline }) {
+        // Tenants of the configuration can share endpoints, so the directory may not list theirs.
+        if patterns != nil && parts.contains(where: \.isOnline) || statuses.contains(where: { $0.state != .offline }) {
             return statuses.contains { $0.state > .disabled } ? .degraded : .online
         }
         // `hasConnected` is only tracked for tenants of the shared table. A configured tenant has connected if any of
@@ -85,17 +85,27 @@ struct TenantDashboardRow: Sendable {
         return TenantLimits(tunnels: tunnels.values.max() ?? 0, connections: max(open.values.max() ?? 0, 0))
     }
 
+    private static func page(of all: [TenantDashboardRow], state: State?, query: ListQuery) -> ListPage<Self> {
+        query.page(of: all.filter { state == nil || $0.state == state }) { row in
+            "\(State.allCases.firstIndex(of: row.state) ?? 0) \(row.tenant.id)"
+        }
+    }
+
+    /// The tenants whose state depends on their `parts`, and those of the others that can be on the page.
+    static func idsThatNeedAgents(among all: [TenantDashboardRow], state: State?, query: ListQuery) -> [String] {
+        let groups = Dictionary(grouping: all) { $0.patterns != nil && $0.state == .neverConnected }
+        return ((groups[true] ?? []) + page(of: groups[false] ?? [], state: state, query: query).rows).map(\.tenant.id)
+    }
+
     /// The fields of the response. `states` counts the tenants in all states.
     static func makePageFields(of all: [TenantDashboardRow], state: State?, query: ListQuery) -> [(String, JSONValue)] {
-        let ranked = all.map { (summary: $0, state: $0.state) }
-        let page = query.page(of: ranked.filter { state == nil || $0.state == state }) { row in
-            "\(State.allCases.firstIndex(of: row.state) ?? 0) \(row.summary.tenant.id)"
-        }
+        let page = page(of: all, state: state, query: query)
+        let states = all.map(\.state)
         let counts = State.allCases.map { state -> (String, JSONValue) in
-            (state.rawValue, .number(UInt64(ranked.count { $0.state == state })))
+            (state.rawValue, .number(UInt64(states.count { $0 == state })))
         }
         return [
-            ("tenants", .list(page.rows.map(\.summary.json))), ("found", .number(UInt64(page.total))),
+            ("tenants", .list(page.rows.map(\.json))), ("found", .number(UInt64(page.total))),
             ("states", .object(counts)), ("next", page.next.map { .text($0) } ?? .null),
         ]
     }
