@@ -46,6 +46,12 @@ struct DashboardEndpointTable: Sendable {
     func selectPage(_ filter: EndpointFilter, in scope: DashboardScopeFilter, defaultLimit: Int)
         -> (names: [String], total: Int, states: JSONValue, revoked: Int)
     {
+        if filter.list.limit == 0, !filter.list.hasSearchTerm, filter.access == nil, scope.endpoints == nil {
+            let counts = directory.stateCounts
+            let total = filter.state.map { counts[$0] ?? 0 } ?? counts.values.reduce(0, +)
+            return ([], total, EndpointState.countsAsJSON(counts), directory.revokedCount)
+        }
+
         let statuses = scope.endpoints.map(directory.statuses(of:)) ?? directory.statuses
         func sortKey(_ name: String) -> String {
             (failing.contains(name) || (statuses[name]?.state ?? .online) > .disabled ? "0" : "1") + name
