@@ -159,8 +159,9 @@ struct ConfigEveryKeyTests {
 
     /// Keys that are set to an empty value: by a flag, or in a file by null or a variable without a value, also if more
     /// text follows. An empty string in a file counts as not set.
+    /// - Parameter paths: keys that must stay strict. New strict keys are tested without being named.
     private func refuseNothing<Root>(_ keys: [ConfigurationKey<Root>], _ root: Root, _ paths: [String]) {
-        #expect(keys.filter { !$0.takesNothing }.map(\.path).sorted() == paths.sorted())
+        #expect(Set(paths).subtracting(keys.filter { !$0.takesNothing }.map(\.path)) == [])
         for key in keys where !key.takesNothing && key.isValue {
             refuses(key, "", keys, root)
             let said = error(for: .null, key, keys, root)
@@ -238,7 +239,7 @@ struct ConfigEveryKeyTests {
                 try FileReader([key]).read(node(of: .list([]), at: key.path), into: &root)
             }
             let permitsAll = ["gossip.keys", "admin.allow", "hmac_secret_keys"].contains { key.path.hasSuffix($0) }
-            #expect((said != nil) == permitsAll, "\(key.path)")
+            #expect((said != nil) == (permitsAll || !key.unsetTexts.contains("[]")), "\(key.path)")
         }
     }
 
@@ -297,21 +298,13 @@ struct ConfigEveryKeyTests {
                 && root.cluster.gossip.keys.count == 1)
     }
 
-    private func elements(_ key: ConfigurationKey<ServerConfiguration>) -> (String, String) {
-        if key.placeholder == "KEYS" { return (String(repeating: "a", count: 64), String(repeating: "b", count: 64)) }
-        switch key.path {
-        case "log.subsystems": return ("proxy", "tls")
-        case "proxy.trusted_proxies": return ("10.0.0.0/8", "::1")
-        case "admin.allow": return ("ann@example.com", "group:operators")
-        default: return ("a", "b")
-        }
-    }
-
     @Test("keys: a list is a YAML list in a file, and comma-separated as a flag")
     func lists() throws {
         for key in ServerConfiguration.keys where key.isValue && key.isList && key.support == .works {
             var (byFlag, byFile) = (ServerConfiguration(), ServerConfiguration())
-            let (a, b) = elements(key)
+            let values = key.sampleValues
+            try #require(values.count >= 2, "\(key.path)")
+            let (a, b) = (values[0], values[1])
             try apply("\(key.flag)=\(a),\(b)", ServerConfiguration.keys, &byFlag)
             #expect(key.written(byFlag) == "\(a),\(b)", "\(key.path)")
             try FileReader(ServerConfiguration.keys).read(node(a, at: key.path, isList: true), into: &byFile)

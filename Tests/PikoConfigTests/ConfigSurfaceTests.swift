@@ -1,112 +1,20 @@
 // SPDX-License-Identifier: MIT
-// All documented keys exist with the documented defaults, and no two keys are the same. Adding or removing a key
-// requires a change here.
+// No two keys are the same, and the help shows their defaults. ConfigurationPageTests fails if a key is added or
+// removed, or changes whether it reloads.
 
 @testable import PikoConfig
 import PikoCore
 import Testing
 
 struct ConfigSurfaceTests {
-    private static let auth = [
-        "hmac_secret_key", "rsa_public_key", "ecdsa_public_key", "audience", "issuer", "disable_disconnect_on_expiry",
-        "leeway", "require_endpoints", "hmac_secret_keys",
-        "jwks.endpoint", "jwks.cache_ttl", "jwks.timeout",
-    ].map { "auth.\($0)" }
-    private static let serverTLS = [
-        "cert", "key", "client_cas", "client.cert", "client.key", "client.root_cas", "client.server_name",
-        "client.insecure_skip_verify",
-    ].map { "tls.\($0)" }
-    private static let clientTLS = ["cert", "key", "root_cas", "insecure_skip_verify"].map { "tls.\($0)" }
-    private static let accessLog = [
-        "level", "disable", "request_headers.allow_list", "request_headers.block_list", "response_headers.allow_list",
-        "response_headers.block_list",
-    ].map { "access_log.\($0)" }
-
-    private func below(_ prefix: String, _ keys: [String]) -> [String] { keys.map { "\(prefix).\($0)" } }
-
-    @Test("server: exactly the documented keys")
-    func server() {
-        let port = ["bind_addr", "advertise_addr"] + Self.auth + Self.serverTLS
-        let http = [
-            "read_timeout", "read_header_timeout", "write_timeout", "idle_timeout", "max_header_bytes",
-            "http2_websockets",
-        ].map { "http.\($0)" }
-        let proxyLimits = ["connections", "connections_per_ip", "requests_per_second_per_ip"].map { "limits.\($0)" }
-        let upstream = [
-            "rebalance.threshold", "rebalance.shed_rate", "rebalance.min_conns", "tenants", "limits.sessions",
-            "limits.streams_per_session", "allowed_origins", "allow_devices_without_id",
+    @Test("keys: each has its own name")
+    func unique() {
+        let tables: [[String]] = [
+            ServerConfiguration.keys.map(\.path), AgentConfiguration.keys.map(\.path),
+            ListenerConfiguration.keys.map(\.path), ForwardConfiguration.keys.map(\.path),
+            BenchConfiguration.keys.map(\.path),
         ]
-        let cluster = [
-            "node_id", "node_id_prefix", "join", "join_timeout", "abort_if_join_fails", "gossip.bind_addr",
-            "gossip.advertise_addr",
-            "gossip.interval", "gossip.max_packet_size", "gossip.keys", "gossip.accept_unsealed",
-        ]
-        let own = [
-            "redirect_addr", "timeout", "queue_timeout", "load_balancing", "domains", "public_url", "trusted_proxies", "proxy_protocol", "allowed_origins",
-            "tcp_must_be_declared", "error_page",
-        ]
-        let expected =
-            below("proxy", port + own + proxyLimits + Self.accessLog + http)
-            + below("upstream", port + upstream)
-            + below("admin", port + ["hosts", "allow"]) + below("cluster", cluster) + [
-                "log.level", "log.format", "log.subsystems", "engine.loops", "grace_period", "metrics.endpoints",
-                "notify.url", "stream.max_window_size",
-                "state_dir", "acme.directory", "acme.dns_hook", "acme.disable",
-                "acme.names_per_week", "acme.email", "acme.eab.id", "acme.eab.key",
-                "login.issuer", "login.client_id", "login.client_secret", "login.trust_email", "access", "serve", "ports",
-                "domain", "hosts", "secret_file",
-            ]
-        #expect(ServerConfiguration.keys.map(\.path).sorted() == expected.sorted())
-    }
-
-    @Test("agent: exactly the documented keys")
-    func agent() {
-        let connect =
-            [
-                "url", "token", "token_file", "device_id", "tenant_id", "timeout", "once", "lost_timeout", "resume",
-                "resume_limit",
-                "tunnels", "lanes", "share", "proxy_url",
-            ]
-            + Self.clientTLS
-        let expected =
-            below("connect", connect)
-            + [
-                "listeners", "server.enabled", "server.bind_addr", "inspect.enabled", "inspect.bind_addr", "log.level",
-                "log.format", "log.subsystems", "engine.loops", "grace_period", "stream.max_window_size",
-            ]
-        #expect(AgentConfiguration.keys.map(\.path).sorted() == expected.sorted())
-        let client = ["keep_alive_timeout", "idle_conn_timeout", "max_idle_conns", "disable_compression"].map {
-            "http_client.\($0)"
-        }
-        let heads = [
-            "host_header", "upstream_protocol", "set_request_headers", "remove_request_headers", "set_response_headers",
-            "enabled", "allow_requests",
-            "remove_response_headers", "strip_path", "map_cookies", "health", "sticky",
-        ]
-        let listener =
-            ["endpoint_id", "addr", "protocol", "timeout", "proxy_protocol", "exclusive", "allow"] + heads + Self.accessLog
-            + client + Self.clientTLS
-        #expect(ListenerConfiguration.keys.map(\.path).sorted() == listener.sorted())
-    }
-
-    @Test("forward and bench: exactly the documented keys")
-    func others() {
-        let connect = ["url", "token", "token_file", "timeout", "resume", "proxy_url"] + Self.clientTLS
-        let forward =
-            below("connect", connect)
-            + below("proxy", ["addr", "password", "password_file", "state_dir", "port_range", "max_connections"])
-            + ["ports", "log.level", "log.format", "log.subsystems", "engine.loops", "grace_period"]
-            + ["server.enabled", "server.bind_addr", "amplification_limits"]
-        #expect(ForwardConfiguration.keys.map(\.path).sorted() == forward.sorted())
-        let bench =
-            [
-                "requests", "clients", "endpoints", "upstreams", "size", "connect.proxy_url", "connect.upstream_url",
-                "connect.timeout",
-            ]
-            + Self.clientTLS.map { "connect.\($0)" }
-        #expect(
-            BenchConfiguration.keys.map(\.path).sorted()
-                == (bench + ["log.level", "log.format", "log.subsystems", "engine.loops"]).sorted())
+        for paths in tables { #expect(Set(paths).sorted() == paths.sorted()) }
     }
 
     @Test("defaults: as documented")

@@ -38,59 +38,16 @@ struct ReloadPlanTests {
         #expect(plan.applied.isEmpty && plan.needRestart.isEmpty && plan.configuration == ServerConfiguration())
     }
 
-    private static let liveOfServer = [
-        "proxy.queue_timeout", "secret_file",
-        "proxy.timeout", "proxy.load_balancing", "proxy.http.", "proxy.access_log.", "proxy.limits.",
-        "upstream.limits.", "upstream.rebalance.",
-        "log.level", "log.subsystems", "grace_period", "cluster.gossip.keys", "proxy.auth.", "upstream.auth.",
-        "upstream.tenants", "admin.auth.", "proxy.domains", "proxy.public_url", "proxy.allowed_origins",
-        "proxy.tcp_must_be_declared", "proxy.error_page", "proxy.trusted_proxies", "proxy.proxy_protocol",
-        "upstream.allowed_origins", "upstream.allow_devices_without_id",
-        "admin.hosts", "admin.allow", "cluster.gossip.accept_unsealed", "access", "serve", "hosts", "ports", "acme.names_per_week",
-        "acme.email", "acme.eab.", "notify.url",
-    ]
-
-    @Test("reload: exactly the documented server keys are live")
-    func liveKeys() {
-        for key in ServerConfiguration.keys where key.support == .works {
-            let expected = Self.liveOfServer.contains {
-                key.path == $0 || ($0.hasSuffix(".") && key.path.hasPrefix($0))
-            }
-            #expect(key.isLive == expected, "\(key.path)")
-        }
-    }
-
     @Test("reload: a change of any key is reported under its own name only")
     func everyKey() throws {
         for key in ServerConfiguration.keys where key.isValue {
             let old = ServerConfiguration()
             var new = old
-            try key.access().assign(&new, [Self.other(key)], key.path)
+            let value = try #require(key.sampleValues.first, "\(key.path)")
+            try key.access().assign(&new, [value], key.path)
             let plan = ReloadPlan(from: old, to: new, keys: ServerConfiguration.keys)
             #expect(plan.applied + plan.needRestart == [key.path], "\(key.path)")
             #expect(plan.configuration == (key.isLive ? new : old), "\(key.path)")
-        }
-    }
-
-    /// A value that differs from the key's default.
-    private static func other(_ key: ConfigurationKey<ServerConfiguration>) -> String {
-        let written = key.written(ServerConfiguration())
-        switch key.placeholder {
-        case "": return written == "true" ? "false" : "true"
-        case "NUMBER": return ["upstream.rebalance.shed_rate": "0.5", "engine.loops": "2"][key.path] ?? "2000"
-        case "DURATION": return "7s"
-        case "LEVEL": return "error"
-        case "FORMAT": return "json"
-        case "DOMAIN": return "a.example"
-        case "PATTERN": return "https://*.h"
-        case "ADDRESS": return "h:1"
-        case "URL" where key.path == "notify.url": return "https://h/x"
-        case "WHERE": return "cluster"
-        case "KEYS": return String(repeating: "7f", count: GossipSecret.size)
-        case "LIST" where key.path == "log.subsystems": return "gossip"
-        case "LIST" where key.path == "proxy.trusted_proxies": return "::1"
-        case "LIST" where key.path == "admin.allow": return "ann@example.com"
-        default: return "x"
         }
     }
 
