@@ -85,6 +85,8 @@ struct PeerReachabilityTracker: Sendable {
         failures[key] = record
     }
 
+    var peersWithFailedDials: Set<String> { Set(failures.keys.map(\.node)) }
+
     /// The unreachable peers and ports that should be reported as problems.
     var broken: [NodeDiagnosticFacts.UnreachablePeerPort] {
         let ports = failures.filter { $0.value.count > 1 }.map { port, failure in

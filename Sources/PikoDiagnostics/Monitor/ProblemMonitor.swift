@@ -21,8 +21,6 @@ import Synchronization
 
 /// Keeps the node's list of problems up to date.
 final class ProblemMonitor {
-    /// Time between two rounds of test dials to the peers' ports.
-    private static let portCheckInterval: TimeAmount = .seconds(3)
     /// A peer that has published no facts for this long is assumed to run an older version.
     private static let firstFactsTimeout: TimeAmount = .seconds(15)
     /// Time within which all nodes discard the failed requests of a resolved problem.
@@ -34,13 +32,11 @@ final class ProblemMonitor {
     private let node: NodeDiagnosticsSource
     private let problems: ProblemStore
     private let loop: EventLoop
-    private let check: PeerPortProber
-    private let identities: PeerAddressVerifier
+    private let check: PeerProber
     private let notifier: WebhookAlertSender
     private let log: Log
     private var isStopped = false
     private let started = WallTime.now
-    private var nextCheck: Deadline = .distantPast
     private var previous: NodeDiagnosticFacts?
     private var history = UnresolvedProblemTracker()
     private var tokens: ExpiringTokenScanner
@@ -68,8 +64,7 @@ final class ProblemMonitor {
         self.node = node
         loop = host.loop
         log = host.log.named("problems")
-        check = PeerPortProber(node.peerTLS, on: loop)
-        identities = PeerAddressVerifier(host: host, tls: node.peerTLS.admin)
+        check = PeerProber(host: host, tls: node.peerTLS)
         notifier = WebhookAlertSender(host: host, node: node)
         tokens = ExpiringTokenScanner(node, on: loop)
     }
@@ -77,7 +72,6 @@ final class ProblemMonitor {
     func stop() {
         isStopped = true
         check.stop()
-        identities.cancelRequests()
         notifier.stop()
     }
 
@@ -94,12 +88,7 @@ final class ProblemMonitor {
         let others = nodes.filter { $0.id != node.id }
         let missing = host.directory.read { $0.peers.missing }
         check.links.updateFromGossip(others, tcpOnlyNodes: problems.silentNodes, unreachableSince: missing, now: now)
-        if loop.now >= nextCheck {
-            nextCheck = loop.now + Self.portCheckInterval
-            check.dialNextPeers(among: others.filter { $0.status == .active })
-        }
-
-        identities.verifyPeerAddressesIfDue(serving: nodes.filter { $0.status == .active }, missing: Set(missing.keys))
+        check.probeIfDue(serving: nodes.filter { $0.status == .active }, missing: Set(missing.keys))
         node.updateProblemReports(dialsWithoutDescriptor: check.exhaustedDials)
         tokens.scanIfDue()
         node.takeOutcomes { [weak self] outcomes in
@@ -226,7 +215,7 @@ final class ProblemMonitor {
 
         own.links = check.links.broken
         for (index, link) in own.links.enumerated() where link.port == "gossip" {
-            own.links[index].runsAt = identities.hosts(ofUnreachableButRunningNode: link.node)
+            own.links[index].runsAt = check.hosts(ofUnreachableButRunningNode: link.node)
         }
 
         let missing = node.otherNodes.map(\.id).filter { node.clockOffset(of: $0) == nil }
