@@ -28,15 +28,20 @@ public enum GossipFragments {
 
     /// Returns the text; nil while parts are missing.
     public static func reassemble(_ parts: [Int: String]) -> String? {
-        guard let first = parts[0]?.split(separator: "\n", maxSplits: 1).first,
-            let count = first.split(separator: " ").last.flatMap({ Int($0) }), (1...maxParts).contains(count)
+        guard let first = parts[0], let newline = first.utf8.firstIndex(of: UInt8(ascii: "\n")),
+            let count = first[..<newline].split(separator: " ").last.flatMap({ Int($0) }),
+            (1...maxParts).contains(count)
         else { return nil }
 
-        var text = ""
+        // The last part arrives last.
+        let line = Array(first.utf8[...newline])
+        guard (0..<count).reversed().allSatisfy({ parts[$0]?.utf8.starts(with: line) == true }) else { return nil }
+
+        var bytes: [UInt8] = []
         for index in 0..<count {
-            guard let part = parts[index], part.hasPrefix("\(first)\n") else { return nil }
-            text.unicodeScalars.append(contentsOf: part.unicodeScalars.dropFirst(first.unicodeScalars.count + 1))
+            var part = parts[index] ?? ""
+            part.withUTF8 { bytes.append(contentsOf: UnsafeBufferPointer(rebasing: $0[line.count...])) }
         }
-        return text
+        return String(decoding: bytes, as: UTF8.self)
     }
 }

@@ -28,6 +28,8 @@ extension ClusterProblemList {
     /// section is left out of that section's comparison.
     private static func disagreementsBySection(in nodes: [NodeDiagnosticFacts]) -> [String: NodeDisagreement] {
         let all = nodes.compactMap { node in node.settings.map { (node: node.id, settings: $0) } }
+        if all.allSatisfy({ $0.settings == all[0].settings }) { return [:] }
+
         var differences: [String: NodeDisagreement] = [:]
         for section in Set(all.flatMap(\.settings.sections.keys)) {
             let open = all.compactMap { one in one.settings.sections[section].map { (node: one.node, print: $0) } }
