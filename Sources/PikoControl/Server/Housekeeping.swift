@@ -38,27 +38,28 @@ final class Housekeeping {
 
     private func runPeriodicTasks() {
         node.notifyAgentsOfOldKeys()
-        let recordsTokens = loop.now >= nextTokenRecord
-        if recordsTokens {
+        node.loops.post { $0.upstreams.sampleByteRates() }
+        if loop.now >= nextTokenRecord {
             nextTokenRecord = loop.now + Self.tokenInterval
-            node.loops.post { $0.recordTokensOfOpenClients() }
-        }
-
-        TunnelScan.start(from: node.loops, to: loop) { [tenants = node.tenants] tunnels in
-            for tunnel in tunnels {
-                tunnel.meter.sampleByteRate(tunnel.session)
-                if recordsTokens, !tunnel.isDenied { tenants.recordToken(of: tunnel.agent) }
-            }
-        } completion: { _ in
+            recordTokensInUse()
         }
         builder.run(
             { [node] in Self.expireOfflineEndpoints(on: node) }, then: { [weak self] in self?.dropCounters(of: $0) })
     }
 
+    private func recordTokensInUse() {
+        node.loops.post { $0.recordTokensOfOpenClients() }
+        TunnelScan.start(from: node.loops, to: loop) { [tenants = node.tenants] tunnels in
+            for tunnel in tunnels where !tunnel.isDenied { tenants.recordToken(of: tunnel.agent) }
+        } completion: { _ in
+        }
+    }
+
     /// Forgets the endpoints that have been offline for a long time. Returns those whose metrics must be dropped.
     private static func expireOfflineEndpoints(on node: ServerNode) -> Set<String> {
         let directory = node.directory.snapshot
-        node.agents.owners.prune(toCount: directory.endpointCount) {
+        // The slack makes a pass over all owners rare.
+        node.agents.owners.prune(toCount: directory.endpointCount * 9 / 8) {
             directory.contains($0) || node.directory.status(of: $0) != nil
         }
         return node.endpointNames.makeRoom(keeping: node.cluster.isServed)

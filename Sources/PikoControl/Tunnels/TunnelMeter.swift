@@ -11,8 +11,20 @@ struct TunnelMeter {
 
     private var rate = RateMeter(now: .now)
     private var nextPing = Deadline.distantPast
+    /// Only tunnels with recent traffic are sampled, so that an idle fleet costs nothing.
+    private(set) var isSampled = false
 
-    mutating func sampleByteRate(_ session: TunnelSession?) { rate.recordSample(session?.bytes ?? 0, now: .now) }
+    mutating func startSampling(_ session: TunnelSession?) {
+        isSampled = true
+        rate.resume(at: session?.bytes ?? 0, now: .now)
+    }
+
+    /// Returns whether the tunnel needs further samples.
+    mutating func sampleByteRate(_ session: TunnelSession?, open: Int) -> Bool {
+        rate.recordSample(session?.bytes ?? 0, now: .now)
+        isSampled = open > 0 || load(of: session, open: open).bytesPerSecond > 0
+        return isSampled
+    }
 
     func load(of session: TunnelSession?, open: Int) -> TunnelLoad {
         var load = TunnelLoad()

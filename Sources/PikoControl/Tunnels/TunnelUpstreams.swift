@@ -23,6 +23,8 @@ final class TunnelUpstreams: UpstreamProvider {
     /// A fast generator: a system call per selection would cost as much as the selection.
     private var random = SeededRandomGenerator(seed: .random(in: 0 ... .max))
     private var probed = RequestsAwaitingPing()
+    /// The tunnels whose `TunnelMeter` is sampled, by session.
+    private var sampled: [UInt64] = []
     let queue: UpstreamWaitQueue
 
     init(server: ServerLoop) {
@@ -37,6 +39,13 @@ final class TunnelUpstreams: UpstreamProvider {
     func configure(_ proxy: ProxyConfiguration) {
         balancesAcrossCluster = proxy.loadBalancing == .cluster
         queueTimeout = TimeAmount(proxy.queueTimeout)
+    }
+
+    func sampleByteRates() {
+        sampled = sampled.filter {
+            guard let tunnel = server.tunnels[$0] else { return false }
+            return tunnel.meter.sampleByteRate(tunnel.session, open: tunnel.openCount)
+        }
     }
 
     func acquire(
@@ -122,6 +131,10 @@ final class TunnelUpstreams: UpstreamProvider {
         if tunnel.awaitsAnswer {
             probed.add(receiver, to: id)
             return .later(until: .distantFuture)
+        }
+        if !tunnel.meter.isSampled {
+            tunnel.meter.startSampling(tunnel.session)
+            sampled.append(tunnel.id.session)
         }
         do throws(EngineError) {
             let stream = try tunnel.open(for: request.tcp, header: request.sessionHeader, handler: request.handler)

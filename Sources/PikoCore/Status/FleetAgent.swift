@@ -37,6 +37,12 @@ public struct RateMeter: Sendable {
         newer = (now, 0)
     }
 
+    /// Continues after a time without traffic, in which no samples were recorded.
+    public mutating func resume(at bytes: UInt64, now: Deadline) {
+        older = (max(older.time, now - Self.window), bytes)
+        newer = (now, bytes)
+    }
+
     public mutating func recordSample(_ bytes: UInt64, now: Deadline) {
         guard now - newer.time >= Self.window else { return }
         older = newer
