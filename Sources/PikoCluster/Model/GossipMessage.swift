@@ -72,7 +72,10 @@ struct GossipReply: Equatable, Sendable {
 // MARK: Writing
 
 extension GossipMessage {
-    enum Kind: UInt8 { case digest = 1, delta, join, leave }
+    enum Kind: UInt8 {
+        case digest = 1
+        case delta, join, leave
+    }
 
     /// Returns a digest of at most `limit` bytes. Entries that do not fit are left out, so the caller should shuffle
     /// them.
@@ -84,11 +87,7 @@ extension GossipMessage {
         writer.append(peer, idKey: "node_id")
         writer.append("request")
         writer.append(isRequest)
-        for entry in entries {
-            var next = MessagePackWriter()
-            next.append(entry)
-            if writer.bytes.count + next.bytes.count <= limit { writer.append(next) }
-        }
+        for entry in entries where writer.bytes.count + GossipSize.digestEntry(entry) <= limit { writer.append(entry) }
         return writer.bytes
     }
 
@@ -97,10 +96,22 @@ extension GossipMessage {
         var writer = MessagePackWriter(kind: Kind.delta.rawValue)
         writer.appendDeltaHeader(peer, entries: 0)
         for node in nodes where !node.entries.isEmpty {
-            guard let part = MessagePackWriter.part(of: node, room: limit - writer.bytes.count) else { break }
-            writer.append(part)
+            let count = countOfEntries(of: node, within: limit - writer.bytes.count)
+            guard count > 0 else { break }
+            writer.appendDeltaHeader(node.peer, entries: count)
+            for entry in node.entries.prefix(count) { writer.append(entry) }
         }
         return writer.bytes
+    }
+
+    /// How many of a node's first entries fit, together with its header.
+    private static func countOfEntries(of node: NodeDelta, within room: Int) -> Int {
+        var size = 0
+        for (index, entry) in node.entries.enumerated() {
+            size += GossipSize.entry(entry)
+            if size + GossipSize.deltaHeader(node.peer, entries: index + 1) > room { return index }
+        }
+        return node.entries.count
     }
 
     /// The complete encoded message without a size limit, for TCP.
@@ -140,10 +151,6 @@ extension MessagePackWriter {
         self.init()
         append(byte: kind)
         append(byte: 0)
-    }
-
-    fileprivate mutating func append(_ part: MessagePackWriter) {
-        for byte in part.bytes { append(byte: byte) }
     }
 
     fileprivate mutating func append(_ peer: GossipPeer, idKey: String) {
@@ -204,30 +211,6 @@ extension MessagePackWriter {
         guard !digest.isEmpty else { return appendNil() }
         beginList(digest.count)
         for entry in digest { append(entry) }
-    }
-
-    /// Encodes a node's header and as many of its first entries as fit. Returns nil if not even one fits.
-    fileprivate static func part(of node: NodeDelta, room: Int) -> MessagePackWriter? {
-        var entries = MessagePackWriter()
-        var count = 0
-        for entry in node.entries {
-            var next = MessagePackWriter()
-            next.append(entry)
-            guard entries.bytes.count + next.bytes.count + headerSize(node.peer, count + 1) <= room else { break }
-            entries.append(next)
-            count += 1
-        }
-        guard count > 0 else { return nil }
-        var part = MessagePackWriter()
-        part.appendDeltaHeader(node.peer, entries: count)
-        part.append(entries)
-        return part
-    }
-
-    private static func headerSize(_ peer: GossipPeer, _ entries: Int) -> Int {
-        var header = MessagePackWriter()
-        header.appendDeltaHeader(peer, entries: entries)
-        return header.bytes.count
     }
 }
 
@@ -297,7 +280,7 @@ extension MessagePackReader {
     fileprivate mutating func header() throws(MessagePackError) -> Header {
         var header = Header()
         for _ in 0..<(try map()) {
-            switch try string() {
+            switch try key() {
             case "node_id", "id": header.peer.id = try string()
             case "addr": header.peer.address = try string()
             case "request": header.isRequest = try bool()
@@ -350,7 +333,7 @@ extension MessagePackReader {
     private mutating func entry() throws(MessagePackError) -> GossipEntry {
         var entry = GossipEntry(key: "", value: "", version: 0)
         for _ in 0..<(try map()) {
-            switch try string() {
+            switch try key() {
             case "key": entry.key = try string()
             case "value": entry.value = try string()
             case "version": entry.version = try unsigned()
@@ -379,7 +362,7 @@ extension MessagePackReader {
     private mutating func node() throws(MessagePackError) -> NodeDelta {
         var node = NodeDelta(peer: GossipPeer(id: "", address: ""), entries: [])
         for _ in 0..<(try map()) {
-            switch try string() {
+            switch try key() {
             case "id": node.peer.id = try string()
             case "addr": node.peer.address = try string()
             case "entries": node.entries = try entries(try list())

@@ -6,6 +6,8 @@
 struct MessagePackWriter {
     private(set) var bytes: [UInt8] = []
 
+    init() { bytes.reserveCapacity(256) }
+
     mutating func append(byte: UInt8) { bytes.append(byte) }
 
     mutating func append(_ value: Bool) { bytes.append(value ? 0xC3 : 0xC2) }
@@ -31,7 +33,8 @@ struct MessagePackWriter {
         case 32..<0x1_0000: append(0xDA, count, bytes: 2)
         default: append(0xDB, count, bytes: 4)
         }
-        bytes.append(contentsOf: text.utf8)
+        var text = text
+        text.withUTF8 { bytes.append(contentsOf: $0) }
     }
 
     mutating func beginMap(_ count: Int) { begin(count, fixed: 0x80, short: 0xDE, long: 0xDF) }
@@ -61,6 +64,29 @@ enum MessagePackError: Error {
     case tooDeep
     /// A value that must not be empty is empty.
     case empty
+}
+
+/// The key of a map, packed into integers. Comparing strings would take most of the time for decoding a digest.
+struct MessagePackKey: Equatable, ExpressibleByStringLiteral {
+    private var high: UInt64 = 0
+    private var low: UInt64 = 0
+    private let count: Int
+
+    /// Longer keys than 16 bytes equal no literal.
+    @inline(__always)
+    fileprivate init(_ bytes: UnsafeBufferPointer<UInt8>) {
+        count = bytes.count
+        for byte in bytes {
+            high = high << 8 | low >> 56
+            low = low << 8 | UInt64(byte)
+        }
+    }
+
+    @inline(__always)
+    init(stringLiteral text: StaticString) {
+        assert(text.utf8CodeUnitCount <= 16)
+        self.init(UnsafeBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
+    }
 }
 
 /// Decodes MessagePack values one after another.
@@ -119,6 +145,12 @@ struct MessagePackReader {
         let tag = try byte()
         guard let size = try blobSize(tag) else { throw .unexpected(tag) }
         return String(decoding: try take(size), as: UTF8.self)
+    }
+
+    mutating func key() throws(MessagePackError) -> MessagePackKey {
+        let tag = try byte()
+        guard let size = try blobSize(tag) else { throw .unexpected(tag) }
+        return try take(size).withUnsafeBufferPointer { MessagePackKey($0) }
     }
 
     /// Returns the number of key-value pairs that follow.
