@@ -14,8 +14,12 @@ final class GossipCall {
     private var dialer: Dialer?
     /// Whether the dial timed out or found no route.
     private(set) var isUnreachable = false
+    private var hasEnded = false
     private var stream: GossipStream?
     private let pending: PendingResult<[UInt8]?>
+
+    /// Whether a node has begun to reply to a join.
+    var isReceivingState: Bool { expected == .joinReply && !hasEnded && stream?.hasHeard == true }
 
     /// `completion` runs once, in a later loop turn. It receives the reply, or nil if there was no reply or the address
     /// is invalid.
@@ -73,6 +77,7 @@ final class GossipCall {
 
     private func replied(_ stream: GossipStream, _ reply: [UInt8]?) {
         stream.finish()
+        hasEnded = true
         pending.complete(with: reply)
     }
 

@@ -65,8 +65,6 @@ package final class GossipShell {
     /// Called several times a second. Returns what this node has to say about missing agents.
     package var notes: (_ now: Deadline) -> [(note: AgentSearchMessage, isSet: Bool)] = { _ in [] }
     private var isEnded = false
-    /// Time for reading the table at the start.
-    private static let readingTime: TimeAmount = .seconds(5)
 
     /// How long a node waits for seeds that time out. It is ready within 10 s of its start.
     private static let seedWait: TimeAmount = .milliseconds(9500)
@@ -81,8 +79,7 @@ package final class GossipShell {
         let list: String
         let seedWaitEnd: Deadline
         let exitsOnFailure: Bool
-        /// When the node begins to serve although it has not read the whole table; nil before it has joined.
-        var readingEnd: Deadline?
+        var transfer = StateTransfer()
         /// Each is called at most once: when the node is ready, and when no node could be joined in time.
         var onReady: (() -> Void)?
         var onFailure: (() -> Void)?
@@ -96,8 +93,10 @@ package final class GossipShell {
         var onLeft: [() -> Void] = []
     }
 
-    /// Called once, when the node is ready and has the table of all peers that it reaches.
+    /// Called once, when the node is ready and has read what decides access from all peers that it reaches.
     package var onTableRead: (() -> Void)?
+    /// Called repeatedly while the node starts, with whether it waits for state that a peer has.
+    package var onStateTransfer: (_ isWaiting: Bool) -> Void = { _ in }
     /// Called with the seeds that time out when the node becomes isolated, and with none when that ends.
     package var onIsolation: (_ seeds: [String]) -> Void = { _ in }
     /// Gossip forgets an unreachable member after a minute. Returns those that are still missed, and the dismissed.
@@ -178,6 +177,7 @@ package final class GossipShell {
         joining.onFailure = onFailure
         port.onPacket = { [unowned self] in received($0, from: $1) }
         port.onConnection = { [unowned self] in accepted($0) }
+        if !joining.progress.isReady { handle(.starting(true)) }
         tick()
         updateProgress()
     }
@@ -195,8 +195,12 @@ package final class GossipShell {
             table?.removeExpired()
         }
         if let tables { handle(.table(tables.pollPeers())) }
-        updateIsolation()
-        if joining.onReady != nil { updateProgress() } else { checkTable() }
+        if joining.onReady != nil {
+            updateProgress()
+        } else {
+            updateIsolation()
+            checkTable()
+        }
         if !isEnded { timer?.arm(gossip.nextTick - loop.now) }
     }
 
@@ -326,16 +330,22 @@ package final class GossipShell {
         updateProgress()
     }
 
-    /// Whether the table has been read, so that nobody gets in who was locked out while this node was away. A member
-    /// that does not answer delays this for a few seconds only.
-    private var hasRead: Bool {
-        let end = joining.readingEnd ?? loop.now + Self.readingTime
-        joining.readingEnd = end
-        return tables?.isUpToDate != false || loop.now >= end
+    private func updateStateTransfer() -> StateTransfer.Action {
+        guard gossip.startup != nil else { return .proceed }
+        var routes = gossip.routeProgress
+        if !routes.hasCopy, calls.open.values.contains(where: \.isReceivingState) {
+            routes.awaitPeer(isReachable: true)
+        }
+
+        let action = joining.transfer.update(routes: routes, table: tables?.accessProgress ?? .init(), now: loop.now)
+        onStateTransfer(action != .proceed)
+        return action
     }
 
     private func checkTable() {
-        guard let done = onTableRead, isolation != .isolated, tables?.isUpToDate != false else { return }
+        guard let done = onTableRead, isolation != .isolated, tables?.accessProgress.awaitsReachablePeer != true else {
+            return
+        }
         onTableRead = nil
         done()
     }
@@ -351,9 +361,17 @@ package final class GossipShell {
         if tables?.hasReadPeer == true { return endIsolation() }
         let timedOut = seedTimeouts.timedOutAddresses(now: loop.now)
         guard mayBeIsolated, loop.now >= joining.seedWaitEnd, !timedOut.isEmpty else { return }
+        isolate(from: timedOut)
+    }
 
+    private func isolate(from addresses: [String]) {
         isolation = .isolated
-        onIsolation(timedOut)
+        onIsolation(addresses)
+        becomeReady()
+    }
+
+    private func becomeReady() {
+        handle(.starting(false))
         joining.onFailure = nil
         let ready = joining.onReady
         joining.onReady = nil
@@ -374,17 +392,28 @@ package final class GossipShell {
         view.mayFindPeers.store(!gossip.isJoined && seedsCanChange, ordering: .relaxed)
         if gossip.isJoined { joining.progress.joined() }
         joining.progress.update(loop.now)
+
+        // The join timeout may have passed during a long transfer.
+        let mayServe = joining.progress.isReady || gossip.isJoined && joining.onFailure != nil
+        switch updateStateTransfer() {
+        case .wait: return
+        case .giveUp where tables != nil && (mayServe || !joining.exitsOnFailure):
+            let peers = gossip.nodes.dropFirst().map(\.peer.address)
+            return isolate(from: peers.isEmpty ? gossip.seeds : peers)
+        case .giveUp, .proceed: break
+        }
+
         if mayBeIsolated, !seedTimeouts.isSettled, loop.now < joining.seedWaitEnd { return }
         updateIsolation()
-        if joining.progress.isReady, hasRead, let ready = joining.onReady {
-            joining.onReady = nil
-            if joining.progress.outcome == .first, !gossip.isJoined, !joining.list.isEmpty {
+        if mayServe, joining.onReady != nil {
+            if gossip.members.isEmpty, !joining.list.isEmpty {
                 log.info("no other node found, starting as the first node") { $0.add("cluster.join", joining.list) }
             }
             checkTable()
-            ready()
+            becomeReady()
         }
         if joining.progress.outcome == .failed, let failure = joining.onFailure {
+            handle(.starting(false))
             joining.onFailure = nil
             failure()
         }

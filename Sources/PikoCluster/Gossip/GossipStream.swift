@@ -34,7 +34,7 @@ final class GossipStream: ConnectionHandler {
     private var bytes: [UInt8] = []
     private var end: GossipMessageEnd
     private var deadline: Timer?
-    private var hasHeard = false
+    private(set) var hasHeard = false
     /// Whether this side aborted the connection.
     private var isCut = false
     /// Receives the message once; nil if no message arrived.

@@ -34,6 +34,13 @@ struct Gossip: Sendable {
         static let dials = 3
         static let dialTime: TimeAmount = .seconds(11)
         static let pullsPerSecond: UInt64 = 200
+        /// A node that lacks more keys than this fetches them over TCP, but not more often than this.
+        static let lag: UInt64 = 1_000
+        static let catchUp: TimeAmount = .milliseconds(250)
+        /// A starting node gets so many keys in one reply. Those of a large fleet would exceed its size and timeout.
+        static let page = 10_000
+        /// Versions that are further apart belong to different runs of a node.
+        static let versionsOfRun: UInt64 = 1 << 20
         static let answersPerSecond: UInt64 = 1_000
         /// Maximum packets per second from unknown nodes, because each packet could add a node.
         static let strangersPerSecond: UInt64 = 200
@@ -74,6 +81,9 @@ struct Gossip: Sendable {
     var nextTick: Deadline
     /// Whether a seed has ever replied or contacted this node.
     var isJoined = false
+    /// nil once the node is ready.
+    var startup: Startup?
+    var lastCatchUp: (address: String, time: Deadline) = ("", .distantPast)
 
     var own: OwnState
     /// What this node says about its endpoints.
@@ -127,8 +137,9 @@ struct Gossip: Sendable {
         case .packet(let bytes, let source): receive(bytes, from: source)
         case .message(let message, let source): receive(message, from: source, isSealed: true)
         case .request(let bytes): answer(bytes)
-        case .joinReply(let bytes, let address): takeReply(bytes, from: address)
-        case .joinFailed(let address): dialing[address] = nil
+        case .joinReply(let bytes, let address): receiveJoinReply(bytes, from: address)
+        case .joinFailed(let address): joinDidEnd(at: address)
+        case .starting(let isStarting): setStarting(isStarting)
         case .seeds(let addresses): ask(seeds: addresses)
         case .listeners(let endpoint, let count): setListeners(endpoint, count)
         case .marks(let endpoint, let marks): setMarks(endpoint, marks)

@@ -18,6 +18,7 @@ extension Gossip {
             adoptAddress(peer, claims: claims)
             if let claims { weigh(claims, of: peer, isCertain: isCertain) }
         }
+        if startup != nil, members[peer.id]?.firstClaim == nil { members[peer.id]?.firstClaim = claims }
         if members[peer.id]?.hasSpoken == false {
             members[peer.id]?.hasSpoken = true
             markPredecessorsUnreachable(of: peer)
@@ -69,7 +70,7 @@ extension Gossip {
     /// Packets can overtake a join, and resetting the node would then lose their keys for good. Our versions start at
     /// the time in microseconds, so those of one run are large and close together. Those of Piko 0.9 start at 1.
     private static func isSameRun(_ lower: UInt64, _ higher: UInt64) -> Bool {
-        lower > 1 << 40 && higher - lower < 1 << 20
+        lower > 1 << 40 && higher - lower < Limit.versionsOfRun
     }
 
     /// Adds a node of which only the name and address are known. Returns false if there are too many nodes.

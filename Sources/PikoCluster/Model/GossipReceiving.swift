@@ -75,8 +75,10 @@ extension Gossip {
         let claims = digest.first { $0.peer.id == peer.id }?.version
         guard accept(peer, claims: claims, isCertain: false) else { return }
         recordPull(by: peer.id)
-        for entry in digest { receive(entry) }
-        if limit < .max { askForProof(peer) }
+        // Most entries match what this node knows.
+        let differing = digest.filter { members[$0.peer.id]?.version != $0.version }
+        for entry in differing { receive(entry) }
+        if limit < .max { askForProof(peer) } else { catchUp(with: differing, of: peer) }
         if let claims, members[peer.id]?.misses(claims) == true, budgets.proofs.takeToken(now: now) {
             join(peer.address)
         }
@@ -84,13 +86,17 @@ extension Gossip {
             counters.unanswered += 1
             return
         }
-        let answer = GossipMessage.delta(from: settings.peer, delta(above: digest, limit: limit))
+        let answer = GossipMessage.delta(from: settings.peer, delta(above: differing, limit: limit))
         var left = limit - GossipSize.packet(answer)
         guard left >= 0 else { return }
         send(answer, to: peer.address)
         guard isRequest else { return }
-        let ahead = digest.filter { entry in members[entry.peer.id].map { $0.version < entry.version } ?? false }
-        let entries = self.digest(first: ahead.map(\.peer.id), limit: left)
+        let ahead = differing.filter { entry in members[entry.peer.id].map { $0.version < entry.version } ?? false }
+        // A long request that mostly matches has named the sender's news, so the other nodes need no comparison.
+        let isInSync = limit == .max && digest.count > Limit.rotation && differing.count <= digest.count / 3
+        let ids = ahead.map { $0.peer.id }
+        let entries =
+            isInSync ? shortDigest([peer.id] + ids.filter { $0 != peer.id }) : self.digest(first: ids, limit: left)
         let ownDigest = GossipMessage.digest(from: settings.peer, isRequest: false, entries)
         left -= GossipSize.packet(ownDigest)
         if left >= 0 { send(ownDigest, to: peer.address) }
@@ -248,7 +254,7 @@ extension Gossip {
             if nodes.isEmpty, claims ?? 0 > version(of: peer.id), budgets.proofs.takeToken(now: now) {
                 join(peer.address)
             }
-            let lacking = wholeDelta(above: digest)
+            let lacking = wholeDelta(above: digest, limit: members[peer.id]?.isStarting == true ? Limit.page : .max)
             countOutbound(lacking)
             return GossipReply(from: settings.peer, nodes: lacking).bytes(toJoin: true)
         case .leave(let peer, let nodes):
@@ -265,41 +271,48 @@ extension Gossip {
 
     /// Returns everything that a complete digest lacks. Nodes that are unreachable from here are not reported to nodes
     /// that do not know them.
-    private func wholeDelta(above digest: [DigestEntry]) -> [NodeDelta] {
+    /// - Parameter limit: the maximum number of entries.
+    private func wholeDelta(above digest: [DigestEntry], limit: Int) -> [NodeDelta] {
         let known = Dictionary(digest.map { ($0.peer.id, $0.version) }) { first, _ in first }
         var nodes: [NodeDelta] = []
-        if known[settings.peer.id] ?? 0 < own.version {
-            nodes.append(
-                NodeDelta(peer: settings.peer, entries: own.entries.entries(above: known[settings.peer.id] ?? 0)))
+        var room = limit
+        func add(_ entries: VersionedEntries, of peer: GossipPeer) {
+            var lacking: [GossipEntry] = []
+            entries.forEach(above: known[peer.id] ?? 0) { entry in
+                if lacking.count < room { lacking.append(entry) }
+                return lacking.count < room
+            }
+            room -= lacking.count
+            if !lacking.isEmpty { nodes.append(NodeDelta(peer: peer, entries: lacking)) }
         }
-        for member in order.compactMap({ members[$0] }) {
-            let version = known[member.peer.id]
-            guard version ?? 0 < member.version, version != nil || member.status == .active else { continue }
-            nodes.append(NodeDelta(peer: member.peer, entries: member.entries.entries(above: version ?? 0)))
+
+        add(own.entries, of: settings.peer)
+        for member in order.compactMap({ members[$0] }) where known[member.peer.id] != nil || member.status == .active {
+            add(member.entries, of: member.peer)
         }
         return nodes
     }
 
-    mutating func takeReply(_ bytes: ArraySlice<UInt8>, from address: String) {
-        dialing[address] = nil
+    /// Returns the reply, if it is accepted.
+    mutating func takeReply(_ bytes: ArraySlice<UInt8>, from address: String) -> GossipReply? {
         counters.streamBytesInbound += UInt64(bytes.count)
         guard let reply = try? GossipReply.read(bytes, toJoin: true) else {
             reject(.malformed, address)
-            return
+            return nil
         }
         // The same address may lead to this node or to another one, so it is contacted again.
         guard reply.from != settings.peer else {
             if seeds.contains(address) { aliases.insert(address) }
-            return
+            return nil
         }
         aliases.remove(address)
-        guard isAnother(reply.from, address) else { return }
-        guard accept(reply.from, claims: nil, isCertain: true) else { return }
+        guard isAnother(reply.from, address), accept(reply.from, claims: nil, isCertain: true) else { return nil }
         heartbeat(reply.from.id, isPacket: false)
         members[reply.from.id]?.lastPull.joinsSince += 1
         if reply.from.address == address { members[reply.from.id]?.provenAddress = address }
         for node in reply.nodes { _ = receive(node, from: reply.from, isWhole: true) }
         if !isJoined { out.append(.log(.joined(by: reply.from.id))) }
         isJoined = true
+        return reply
     }
 }

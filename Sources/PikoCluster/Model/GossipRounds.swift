@@ -34,11 +34,13 @@ extension Gossip {
     }
 
     private mutating func judge() {
-        let active = activeIDs
-        activeCount = active.count
-        weight = order.reduce(0) { $0 + (members[$1]?.entries.weight ?? 0) }
+        activeCount = members.values.count { $0.status == .active }
+        weight = members.values.reduce(0) { $0 + $1.entries.weight }
         let least = leastMean
-        for id in active {
+        let isCalm = members.values.allSatisfy {
+            $0.arrivals.suspicion(now, least: least) <= ArrivalWindow.threshold / 2
+        }
+        for id in isCalm ? [] : activeIDs {
             guard let member = members[id] else { continue }
             let suspicion = member.arrivals.suspicion(now, least: least)
             if suspicion > ArrivalWindow.threshold {
@@ -47,7 +49,7 @@ extension Gossip {
                 join(member.peer.address)  // A firewall may let only TCP through.
             }
         }
-        guard active.count < order.count else { return }
+        guard activeCount < order.count else { return }
         for id in order {
             guard let member = members[id], let expiry = member.expiry, expiry <= now else { continue }
             forget(member)
@@ -112,33 +114,29 @@ extension Gossip {
     /// Returns a digest of this node and the given ones only.
     func shortDigest(_ ids: [String]) -> [DigestEntry] {
         var room = settings.maxPacketSize - GossipSize.prefix - GossipSize.digestHeader(settings.peer)
-        return ([ownDigest] + ids.compactMap { members[$0].map(Self.digestEntry) }).filter { fits($0, &room) }
+        return ([ownDigest] + ids.compactMap { members[$0]?.digestEntry }).filter { fits($0, &room) }
     }
 
     /// Returns a digest with this node first, then the given ones, then recently changed ones (in at most half of the
     /// packet), then others at random.
     mutating func digest(first ids: [String], limit: Int = .max) -> [DigestEntry] {
         var room = min(settings.maxPacketSize, limit) - GossipSize.prefix - GossipSize.digestHeader(settings.peer)
-        let named = [ownDigest] + ids.compactMap { members[$0].map(Self.digestEntry) }
+        let named = [ownDigest] + ids.compactMap { members[$0]?.digestEntry }
         var chosen = named.filter { fits($0, &room) }
-        let isNamed = Set(ids)
-        let others = order.shuffled(using: &random).compactMap { isNamed.contains($0) ? nil : members[$0] }
-        let isHot = { [now] (member: Member) in member.changed > .distantPast && member.changed + Limit.hot > now }
         let half = room / 2
-        var left: [Member] = []
-        for member in others where member.status != .unreachable {
-            let entry = Self.digestEntry(member)
-            if isHot(member), room > half, fits(entry, &room) { chosen.append(entry) } else { left.append(member) }
+        var left: [DigestEntry] = []
+        chosen.reserveCapacity(order.count + 1)
+        left.reserveCapacity(order.count)
+        for id in order.shuffled(using: &random) where !ids.contains(id) {
+            guard let index = members.index(forKey: id), members.values[index].status != .unreachable else { continue }
+            let entry = members.values[index].digestEntry
+            let isHot = members.values[index].isHot(now: now)
+            if isHot, room > half, fits(entry, &room) { chosen.append(entry) } else { left.append(entry) }
         }
-        for member in left {
-            let entry = Self.digestEntry(member)
+        for entry in left {
             if fits(entry, &room) { chosen.append(entry) } else if room < 64 { break }
         }
         return chosen
-    }
-
-    private static func digestEntry(_ member: Member) -> DigestEntry {
-        DigestEntry(peer: member.peer, version: member.version, left: member.hasLeft)
     }
 
     private func fits(_ entry: DigestEntry, _ room: inout Int) -> Bool {
@@ -187,7 +185,7 @@ extension Gossip {
     }
 
     private var fullDigest: [DigestEntry] {
-        [ownDigest] + order.compactMap { members[$0] }.filter { $0.status != .unreachable }.map(Self.digestEntry)
+        [ownDigest] + order.compactMap { members[$0] }.filter { $0.status != .unreachable }.map { $0.digestEntry }
     }
 
     /// A request that nodes of all versions answer, with little more than their digest.
@@ -200,10 +198,11 @@ extension Gossip {
     }
 
     /// Connects to a node and requests everything that it knows.
-    mutating func join(_ address: String) {
+    /// - Parameter namesUnreachable: avoids getting all their keys again, but reports nodes that may be dead.
+    mutating func join(_ address: String, namesUnreachable: Bool = false) {
         guard dialing[address] == nil, dialing.count < Limit.dials else { return }
         dialing[address] = now + Limit.dialTime
-        let digest = fullDigest
+        let digest = namesUnreachable ? [ownDigest] + order.compactMap { members[$0]?.digestEntry } : fullDigest
         let state = pushesState(to: address) ? [ownDelta] : []
         let bytes = GossipMessage.join(from: settings.peer, state, digest).bytes
         counters.connectionsOutbound += 1

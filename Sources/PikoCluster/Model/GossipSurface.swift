@@ -63,6 +63,8 @@ enum GossipEvent: Sendable {
     case table(TableRevision)
     /// Whether this node checks each client with its rules.
     case access(Bool)
+    /// Whether this node is still reading the state of its cluster.
+    case starting(Bool)
     /// This node begins to shut down.
     case drain
     /// The features whose entries of the shared table this node enforces.

@@ -16,6 +16,8 @@ struct Member: Sendable {
     var lowSince: Deadline?
     /// Whether a message has arrived from the node itself.
     var hasSpoken = false
+    /// The first version that the node has reported for itself; 0 once it has sent all its keys over TCP.
+    var firstClaim: UInt64?
     /// When its last packet arrived.
     var lastPacket: Deadline
     /// The node restarted. Until this time, information about it from other nodes is ignored, because they may know
@@ -30,6 +32,7 @@ struct Member: Sendable {
     private var missed: (version: UInt64, digests: Int) = (0, 0)
     /// This node's version when the peer last sent a digest, and how many joins the peer has answered since.
     var lastPull: (version: UInt64, joinsSince: Int) = (0, 0)
+    private(set) var hasLeft = false
     /// When the last entry arrived.
     private(set) var changed: Deadline = .distantPast
 
@@ -47,7 +50,13 @@ struct Member: Sendable {
     }
 
     var version: UInt64 { entries.version }
-    var hasLeft: Bool { entries[GossipKey.left].map { !$0.isDeleted } ?? false }
+    var digestEntry: DigestEntry { DigestEntry(peer: peer, version: version, left: hasLeft) }
+    var isStarting: Bool { entries[GossipKey.starting]?.isDeleted == false }
+    /// Whether the keys have arrived that the node had when this one met it.
+    var isRead: Bool { firstClaim.map { version >= $0 } ?? false }
+
+    /// Whether entries have arrived recently.
+    func isHot(now: Deadline) -> Bool { changed > .distantPast && changed + Gossip.Limit.hot > now }
 
     /// Applies the entries that are newer than the known ones, in order. Stops at the first entry that no node could
     /// have written.
@@ -62,6 +71,7 @@ struct Member: Sendable {
             if entry.key == GossipKey.compact { compact(entry, &changes) }
         }
         if applied > 0 { changed = now }
+        hasLeft = entries[GossipKey.left]?.isDeleted == false
         return applied
     }
 
@@ -90,6 +100,7 @@ struct Member: Sendable {
     mutating func beginAnew(_ changes: inout [ClusterChange]) {
         forget(entries.entries(), &changes)
         entries = VersionedEntries()
+        hasLeft = false
         lowSince = nil
     }
 

@@ -31,6 +31,8 @@ enum GossipKey {
     static let table = "_internal:table"
     /// The node checks each client with its rules (`access`).
     static let access = "_internal:access"
+    /// The node may not know all routes yet.
+    static let starting = "_internal:starting"
     /// The node is shutting down.
     static let draining = "_internal:shutdown"
     /// The features that peers must know of, such as those with entries in the shared table, separated by spaces.

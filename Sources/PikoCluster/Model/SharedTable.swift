@@ -38,6 +38,10 @@ package struct TableEntry: Equatable, Sendable {
     package static let revocations = "revoked"
     /// The kind for path routes. It is the only one in which a newer version can shorten the expiry.
     package static let parts = "parts"
+    /// Whether entries of a kind may decide access. Those are sent and saved first. The others are records of the
+    /// fleet, which make up most of a large table.
+    static func decidesAccess(kind: String) -> Bool { kind != "agents" && kind != "offers" }
+
     static let maxKindLength = 32
     package static let maxNameLength = 1024
     static let maxValueLength = 64 << 10
@@ -81,7 +85,7 @@ package struct TableEntry: Equatable, Sendable {
     }
 
     fileprivate func hasSameContent(as other: TableEntry) -> Bool {
-        version == other.version && end == other.end && value.utf8.elementsEqual(other.value.utf8)
+        version == other.version && end == other.end && value.hasSameBytes(as: other.value)
             && revocationHistory == other.revocationHistory
     }
 
@@ -155,6 +159,8 @@ struct SharedTable: Sendable {
     static let maxWeight = 64 << 20
     /// The maximum number of kinds. It leaves room for kinds that only peers of a newer version know.
     static let maxKinds = 32
+    /// A page must arrive within the timeout of a gossip connection, even on a slow link.
+    static let pageWeight = 128 << 10
 
     /// Compares bytes, because `String` treats different Unicode spellings as equal.
     private struct Key: Hashable, Sendable {
@@ -162,7 +168,7 @@ struct SharedTable: Sendable {
         let name: String
 
         static func == (one: Key, other: Key) -> Bool {
-            one.kind.utf8.elementsEqual(other.kind.utf8) && one.name.utf8.elementsEqual(other.name.utf8)
+            one.kind == other.kind && one.name.hasSameBytes(as: other.name)
         }
 
         func hash(into hasher: inout Hasher) {
@@ -185,6 +191,8 @@ struct SharedTable: Sendable {
     private var stored: [Key: SequencedEntry] = [:]
     /// The key of each change, oldest first, so that a peer's query visits only the new changes, not the whole table.
     private var history: [(change: UInt64, key: Key)] = []
+    /// No entry expires before this time.
+    private var earliestExpiry = WallTime.distantFuture
     private var sizes: [String: KindUsage] = [:]
     private let run: UInt64
     private var changes: UInt64 = 0
@@ -258,6 +266,7 @@ struct SharedTable: Sendable {
         guard entry.isValid, entry.expiry > now else { return false }
 
         let old = stored[Key(kind: entry.kind, name: entry.name)]?.entry
+        if let old, entry.hasSameContent(as: old) { return false }
         let merged = old.map(entry.merged(with:)) ?? entry
         if let old, merged.hasSameContent(as: old) { return false }
 
@@ -272,11 +281,14 @@ struct SharedTable: Sendable {
 
     /// Removes the expired entries, and returns them.
     mutating func removeExpired(now: WallTime) -> [TableEntry] {
+        guard now >= earliestExpiry else { return [] }
+
         let ended = stored.values.filter { $0.entry.expiry <= now }.map(\.entry)
         for entry in ended {
             stored[Key(kind: entry.kind, name: entry.name)] = nil
             updateTotals(for: entry, sign: -1)
         }
+        earliestExpiry = stored.values.lazy.map { $0.entry.expiry }.min() ?? .distantFuture
         return ended
     }
 
@@ -300,6 +312,7 @@ struct SharedTable: Sendable {
         let key = Key(kind: entry.kind, name: entry.name)
         if let old = stored.updateValue(new, forKey: key) { updateTotals(for: old.entry, sign: -1) }
         updateTotals(for: entry, sign: 1)
+        earliestExpiry = min(earliestExpiry, entry.expiry)
 
         history.append((changes, key))
         if history.count > 2 * stored.count + 64 { history = history.filter { stored[$0.key]?.change == $0.change } }
@@ -317,8 +330,15 @@ struct SharedTable: Sendable {
 
     // MARK: For other members
 
+    /// Returns one page. A table that fits into a page needs no separate pass for access.
+    func respond(to query: TableQuery, maxWeight: Int = pageWeight) -> TableDelta {
+        let after = query.run == run ? query.after : 0
+        let isSmall = after == 0 && sizes.values.reduce(0) { $0 + $1.weight } <= maxWeight
+        return delta(after: after, maxWeight: maxWeight, isAccessOnly: query.isAccessOnly && !isSmall)
+    }
+
     /// Returns the entries that changed after a sequence number, oldest first. It stops once they reach `maxWeight`.
-    func delta(after change: UInt64, maxWeight: Int = 1 << 20) -> TableDelta {
+    func delta(after change: UInt64, maxWeight: Int = .max, isAccessOnly: Bool = false) -> TableDelta {
         var low = 0
         var high = history.count
         while low < high {
@@ -328,13 +348,15 @@ struct SharedTable: Sendable {
 
         var part: [TableEntry] = []
         var left = maxWeight
-        for (change, key) in history[low...] {
+        for (change, key) in history[low...] where !isAccessOnly || TableEntry.decidesAccess(kind: key.kind) {
             guard let next = stored[key], next.change == change else { continue }
-            guard left > 0 else { return TableDelta(run: run, upTo: change - 1, isLast: false, entries: part) }
+            guard left > 0 else {
+                return TableDelta(run: run, upTo: change - 1, isLast: false, entries: part, isAccessOnly: isAccessOnly)
+            }
             left -= next.entry.weight
             part.append(next.entry)
         }
-        return TableDelta(run: run, upTo: changes, isLast: true, entries: part)
+        return TableDelta(run: run, upTo: changes, isLast: true, entries: part, isAccessOnly: isAccessOnly)
     }
 }
 
@@ -345,6 +367,16 @@ struct TableDelta: Equatable, Sendable {
     var upTo: UInt64
     var isLast: Bool
     var entries: [TableEntry]
+    /// Whether it covers only the kinds that decide access.
+    var isAccessOnly = false
+}
+
+extension String {
+    fileprivate func hasSameBytes(as other: String) -> Bool {
+        var one = self
+        var other = other
+        return one.withUTF8 { bytes in other.withUTF8 { bytes.elementsEqual($0) } }
+    }
 }
 
 /// A hash that is the same in every process, unlike `Hasher`. It is not cryptographic, because nodes trust each other.

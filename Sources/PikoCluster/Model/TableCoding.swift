@@ -40,14 +40,17 @@ struct TableQuery: Equatable, Sendable {
     var run: UInt64
     var after: UInt64
     var entries: [TableEntry]
+    /// Asks only for the kinds that decide access. Version 0.3.0 ignores this, and sends all kinds.
+    var isAccessOnly: Bool
 
     /// A message type that gossip does not use, and the version of the format.
     private static let head: [UInt8] = [5, 0]
 
-    init(run: UInt64 = 0, after: UInt64 = 0, entries: [TableEntry] = []) {
+    init(run: UInt64 = 0, after: UInt64 = 0, entries: [TableEntry] = [], isAccessOnly: Bool = false) {
         self.run = run
         self.after = after
         self.entries = entries
+        self.isAccessOnly = isAccessOnly
     }
 
     static func isQuery(_ message: ArraySlice<UInt8>) -> Bool { message.starts(with: head) }
@@ -58,6 +61,7 @@ struct TableQuery: Equatable, Sendable {
         writer.append(run)
         writer.append(after)
         writer.append(entries)
+        if isAccessOnly { writer.append(true) }
         return writer.bytes
     }
 
@@ -68,7 +72,7 @@ struct TableQuery: Equatable, Sendable {
         guard let run = try? reader.unsigned(), let after = try? reader.unsigned(),
             let entries = try? reader.readTableEntries()
         else { return nil }
-        self.init(run: run, after: after, entries: entries)
+        self.init(run: run, after: after, entries: entries, isAccessOnly: (try? reader.bool()) ?? false)
     }
 }
 
@@ -80,6 +84,7 @@ extension TableDelta {
         writer.append(upTo)
         writer.append(isLast)
         writer.append(entries)
+        if isAccessOnly { writer.append(true) }
         return writer.bytes
     }
 
@@ -89,7 +94,7 @@ extension TableDelta {
         guard let run = try? reader.unsigned(), let upTo = try? reader.unsigned(), let isLast = try? reader.bool(),
             let entries = try? reader.readTableEntries()
         else { return nil }
-        self.init(run: run, upTo: upTo, isLast: isLast, entries: entries)
+        self.init(run: run, upTo: upTo, isLast: isLast, entries: entries, isAccessOnly: (try? reader.bool()) ?? false)
     }
 }
 
@@ -123,32 +128,39 @@ extension MessagePackWriter {
 extension MessagePackReader {
     /// Skips unknown fields, which newer members may add.
     fileprivate mutating func readTableEntry() throws(MessagePackError) -> TableEntry {
-        var texts = ["kind": "", "name": "", "value": ""]
-        var numbers: [String: UInt64] = ["version": 0, "end": 0]
-        var orders: [String: [UInt64]] = ["open": [], "ended": [], "ended_up_to": []]
+        var texts = (kind: "", name: "", value: "")
+        var numbers: (version: UInt64, end: UInt64) = (0, 0)
+        var revocations: (open: [UInt64], ended: [UInt64], endedUpTo: [UInt64]) = ([], [], [])
         for _ in 0..<(try map()) {
-            let name = try string()
-            if texts[name] != nil {
-                texts[name] = try string()
-            } else if numbers[name] != nil {
-                numbers[name] = try unsigned()
-            } else if orders[name] != nil {
-                let count = try list()
-                guard count <= RevocationHistory.limit else { throw .truncated }
-                for _ in 0..<count { orders[name]?.append(try unsigned()) }
-            } else {
-                try skip()
+            switch try key() {
+            case "kind": texts.kind = try string()
+            case "name": texts.name = try string()
+            case "value": texts.value = try string()
+            case "version": numbers.version = try unsigned()
+            case "end": numbers.end = try unsigned()
+            case "open": revocations.open = try readVersions()
+            case "ended": revocations.ended = try readVersions()
+            case "ended_up_to": revocations.endedUpTo = try readVersions()
+            default: try skip()
             }
         }
 
-        let history = orders["ended_up_to"]?.first.map {
-            RevocationHistory(open: orders["open"] ?? [], ended: orders["ended"] ?? [], endedUpTo: $0)
+        let history = revocations.endedUpTo.first.map {
+            RevocationHistory(open: revocations.open, ended: revocations.ended, endedUpTo: $0)
         }
         let entry = TableEntry(
-            kind: texts["kind"] ?? "", name: texts["name"] ?? "", value: texts["value"] ?? "",
-            version: numbers["version"] ?? 0, end: numbers["end"] ?? 0, revocationHistory: history)
+            kind: texts.kind, name: texts.name, value: texts.value, version: numbers.version, end: numbers.end,
+            revocationHistory: history)
         guard entry.isValid else { throw .empty }
         return entry
+    }
+
+    private mutating func readVersions() throws(MessagePackError) -> [UInt64] {
+        let count = try list()
+        guard count <= RevocationHistory.limit else { throw .truncated }
+        var versions: [UInt64] = []
+        for _ in 0..<count { versions.append(try unsigned()) }
+        return versions
     }
 
     fileprivate mutating func readTableEntries() throws(MessagePackError) -> [TableEntry] {

@@ -170,7 +170,7 @@ package final class NodeTable: Sendable {
     /// Merges the entries in a peer's query, and returns the changes that it asks for.
     func respond(to query: TableQuery) -> TableDelta {
         merge(query.entries)
-        return state.withLock { $0.delta(after: query.run == $0.revision.run ? query.after : 0) }
+        return state.withLock { $0.respond(to: query) }
     }
 
     /// Waits up to three seconds for pending writes to the disk.

@@ -18,6 +18,8 @@ package final class TableDiskWriter: Sendable {
     private struct QueueState {
         /// The entries that wait to be written, by the path of their file.
         var changed: [String: EntryKey] = [:]
+        /// Their paths. A revocation must not wait for the records of a whole fleet.
+        var order: (access: ArraySlice<String>, records: ArraySlice<String>) = ([], [])
         /// Entries whose callers wait for the write. They are written first.
         var awaited: [(name: EntryKey, completion: Completion)] = []
         var isWriting = false
@@ -49,8 +51,15 @@ package final class TableDiskWriter: Sendable {
     func scheduleSave(
         _ names: [EntryKey], from current: @escaping @Sendable (EntryKey) -> TableEntry?, completion: Completion? = nil
     ) {
+        let paths = names.map { TableFolder.relativePath(of: $0.kind, named: $0.name) }
         let isIdle = pending.withLock { pending in
-            for name in names { pending.changed[TableFolder.relativePath(of: name.kind, named: name.name)] = name }
+            for (path, name) in zip(paths, names) where pending.changed.updateValue(name, forKey: path) == nil {
+                if TableEntry.decidesAccess(kind: name.kind) {
+                    pending.order.access.append(path)
+                } else {
+                    pending.order.records.append(path)
+                }
+            }
             if let completion, let last = names.last { pending.awaited.append((last, completion)) }
             defer { pending.isWriting = true }
             return !pending.isWriting
@@ -131,7 +140,10 @@ package final class TableDiskWriter: Sendable {
                 pending.changed[TableFolder.relativePath(of: name.kind, named: name.name)] = nil
                 return (name, completion)
             }
-            if let (_, name) = pending.changed.popFirst() { return (name, nil) }
+            while let path = pending.order.access.popFirst() ?? pending.order.records.popFirst() {
+                if let name = pending.changed.removeValue(forKey: path) { return (name, nil) }
+            }
+            pending.order = ([], [])
             pending.isWriting = false
             return nil
         }

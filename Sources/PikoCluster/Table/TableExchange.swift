@@ -41,6 +41,7 @@ final class TableExchange {
     private let call: SendRequest
     private let probe: ProbeAddress
     private var reading = TableSyncState()
+    private var announced: TableRevision
     private var random: SeededRandomGenerator
     private var broadcasts: [UInt64: PendingBroadcast] = [:]
     private var lastBroadcast: UInt64 = 0
@@ -60,6 +61,7 @@ final class TableExchange {
         self.loop = loop
         self.call = call
         self.probe = probe
+        announced = table.revision
         var system = SystemRandomNumberGenerator()
         random = SeededRandomGenerator(seed: system.next())
     }
@@ -76,17 +78,20 @@ final class TableExchange {
     /// Queries the peers that have unread changes. Called several times a second.
     /// - Returns: the revision to gossip.
     func pollPeers() -> TableRevision {
-        let mark = table.revision
-        for query in reading.takeDueQueries(own: mark, now: loop.now, using: &random) {
-            call(TableQuery(run: query.run, after: query.after).bytes, query.member) { [unowned self] in
-                receiveResponse($0, from: query.member)
-            }
-        }
-        return mark
+        sendDueQueries()
+        // While an empty node copies a large table, each peer would read the incomplete copy back.
+        if announced.changes > 0 || !reading.hasBacklog { announced = table.revision }
+        return announced
     }
 
-    /// Whether this node has all entries of its reachable peers.
-    var isUpToDate: Bool { reading.isUpToDate(own: table.revision) }
+    private func sendDueQueries() {
+        for query in reading.takeDueQueries(own: table.revision, now: loop.now, using: &random) {
+            let message = TableQuery(run: query.run, after: query.after, isAccessOnly: query.isAccessOnly)
+            call(message.bytes, query.member) { [unowned self] in receiveResponse($0, from: query.member) }
+        }
+    }
+
+    var accessProgress: StateTransfer.Progress { reading.accessProgress(own: table.revision) }
 
     var hasReadPeer: Bool { reading.hasSyncedWithAnyPeer(own: table.revision) }
 
@@ -94,6 +99,7 @@ final class TableExchange {
         let part = answer.flatMap { TableDelta($0[...]) }
         if let part { table.merge(part.entries) }
         reading.finishQuery(to: member, delta: part, now: loop.now)
+        if reading.hasBacklog { sendDueQueries() }
     }
 
     /// Returns the answer to another member's query; nil if the message is not a query.

@@ -81,6 +81,11 @@ final class AdminAuthorizer {
 
     /// Why an operator's scope does not cover a request; nil if it does.
     func scopeRefusal(of request: AdminRequest, by grant: TokenGrant) -> AdminRefusal? {
+        // A revoked operator could otherwise make changes on a node that has not read the revocation yet.
+        if node.readiness.isReadingState, request.method != .get, request.method != .head {
+            return AdminRefusal(.tenantsUnavailable, name: grant.bearer.name)
+        }
+
         let name = request.path.last ?? ""
         // The scope tenants cannot restore a token, because an operator may have revoked it.
         let isForTenant =

@@ -68,6 +68,7 @@ extension ControlLoop {
         }
         shell.announce(features: node.features.announced + [RelayedDialAttestation.feature])
         shell.onTableRead = { node.tenants.didReadTable() }
+        shell.onStateTransfer = { node.readiness.awaitsPeerState.store($0, ordering: .releasing) }
         shell.onIsolation = { isolationDidChange(on: node, seeds: $0) }
         shell.lostPeers = {
             let peers = node.directory.read { $0.peers }

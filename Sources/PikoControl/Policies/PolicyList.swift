@@ -25,6 +25,7 @@ extension ServerLoop {
         add(node.hooks.certificates == nil ? ACMEChallengeGuard(configuration, sites: node.sites) : nil)
         add(stage: .challenge)
         add(RedirectPolicy(proxy))
+        add(StartupPolicy(configuration, readiness: node.readiness, on: loop))
         add(stage: .login)
         add(HomePagePolicy(configuration.domain))
         add(

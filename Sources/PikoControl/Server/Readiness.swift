@@ -6,18 +6,24 @@ import PikoEngine
 import PikoTokens
 import Synchronization
 
+extension ClusterConfiguration {
+    var readsTableAtStart: Bool { !gossip.keys.isEmpty && !join.isEmpty }
+}
+
 final class Readiness: Sendable {
     /// The node is serving and not draining.
     let isServing = Atomic<Bool>(false)
     /// The node has joined its cluster, or is the first or only node in it.
     let hasCluster = Atomic<Bool>(false)
+    /// The node has met a peer, and lacks its routes or its table. Meaningless once `hasCluster` is set.
+    let awaitsPeerState = Atomic<Bool>(false)
     /// The other nodes know that this node is leaving.
     let hasLeft = Atomic<Bool>(false)
     /// A larger part of the cluster is ready, and this node cannot reach it.
     let isInMinority = Atomic<Bool>(false)
     private let startedAt = Deadline.now
 
-    /// Time after which agents and requests no longer wait for the join: all peers may be offline.
+    /// Time after which agents and requests no longer wait for a first peer: all may be offline.
     private static let joinTimeout: TimeAmount = .seconds(10)
     /// Time for which a node that runs alone still expects its seeds to lead to peers. CoreDNS caches answers for 30 s.
     private static let discoveryTimeout: TimeAmount = .seconds(45)
@@ -27,20 +33,23 @@ final class Readiness: Sendable {
     private func hasRunLonger(than time: TimeAmount) -> Bool { Deadline.now - startedAt >= time }
 
     /// Whether the node has just started, and does not know its peers and their agents yet.
-    var isJoining: Bool { !hasCluster.load(ordering: .relaxed) && !hasRunLonger(than: Self.joinTimeout) }
+    var isJoining: Bool {
+        !hasCluster.load(ordering: .acquiring) && (isReadingState || !hasRunLonger(than: Self.joinTimeout))
+    }
+
+    var isReadingState: Bool { awaitsPeerState.load(ordering: .acquiring) && !hasCluster.load(ordering: .acquiring) }
 
     /// For how much longer an unknown endpoint may be one of a peer that this node has not met. A load balancer without
     /// health checks sends requests as soon as the port is open, and a node that finds only itself becomes ready.
     func joinWindow(mayFindPeers: Bool) -> TimeAmount {
+        if isReadingState { return Self.discoveryTimeout }
         guard mayFindPeers || isJoining else { return .zero }
         return startedAt + (mayFindPeers ? Self.discoveryTimeout : Self.joinTimeout) - Deadline.now
     }
 
     /// Whether agents can connect. A node that restarts first reads the revocations of its cluster.
     func admitsAgents(_ configuration: @autoclosure () -> ServerConfiguration) -> Bool {
-        guard isJoining else { return true }
-        let cluster = configuration().cluster
-        return cluster.gossip.keys.isEmpty || cluster.join.isEmpty
+        !isJoining || !configuration().cluster.readsTableAtStart
     }
 
     /// Whether the node may still find peers: it is configured for a cluster, and started within the last hour. The

@@ -14,7 +14,7 @@ import Testing
         var table: SharedTable
         var reading = TableSyncState()
         var received: [(from: Int, TableDelta)] = []
-        var isComplete: Bool { reading.isUpToDate(own: table.revision) }
+        var isComplete: Bool { !reading.accessProgress(own: table.revision).awaitsReachablePeer }
     }
 
     private struct Cluster {
@@ -49,7 +49,8 @@ import Testing
                 own: members[index].table.revision, now: now, using: &random)
             for query in queries {
                 let other = Int(query.member)!
-                let part = members[other].table.delta(after: query.after, maxWeight: 300)
+                let message = TableQuery(run: query.run, after: query.after, isAccessOnly: query.isAccessOnly)
+                let part = members[other].table.respond(to: message, maxWeight: 300)
                 if Double.random(in: 0..<1, using: &random) < loss {
                     members[index].reading.finishQuery(to: query.member, delta: nil, now: now)
                     members[index].received.append((other, part))

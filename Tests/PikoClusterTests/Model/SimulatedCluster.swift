@@ -55,6 +55,7 @@ struct SimulatedCluster {
     private var pending: [UInt64: [Happening]] = [:]
     var random: SeededRandomGenerator
     private(set) var largestPacket = 0
+    private(set) var packetCount: UInt64 = 0
     /// Called with each change that a node reports.
     var onChange: ((_ observer: Int, _ now: UInt64, ClusterChange) -> Void)?
     var interval: UInt64 = 100
@@ -278,6 +279,7 @@ struct SimulatedCluster {
     }
 
     private mutating func send(_ message: GossipMessage, from: Int, to address: String) {
+        packetCount += 1
         largestPacket = max(largestPacket, GossipSize.packet(message))
         guard let to = addresses[address], chance() >= network.loss else { return }
         if nodes[from].packets == nil, GossipSize.packet(message) > network.largest { return }
