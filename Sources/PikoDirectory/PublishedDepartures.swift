@@ -26,6 +26,7 @@ struct PublishedDepartures: Sendable {
     /// The keys of peers, with times by their clocks.
     private var received: [String: [(node: String, departure: AgentDeparture)]] = [:]
     private var receivedInTick: Int = 0
+    private var hadBacklog: Bool = false
     private var own: [String: AgentDeparture] = [:]
     private var pending: [String: PendingKey] = [:]
 
@@ -74,9 +75,10 @@ struct PublishedDepartures: Sendable {
 
     /// Returns the keys to change in this second.
     mutating func takeDueKeys(nodeCount: Int, now: WallTime) -> [EndpointDirectory.Effect] {
-        let limit = max(Self.keysPerSecond / max(nodeCount, 1), 10)
+        let share = max(Self.keysPerSecond / max(nodeCount, 1), 10)
+        let limit = hadBacklog ? max(share, (Self.keysPerSecond - receivedInTick) / 2) : share
         // While a peer works through a backlog, it may yet publish what this node would.
-        let isPeerBusy = exchange(&receivedInTick, with: 0) >= limit / 2
+        let isPeerBusy = exchange(&receivedInTick, with: 0) >= share / 2
 
         var due: [(endpoint: String, departure: AgentDeparture?)] = []
         for (endpoint, key) in pending where now.distance(to: key.since) >= key.delay {
@@ -85,6 +87,7 @@ struct PublishedDepartures: Sendable {
             if due.count == limit { break }
         }
 
+        hadBacklog = due.count == limit
         for (endpoint, departure) in due {
             pending[endpoint] = nil
             own[endpoint] = departure
