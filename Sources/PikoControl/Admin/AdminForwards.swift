@@ -22,10 +22,14 @@ final class AdminForwards {
         let request: AdminRequest
         let timeout: TimeAmount
         let answer: (HTTPResponse) -> Void
+        var passesCallersToken = false
+
+        /// Revocations and events have short timeouts. They must neither wait for lists nor make them fail.
+        var queue: Int { timeout < AdminForwards.timeout ? 1 : 0 }
     }
 
     private let loop: EventLoop
-    private var queue = PeerRequestQueue<PeerRequest>()
+    private var queues = [PeerRequestQueue<PeerRequest>(), PeerRequestQueue()]
     private var credentials: PeerCredentials
     private var exchanges: [ObjectIdentifier: HTTPClient] = [:]
 
@@ -47,7 +51,7 @@ final class AdminForwards {
         credentials = PeerCredentials(node)
     }
 
-    var isFull: Bool { queue.isFull }
+    var isFull: Bool { queues[0].isFull }
 
     /// Sends a GET request to each of these peers.
     /// - Parameters:
@@ -89,7 +93,7 @@ final class AdminForwards {
             return answer(.error(502, message: "node unreachable: no address"))
         }
         let call = PeerRequest(peer: peer, address: hostPort, request: request, timeout: timeout, answer: answer)
-        for next in queue.enqueue(call, to: peer).send { send(next) }
+        for next in queues[call.queue].enqueue(call, to: peer).send { send(next) }
     }
 
     private func send(_ call: PeerRequest) {
@@ -97,12 +101,19 @@ final class AdminForwards {
         var page = HTTPClientRequest(url: url, target: call.request.http.target, timeout: call.timeout)
         page.tls = tls
         page.longest = AdminQuery.maxResponse
-        page.fields = [("x-piko-forward", "true")] + credentials.fields(for: call.request, to: call.peer)
+        let token = call.passesCallersToken ? nil : credentials.signToken(for: call.request.caller, to: call.peer)
+        page.fields = [("x-piko-forward", "true")] + credentials.fields(with: token, for: call.request)
         var key: ObjectIdentifier?
         let lease = ByteBudget.Lease(of: budget)
         let exchange = HTTPClient(page, lease: lease, on: loop) { [weak self] in
             if let key { self?.exchanges[key] = nil }
             switch $0 {
+            case .success(let reply)
+            where reply.status == 401 && token != nil && call.request.caller?.bearer.signer == nil:
+                // The peer lacks this node's secret, but may accept the caller's login or public key.
+                var retry = call
+                retry.passesCallersToken = true
+                self?.send(retry)
             case .success(let reply):
                 var page = HTTPResponse(status: reply.status, contentType: reply.contentType, body: reply.body)
                 page.lease = reply.lease
@@ -120,13 +131,13 @@ final class AdminForwards {
     }
 
     private func finish(_ call: PeerRequest, with response: HTTPResponse, isFromPeer: Bool) {
-        let actions = queue.finishRequest(to: call.peer, hasResponse: isFromPeer)
+        let actions = queues[call.queue].finishRequest(to: call.peer, hasResponse: isFromPeer)
         for next in actions.send { send(next) }
         for finished in [call] + actions.fail { finished.answer(response) }
     }
 
     func end() {
-        queue = PeerRequestQueue()
+        queues = [PeerRequestQueue(), PeerRequestQueue()]
         for exchange in Array(exchanges.values) { exchange.cancel() }
         exchanges = [:]
     }

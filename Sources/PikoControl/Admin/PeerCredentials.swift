@@ -22,16 +22,14 @@ struct PeerCredentials {
 
     init(_ node: ServerNode) { self.node = node }
 
-    mutating func fields(for request: AdminRequest, to peer: String) -> [(name: String, value: String)] {
-        guard let caller = request.caller else { return request.credentials }
+    /// Returns nil if the node has no secret.
+    mutating func signToken(for caller: AdminCaller?, to peer: String) -> String? {
+        guard let caller else { return nil }
 
         // During a rotation, the secret of the caller's token is the one that peers are known to accept.
         let auth = node.configuration.admin.auth
         let signer = auth.secrets.first { SigningKeyFingerprints.fingerprint(of: $0) == caller.bearer.signer }
-        guard let secret = signer ?? auth.secrets.first else {
-            warnIfUnencrypted()
-            return request.credentials
-        }
+        guard let secret = signer ?? auth.secrets.first else { return nil }
 
         let lead = node.peerReports.reportedKeysAndClock(of: peer)?.lead
         let peerTime = WallTime(unixSeconds: WallTime.now.unixSeconds + (lead?.seconds ?? 0))
@@ -51,7 +49,14 @@ struct PeerCredentials {
         let key = [peer, subject, secret, auth.audience, auth.issuer, content.scope?.rawValue ?? ""]
         let token = tokens[key] ?? TokenMaker.token(content, for: auth, secret: secret)
         tokens[key] = token
-        return [("authorization", "Bearer \(token)")]
+        return token
+    }
+
+    /// - Parameter token: nil passes on the caller's own.
+    mutating func fields(with token: String?, for request: AdminRequest) -> [(name: String, value: String)] {
+        if let token { return [("authorization", "Bearer \(token)")] }
+        if request.caller != nil { warnIfUnencrypted() }
+        return request.credentials
     }
 
     private mutating func warnIfUnencrypted() {
