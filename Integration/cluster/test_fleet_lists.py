@@ -12,7 +12,7 @@ from urllib.parse import quote
 import pytest
 from harness.builds import release_0_3_0
 from harness.piko import binary
-from harness.scale import ADMIN, NODES, ScaleCluster, request, run, wait_for
+from harness.scale import ADMIN, GOSSIP, NODES, UPSTREAM, ScaleCluster, request, run, wait_for
 from harness.stand_ins import endpoint, subject
 
 pytestmark = [pytest.mark.namespaces, pytest.mark.timeout(600)]
@@ -59,6 +59,23 @@ def test_pages_have_each_agent_once_and_those_of_silent_peers_are_not_offline(tm
             page = node.json(f"/status/fleet?state=offline&{limit}")
             assert ([row["name"] for row in page["agents"]], sorted(page["silent"])) == (offline, ["piko-1", "piko-2"])
             assert [row["name"] for row in node.json(f"/status/agents?{limit}") if row["last_seen"]] == offline
+
+
+@pytest.mark.slow
+def test_an_agent_that_has_returned_is_not_offline_while_gossip_is_late(tmp_path):
+    with ScaleCluster(binary(), tmp_path, 3, flags=["--cluster.gossip.interval", "1s"]) as cluster:
+        node = cluster.nodes[0]
+        cluster.agents.balance([UPSTREAM + 1, UPSTREAM + 2])
+        cluster.connect(1)
+        cluster.agents.drop([0])
+        cluster.settle(0)
+        wait_for("the stored row", lambda: node.json("/status/agents"), 20)
+
+        for protocol in ("udp", "tcp"):
+            run(f"iptables -w -A INPUT -p {protocol} --dport {GOSSIP}:{GOSSIP + 2} -j DROP")
+        cluster.agents.add([0])
+        wait_for("the tunnels", lambda: cluster.agents.tunnels() == 2, 5)
+        assert node.view() == (3, 0) and node.json("/status/fleet?state=offline&limit=9")["agents"] == []
 
 
 def test_a_peer_gets_a_token_that_only_reads_for_a_minute(tmp_path):

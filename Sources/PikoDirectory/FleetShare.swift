@@ -15,11 +15,13 @@ package struct FleetShare: Sendable {
     package var candidates: [FleetAgent] = []
     /// Offline agents that the shared table lacks, and agents whose listeners have tokens with different names.
     package var uncounted: [FleetAgent] = []
+    /// The endpoint and name of agents that have just connected, if gossip has not told the answering node yet.
+    package var arrivals: [String] = []
 
     package var json: JSONValue {
         .object([
             ("counts", counts.json), ("candidates", .list(candidates.map(\.json))),
-            ("uncounted", .list(uncounted.map(\.json))),
+            ("uncounted", .list(uncounted.map(\.json))), ("arrivals", .list(arrivals.map(JSONValue.text))),
         ])
     }
 }
@@ -28,6 +30,7 @@ extension FleetShare {
     package init?(_ json: JSONValue) {
         guard let counts = json["counts"].flatMap({ FleetCounts($0) }) else { return nil }
         self.counts = counts
+        arrivals = json["arrivals"]?.elements?.compactMap(\.string) ?? []
         candidates = json["candidates"]?.elements?.compactMap { FleetAgent($0) } ?? []
         uncounted = json["uncounted"]?.elements?.compactMap { FleetAgent($0) } ?? []
     }
@@ -37,13 +40,14 @@ extension EndpointDirectory {
     /// Filters, counts, sorts and limits this node's connected agents. The result has no traffic or round trips.
     /// - Parameters:
     ///   - version: the release of the answering node. Agents with a lower one are outdated.
-    ///   - silent: the nodes that contribute no share.
-    package func makeFleetShare(for query: FleetQuery, serverVersion version: String, silent: [String]) -> FleetShare {
+    ///   - contributors: the nodes that contribute a share.
+    package func makeFleetShare(for query: FleetQuery, serverVersion version: String, contributors: Set<String>)
+        -> FleetShare
+    {
         assert(query.isDivisible)
         let limit = query.list.limit ?? 0
         let states = statesOfImpairedAgents
         let localID = local.node
-        let contributors = Set(peers.active).subtracting(silent).union([localID])
 
         var share = FleetShare()
         var versions = VersionRanks(serverVersion: version)

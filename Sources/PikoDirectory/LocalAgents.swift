@@ -85,6 +85,14 @@ package struct LocalAgents: Sendable {
         return parts.count == 1 ? parts : FleetTable.mergedByTenant(parts)
     }
 
+    /// One element for each tunnel that has opened since then.
+    package func arrivals(since start: WallTime) -> [FleetAgent] {
+        tunnels.flatMap { endpoint, tunnels in
+            tunnels.filter { $0.agent.since >= start && $0.state != .silent }
+                .map { withEndpointAndNode($0.agent, endpoint: endpoint) }
+        }
+    }
+
     package func endpoints(ofAgent id: String) -> [String] { endpointCounts[id].map { Array($0.keys) } ?? [] }
     package var endpointsWithSilentTunnels: [String] { Array(silentCounts.keys) }
 

@@ -33,6 +33,7 @@ import Testing
     @Test(arguments: 0..<UInt64(10))
     func sharesAddUpToEachPageOfTheWholeList(seed: UInt64) throws {
         let nodes = Array(makeCluster(seed: seed).nodes.values)
+        let ids = Set(nodes.map(\.local.node))
         let whole = FleetTable(nodes.flatMap(\.local.connected))
         let filters = ["", "sort=-name", "sort=version", "sort=-endpoints", "search=e1", "state=outdated", "state=healthy"]
 
@@ -44,7 +45,7 @@ import Testing
                 let query = try FleetQuery(fields)
 
                 let shares = nodes.compactMap {
-                    FleetShare($0.makeFleetShare(for: query, serverVersion: "0.10.0", silent: []).json)
+                    FleetShare($0.makeFleetShare(for: query, serverVersion: "0.10.0", contributors: ids).json)
                 }
                 let counts = shares.reduce(into: FleetCounts()) { $0.add($1.counts) }
                 let merged = FleetTable(shares.flatMap { $0.candidates + $0.uncounted }).jsonFieldsOfPage(

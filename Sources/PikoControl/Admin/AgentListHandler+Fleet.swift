@@ -8,6 +8,11 @@ import PikoEngine
 import PikoRuntime
 
 extension AgentListHandler {
+    /// How late gossip can be while a whole fleet reconnects.
+    private static let maxGossipDelay: TimeAmount = .minutes(1)
+    /// A share always has so many offline agents, because their stored rows may not be replicated yet.
+    private static let newestOfflineCount: Int = 20
+
     func listClusterAgents(
         for request: AdminRequest, query: FleetQuery, completion answer: @escaping (HTTPResponse) -> Void
     ) {
@@ -23,8 +28,7 @@ extension AgentListHandler {
         let query = try FleetQuery(fields)
         guard query.isDivisible else { return answer(.error(400, message: "expected the parameters of a page")) }
 
-        let silent = (fields["silent"] ?? "").split(separator: "\n").map(String.init)
-        makeLocalShare(of: query, serverVersion: fields["version"] ?? "", silent: silent) { share in
+        makeLocalShare(of: query, fields: fields) { share in
             builder.run({ .json(share.json) }, then: answer)
         }
     }
@@ -34,37 +38,57 @@ extension AgentListHandler {
         for request: AdminRequest, query: FleetQuery, silent: [String],
         completion answer: @escaping (HTTPResponse) -> Void
     ) {
-        var fields: QueryFields = ["version": PikoVersion.text, "silent": silent.joined(separator: "\n")]
-        fields.copy(["search", "after", "limit", "state", "sort"], from: request.query)
+        let nodes = node.cluster.nodes.filter { $0.id == node.id || $0.status == .active && !silent.contains($0.id) }
+        let tunnels = Dictionary(uniqueKeysWithValues: nodes.map { ($0.id, String($0.upstreamCount)) })
+        let makeFields = { (id: String) -> QueryFields in
+            var fields: QueryFields = [
+                "version": PikoVersion.text, "nodes": tunnels.keys.joined(separator: "\n"),
+                "tunnels": tunnels[id] ?? "",
+            ]
+            fields.copy(["search", "after", "limit", "state", "sort"], from: request.query)
+            return fields
+        }
 
-        forwards.ask(node.otherNodes.filter { !silent.contains($0.id) }, for: request) { _ in
-            fields.appended(to: "/status/upstream/fleet/share")
+        forwards.ask(nodes.filter { $0.id != node.id }, for: request) { id in
+            makeFields(id).appended(to: "/status/upstream/fleet/share")
         } completion: { replies in
             let failed = replies.filter { $0.answer.status != 200 }.map(\.node)
             guard failed.isEmpty else {
                 return collectShares(for: request, query: query, silent: silent + failed, completion: answer)
             }
-            makeLocalShare(of: query, serverVersion: PikoVersion.text, silent: silent) { [node] own in
+            makeLocalShare(of: query, fields: makeFields(node.id)) { [node] own in
                 builder.run({ Self.merge(own, with: replies, silent: silent, query: query, on: node) }, then: answer)
             }
         }
     }
 
-    private func makeLocalShare(
-        of query: FleetQuery, serverVersion version: String, silent: [String],
-        completion: @escaping (FleetShare) -> Void
-    ) {
+    /// - Parameter fields: has the answering node's `version`, the `nodes` that it asks, and the number of `tunnels`
+    ///   that it knows of this one.
+    private func makeLocalShare(of query: FleetQuery, fields: QueryFields, completion: @escaping (FleetShare) -> Void) {
         builder.run { [node] () -> FleetShare in
-            let directory = node.directory.snapshot
-            let sharesTable = !node.cluster.proofs.acceptsUnsealed
-            var share = directory.makeFleetShare(for: query, serverVersion: version, silent: silent)
-            share.uncounted += directory.local.disconnected(matching: FleetFilter()).filter {
-                !directory.isConnected($0) && !(sharesTable && node.storedAgents.hasRows(of: $0))
+            let nodes = Set((fields["nodes"] ?? "").split(separator: "\n").map(String.init))
+            var share = node.directory.snapshot.makeFleetShare(
+                for: query, serverVersion: fields["version"] ?? "", contributors: nodes)
+            share.uncounted += Self.unrecordedOfflineAgents(on: node)
+
+            if fields["tunnels"] != String(node.registry.tunnelCount) {
+                let arrivals = node.directory.read { $0.local }.arrivals(since: WallTime.now - Self.maxGossipDelay)
+                share.arrivals = arrivals.flatMap(\.identities)
             }
             return share
         } then: {
             addMeasurements(to: $0, completion: completion)
         }
+    }
+
+    /// The offline agents that the answering node may not find in the shared table.
+    private static func unrecordedOfflineAgents(on node: ServerNode) -> [FleetAgent] {
+        let former = node.directory.read { $0.local }.disconnected(matching: FleetFilter())
+        let offline = former.filter { agent in !node.directory.read { $0.isConnected(agent) } }
+        guard !node.cluster.proofs.acceptsUnsealed else { return offline }
+
+        let newest = Set(offline.smallest(newestOfflineCount) { $0.since > $1.since }.map(\.id))
+        return offline.filter { newest.contains($0.id) || !node.storedAgents.hasRows(of: $0) }
     }
 
     /// Adds traffic and round trips, which only the worker loops know, and the agents whose tunnels are silent.
@@ -104,11 +128,14 @@ extension AgentListHandler {
             sum.counts.add(share.counts)
             sum.candidates += share.candidates
             sum.uncounted += share.uncounted
+            sum.arrivals += share.arrivals
         }
 
         var parts = sum.candidates + sum.uncounted
         parts += node.storedAgents.offlineAgents(in: node.directory.snapshot)
         parts.removeAll { !$0.isOnline && node.tenants.wasRemoved($0.tenant, after: $0.since) }
+        let arrivals = Set(sum.arrivals)
+        if !arrivals.isEmpty { parts.removeAll { !$0.isOnline && !arrivals.isDisjoint(with: $0.identities) } }
         return makeResponse(of: parts, shares: sum, silent: silent, query: query, on: node)
     }
 

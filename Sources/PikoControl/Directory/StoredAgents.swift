@@ -137,11 +137,11 @@ struct StoredAgents: Sendable {
         return parts.filter { ids.contains($0.id) }
     }
 
-    /// Whether the table has recorded that this process disconnected at this time.
+    /// Whether the table has recorded this agent's disconnect, to within a minute.
     func hasRows(of agent: FleetAgent) -> Bool {
         agent.identities.allSatisfy { name in
             guard let row = index.stored.agent(inEntry: name) else { return false }
-            return row.id == agent.id && row.since.distance(to: agent.since) <= .seconds(2)
+            return agent.since - row.since <= Self.minWriteInterval + .seconds(1)
         }
     }
 
