@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from harness.builds import release_0_3_0
 from harness.piko import binary
-from harness.scale import GOSSIP, PROXY, ScaleCluster, request, run, wait_for
+from harness.scale import ADMIN, GOSSIP, PROXY, ScaleCluster, request, run, wait_for
 from harness.stand_ins import endpoint, sign
 
 pytestmark = pytest.mark.namespaces
@@ -33,6 +33,7 @@ def test_a_node_knows_revocations_tenants_and_routes_before_it_serves(tmp_path, 
         tenant = cluster.nodes[0].json("/tenants/acme", "PUT")["token"]
         cluster.nodes[0].json("/revoked/thief", "PUT")
         stolen = sign(cluster.agent_secret, "thief")
+        operator = {"authorization": f"Bearer {sign(cluster.admin_secret, 'thief', scope='all')}"}
         run("ip link set lo mtu 1500")
         run("tc qdisc add dev lo root handle 1: htb")
         run("tc class add dev lo parent 1: classid 1:1 htb rate 300kbit")
@@ -42,10 +43,11 @@ def test_a_node_knows_revocations_tenants_and_routes_before_it_serves(tmp_path, 
         callers = [
             lambda: node.dial("loot", stolen),
             lambda: get(node, "thief"),
+            lambda: request(ADMIN + node.number, "/tenants/loot", operator, "PUT")[0],
             lambda: node.dial("acme", tenant),
             lambda: get(node, "ann"),
         ]
-        expected = [401, 401, 101, 200]
+        expected = [401, 401, 401, 101, 200]
         wait_for("the ports are open", lambda: node.admin("/health")[0] == 200, interval=0.02)
         with ThreadPoolExecutor(len(callers)) as pool:
             early = [pool.submit(call) for call in callers]

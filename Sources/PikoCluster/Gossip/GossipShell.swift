@@ -330,6 +330,10 @@ package final class GossipShell {
         updateProgress()
     }
 
+    private var tableProgress: StateTransfer.Progress {
+        tables?.accessProgress(starting: Set(gossip.members.filter { $0.value.isStarting }.keys)) ?? .init()
+    }
+
     private func updateStateTransfer() -> StateTransfer.Action {
         guard gossip.startup != nil else { return .proceed }
         var routes = gossip.routeProgress
@@ -337,15 +341,13 @@ package final class GossipShell {
             routes.awaitPeer(isReachable: true)
         }
 
-        let action = joining.transfer.update(routes: routes, table: tables?.accessProgress ?? .init(), now: loop.now)
+        let action = joining.transfer.update(routes: routes, table: tableProgress, now: loop.now)
         onStateTransfer(action != .proceed)
         return action
     }
 
     private func checkTable() {
-        guard let done = onTableRead, isolation != .isolated, tables?.accessProgress.awaitsReachablePeer != true else {
-            return
-        }
+        guard let done = onTableRead, isolation != .isolated, !tableProgress.awaitsReachablePeer else { return }
         onTableRead = nil
         done()
     }
@@ -358,7 +360,7 @@ package final class GossipShell {
 
     private func updateIsolation() {
         guard isolation != .over else { return }
-        if tables?.hasReadPeer == true { return endIsolation() }
+        if tables?.hasReadPeer == true, !tableProgress.isMissing { return endIsolation() }
         let timedOut = seedTimeouts.timedOutAddresses(now: loop.now)
         guard mayBeIsolated, loop.now >= joining.seedWaitEnd, !timedOut.isEmpty else { return }
         isolate(from: timedOut)

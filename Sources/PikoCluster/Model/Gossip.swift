@@ -37,7 +37,7 @@ struct Gossip: Sendable {
         /// A node that lacks more keys than this fetches them over TCP, but not more often than this.
         static let lag: UInt64 = 1_000
         static let catchUp: TimeAmount = .milliseconds(250)
-        /// A starting node gets so many keys in one reply. Those of a large fleet would exceed its size and timeout.
+        /// The reply to a join has up to so many keys. Those of a large fleet would exceed its size and timeout.
         static let page = 10_000
         /// Versions that are further apart belong to different runs of a node.
         static let versionsOfRun: UInt64 = 1 << 20

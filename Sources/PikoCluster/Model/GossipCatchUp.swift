@@ -43,18 +43,20 @@ extension Gossip {
 
     mutating func receiveJoinReply(_ bytes: ArraySlice<UInt8>, from address: String) {
         dialing[address] = nil
-        let before = keyCount
-        guard let reply = takeReply(bytes, from: address), startup != nil else { return joinDidEnd(at: address) }
+        let before = (keys: keyCount, versions: versionSum)
+        guard let reply = takeReply(bytes, from: address) else { return joinDidEnd(at: address) }
 
         if reply.nodes.reduce(0, { $0 + $1.entries.count }) == Limit.page {
-            if keyCount > before || startup?.pages == 0 { startup?.pages += 1 }
-            return fetchKeys(from: address)
+            if keyCount > before.keys || startup?.pages == 0 { startup?.pages += 1 }
+            if versionSum != before.versions { fetchKeys(from: address) }
+            return
         }
         members[reply.from.id]?.firstClaim = 0
         if members[reply.from.id]?.isStarting == false { startup?.hasAllRoutes = true }
         joinDidEnd(at: address)
     }
 
+    private var versionSum: UInt64 { members.values.reduce(0) { $0 &+ $1.version } }
     private var keyCount: Int { members.values.reduce(0) { $0 + $1.entries.count } }
 
     mutating func joinDidEnd(at address: String) {

@@ -254,7 +254,9 @@ extension Gossip {
             if nodes.isEmpty, claims ?? 0 > version(of: peer.id), budgets.proofs.takeToken(now: now) {
                 join(peer.address)
             }
-            let lacking = wholeDelta(above: digest, limit: members[peer.id]?.isStarting == true ? Limit.page : .max)
+            // An older node that starts takes the first reply for everything. It has few keys, so its join has them.
+            let isPaged = nodes.isEmpty || members[peer.id]?.isStarting == true
+            let lacking = wholeDelta(above: digest, limit: isPaged ? Limit.page : .max)
             countOutbound(lacking)
             return GossipReply(from: settings.peer, nodes: lacking).bytes(toJoin: true)
         case .leave(let peer, let nodes):

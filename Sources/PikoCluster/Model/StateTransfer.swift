@@ -13,13 +13,13 @@ struct StateTransfer: Sendable {
     struct Progress: Equatable, Sendable {
         /// Changes when the node reads state that a peer had when they met, but not with the peer's later changes.
         var position: UInt64 = 0
-        /// Whether the node has read all of it from one peer.
+        /// Whether the node has read all of it from one ready peer.
         var hasCopy = false
         var awaitsReachablePeer = false
         var awaitsUnreachablePeer = false
 
         /// Whether the node has no copy, although one exists.
-        fileprivate var isMissing: Bool { !hasCopy && (awaitsReachablePeer || awaitsUnreachablePeer) }
+        var isMissing: Bool { !hasCopy && (awaitsReachablePeer || awaitsUnreachablePeer) }
 
         fileprivate var timeout: TimeAmount {
             if isMissing, awaitsReachablePeer { return StateTransfer.longTimeout }

@@ -82,14 +82,14 @@ struct TableSyncState: Sendable {
     }
 
     /// How far this node has read what decides access.
-    /// - Parameter own: the state of this node's table.
-    func accessProgress(own: TableRevision) -> StateTransfer.Progress {
+    /// - Parameter starting: the peers that are not ready. Their tables may be outdated, and count as no copy.
+    func accessProgress(own: TableRevision, starting: Set<String> = []) -> StateTransfer.Progress {
         var progress = StateTransfer.Progress()
-        for member in members.values {
+        for (id, member) in members {
             let isRead = member.isAccessRead(own: own)
             let position = min(isRead ? .max : member.accessAfter ?? .max, member.first.changes)
             progress.position &+= position
-            if position > 0, position == member.first.changes { progress.hasCopy = true }
+            if position > 0, position == member.first.changes, !starting.contains(id) { progress.hasCopy = true }
             if !isRead { progress.awaitPeer(isReachable: member.isReachable) }
         }
         return progress

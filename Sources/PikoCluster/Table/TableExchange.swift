@@ -91,7 +91,9 @@ final class TableExchange {
         }
     }
 
-    var accessProgress: StateTransfer.Progress { reading.accessProgress(own: table.revision) }
+    func accessProgress(starting: Set<String>) -> StateTransfer.Progress {
+        reading.accessProgress(own: table.revision, starting: starting)
+    }
 
     var hasReadPeer: Bool { reading.hasSyncedWithAnyPeer(own: table.revision) }
 

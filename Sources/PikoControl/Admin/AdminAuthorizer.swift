@@ -79,12 +79,21 @@ final class AdminAuthorizer {
 
     func isAuthorized(_ grant: TokenGrant) -> Bool { access.denial(for: Principal(grant), action: .operate) == nil }
 
+    /// A starting node cannot tell whether an operator is revoked. So it changes nothing and asks no peer, and serves
+    /// only the pages about itself, which monitoring and its peers need.
+    private func mustAwaitRevocations(_ request: AdminRequest) -> Bool {
+        guard !node.readiness.admitsAgents(node.configuration) else { return false }
+        guard request.method == .get || request.method == .head else { return true }
+
+        let path = request.path.joined(separator: "/")
+        let pages = ["cluster", "gossip", "upstream", "visitors", "secrets/local"].map { "status/\($0)" } + ["metrics"]
+        let isLocal = pages.contains { path.hasPrefix($0) } && (request.query["forward"] ?? node.id) == node.id
+        return node.readiness.isReadingState && !isLocal
+    }
+
     /// Why an operator's scope does not cover a request; nil if it does.
     func scopeRefusal(of request: AdminRequest, by grant: TokenGrant) -> AdminRefusal? {
-        // A revoked operator could otherwise make changes on a node that has not read the revocation yet.
-        if node.readiness.isReadingState, request.method != .get, request.method != .head {
-            return AdminRefusal(.tenantsUnavailable, name: grant.bearer.name)
-        }
+        if mustAwaitRevocations(request) { return AdminRefusal(.tenantsUnavailable, name: grant.bearer.name) }
 
         let name = request.path.last ?? ""
         // The scope tenants cannot restore a token, because an operator may have revoked it.

@@ -17,6 +17,7 @@ import Testing
         var random = SeededRandomGenerator(seed: 1)
         var now: Deadline = 1_000
         var received = 0
+        var starting: Set<String> = []
         /// Version 0.3.0 has no pass for access.
         var hasReleasedPeers = false
 
@@ -54,7 +55,8 @@ import Testing
         }
 
         mutating func poll() -> StateTransfer.Action {
-            transfer.update(routes: .init(), table: reading.accessProgress(own: table.revision), now: now)
+            let progress = reading.accessProgress(own: table.revision, starting: starting)
+            return transfer.update(routes: .init(), table: progress, now: now)
         }
 
         mutating func run(steps: Int, failing: Set<String> = []) throws -> [StateTransfer.Action] {
@@ -101,6 +103,14 @@ import Testing
         var served = Joiner(peers: 2)
         served.reading.updatePeer("1", revision: TableRevision(run: 7, changes: 1, digest: 7))
         #expect(try served.run(steps: 3, failing: ["1"]) == [.wait, .wait, .proceed])
+    }
+
+    @Test("the stored table of a peer that is starting too does not shorten the wait for a ready one")
+    func outdatedCopy() throws {
+        var node = Joiner(peers: 2)
+        node.starting = ["0"]
+        node.reading.updatePeer("1", revision: TableRevision(run: 7, changes: 1, digest: 7))
+        #expect(try node.run(steps: 9, failing: ["1"]).suffix(2) == [.wait, .giveUp])
     }
 
     @Test("a node does not wait for peers whose table is equal, empty or missing")
