@@ -37,8 +37,8 @@ struct Gossip: Sendable {
         /// A node that lacks more keys than this fetches them over TCP, but not more often than this.
         static let lag: UInt64 = 1_000
         static let catchUp: TimeAmount = .milliseconds(250)
-        /// The reply to a join has up to so many keys. Those of a large fleet would exceed its size and timeout.
-        static let page = 10_000
+        /// The reply to a join has up to so many keys. While a node applies them, it answers no packets.
+        static let page = 2_500
         /// Versions that are further apart belong to different runs of a node.
         static let versionsOfRun: UInt64 = 1 << 20
         static let answersPerSecond: UInt64 = 1_000
