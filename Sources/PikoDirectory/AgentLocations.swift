@@ -52,6 +52,11 @@ extension EndpointDirectory {
         return false
     }
 
+    /// Whether the endpoint has lost an agent twice since then, on any nodes. Older nodes do not tell.
+    package func hasLostAgentsRepeatedly(_ endpoint: String, since start: WallTime) -> Bool {
+        entries[endpoint]?.agentLosses.previous ?? .epoch > start
+    }
+
     package func endpoints(ofAgent id: String) -> Set<String> {
         Set(locations[AgentFingerprint(id: id)].map(\.endpoint))
     }

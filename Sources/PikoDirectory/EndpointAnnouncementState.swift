@@ -24,12 +24,23 @@ struct EndpointAnnouncementState: Sendable {
     var changedAt = WallTime.epoch
     /// The last time that a node's tunnel count for the endpoint rose from zero.
     var lastArrival = WallTime.epoch
-    /// Until this time, nodes without an announcement may know agents of the endpoint.
-    var settlesAt = WallTime.epoch
+    /// When a node last announced a new agent, and the last two separate moments at which one lost an agent.
+    var lastAgentArrival = WallTime.epoch
+    var agentLosses = (previous: WallTime.epoch, last: WallTime.epoch)
 
-    /// After one tunnel has opened, gossip may still be delivering others. A closed one stays listed by its node.
+    /// Until this time, nodes without an announcement may know agents of the endpoint. After one tunnel has opened,
+    /// gossip may still be delivering others. A closed one stays listed by its node.
+    var settlesAt: WallTime {
+        max(lastAgentArrival + EndpointDirectory.gossipDelay, agentLosses.last + EndpointDirectory.memory)
+    }
+
     mutating func recordAgentChange(isArrival: Bool, now: WallTime) {
-        settlesAt = max(settlesAt, now + (isArrival ? EndpointDirectory.gossipDelay : EndpointDirectory.memory))
+        if isArrival {
+            lastAgentArrival = now
+        } else {
+            // The nodes of one agent report its loss at different times, but without an arrival in between.
+            agentLosses = (lastAgentArrival >= agentLosses.last ? agentLosses.last : agentLosses.previous, now)
+        }
     }
 
     mutating func updateAnnouncement(of node: String, with change: (inout NodeAnnouncement) -> Void) {

@@ -9,9 +9,11 @@ extension EndpointDirectory {
         peers.reports.compactMap { peers.isActive($0) && !peers.isCurrent($0) ? ($0, $1.report) : nil }
     }
 
+    package var hasOlderPeers: Bool { !olderReports.isEmpty }
+
     /// Removes the outages from a report, unless a peer needs them there.
     package func reportForPeers(_ whole: DirectoryReport) -> DirectoryReport {
-        guard olderReports.isEmpty else { return whole }
+        guard !hasOlderPeers else { return whole }
 
         var report = whole
         report.offline = nil

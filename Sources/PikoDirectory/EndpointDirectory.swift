@@ -164,6 +164,7 @@ package struct EndpointDirectory: Sendable {
             recordDeparture(departure, of: endpoint, now: now)
         }
         guard case .closed(let cause) = state, cause != .withdrawn else { return }
+        entries[endpoint]?.recordAgentChange(isArrival: false, now: now)
         if !local.recordDisconnect(of: before.agent, at: endpoint, now: now) {
             effects.append(.limitReached(.offlineAgents))
         }

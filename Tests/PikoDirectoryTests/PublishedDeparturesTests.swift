@@ -43,6 +43,18 @@ import Testing
         #expect(cluster.nodes.values.allSatisfy { $0.stateCounts == [.online: 1] })
     }
 
+    @Test mutating func everyNodeNoticesASecondLossAtAnEndpoint() {
+        let start = cluster.now - .seconds(1)
+        for isRepeated in [false, true] {
+            cluster.connect(FleetAgent(id: "1"), at: "db", to: isRepeated ? "n1" : "n2")
+            cluster.connect(FleetAgent(id: "1"), at: "db", to: isRepeated ? "n3" : "n4")
+            cluster.run(seconds: 5)
+            cluster.disconnect("1")
+            cluster.run(seconds: 5)
+            #expect(cluster.nodes.values.allSatisfy { $0.hasLostAgentsRepeatedly("db", since: start) == isRepeated })
+        }
+    }
+
     @Test mutating func manyDeparturesArePacedAndStillSentOnce() {
         for number in 0..<720 { connectAndStop("\(number)") }
         cluster.run(seconds: 1)

@@ -122,13 +122,15 @@ struct AgentFailureHistory: Sendable {
     }
 
     /// Removes expired rows, and adds the rest to the facts.
+    /// - Parameter mayRepeat: whether other nodes may have seen breaks at an endpoint. If not, a single break is just a
+    ///   departure, which the directory publishes.
     mutating func addRecentFailures(
         to facts: inout NodeDiagnosticFacts, owners: [String: FairShareOwner] = [:],
-        isRevoked: ([PrincipalName]) -> Bool
+        isRevoked: ([PrincipalName]) -> Bool, mayRepeat: (_ endpoint: String) -> Bool = { _ in true }
     ) {
         let now = facts.time
         if pacer.beginScan(rows: unstable.count, now: now) {
-            selectRecentRows(owners: owners, now: now, isRevoked: isRevoked)
+            selectRecentRows(owners: owners, now: now, isRevoked: isRevoked, mayRepeat: mayRepeat)
         }
         facts.unstable = recentRows
 
@@ -140,19 +142,20 @@ struct AgentFailureHistory: Sendable {
     }
 
     private mutating func selectRecentRows(
-        owners: [String: FairShareOwner], now: WallTime, isRevoked: ([PrincipalName]) -> Bool
+        owners: [String: FairShareOwner], now: WallTime, isRevoked: ([PrincipalName]) -> Bool,
+        mayRepeat: (String) -> Bool
     ) {
         let before = unstable.count
-        unstable = unstable.filter {
-            now - $1.lastBreak < RecurringFailure.memory && !isRevoked($1.agent.names)
-        }
+        for (id, row) in unstable where now - row.lastBreak >= RecurringFailure.memory { unstable[id] = nil }
         if unstable.count < before {
             rowIDs = rowIDs.filter { unstable[$0.value] != nil }
             for id in unstableSlots.all where unstable[id] == nil { unstableSlots.remove(id) }
         }
 
-        let recent = unstable.values.filter { $0.breaks.count > 1 || now - $0.lastBreak < Self.singleBreakMemory }
-        let sorted = recent.sorted {
+        let recent = unstable.values.filter { row in
+            row.breaks.count > 1 || now - row.lastBreak < Self.singleBreakMemory && mayRepeat(row.endpoints[0])
+        }
+        let sorted = recent.filter { !isRevoked($0.agent.names) }.sorted {
             ($1.breaks.count, $1.lastBreak, $0.endpoints[0]) < ($0.breaks.count, $0.lastBreak, $1.endpoints[0])
         }
         recentRows = Array(sorted.interleaved { owners[$0.endpoints[0]] }.prefix(Self.maxRows))

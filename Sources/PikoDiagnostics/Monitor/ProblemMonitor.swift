@@ -231,7 +231,13 @@ final class ProblemMonitor {
     }
 
     private func addAgentFacts(to own: inout NodeDiagnosticFacts, owners: [String: FairShareOwner]) {
-        dials.addRecentFailures(to: &own, owners: owners) { [node] in node.isRevokedOrTenantRemoved($0) }
+        let directory = host.directory
+        let hasOlderPeers = directory.read { $0.hasOlderPeers }
+        let start = own.time - RecurringFailure.window
+        dials.addRecentFailures(to: &own, owners: owners, isRevoked: node.isRevokedOrTenantRemoved) { endpoint in
+            hasOlderPeers || directory.read { $0.hasLostAgentsRepeatedly(endpoint, since: start) }
+        }
+
         // Just after this node's start, publish no tunnel count, because the agents have not reconnected yet.
         guard own.time.distance(to: started) >= AgentDeparture.Cause.unknown.grace else { return }
         own.tunnels = UInt64(node.tunnelCount + node.otherNodes.reduce(0) { $0 + $1.upstreamCount })
