@@ -66,7 +66,8 @@ struct PublishedDepartures: Sendable {
         pending[endpoint] = before?.departure == outage ? before : key
     }
 
-    private func isPublishedByPeer(_ outage: AgentDeparture, of endpoint: String, peers: PeerMembershipTracker) -> Bool {
+    private func isPublishedByPeer(_ outage: AgentDeparture, of endpoint: String, peers: PeerMembershipTracker) -> Bool
+    {
         records(of: endpoint).contains { node, theirs in
             let clock = peers.clock(of: node)
             return peers.isActive(node) && !outage.supersedes(theirs.removing(clock.skew), tolerance: clock.tolerance)

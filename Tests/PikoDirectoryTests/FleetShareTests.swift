@@ -35,7 +35,9 @@ import Testing
         let nodes = Array(makeCluster(seed: seed).nodes.values)
         let ids = Set(nodes.map(\.local.node))
         let whole = FleetTable(nodes.flatMap(\.local.connected))
-        let filters = ["", "sort=-name", "sort=version", "sort=-endpoints", "search=e1", "state=outdated", "state=healthy"]
+        let filters = [
+            "", "sort=-name", "sort=version", "sort=-endpoints", "search=e1", "state=outdated", "state=healthy",
+        ]
 
         for filter in filters {
             var cursor: String? = ""

@@ -98,7 +98,8 @@ extension AgentListHandler {
         if rest.follows { page.next = page.rows.last.map(cursor) }
 
         let marked = EndpointExposureSnapshot(node).markingPublicRows(node.markingAgentsThatNeedOldKeys(page.rows))
-        return .paginated(page, for: request.query) { _ in .list(marked.map { $0.withStatus(in: node.directory).json }) }
+        return .paginated(page, for: request.query) { _ in .list(marked.map { $0.withStatus(in: node.directory).json })
+        }
     }
 
     /// A cursor is expensive, so this first drops the rows whose endpoint alone keeps them off the page.
