@@ -93,6 +93,26 @@ struct LoggingAccessTests {
         #expect(try request()["status"] as? Int == 200)
     }
 
+    @Test("access: the default fields have the same keys as with an allow list")
+    func defaultFields() throws {
+        let names = [
+            "accept", "accept-encoding", "accept-language", "age", "cache-control", "content-encoding",
+            "content-language", "content-length", "content-type", "date", "etag", "expires", "host", "last-modified",
+            "range", "retry-after", "server", "traceparent", "transfer-encoding", "upgrade", "user-agent", "vary",
+            "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-request-id",
+        ]
+        var listed = AccessLogConfiguration()
+        listed.requestHeaders.allowList = names
+        let fields = names.flatMap { [($0.uppercased(), $0), (String($0.dropLast()) + "z", "hidden")] }
+
+        let logged = try [log(), log(listed)].map { log in
+            end(log, begin(log, fields))
+            return try request()["request_headers"] as? [String: [String]]
+        }
+        #expect(logged[0]?.count == names.count)
+        #expect(logged[0] == logged[1])
+    }
+
     @Test("access: repeated headers are logged as a list")
     func repeated() throws {
         let log = log()

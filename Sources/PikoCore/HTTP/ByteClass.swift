@@ -72,8 +72,41 @@ extension ByteClass {
 
     @inline(__always)
     static func hasControl(_ bytes: UnsafeRawBufferPointer) -> Bool {
-        guard let base = bytes.baseAddress else { return false }
-        return firstControl(base, from: 0, to: bytes.count) < bytes.count
+        containsMarked(bytes) { controls(in: $0) }
+    }
+
+    /// Whether a byte is a control byte, a quote, a backslash, or not ASCII.
+    package static func mayNeedJSONEscape(_ bytes: UnsafeRawBufferPointer) -> Bool {
+        containsMarked(bytes) { controls(in: $0) | equal($0, 0x22) | equal($0, 0x5c) | $0 & tops }
+    }
+
+    /// Whether one of `?#@` occurs, which delimit the query, the fragment and the user of a URL.
+    package static func hasURLDelimiter(_ bytes: UnsafeRawBufferPointer) -> Bool {
+        containsMarked(bytes) { equal($0, 0x3f) | equal($0, 0x23) | equal($0, 0x40) }
+    }
+
+    /// Whether `marks`, which checks eight bytes at a time, marks any byte. The last word overlaps the one before it,
+    /// and a short text is repeated to fill a word, so no byte is checked on its own.
+    @inline(__always)
+    private static func containsMarked(_ bytes: UnsafeRawBufferPointer, marks: (UInt64) -> UInt64) -> Bool {
+        let count = bytes.count
+        guard let base = bytes.baseAddress, count > 0 else { return false }
+
+        if count < 4 {
+            let half = UInt64(bytes[0]) &* 0x0101 | UInt64(bytes[count / 2]) << 16 | UInt64(bytes[count - 1]) << 24
+            return marks(half << 32 | half) != 0
+        }
+        if count < 8 {
+            let last = UInt64(base.loadUnaligned(fromByteOffset: count - 4, as: UInt32.self))
+            return marks(last << 32 | UInt64(base.loadUnaligned(as: UInt32.self))) != 0
+        }
+
+        var at = 0
+        while at < count &- 8 {
+            if marks(load(base, at)) != 0 { return true }
+            at &+= 8
+        }
+        return marks(load(base, count &- 8)) != 0
     }
 
     /// Returns the offset of the first byte in [at, end) that is not allowed in a request target, or `end`. Those are
@@ -98,18 +131,7 @@ extension ByteClass {
     /// Whether one of the two bytes occurs.
     @inline(__always)
     static func contains(_ bytes: UnsafeRawBufferPointer, _ one: UInt8, or other: UInt8) -> Bool {
-        guard let base = bytes.baseAddress else { return false }
-        var at = 0
-        while bytes.count &- at >= 8 {
-            let word = load(base, at)
-            if equal(word, UInt64(one)) | equal(word, UInt64(other)) != 0 { return true }
-            at &+= 8
-        }
-        while at < bytes.count {
-            if bytes[at] == one || bytes[at] == other { return true }
-            at &+= 1
-        }
-        return false
+        containsMarked(bytes) { equal($0, UInt64(one)) | equal($0, UInt64(other)) }
     }
 
     /// Returns the offset of the first of these bytes, or the number of bytes.
@@ -172,10 +194,10 @@ extension ByteClass {
         return (difference &- ones) & ~difference & tops
     }
 
-    /// Whether the `count` bytes at `bytes` equal `text`, ignoring case. `text` must be in lower case and `count` long.
+    /// Whether the `count` bytes at `bytes` equal `text`, ignoring case. `text` must be `count` bytes long.
     /// Where `text` has a "-", the bytes must not contain control bytes; names are checked to be tokens first.
     @inline(__always)
-    static func spells(_ bytes: UnsafeRawPointer, _ count: Int, _ text: StaticString) -> Bool {
+    package static func spells(_ bytes: UnsafeRawPointer, _ count: Int, _ text: StaticString) -> Bool {
         let wanted = UnsafeRawPointer(text.utf8Start)
         if count >= 8 {
             var at = 0

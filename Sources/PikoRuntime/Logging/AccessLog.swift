@@ -98,8 +98,9 @@ package final class AccessLog {
 
     private struct Field {
         var name: UnsafeRawBufferPointer
-        var value: UnsafeRawBufferPointer
-        var isRedacted: Bool
+        var canonicalName: StaticString?
+        /// nil if it is redacted.
+        var value: UnsafeRawBufferPointer?
         var isDone = false
     }
 
@@ -158,7 +159,7 @@ package final class AccessLog {
         line.add("path", bytes: UnsafeRawBufferPointer(rebasing: path), most: 1024)
         add("request_headers", to: &line, requestFilter, visitFields)
         let entry = idle.popLast() ?? AccessLogEntry()
-        entry.isOfForward = path.starts(with: "/_piko/".utf8)
+        entry.isOfForward = log.isForPeople && path.starts(with: "/_piko/".utf8)
         keep(line, in: entry)
         return entry
     }
@@ -186,7 +187,7 @@ package final class AccessLog {
         line.endObject()
         line.end()
         // People see the connection itself in a line of its own, and need not know how a forward opens it.
-        let isDetail = entry.isOfForward && log.isForPeople && (outcome.status == 101 || outcome.status == 426)
+        let isDetail = entry.isOfForward && (outcome.status == 101 || outcome.status == 426)
         write(line, at: isDetail ? .debug : outcome.status >= 500 ? max(level, .warn) : level)
         if idle.count < Self.idleLimit { idle.append(entry) }
     }
@@ -230,11 +231,19 @@ package final class AccessLog {
         let fields = self.fields
         var count = 0
         visitFields { name, value in
-            let verdict = filter.verdict(on: name)
-            guard verdict != .hide else { return }
+            var field = Field(name: name)
+            switch filter.verdict(on: name) {
+            case .hide: return
+            case .redact: break
+            case .showURL: field.value = HeaderFilter.shown(value, isURL: true)
+            case .show: field.value = HeaderFilter.shown(value, isURL: false)
+            case .showAs(let canonicalName):
+                field.canonicalName = canonicalName
+                field.value = HeaderFilter.shown(value, isURL: false)
+            }
+
             guard count < Self.fieldLimit else { return log.recordLimitReached(.loggedHeaders) }
-            let shown = verdict == .redact ? nil : HeaderFilter.shown(value, isURL: verdict == .showURL)
-            fields[count] = Field(name: name, value: shown ?? value, isRedacted: shown == nil)
+            fields[count] = field
             count += 1
         }
         return count
@@ -244,10 +253,10 @@ package final class AccessLog {
     private func list(from first: Int, to end: Int, in line: inout LogLine) {
         let fields = self.fields
         let name = fields[first].name
-        guard line.beginList(fieldName: name) else { return }
+        guard fields[first].canonicalName.map({ line.beginList($0) }) ?? line.beginList(fieldName: name) else { return }
         for index in first..<end where index == first || fields[index].name.equalsName(name) {
             fields[index].isDone = true
-            line.element(bytes: fields[index].isRedacted ? Self.bytes(of: Self.redacted) : fields[index].value)
+            line.element(bytes: fields[index].value ?? Self.bytes(of: Self.redacted))
         }
         line.endList()
     }
@@ -278,7 +287,7 @@ package final class AccessLogEntry {
     fileprivate private(set) var bytes: UnsafeMutableRawBufferPointer
     fileprivate private(set) var count = 0
     fileprivate private(set) var wasCut = false
-    /// The request is the probe of a forward, or opens a connection for it.
+    /// The request is the probe of a forward, or opens a connection for it. Only set in a log for people.
     fileprivate var isOfForward = false
 
     fileprivate init() { bytes = .allocate(byteCount: 512, alignment: 16) }

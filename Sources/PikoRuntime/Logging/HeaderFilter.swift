@@ -10,20 +10,40 @@ struct HeaderFilter: Sendable {
         case show
         /// The value is a URL, even if it does not look like one.
         case showURL
+        /// Like `show`, for a field whose canonical name is known.
+        case showAs(StaticString)
         case redact, hide
     }
 
     private let allowed: NameSet
     private let blocked: NameSet
 
-    /// The fields that are shown by default. None of them contains a secret.
-    private static let harmless = NameSet([
-        "accept", "accept-encoding", "accept-language", "age", "cache-control", "content-encoding", "content-language",
-        "content-length", "content-type", "date", "etag", "expires", "host", "last-modified", "range", "retry-after",
-        "server", "traceparent", "transfer-encoding", "upgrade", "user-agent", "vary", "via", "x-forwarded-for",
-        "x-forwarded-host",
-        "x-forwarded-proto", "x-request-id",
-    ])
+    /// The canonical name of a field that is shown by default; nil for any other. None of them contains a secret.
+    private static func harmlessName(_ name: UnsafeRawBufferPointer) -> StaticString? {
+        @inline(__always)
+        func match(_ known: StaticString) -> StaticString? {
+            assert(known.utf8CodeUnitCount == name.count)
+            return ByteClass.spells(name.baseAddress!, known.utf8CodeUnitCount, known) ? known : nil
+        }
+
+        return switch name.count {
+        case 3: match("Age") ?? match("Via")
+        case 4: match("Host") ?? match("Date") ?? match("Etag") ?? match("Vary")
+        case 5: match("Range")
+        case 6: match("Accept") ?? match("Server")
+        case 7: match("Expires") ?? match("Upgrade")
+        case 10: match("User-Agent")
+        case 11: match("Retry-After") ?? match("Traceparent")
+        case 12: match("Content-Type") ?? match("X-Request-Id")
+        case 13: match("Cache-Control") ?? match("Last-Modified")
+        case 14: match("Content-Length")
+        case 15: match("Accept-Encoding") ?? match("X-Forwarded-For") ?? match("Accept-Language")
+        case 16: match("X-Forwarded-Host") ?? match("Content-Encoding") ?? match("Content-Language")
+        case 17: match("X-Forwarded-Proto") ?? match("Transfer-Encoding")
+        default: nil
+        }
+    }
+
     /// Piko's own fields without a secret. All others are treated as secret, such as the one with which a forward
     /// continues its connection.
     private static let harmlessOfPiko = NameSet([
@@ -38,7 +58,7 @@ struct HeaderFilter: Sendable {
     }
 
     func verdict(on name: UnsafeRawBufferPointer) -> Verdict {
-        if allowed.isEmpty, blocked.isEmpty { return Self.harmless.contains(name) ? .show : .hide }
+        if allowed.isEmpty, blocked.isEmpty { return Self.harmlessName(name).map { .showAs($0) } ?? .hide }
         let isShown = allowed.isEmpty ? !blocked.contains(name) : allowed.contains(name)
         if !isShown { return .hide }
         if Self.isSecret(name) { return .redact }
@@ -49,8 +69,11 @@ struct HeaderFilter: Sendable {
     /// nothing is shown, because a URL contains a user or password.
     static func shown(_ value: UnsafeRawBufferPointer, isURL: Bool) -> UnsafeRawBufferPointer? {
         // Few values have a query, a fragment or a user.
-        guard value.contains(where: { $0 == UInt8(ascii: "?") || $0 == UInt8(ascii: "#") || $0 == UInt8(ascii: "@") })
-        else { return value }
+        ByteClass.hasURLDelimiter(value) ? withoutSecrets(value, isURL: isURL) : value
+    }
+
+    @inline(never)
+    private static func withoutSecrets(_ value: UnsafeRawBufferPointer, isURL: Bool) -> UnsafeRawBufferPointer? {
         var isURL = isURL || value.first == UInt8(ascii: "/")
         var rest = value[...]
         while let start = authority(in: rest) {

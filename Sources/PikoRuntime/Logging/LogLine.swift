@@ -8,7 +8,8 @@ import PikoCore
 
 /// A log line under construction. Add the fields in order; the logger closes the line.
 public struct LogLine {
-    private let memory: UnsafeMutableRawBufferPointer
+    private let memory: UnsafeMutableRawPointer
+    private let capacity: Int
     /// Bytes written so far.
     private(set) var count: Int
     /// End of the space for content. The space behind it is reserved for closing the line.
@@ -23,7 +24,8 @@ public struct LogLine {
     /// outlive the line.
     init(memory: UnsafeMutableRawBufferPointer, start: Int = 0) {
         precondition(memory.count >= start + 256, "too little memory for a log line")
-        self.memory = memory
+        self.memory = memory.baseAddress!
+        capacity = memory.count
         count = start
         limit = memory.count - Self.reserve
     }
@@ -32,7 +34,8 @@ public struct LogLine {
     /// content. If the line was full, its closing brackets may already use some of the reserve.
     init(memory: UnsafeMutableRawBufferPointer, resumingAt count: Int, wasCut: Bool, keeping room: Int = 0) {
         precondition(count + room <= memory.count, "no room for the rest of the line")
-        self.memory = memory
+        self.memory = memory.baseAddress!
+        capacity = memory.count
         self.count = count
         self.wasCut = wasCut
         limit = memory.count - Self.reserve - room
@@ -45,7 +48,7 @@ public struct LogLine {
     @inlinable
     public mutating func add(_ key: StaticString, _ value: some StringProtocol) { add(key, string: String(value)) }
 
-    @usableFromInline
+    @usableFromInline @inline(never)
     mutating func add(_ key: StaticString, string: String) {
         guard openField(key, room: 2) else { return }
         var value = string
@@ -56,7 +59,7 @@ public struct LogLine {
     public mutating func add(_ key: StaticString, bytes: UnsafeRawBufferPointer, most: Int = .max) {
         guard openField(key, room: 2) else { return }
         if bytes.count > most { wasCut = true }
-        quote(UnsafeRawBufferPointer(rebasing: bytes.prefix(most)))
+        quote(UnsafeRawBufferPointer(start: bytes.baseAddress, count: min(bytes.count, most)))
     }
 
     /// Adds a field whose key is not a constant.
@@ -110,6 +113,14 @@ public struct LogLine {
         needsComma = true
     }
 
+    /// Begins a list of strings. Returns false if it does not fit.
+    mutating func beginList(_ key: StaticString) -> Bool {
+        guard openField(key, room: 4) else { return false }
+        put(UInt8(ascii: "["))
+        needsComma = false
+        return true
+    }
+
     /// Begins a list of strings. Its key is the name of a header field in Go's canonical form ("User-Agent"). Returns
     /// false if it does not fit.
     mutating func beginList(fieldName: UnsafeRawBufferPointer) -> Bool {
@@ -154,7 +165,7 @@ public struct LogLine {
     /// Writes a field name in canonical form. Valid names contain no characters that need escaping; any others are
     /// replaced by "?".
     private mutating func canonical(_ name: UnsafeRawBufferPointer) {
-        let target = memory.baseAddress! + count
+        let target = memory + count
         var previous = UInt8(ascii: "-")
         for index in 0..<name.count {
             let byte = name[index]
@@ -173,33 +184,35 @@ public struct LogLine {
     // MARK: Bytes
 
     mutating func put(_ byte: UInt8) {
-        guard count < memory.count else { return }
-        memory[count] = byte
-        count += 1
+        guard count < capacity else { return }
+        memory.storeBytes(of: byte, toByteOffset: count, as: UInt8.self)
+        count &+= 1
     }
 
     mutating func put(_ text: StaticString) {
-        let bytes = UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount)
-        guard bytes.count <= memory.count - count else { return }
-        memory.baseAddress!.advanced(by: count).copyMemory(from: bytes.baseAddress!, byteCount: bytes.count)
-        count += bytes.count
+        guard text.utf8CodeUnitCount <= capacity - count else { return }
+        (memory + count).copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
+        count &+= text.utf8CodeUnitCount
     }
 
-    /// Writes a decimal number with at least `width` digits.
-    mutating func digits(_ value: UInt64, width: Int = 1) {
-        var length = 1
-        var rest = value / 10
-        while rest > 0 || length < width {
+    /// Writes a decimal number.
+    mutating func digits(_ value: UInt64) {
+        if value >= 10 { digits(value / 10) }
+        put(UInt8(value % 10) + 0x30)
+    }
+
+    /// Writes the last `width` digits of a decimal number, with leading zeros.
+    @inline(__always)
+    mutating func digits(_ value: UInt64, width: Int) {
+        guard width <= capacity &- count else { return }
+        let start = memory + count
+        count &+= width
+
+        var rest = value
+        for place in 0..<width {
+            start.storeBytes(of: UInt8(rest % 10) + 0x30, toByteOffset: width &- 1 &- place, as: UInt8.self)
             rest /= 10
-            length &+= 1
         }
-        guard length <= memory.count - count else { return }
-        rest = value
-        for index in (count..<count + length).reversed() {
-            memory[index] = UInt8(truncatingIfNeeded: rest % 10) &+ 0x30
-            rest /= 10
-        }
-        count += length
     }
 
     private mutating func comma() {
@@ -213,63 +226,53 @@ public struct LogLine {
         return false
     }
 
+    // One copy of this function and of `quote` serves all fields, which saves lines of the instruction cache.
+    @inline(never)
     private mutating func openField(_ key: StaticString, room: Int) -> Bool {
         guard roomFor(key.utf8CodeUnitCount + 4 + room) else { return false }
         comma()
-        put(UInt8(ascii: "\""))
-        put(key)
-        put(UInt8(ascii: "\""))
+        quoteVerbatim(key.utf8Start, length: key.utf8CodeUnitCount)
         put(UInt8(ascii: ":"))
         return true
     }
 
+    @inline(never)
     private mutating func quote(_ bytes: UnsafeRawBufferPointer) {
+        guard let start = bytes.baseAddress, bytes.count + 2 <= limit - count, !ByteClass.mayNeedJSONEscape(bytes)
+        else { return quoteEscaping(bytes) }
+        quoteVerbatim(start, length: bytes.count)
+    }
+
+    @inline(__always)
+    private mutating func quoteVerbatim(_ text: UnsafeRawPointer, length: Int) {
+        assert(count + length + 2 <= limit, "the caller has checked the room")
+        let start = memory + count
+        count &+= length &+ 2
+
+        start.storeBytes(of: UInt8(ascii: "\""), as: UInt8.self)
+        start.storeBytes(of: UInt8(ascii: "\""), toByteOffset: length &+ 1, as: UInt8.self)
+        (start + 1).copyMemory(from: text, byteCount: length)
+    }
+
+    /// Writes as many characters as fit.
+    @inline(never)
+    private mutating func quoteEscaping(_ bytes: UnsafeRawBufferPointer) {
         put(UInt8(ascii: "\""))
         var at = 0
         while at < bytes.count {
-            let plain = plainRun(bytes, from: at)
-            at += copy(bytes, from: at, to: plain)
-            guard at == plain else { wasCut = true; break }
-            guard at < bytes.count else { break }
-            guard roomFor(7) else { break }
-            at += putSpecial(bytes, at)
+            if Self.isPlain(bytes[at]) {
+                guard roomFor(2) else { break }
+                put(bytes[at])
+                at += 1
+            } else {
+                guard roomFor(7) else { break }
+                at += putSpecial(bytes, at)
+            }
         }
         put(UInt8(ascii: "\""))
     }
 
-    /// Returns the end of the run of bytes that need no escaping. Checks eight bytes at a time where possible.
-    private func plainRun(_ bytes: UnsafeRawBufferPointer, from start: Int) -> Int {
-        var at = start
-        while at + 8 <= bytes.count {
-            let special = Self.special(bytes.loadUnaligned(fromByteOffset: at, as: UInt64.self).littleEndian)
-            if special != 0 { return at + special.trailingZeroBitCount / 8 }
-            at += 8
-        }
-        while at < bytes.count, Self.isPlain(bytes[at]) { at &+= 1 }
-        return at
-    }
-
     private static func isPlain(_ byte: UInt8) -> Bool { byte &- 0x20 < 0x5F && byte != 0x22 && byte != 0x5C }
-
-    /// Checks eight bytes, the first one in the lowest bits. Sets the high bit of each byte that needs escaping or is
-    /// not ASCII. Only the lowest bit set is reliable.
-    private static func special(_ word: UInt64) -> UInt64 {
-        let ones: UInt64 = 0x0101_0101_0101_0101
-        let controls = (word &- ones &* 0x20) & ~word
-        let quotes = zeros(word ^ ones &* 0x22) | zeros(word ^ ones &* 0x5C) | zeros(word ^ ones &* 0x7F)
-        return (controls | quotes | word) & (ones &* 0x80)
-    }
-
-    private static func zeros(_ word: UInt64) -> UInt64 { (word &- 0x0101_0101_0101_0101) & ~word }
-
-    /// Copies as much of a run as fits, and returns the number of bytes.
-    private mutating func copy(_ bytes: UnsafeRawBufferPointer, from start: Int, to end: Int) -> Int {
-        let fits = max(0, min(end - start, limit - 1 - count))
-        guard fits > 0 else { return 0 }
-        memory.baseAddress!.advanced(by: count).copyMemory(from: bytes.baseAddress! + start, byteCount: fits)
-        count += fits
-        return fits
-    }
 
     /// Writes the character at `at`, escaped if necessary, and returns its length in the input.
     private mutating func putSpecial(_ bytes: UnsafeRawBufferPointer, _ at: Int) -> Int {
