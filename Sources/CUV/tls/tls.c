@@ -138,9 +138,14 @@ static int handle_write_error(tls_stream *tls) {
     return error;
 }
 
+// SSL_get_error needs an empty error queue. Clearing it costs a quarter as much as a small record, even if it is empty.
+static void clear_errors(void) {
+    if (ERR_peek_error() != 0) ERR_clear_error();
+}
+
 static int encrypt_record(tls_stream *tls, const uint8_t *bytes, size_t count) {
     size_t written;
-    ERR_clear_error();
+    clear_errors();
     if (SSL_write_ex(tls->ssl, bytes, count, &written) != 1) return handle_write_error(tls);
     tls->expected -= count;
     return 0;
@@ -407,7 +412,7 @@ static bool can_decrypt(const tls_stream *tls) {
 static tls_step decrypt(tls_stream *tls, cuv_buf *to, int *error) {
     while (tls->in.count > 0 && to->capacity - to->end >= RECORD) {
         size_t got = 0;
-        ERR_clear_error();
+        clear_errors();
         int done = SSL_read_ex(tls->ssl, to->bytes + to->end, to->capacity - to->end, &got);
         to->end += (uint32_t)got;
         if (done == 1) continue;
