@@ -12,8 +12,15 @@ public final class SiteRegistry: Sendable {
     /// A copy of `SiteTable.version`, which can be read without the lock.
     private let version = Atomic<UInt64>(0)
 
+    /// A result of `SiteTable.resolveSite`.
+    private struct Resolution {
+        let names: RequestRoutingHeaders.OwnedCopy
+        let version: UInt64
+        let sites: (exact: Site, otherwise: Site?)
+    }
+
     /// The most recently resolved sites with many routes, oldest first.
-    private let largeSites = Mutex<[Site]>([])
+    private let largeSites = Mutex<[Resolution]>([])
     private let hasLargeSites = Atomic(false)
     private static let maxLargeSites = 64
 
@@ -27,22 +34,25 @@ public final class SiteRegistry: Sendable {
     /// The site that a request is for.
     /// - Parameter isServed: whether an agent, here or at another node, serves the endpoint with exactly this name.
     func site(of names: RequestRoutingHeaders, isServed: (String) -> Bool) -> Site {
-        if hasLargeSites.load(ordering: .relaxed),
-            let site = largeSites.withLock({ $0 }).first(where: { isCurrent($0, for: names) })
-        {
-            return site
-        }
-
-        let found = table.withLock { $0.resolveSite(of: names) }
-        if found.exact.isLarge { cacheLargeSite(found.exact) }
+        let found = cachedSites(of: names) ?? resolveSites(of: names)
         guard let other = found.otherwise, !isServed(found.exact.endpoint) else { return found.exact }
         return other
     }
 
-    private func cacheLargeSite(_ site: Site) {
+    private func cachedSites(of names: RequestRoutingHeaders) -> (exact: Site, otherwise: Site?)? {
+        guard hasLargeSites.load(ordering: .relaxed) else { return nil }
         let version = version.load(ordering: .relaxed)
-        largeSites.withLock { $0 = $0.filter { $0.version == version }.suffix(Self.maxLargeSites - 1) + [site] }
+        return largeSites.withLock { $0 }.first { $0.version == version && $0.names.isSame(as: names) }?.sites
+    }
+
+    private func resolveSites(of names: RequestRoutingHeaders) -> (exact: Site, otherwise: Site?) {
+        let (sites, version) = table.withLock { ($0.resolveSite(of: names), $0.version) }
+        guard sites.exact.isLarge || sites.otherwise?.isLarge == true else { return sites }
+
+        let new = Resolution(names: RequestRoutingHeaders.OwnedCopy(names), version: version, sites: sites)
+        largeSites.withLock { $0 = $0.filter { $0.version == version }.suffix(Self.maxLargeSites - 1) + [new] }
         hasLargeSites.store(true, ordering: .relaxed)
+        return sites
     }
 
     /// The site of an endpoint that a path or a public port names exactly.

@@ -70,12 +70,12 @@ struct PathRouteTable: Sendable {
     private struct EndpointRoutes: Sendable {
         /// Why each route is known.
         var sources: [String: Set<RouteSource>] = [:]
-        /// The keys of `sources`, sorted with the longest first. Lookups are more frequent than changes.
+        /// The keys of `sources`, sorted by the bytes of their paths, so that the routes below a path are adjacent.
         var ordered: [String] = []
 
         mutating func updateRoute(_ name: String, sources new: Set<RouteSource>) {
-            // Swift treats canonically equivalent Unicode strings as equal even if their byte lengths differ. The order
-            // depends on the length, so look up the position with the stored key.
+            // Swift treats canonically equivalent Unicode strings as equal even if their bytes differ. The order
+            // depends on the bytes, so look up the position with the stored key.
             if let index = sources.index(forKey: name) {
                 if new.isEmpty { ordered.remove(at: insertionIndex(of: sources.keys[index])) }
             } else if !new.isEmpty {
@@ -85,12 +85,21 @@ struct PathRouteTable: Sendable {
             assert(ordered.count == sources.count, "`ordered` has each key once")
         }
 
+        /// The routes below an endpoint or a route.
+        func routes(below name: String) -> ArraySlice<String> {
+            if EndpointName.routePath(of: name).isEmpty { return ordered[...] }
+            // "0" is the byte after "/".
+            return ordered[insertionIndex(of: name + "/")..<insertionIndex(of: name + "0")]
+        }
+
         /// The number of names that precede this one.
         private func insertionIndex(of name: String) -> Int {
+            let path = Array(name.utf8.drop { $0 != ByteClass.slash })
             var range = ordered.indices
             while !range.isEmpty {
                 let middle = range.lowerBound + range.count / 2
-                let isBehind = PathRouteTable.isOrderedLongestFirst(ordered[middle], name)
+                var other = ordered[middle]
+                let isBehind = other.withUTF8 { $0.drop { $0 != ByteClass.slash }.lexicographicallyPrecedes(path) }
                 range = isBehind ? (middle + 1)..<range.upperBound : range.lowerBound..<middle
             }
             return range.lowerBound
@@ -137,33 +146,15 @@ struct PathRouteTable: Sendable {
         let ruled = closed.candidates(for: lower).filter { $0.endpoints.matches(lower) }.map { "\(whole)/\($0.part)" }
         // Routes that are spelled like the host name take precedence for all paths below them.
         let exact = host.flatMap { $0 == whole ? nil : names[$0]?.ordered } ?? []
-        let own = Self.mergeSorted(ruled.sorted(by: Self.isOrderedLongestFirst), names[whole]?.ordered ?? [])
-            .filter { name in
-                !exact.contains {
-                    EndpointName.isRoute(EndpointName.routePath(of: name), within: EndpointName.routePath(of: $0))
-                }
+        let own = (ruled + (names[whole]?.routes(below: endpoint) ?? [])).filter { name in
+            !exact.contains {
+                EndpointName.isRoute(EndpointName.routePath(of: name), within: EndpointName.routePath(of: $0))
             }
+        }
 
-        return Self.mergeSorted(own, exact).filter {
+        let below = (own + exact).filter {
             part.isEmpty || $0 != endpoint && EndpointName.isRoute(EndpointName.routePath(of: $0), within: part)
         }
-    }
-
-    private static func isOrderedLongestFirst(_ one: String, _ other: String) -> Bool {
-        (one.utf8.count, one) > (other.utf8.count, other)
-    }
-
-    /// Merges two lists that are sorted with the longest name first, without duplicates.
-    private static func mergeSorted(_ one: [String], _ other: [String]) -> [String] {
-        var merged: [String] = []
-        var rest = other[...]
-        for name in one where name != merged.last {
-            while let next = rest.first, !isOrderedLongestFirst(name, next) {
-                if next != name { merged.append(next) }
-                rest.removeFirst()
-            }
-            merged.append(name)
-        }
-        return merged + rest
+        return Set(below).sorted { ($0.utf8.count, $0) > ($1.utf8.count, $1) }
     }
 }

@@ -90,7 +90,7 @@ public final class Site: Sendable {
     }
 
     /// Whether the site has so many routes that connections should share one instance instead of each building its own.
-    public var isLarge: Bool { routeIndex != nil && source != nil }
+    public var isLarge: Bool { routeIndex != nil }
 
     /// Whether some of its routes spell the endpoint in another case.
     var hasOtherSpelling: Bool {
@@ -99,9 +99,6 @@ public final class Site: Sendable {
 
     /// The access rule of the endpoint or route itself, ignoring the request path.
     public var rule: AccessRules.Rule? { rules.rule }
-
-    /// The version of the `SiteTable` that resolved this site.
-    public var version: UInt64? { source?.version }
 
     /// Whether this cached site can be reused: the request has the same Host and `x-piko-endpoint`, and the `SiteTable`
     /// has the same version.
@@ -168,13 +165,13 @@ public struct RequestRoutingHeaders {
         private let endpoint: [UInt8]?
         private let isForwarded: Bool
 
-        init(_ names: RequestRoutingHeaders) {
+        public init(_ names: RequestRoutingHeaders) {
             host = names.host.map(Array.init)
             endpoint = names.endpoint.map(Array.init)
             isForwarded = names.isForwarded
         }
 
-        func isSame(as names: RequestRoutingHeaders) -> Bool {
+        public func isSame(as names: RequestRoutingHeaders) -> Bool {
             isForwarded == names.isForwarded && Self.isSame(host, names.host) && Self.isSame(endpoint, names.endpoint)
         }
 

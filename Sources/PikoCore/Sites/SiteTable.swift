@@ -174,7 +174,7 @@ public struct SiteTable: Sendable {
     /// has path routes whose endpoint differs only in case, such as shop/api beside Shop: the service of Shop would get
     /// the encrypted requests for those routes.
     public func usesTLSPassthrough(at site: Site) -> Bool {
-        !site.isForeign && !site.hasOtherSpelling && usesTLSPassthrough(endpoint: site.endpoint)
+        !site.isForeign && usesTLSPassthrough(endpoint: site.endpoint) && !site.hasOtherSpelling
     }
 
     /// The endpoints that a host name can mean, whether or not an agent serves them.

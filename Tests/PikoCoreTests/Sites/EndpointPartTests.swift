@@ -65,6 +65,14 @@ struct EndpointPartTests {
                 && endpoint("/", table, named: "shop/api") == "shop/api")
     }
 
+    @Test("the routes below a route are found among neighbours with similar names")
+    func routesBelow() {
+        let table = table(["a", "a-b", "a.b/c", "a/b", "a/b/c", "a/~", "a0", "a0/b", "ab", "b/a"].map { "shop/\($0)" })
+        #expect(table.routes(of: "shop/a") == ["shop/a/b/c", "shop/a/~", "shop/a/b"])
+        #expect(table.routes(of: "shop/b") == ["shop/b/a"])
+        #expect(table.routes(of: "shop/ab").isEmpty)
+    }
+
     @Test("many other routes do not change where a path leads")
     func manyRoutes() {
         let names = ["shop", "shop/a", "shop/a/b", "shop/b/a/b", "shop/ab"]
