@@ -24,7 +24,7 @@ extension ClientConnection {
         // A copy, because the provider reads `request` during the call.
         var search = request.search
         let answer = proxy.provider.acquire(wanted, search: &search, for: self, now: proxy.loop.now)
-        request.search = search
+        request.search = consume search
 
         switch answer {
         case .opened(let opened): adopt(opened)
