@@ -8,21 +8,28 @@
 /// has its CR, LF and NUL percent-encoded. Peers' text is also validated where it enters; this type is the second line
 /// of defence.
 public struct EscapedHeadText: ExpressibleByStringInterpolation, Equatable, Sendable {
-    public private(set) var text: String = ""
+    /// UTF-8. An append to a String costs several times as much.
+    public private(set) var bytes: [UInt8] = []
 
     public init() {}
 
     public init(stringLiteral literal: StaticString) {
-        if literal.utf8CodeUnitCount > 0 { text = literal.description }
+        append(literal: literal)
     }
 
     public init(stringInterpolation: StringInterpolation) {
-        text = stringInterpolation.text
+        self = stringInterpolation.head
     }
 
     /// One line for each field.
     public init(fields: [(name: String, value: String)]) {
-        for (name, value) in fields { self += "\(name): \(value)\r\n" }
+        if !fields.isEmpty { bytes.reserveCapacity(64 * fields.count) }
+        for (name, value) in fields {
+            append(escaping: name)
+            append(literal: ": ")
+            append(escaping: value)
+            append(literal: "\r\n")
+        }
     }
 
     /// - Parameter lines: of the form "Name: value", without line ends.
@@ -30,29 +37,39 @@ public struct EscapedHeadText: ExpressibleByStringInterpolation, Equatable, Send
         for line in lines { self += "\(line)\r\n" }
     }
 
-    public var isEmpty: Bool { text.isEmpty }
+    public var text: String { String(decoding: bytes, as: UTF8.self) }
+    public var isEmpty: Bool { bytes.isEmpty }
 
     public static func += (head: inout Self, more: Self) {
-        head.text += more.text
+        head.bytes += more.bytes
+    }
+
+    private mutating func append(literal: StaticString) {
+        literal.withUTF8Buffer { if !$0.isEmpty { bytes += $0 } }
+    }
+
+    private mutating func append(escaping value: String) {
+        var value = value
+        value.withUTF8 {
+            if ByteClass.hasControl(UnsafeRawBufferPointer($0)) { bytes += Self.escaped($0) } else { bytes += $0 }
+        }
     }
 
     public struct StringInterpolation: StringInterpolationProtocol {
-        fileprivate var text: String = ""
+        fileprivate var head: EscapedHeadText = EscapedHeadText()
 
         public init(literalCapacity: Int, interpolationCount: Int) {
-            text.reserveCapacity(literalCapacity + 32 * interpolationCount)
+            head.bytes.reserveCapacity(literalCapacity + 32 * interpolationCount)
         }
 
-        public mutating func appendLiteral(_ literal: StaticString) { text += literal.description }
+        public mutating func appendLiteral(_ literal: StaticString) { head.append(literal: literal) }
 
         public mutating func appendInterpolation(_ literal: StaticString) { appendLiteral(literal) }
 
-        public mutating func appendInterpolation(_ lines: EscapedHeadText) { text += lines.text }
+        public mutating func appendInterpolation(_ lines: EscapedHeadText) { head += lines }
 
         public mutating func appendInterpolation(_ value: some CustomStringConvertible) {
-            var value = value.description
-            let isClean = value.withUTF8 { !ByteClass.hasControl(UnsafeRawBufferPointer($0)) }
-            text += isClean ? value : String(decoding: EscapedHeadText.escaped(value.utf8), as: UTF8.self)
+            head.append(escaping: value.description)
         }
     }
 

@@ -74,8 +74,7 @@ extension HeadWriter {
     }
 
     public func append(lines: EscapedHeadText) {
-        var text = lines.text
-        text.withUTF8 { append(verbatim: UnsafeRawBufferPointer($0)) }
+        lines.bytes.withUnsafeBytes { append(verbatim: $0) }
     }
 
     /// Appends text as it is.

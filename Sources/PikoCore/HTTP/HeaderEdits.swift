@@ -12,7 +12,7 @@ public struct HeaderEdits: Equatable, Sendable {
     ///   - lines: lines of the form "Name: value" that pass `mayAdd`. They replace all lines with the same name.
     ///   - names: names whose lines are removed; they must pass `mayChange`.
     public init(set lines: [String] = [], remove names: [String] = []) {
-        added = Array(EscapedHeadText(lines: lines).text.utf8)
+        added = EscapedHeadText(lines: lines).bytes
         let replaced = lines.map { Self.folded($0.utf8.prefix { $0 != ByteClass.colon }) }
         removed = Set(names.map { Self.folded($0.utf8) } + replaced)
     }

@@ -67,7 +67,7 @@ struct HandshakeWriter {
     var lines: EscapedHeadText { EscapedHeadText(fields: fields) }
 
     mutating func add(_ field: HandshakeField, value: (some CustomStringConvertible)?) {
-        if let value { fields.append(("\(field.name)", value.description)) }
+        if let value { fields.append((field.name.description, value.description)) }
     }
 
     mutating func add(_ field: HandshakeField, if isSet: Bool) { add(field, value: isSet ? "1" : nil) }
