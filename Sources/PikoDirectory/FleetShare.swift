@@ -78,7 +78,8 @@ extension EndpointDirectory {
         }
 
         let first = selected.smallest(limit + 1) { query.precedes($0.cursor, $1.cursor) }
-        share.candidates = first.flatMap { local.connected(id: $0.id) }
+        // With only its local endpoints, a candidate could sort to another place at the answering node.
+        share.candidates = first.map { wholeAgent(id: $0.id, on: contributors) }
         return share
     }
 

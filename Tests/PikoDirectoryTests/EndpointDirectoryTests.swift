@@ -50,7 +50,7 @@ import Testing
         directory.handle(.tunnelChanged(id, endpoint: "db", .closed(.withdrawn)), now: 101)
         #expect(directory.localGossipAttributes(of: "db") == [.withdrawn(unixSeconds: 101)])
         directory.handle(.tunnelOpened(id, endpoint: "db", agent: FleetAgent(id: "1")), now: 102)
-        #expect(directory.localGossipAttributes(of: "db").isEmpty)
+        #expect(directory.localGossipAttributes(of: "db") == [.process(AgentFingerprint(id: "1"))])
     }
 
     @Test mutating func anOutageHasTheNamesOfTheRenewedToken() {

@@ -36,7 +36,7 @@ import Testing
         let ids = Set(nodes.map(\.local.node))
         let whole = FleetTable(nodes.flatMap(\.local.connected))
         let filters = [
-            "", "sort=-name", "sort=version", "sort=-endpoints", "search=e1", "state=outdated", "state=healthy",
+            "", "sort=-name", "sort=version", "sort=endpoints", "search=e1", "state=outdated", "state=healthy",
         ]
 
         for filter in filters {

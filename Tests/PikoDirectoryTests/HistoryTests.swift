@@ -76,8 +76,8 @@ private struct History {
             for index in Self.endpoints.indices { announce(index, from: sender, to: receivers) }
             for case .publish(let endpoint, let text) in nodes[sender].handle(.tick, now: now) {
                 published[sender][endpoint] = text
+                announce(Self.endpoints.firstIndex(of: endpoint) ?? 0, from: sender, to: receivers)
             }
-            for index in Self.endpoints.indices { announce(index, from: sender, to: receivers) }
             let report = nodes[sender].reportForPeers(nodes[sender].makeGossipReport(now: now))
             for receiver in receivers where receiver != sender {
                 nodes[receiver].handle(.peerReport(node: Self.ids[sender], report, lead: .zero), now: now)

@@ -105,7 +105,11 @@ extension AgentListHandler {
                     let online = Dictionary(uniqueKeysWithValues: measured.filter(\.isOnline).map { ($0.id, $0) })
 
                     var share = share
-                    share.candidates = FleetTable.mergedByAgentID(share.candidates).map { online[$0.id] ?? $0 }
+                    share.candidates = share.candidates.map { candidate in
+                        var agent = online[candidate.id] ?? candidate
+                        agent.endpoints = candidate.endpoints
+                        return agent
+                    }
                     share.uncounted = FleetTable.mergedByAgentID(share.uncounted).map { online[$0.id] ?? $0 }
                     share.uncounted += measured.filter { part in
                         !part.isOnline && !node.directory.read { $0.isConnected(part) }
