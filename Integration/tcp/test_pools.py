@@ -283,3 +283,17 @@ def test_a_sidecar_serves_probes_and_metrics(scene):
     assert figures() == {"resumptions_total": 3, 'sessions_failed_total{reason="server"}': 1}
     # A pod that is not ready gets no traffic, so the forward must recover without a client.
     eventually(lambda: get("/ready").status == 200)
+
+
+@timed(2.5)
+def test_a_pool_does_not_wait_for_a_dial_to_a_frozen_node(scene, limit):
+    scene = scene()
+    pool = scene.pool(10)
+    with Service(lambda conn: conn.read_to_end(), raw=True) as frozen:
+        scene.link.behind = frozen.addr
+        scene.link.drop()
+        eventually(lambda: frozen.count)
+        scene.link.behind, began = scene.node.proxy, time.monotonic()
+        assert_echoes(pool)
+        assert time.monotonic() - began < limit
+    assert scene.service.count == len(pool)

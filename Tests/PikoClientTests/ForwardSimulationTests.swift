@@ -102,9 +102,27 @@ import Testing
         forward.advance(.seconds(12))
         #expect(forward.working.count == 99)
 
-        // A third dial began 5 s after the second. It carries its session's request, so it runs to its end.
+        // The first dial had two hedges. The last dial carries its session's request, so it runs to its end.
         forward.advance(.seconds(4))
-        #expect(forward.working.count == 100 && forward.dials == 3)
+        #expect(forward.working.count == 100 && forward.dials == 5)
+    }
+
+    @Test(arguments: [1, 2])
+    func aDialToAFrozenNodeDelaysAPoolByASecond(frozen: Int) {
+        let forward = pool(of: 0) { $0.frozenDials = frozen }
+        let delay = TimeAmount.seconds(UInt64(frozen))
+        for _ in 0..<100 { forward.connect() }
+        forward.advance(delay + .milliseconds(500))
+        #expect(forward.working.count == 100 - frozen && forward.dials == frozen + 1)
+
+        for _ in 0..<2 {
+            forward.advance(.seconds(5))
+            forward.suffer(.cut, for: .seconds(3))
+            forward.frozenDials = frozen
+            // The backoff takes up to a second.
+            forward.advance(delay + .milliseconds(1600))
+            #expect(forward.working.count == 100)
+        }
     }
 
     @Test func anOfflineAgentDoesNotDelayTheSessionsOfAnother() {

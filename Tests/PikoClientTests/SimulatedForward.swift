@@ -55,6 +55,8 @@ final class SimulatedForward {
     var agents = ["a"]
     var serverShares = true
     var allowsMoves = true
+    /// So many of the next dials reach a frozen node.
+    var frozenDials = 0
     var handshake = TimeAmount.milliseconds(100)
     var latency = TimeAmount.milliseconds(30)
     var random: SeededRandomGenerator
@@ -265,6 +267,10 @@ final class SimulatedForward {
         }
         session.attempt = (serial, earlyBytesAgent)
         after(timeout) { [self] in if session.attempt?.serial == serial { fail(session, .silent) } }
+        if route.sharedConnection == nil, frozenDials > 0 {
+            frozenDials -= 1
+            return
+        }
 
         // A request in a stream arrives even if it was cancelled, and also after a stall.
         func arrive() {

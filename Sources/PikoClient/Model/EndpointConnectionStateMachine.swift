@@ -7,7 +7,8 @@ import PikoCore
 ///
 /// No session dials by itself. It requests a transport, and waits until this machine grants it a route. Without a
 /// shared connection, one dial runs for all. That dial carries one session's request and offers streams, so a node
-/// without streams simply serves that session. The others then dial too, but paced.
+/// without streams simply serves that session. The others then dial too, but paced. A load balancer may have sent
+/// the one dial to a frozen node, so a slow dial is hedged: another session dials, and the first connection wins.
 ///
 /// Events only change the state. After each event, and at `deadline`, call `nextAction` until it returns nil.
 struct EndpointConnectionStateMachine {
@@ -61,6 +62,9 @@ struct EndpointConnectionStateMachine {
 
     /// How long other sessions wait for one dial.
     private static let maxDialTime: TimeAmount = .seconds(5)
+    private static let hedgeDelay: TimeAmount = .seconds(1)
+    /// Between two successes. If so many hedges get no response either, the path is down or slow.
+    private static let maxHedges: UInt64 = 2
     /// A dead connection delivers its requests when the path returns, perhaps long after their clients gave up. So
     /// after `maxSilence` without a response, it gets no more than this many.
     private static let maxUnanswered: Int = 32
@@ -79,6 +83,7 @@ struct EndpointConnectionStateMachine {
 
     private var backoff: SharedBackoff = SharedBackoff()
     private var random: SeededRandomGenerator
+    private var hedges: UInt64 = 0
     private var socketDials: Int = 0
     private var socketLimit: AdaptiveDialLimit = .forHandshakes
 
@@ -112,6 +117,11 @@ struct EndpointConnectionStateMachine {
         }
     }
 
+    private var nextHedge: Deadline? {
+        guard case .dialling(_, let until) = state, hedges < Self.maxHedges else { return nil }
+        return until - Self.maxDialTime + Self.hedgeDelay * (hedges + 1)
+    }
+
     /// When `nextAction` may have an action without a further event.
     func deadline(now: Deadline) -> Deadline? {
         var earliest: Deadline?
@@ -121,6 +131,7 @@ struct EndpointConnectionStateMachine {
 
         for queue in queues where !queue.waiting.isEmpty {
             if queue.mode != .flowing { consider(queue.backoff.retryAt) }
+            if let nextHedge { consider(nextHedge) }
             switch state {
             case .disconnected: consider(backoff.retryAt)
             case .dialling(_, let until), .replacing(_, _, _, let until): consider(until)
@@ -189,6 +200,7 @@ struct EndpointConnectionStateMachine {
         case .disconnected, .dialling, .unshared: state = .connected(connection)
         }
         if let session, let current { grant(stream(in: current, now: now), to: session, now: now) }
+        if exchange(&hedges, with: 0) > 0 { repeatResumptions(now: now) { $0 == .socket(offersStreams: true) } }
     }
 
     /// - Parameter listener: the agent's listener that holds the session; nil if the session cannot resume.
@@ -207,7 +219,10 @@ struct EndpointConnectionStateMachine {
         }
 
         recordResponse(on: attempt.route, now: now)
-        if shared == nil { socketLimit.dialDidEnd(after: now - attempt.since) }
+        if shared == nil {
+            hedges = 0
+            socketLimit.dialDidEnd(after: now - attempt.since)
+        }
         if shared == current?.id {
             current?.hasServed = true
             if !request.need.isOfNewSession { current?.resumeLimit.dialDidEnd(after: now - attempt.since) }
@@ -303,9 +318,12 @@ struct EndpointConnectionStateMachine {
         guard id == current?.id else { return connectionEnded(id, now: now) }
         connectionEnded(id, now: now)
         if current == nil { recordOutage(now: now) }
+        repeatResumptions(now: now) { $0?.sharedConnection == id }
+    }
 
-        // A resumption is safe to repeat, so it need not wait for its timeout.
-        let stuck = requests.filter { $1.need.isResumption && $1.attempt?.route.sharedConnection == id }
+    /// A resumption is safe to repeat, so it need not wait for its timeout.
+    private mutating func repeatResumptions(now: Deadline, where isStuck: (TransportRoute?) -> Bool) {
+        let stuck = requests.filter { $1.need.isResumption && isStuck($1.attempt?.route) }
         for session in stuck.keys.sorted() { reject(session, now: now) }
     }
 
@@ -359,11 +377,16 @@ struct EndpointConnectionStateMachine {
             if case .connected = state { reject(session, now: now) }
             return nil
         }
-        guard queues[index].isReady(now: now) else { return nil }
 
         // A node that denies an offer of streams would not pass the farewell on.
         let offersStreams: Bool = need != .farewell && agentResumes && now >= sharingPausedUntil
         let socket: TransportRoute = .socket(offersStreams: offersStreams)
+        if let nextHedge, now >= nextHedge {
+            hedges += 1
+            return socket
+        }
+
+        guard queues[index].isReady(now: now) else { return nil }
         switch state {
         case .disconnected:
             guard now >= backoff.retryAt else { return nil }
