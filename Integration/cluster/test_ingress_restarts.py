@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Three nodes behind Traefik, as the chart runs them, but without Kubernetes. The load repeats nothing.
 
-import concurrent.futures
 import contextlib
 import time
 
@@ -9,6 +8,7 @@ import pytest
 from harness.ingresses import Ingress
 from harness.usage import eventually
 from peer.balancer import FakeBalancer
+from peer.client import fetch
 from peer.link import Link
 from support.gossip_keys import OLD, keys
 
@@ -81,21 +81,40 @@ def test_30_restarts_of_traefik_lose_nothing(piko, authority, web, tmp_path):
     assert sum(line["msg"] == "upstream resumed" for node in nodes for line in node.lines()) >= 30
 
 
-def test_requests_wait_at_a_node_that_has_found_only_itself_behind_the_join_address(piko, web, tmp_path):
-    """The chart's join Service picks any pod, so a node can become ready alone while the others have the agent."""
-    with Link(None) as join, concurrent.futures.ThreadPoolExecutor() as background:
-        alone = piko.server(*FLAGS, "--cluster.join", join.addr, wait=False)
-        join.behind = alone.gossip
-        home = piko.server(*FLAGS)
-        piko.agent("http", home, "web", web.web)
-        piko.until(alone, lambda: alone.ready)
-        assert alone.active == 1
+class ScriptedBalancer(Link):
+    """Relays the next connections to the addresses in `picks`, and later ones to the last of them."""
 
-        def pick_the_peer():
-            eventually(lambda: alone.metric("piko_proxy_requests_in_flight") or "request failed" in alone.log)
-            time.sleep(0.5)
-            join.behind = home.gossip
+    def __init__(self, *picks):
+        super().__init__(None)
+        self.picks = list(picks)
 
-        picked = background.submit(pick_the_peer)
-        with lossless_traffic(tmp_path, alone):
-            picked.result()
+    def pick(self):
+        with self.lock:
+            if self.picks:
+                self.behind = self.picks.pop(0)
+            return self.behind
+
+
+@pytest.mark.slow
+def test_a_new_cluster_serves_although_the_join_address_leads_a_node_to_itself(piko, web, tmp_path):
+    """The steps of k8s/test_tunnel_cuts.py. The chart's join Service picks any pod, also the one that dials."""
+    one = piko.server(*FLAGS, "--cluster.node-id", "piko-1")
+    two = piko.server(*FLAGS, "--cluster.node-id", "piko-2", "--cluster.join", one.gossip)
+    with ScriptedBalancer() as join, ScriptedBalancer(one.upstream, two.upstream) as ingress:
+        entry = piko.server(*FLAGS, "--cluster.node-id", "piko-0", "--cluster.join", join.addr, wait=False)
+        join.behind = entry.gossip
+        agent = piko.agent("http", f"http://{ingress.addr}", "web", web.web)
+        piko.until(entry, lambda: entry.ready and two.listeners("web"))
+        # A node cannot tell this from a cluster of one, where an unknown endpoint fails at once.
+        assert entry.active == 1 and fetch(entry.proxy, "unknown", timeout=3).status == 502
+
+        join.picks = [entry.gossip] * 3 + [one.gossip]
+        time.sleep(4)
+        with lossless_traffic(tmp_path, entry):
+            # The agent replaces a tunnel that has resumed through another node, and logs no loss for it.
+            ingress.picks = [entry.upstream] * 3 + [two.upstream]
+            ingress.drop()
+            eventually(lambda: entry.listeners("web"), what="a tunnel to piko-0")
+            time.sleep(3)
+            print([(line["msg"], line.get("node_id"), line["tunnels"]) for line in agent.lines() if "tunnels" in line])
+        agent.stop()

@@ -52,8 +52,12 @@ class Link(Service):
         """Closes new connections. The open ones continue."""
         self.behind = None
 
+    def pick(self):
+        """The address for a new connection."""
+        return self.behind
+
     def relay(self, near):
-        if (behind := self.behind) is None:
+        if (behind := self.pick()) is None:
             return
         far = Wire(connect(behind, None), keep=False)
         if self.receive_buffer:

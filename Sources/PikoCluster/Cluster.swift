@@ -59,8 +59,6 @@ package final class Cluster: Sendable {
     private let hasUnfitPeers = Atomic(false)
     package let localID: String
     package let lookups = PeerLookups()
-    /// The node has not joined, but a seed is a DNS name or a load balancer, which may yet lead to running peers.
-    package let mayFindPeers = Atomic<Bool>(false)
 
     /// - Parameter onEndpoints: gets the endpoints that a change concerns, under the view's lock.
     package init(localID: String, onEndpoints: @escaping @Sendable (ClusterView, [String]) -> Void = { _, _ in }) {

@@ -390,8 +390,6 @@ package final class GossipShell {
     }
 
     private func updateProgress() {
-        let seedsCanChange = joining.progress.canChange || !gossip.aliases.isEmpty
-        view.mayFindPeers.store(!gossip.isJoined && seedsCanChange, ordering: .relaxed)
         if gossip.isJoined { joining.progress.joined() }
         joining.progress.update(loop.now)
 

@@ -30,7 +30,7 @@ struct JoinProgress: Sendable {
     private let started: Deadline
     private let timeout: TimeAmount
     /// Whether a later lookup may name other nodes.
-    let canChange: Bool
+    private let canChange: Bool
     private var failed: Set<String> = []
     /// The result of the latest lookup; nil before the first.
     private var others: Set<String>?

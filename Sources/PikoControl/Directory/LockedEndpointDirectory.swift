@@ -84,7 +84,7 @@ extension ServerNode {
     /// For how much longer a request should wait for the endpoint's agent.
     func reconnectWindow(of endpoint: String, timeout: TimeAmount) -> TimeAmount {
         guard !storedAgents.isPermanentlyGone(ClusterListenerID(endpoint: endpoint)) else { return .zero }
-        let joinWindow = readiness.joinWindow(mayFindPeers: cluster.mayFindPeers.load(ordering: .relaxed))
+        let joinWindow = readiness.joinWindow
         // The cluster view gets a change a moment before the directory, so both are checked.
         if cluster.isServed(endpoint) { return timeout }
         return max(joinWindow, directory.read { $0.reconnectWindow(of: endpoint, timeout: timeout, now: WallTime.now) })

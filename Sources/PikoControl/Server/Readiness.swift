@@ -25,8 +25,6 @@ final class Readiness: Sendable {
 
     /// Time after which agents and requests no longer wait for a first peer: all may be offline.
     private static let joinTimeout: TimeAmount = .seconds(10)
-    /// Time for which a node that runs alone still expects its seeds to lead to peers. CoreDNS caches answers for 30 s.
-    private static let discoveryTimeout: TimeAmount = .seconds(45)
     /// Time after which clients are accepted although the keys of their tokens could not be read.
     private static let keySetTimeout: TimeAmount = .seconds(30)
 
@@ -40,11 +38,10 @@ final class Readiness: Sendable {
     var isReadingState: Bool { awaitsPeerState.load(ordering: .acquiring) && !hasCluster.load(ordering: .acquiring) }
 
     /// For how much longer an unknown endpoint may be one of a peer that this node has not met. A load balancer without
-    /// health checks sends requests as soon as the port is open, and a node that finds only itself becomes ready.
-    func joinWindow(mayFindPeers: Bool) -> TimeAmount {
-        if isReadingState { return Self.discoveryTimeout }
-        guard mayFindPeers || isJoining else { return .zero }
-        return startedAt + (mayFindPeers ? Self.discoveryTimeout : Self.joinTimeout) - Deadline.now
+    /// health checks sends requests as soon as the port is open.
+    var joinWindow: TimeAmount {
+        if isReadingState { return Self.joinTimeout }
+        return isJoining ? startedAt + Self.joinTimeout - Deadline.now : .zero
     }
 
     /// Whether agents can connect. A node that restarts first reads the revocations of its cluster.
