@@ -81,8 +81,8 @@ def test_a_new_session_dials_again_if_the_ingress_chose_a_frozen_node(piko):
 
 
 @pytest.mark.alone
-@pytest.mark.parametrize("slow", ["agent", "forward"])
-def test_a_transfer_over_128_kbit_per_second_keeps_its_connection(piko, slow):
+@pytest.mark.parametrize("slow, ahead", [("agent", 0), ("agent", 120_000), ("forward", 0)])
+def test_a_transfer_over_128_kbit_per_second_keeps_its_connection(piko, slow, ahead):
     """With the slow link at the agent, the second session waits behind the first one for longer than a stall takes."""
     node = piko.server("--grace-period", "1s")
     rates = {"agent": None, "forward": None, slow: 16_000}
@@ -99,7 +99,10 @@ def test_a_transfer_over_128_kbit_per_second_keeps_its_connection(piko, slow):
             client.send(b"x")
             assert client.read_exact(1) == b"x"
         connections, data = near.count, os.urandom(200_000)
-        threading.Thread(target=bulk.send, args=(data,), daemon=True).start()
+        # These bytes are on the link before the transfer counts as large.
+        bulk.send(data[:ahead])
+        time.sleep(0.2)
+        threading.Thread(target=bulk.send, args=(data[ahead:],), daemon=True).start()
         assert bulk.read_exact(1) == data[:1]
         short.send(b"query")
         assert short.read_exact(5) == b"query"

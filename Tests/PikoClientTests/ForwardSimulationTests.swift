@@ -189,6 +189,14 @@ import Testing
         #expect(forward.working.count { $0.transport?.shared != nil } == 100)
     }
 
+    @Test func aMoveMayTakeLongerThanAResumption() {
+        let forward = pool(of: 1)
+        forward.handshake = .seconds(8)
+        forward.beginTransfer(forward.sessions[0])
+        forward.advance(.seconds(10))
+        #expect(forward.working.map { $0.transport?.shared } == [nil] && forward.moves == 1)
+    }
+
     @Test func sessionsEndIfThePathReturnsTooLate() {
         let forward = pool(of: 100)
         forward.suffer(.cut, for: .seconds(125))

@@ -84,8 +84,9 @@ struct EndpointSessionStateMachine {
 
     private enum Move {
         case waiting(until: Deadline)
+        case dialling
         /// The agent ends the stream when it has the new WebSocket, whose 101 may still be on its way.
-        case dialling(hasStream: Bool)
+        case streamEnded(until: Deadline)
         /// Waits for the agent's last bytes in the stream, which the agent would otherwise send again.
         case handingOver(until: Deadline)
     }
@@ -110,6 +111,9 @@ struct EndpointSessionStateMachine {
     private static let maxRetries: Int = 5
     /// The longest time for one attempt to resume.
     private static let maxResumeTime: TimeAmount = .seconds(5)
+    /// The request of a move waits behind the transfer's first bytes. If it arrives after its timeout, the agent still
+    /// leaves the stream.
+    private static let maxMoveTime: TimeAmount = .seconds(15)
     private static let maxHandoverTime: TimeAmount = .seconds(1)
     private static let maxFarewellTime: TimeAmount = .seconds(1)
     /// A shorter interruption is not reported, and a shorter resumption does not end it.
@@ -137,6 +141,7 @@ struct EndpointSessionStateMachine {
             case .readingReply(let until): until
             }
         case .moving(_, .waiting(let until)), .moving(_, .handingOver(let until)): until
+        case .moving(_, .streamEnded(let until)): until
         case .interrupted(let interruption): interruption.until
         case .closing(_, .farewell(let until, _)): until
         case .open, .moving(_, .dialling), .closing(_, .aborting), .closed: nil
@@ -181,8 +186,11 @@ struct EndpointSessionStateMachine {
             opening.step = .dialling(route, silentAt: isLast ? nil : now + opening.silenceTimeout)
             return [.dial(.open, route, timeout: timeLeft)]
         case .moving(let open, .waiting):
-            state = .moving(open, .dialling(hasStream: true))
-            return [.dial(.move(listener: open.listener), route, timeout: resumeTime)]
+            state = .moving(open, .dialling)
+            // After a resumption, a backlog is held back until the move ends.
+            let mayBeHeld: Bool = open.lastInterruption.map { now - $1 < Self.maxMoveTime } ?? false
+            let moveTime: TimeAmount = mayBeHeld ? resumeTime : min(timeout, Self.maxMoveTime)
+            return [.dial(.move(listener: open.listener), route, timeout: moveTime)]
         case .interrupted(let interruption):
             return [.dial(.resume(listener: interruption.open.listener), route, timeout: resumeTime)]
         case .closing(let listener, .farewell):
@@ -243,8 +251,8 @@ struct EndpointSessionStateMachine {
             guard let listener, resumeTimeout > .zero else { return [.open(isResumable: false)] + finish(.closed) }
             state = .open(Open(listener: listener))
             return [.open(isResumable: true)]
-        case .moving(let open, .dialling(let hasStream)):
-            guard hasStream else { return finishMove(open) }
+        case .moving(let open, .streamEnded): return finishMove(open)
+        case .moving(let open, .dialling):
             state = .moving(open, .handingOver(until: now + Self.maxHandoverTime))
             return []
         case .interrupted(let interruption):
@@ -261,7 +269,7 @@ struct EndpointSessionStateMachine {
     mutating func attemptFailed(_ failure: AttemptFailure, earlyBytesAgent: String?, now: Deadline) -> [Action] {
         switch state {
         case .opening(let opening): return openingFailed(opening, failure, earlyBytesAgent: earlyBytesAgent, now: now)
-        case .moving(let open, .dialling(hasStream: false)):
+        case .moving(let open, .streamEnded):
             return [.cancelMove] + interrupt(open, isStalled: false, silence: .zero, now: now)
         case .moving(let open, _):
             state = .open(open)
@@ -305,8 +313,9 @@ struct EndpointSessionStateMachine {
         case .moving(let open, .waiting):
             return [.withdraw, .cancelMove] + interrupt(open, isStalled: false, silence: silence, now: now)
         case .moving(let open, .dialling):
-            state = .moving(open, .dialling(hasStream: false))
+            state = .moving(open, .streamEnded(until: now + Self.maxResumeTime))
             return []
+        case .moving(_, .streamEnded): return []
         case .moving(let open, .handingOver): return finishMove(open)
         case .interrupted(var interruption):
             guard resumeTimeout > .zero else { return abort(interruption.open, .expired) }
@@ -351,7 +360,7 @@ struct EndpointSessionStateMachine {
         switch state {
         case .moving(_, .handingOver): [.refuseTransport] + finish(.closed)
         // The agent may have left the stream before it received the last frames.
-        case .moving(let open, .dialling(let hasStream)) where hasSentRequest || !hasStream:
+        case .moving(let open, .dialling) where hasSentRequest, .moving(let open, .streamEnded):
             sendFarewell(to: open.listener, retries: 0, now: now)
         case .open, .moving, .closing(_, .aborting(.agentGone)): finish(.closed)
         case .interrupted(let interruption): sendFarewell(to: interruption.open.listener, retries: 0, now: now)
@@ -374,6 +383,7 @@ struct EndpointSessionStateMachine {
             case .readingReply: return replyReceived(nil, now: now)
             }
         case .moving(let open, .handingOver): return finishMove(open)
+        case .moving(_, .streamEnded): return [.timeOutAttempt]
         case .moving(let open, _):
             state = .open(open)
             return [.withdraw, .cancelMove]
