@@ -159,7 +159,8 @@ def test_requests_survive_a_cut_tunnel(deployment, result, name):
     event, pause, judged = CUTS[name]
     deployment = deployment(ingress="nginx", size=5)
     if event is events.token_renewal:
-        events.write_short_token(deployment, int(time.time()) + 10)
+        # It must outlast the logins of the pool.
+        events.write_short_token(deployment, int(time.time()) + 40)
         deployment.agent.restart()
         deployment.settle()
 
