@@ -4,6 +4,8 @@
 # ones; a commit that raises a count says why. Record on an idle machine: on a busy one, a loop handles more events in
 # each iteration, which lowers the counts by a few percent.
 
+import contextlib
+import itertools
 import json
 import os
 import pathlib
@@ -12,7 +14,7 @@ import re
 import subprocess
 
 import pytest
-from harness.piko import Piko
+from harness.piko import Piko, PikoProcess
 from harness.usage import eventually
 from peer.client import Client, fetch
 
@@ -40,16 +42,16 @@ class Counted(Piko):
         for process in self.processes:
             subprocess.run(["vgdb", f"--pid={process.pid}", *words], check=True, capture_output=True, timeout=60)
 
-    def count(self, work):
+    def count(self, work, calls=SAMPLE):
         """The instructions of one call of `work`. Timers add to a sample, so the lowest of three counts."""
         self.control("instrumentation", "on")
         samples = []
         for _ in range(3):
             self.control("zero")
-            for _ in range(SAMPLE):
+            for _ in range(calls):
                 work()
             self.control("dump")
-            samples.append(sum(self.take_profile(process) for process in self.processes) // SAMPLE)
+            samples.append(sum(self.take_profile(process) for process in self.processes) // calls)
         self.control("instrumentation", "off")
         return min(samples)
 
@@ -106,3 +108,38 @@ def test_a_new_connection_through_a_forward_stays_within_its_budget(piko, files)
         assert fetch(forward.addr, "db", "/hello", timeout=60).body == b"Hello World!"
 
     check({"new connection through a forward": piko.count(connection)})
+
+
+def test_many_path_routes_add_little_to_a_request(piko, files, tmp_path):
+    """Each request is for another route or endpoint than the one before, so a connection's cache does not help."""
+    node = piko.server()
+    names = [f"{prefix}{number}" for prefix in ("shop/", "Mall/", "web-") for number in range(1200)]
+    listeners = [{"endpoint_id": name, "addr": files.addr, "strip_path": "/" in name} for name in names]
+    config = tmp_path / "agent.yaml"
+    config.write_text(json.dumps({"connect": {"url": node.upstream_url, "share": True}, "listeners": listeners}))
+
+    def count(path, host, fields=""):
+        head = f"GET {path} HTTP/1.1\r\nHost: {host}.example.com\r\n{fields}\r\n"
+        numbers = itertools.cycle(range(30))
+        with Client(node.proxy, timeout=60) as client:
+
+            def request():
+                client.send(head.format(number=next(numbers)).encode())
+                assert client.response().body == b"Hello World!"
+
+            return piko.count(request, 30)
+
+    with contextlib.ExitStack() as stack:
+        uncounted = Piko(tmp_path, loops=1)
+        stack.callback(uncounted.stop)
+        uncounted.start(PikoProcess, "agent", uncounted.looped("agent", "start", "--config.path", config))
+        eventually(lambda: len(json.loads(node.ask("/status/upstream/endpoints").body)) == len(names), 300)
+
+        plain = count("/hello", "web-{number}")
+        ratios = {
+            "by host name": count("/{number}/hello", "shop") / plain,
+            "by header": count("/{number}/hello", "any", "x-piko-endpoint: shop/{number}\r\n") / plain,
+            "in another case": count("/{number}/hello", "mall") / plain,
+        }
+    print(plain, ratios)
+    assert max(ratios.values()) <= 1.5
