@@ -162,7 +162,7 @@ class Postgres:
 
     PORT = 5432
 
-    def __init__(self, stage: Stage, prefix: Sequence[str]) -> None:
+    def __init__(self, stage: Stage, prefix: Sequence[str] = (), host: str = "*", port: int = PORT) -> None:
         programs = max(glob.glob("/usr/lib/postgresql/*/bin"), default="")
         if not programs:
             raise BenchError("PostgreSQL is missing: scripts/install-deps bench")
@@ -177,11 +177,20 @@ class Postgres:
             shutil.chown(shutil.copy(stage.path(source), f"{data}/{name}"), "postgres")
         Path(data, "pg_hba.conf").write_text("hostssl all all all scram-sha-256\n")
 
-        stage.start("postgres", *prefix, *as_user, f"{programs}/postgres", "-D", data, "-p", str(self.PORT),
-                    "-h", "*", "-k", "", "-c", "ssl=on", "-c", "autovacuum=off")
+        stage.start("postgres", *prefix, *as_user, f"{programs}/postgres", "-D", data, "-p", str(port),
+                    "-h", host, "-k", "", "-c", "ssl=on", "-c", "autovacuum=off")
         until(stage, "PostgreSQL", lambda: "ready to accept" in Path(stage.path("postgres.log")).read_text())
         self.query = [f"{programs}/psql", "-X", "-U", "postgres", "-Atc", "select 1"]
         self.environment = {**os.environ, "PGPASSWORD": password, "PGGSSENCMODE": "disable"}
+        self.programs = programs
+
+    def pgbench(self, port: int, *flags: str) -> str:
+        """Runs pgbench against a loopback port, and returns its report."""
+        command = [f"{self.programs}/pgbench", "-U", "postgres", "-h", HOME, "-p", str(port), *flags, "postgres"]
+        done = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise BenchError(f"pgbench: {done.stderr.strip()}")
+        return done.stdout
 
 
 def descendants(pid: int) -> list[int]:

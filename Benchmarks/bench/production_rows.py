@@ -35,6 +35,11 @@ LARGE_POOL, OUTAGE_SECONDS = 1000, 4
 ENDPOINTS_OF_TENANT = 5
 # The first message of a PostgreSQL client, which asks for TLS.
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
+PGBENCH_LIMITS = {
+    "-S -c 1": {"direct": 0.2, "ssh": 0.8},
+    "-S -c 16": {"direct": 0.3, "ssh": 0.8},
+    "-S -C": {"direct": 0.7, "ssh": 0.8},
+}
 
 
 def alternated(figures: dict[str, Figure], plan: Any, direct: Callable[[], dict[str, float]],
@@ -178,6 +183,30 @@ def small_requests(alternate: Any, fill: Any, plan: Any) -> list[Figure]:
             work = f"12-byte responses, {clients}, vs. three nginx with TLS and logs: CPU per request"
             samples = alternate(plan, stage, chains, partial(measure, connections, plan.seconds))
             figures.append(fill(Figure("production-http", work, "µs", 0.75, True), samples, cpu_per_request, "nginx"))
+    return figures
+
+
+def pgbench(plan: Any) -> list[Figure]:
+    """All processes share the cores with PostgreSQL, and no link adds delay, so this is the worst case of a tunnel."""
+    figures = []
+    with Stage() as stage:
+        production, (port,) = Production(stage, loops=1), free_ports(1)
+        database = Postgres(stage, host=HOME, port=port)
+        database.pgbench(port, "--initialize")
+        ports = {"direct": port, "ssh": ssh_chain(stage, port).port, "piko": production.tcp_chain(DATABASE, port).port}
+
+        def rate(port: int, flags: str) -> float:
+            report = database.pgbench(port, "--no-vacuum", "--time", str(plan.seconds), *flags.split())
+            return float(re.findall(r"tps = ([\d.]+)", report)[0])
+
+        for flags, limits in PGBENCH_LIMITS.items():
+            rounds = [{name: rate(port, flags) for name, port in ports.items()} for _ in range(plan.rounds)]
+            for baseline, limit in limits.items():
+                work = f"`pgbench {flags}` on loopback, vs. {baseline}: transactions"
+                figure = Figure("production-pgbench", work, "/s", limit, False)
+                figure.yardstick = statistics.median(one[baseline] for one in rounds)
+                figure.set_rounds(one["piko"] for one in rounds)
+                figures.append(figure)
     return figures
 
 
@@ -355,6 +384,7 @@ def rows(alternate: Any, fill: Any) -> dict[str, Callable[[Any], list[Figure]]]:
         "loss": beside_dump,
         "connect": partial(new_connections, alternate, fill),
         "http": partial(small_requests, alternate, fill),
+        "pgbench": pgbench,
         "sessions": session_memory,
         "recovery": recovery,
         "idle": at_rest,
