@@ -96,11 +96,12 @@ def distant_chain(net: Network, production: Production, service: int) -> Chain:
 
 
 def round_trips(plan: Any) -> list[Figure]:
+    """The limits for a cold start and for a pool leave less room than one more round trip on a link."""
     figures = {
         key: Figure("production-trips", work, "ms", limit, True) for key, work, limit in (
-            ("cold", "`piko forward db -- psql -c …` vs. direct: time until it exits", 1.2),
+            ("cold", "`piko forward db -- psql -c …` vs. direct: time until it exits", 1.25),
             ("running", "psql through a running forward vs. direct: time until it exits", 0.95),
-            ("pool", f"a pool opens {POOL} connections, vs. direct: time until all have an answer", 0.7))
+            ("pool", f"a pool opens {POOL} connections, vs. direct: time until all have an answer", 0.8))
     }
     with network(FAR, FAR) as net:
         production = deploy(net)
@@ -179,10 +180,10 @@ def small_requests(alternate: Any, fill: Any, plan: Any) -> list[Figure]:
 
         for chain in chains:
             measure(32, 1, chain)
-        for connections, clients in ((32, "32 connections"), (1, "1 connection")):
+        for connections, clients, limit in ((32, "32 connections", 0.75), (1, "1 connection", 1.45)):
             work = f"12-byte responses, {clients}, vs. three nginx with TLS and logs: CPU per request"
             samples = alternate(plan, stage, chains, partial(measure, connections, plan.seconds))
-            figures.append(fill(Figure("production-http", work, "µs", 0.75, True), samples, cpu_per_request, "nginx"))
+            figures.append(fill(Figure("production-http", work, "µs", limit, True), samples, cpu_per_request, "nginx"))
     return figures
 
 

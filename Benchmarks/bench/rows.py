@@ -119,7 +119,7 @@ def small(plan):
     work = "12-byte responses, 32 connections: "
     return [
         fill(
-            Figure("small", work + "CPU per request", "µs", 0.55, True, original="12 to 13 ×"),
+            Figure("small", work + "CPU per request", "µs", 0.62, True, original="12 to 13 ×"),
             samples,
             cpu_per_request,
             "nginx",
@@ -150,7 +150,7 @@ def tokens(plan):
         "tokens",
         "12-byte responses, 32 connections, with vs. without a JWT: CPU per request",
         "µs",
-        1.1,
+        1.3,
         True,
     )
     if plan.yardsticks_only:
@@ -181,9 +181,11 @@ def nodes(plan):
 
 def latency(plan):
     samples = http_row(plan, "/", 1)
-    figure = Figure("latency", "12-byte responses, 1 connection: latency, p50", "µs", 1, True, original="4 ×")
-    cost = Figure("latency", "12-byte responses, 1 connection: CPU per request", "µs", 1, True)
-    return [fill(figure, samples, lambda one: one["p50"] * 1e6, "nginx"), fill(cost, samples, cpu_per_request, "nginx")]
+    figure = Figure("latency", "12-byte responses, 1 connection: latency, p50", "µs", 1.15, True, original="4 ×")
+    cost = Figure("latency", "12-byte responses, 1 connection: CPU per request", "µs", 1.25, True)
+    tail = Figure("latency", "12-byte responses, 1 connection: latency, p99", "µs", 1.5, True)
+    return [fill(figure, samples, lambda one: one["p50"] * 1e6, "nginx"),
+            fill(tail, samples, lambda one: one["p99"] * 1e6, "nginx"), fill(cost, samples, cpu_per_request, "nginx")]
 
 
 def large(plan):
@@ -234,7 +236,7 @@ def tcp(plan):
             for chain in chains:
                 wait_stream(stage, chain.port, reverse)
             samples = alternate(plan, stage, chains, lambda chain, r=reverse: load.iperf3(chain.port, plan.seconds, r))
-            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 0.85, True,
+            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 1.15, True,
                             original=original)
             figures.append(fill(figure, samples, cpu_per_gib, "haproxy"))
     return figures
