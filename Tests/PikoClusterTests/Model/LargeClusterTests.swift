@@ -16,6 +16,8 @@ private final class SimulatedFleet {
     /// The nodes of each agent; none if it is offline.
     private(set) var homes: [Int: [Int]] = [:]
     private(set) var publishedDepartures = 0
+    /// Agents that left while a lost node still counted as serving them. All nodes may list the cause as unknown.
+    var unattributed: Set<Int> = []
     private var changes: [(node: Int, change: ClusterChange)] = []
 
     init(nodes: Int) {
@@ -83,11 +85,12 @@ private final class SimulatedFleet {
         guard SimulatedCluster.isConverged(cluster) else { return ["the routes differ"] }
         let living = cluster.living
         return homes.flatMap { agent, nodes in
-            let time = directories[living[0]].outage(of: "e\(agent)")?.time
+            let first = directories[living[0]].outage(of: "e\(agent)")
+            let id: String? = unattributed.contains(agent) ? first?.agent?.id : "a\(agent)"
             return living.compactMap { node -> String? in
                 let state = directories[node].status(of: "e\(agent)")?.state
                 let outage = directories[node].outage(of: "e\(agent)")
-                let knowsDeparture = state == .offline && outage?.agent?.id == "a\(agent)" && outage?.time == time
+                let knowsDeparture = state == .offline && outage?.agent?.id == id && outage?.time == first?.time
                 if nodes.isEmpty ? knowsDeparture : state == .online { return nil }
                 return "node \(node), agent \(agent): \(String(describing: state)), \(String(describing: outage))"
             }
@@ -165,6 +168,7 @@ private final class SimulatedFleet {
         for agent in 1..<size / 2 {
             fleet.connect(agent)
             fleet.disconnect(size + agent)
+            fleet.unattributed.insert(size + agent)
         }
         fleet.run(seconds: 25)
         for node in 0..<size { fleet.cluster.nodes[node].group = 0 }
