@@ -213,14 +213,17 @@ extension UpstreamSearch {
 
     private func timeLeft(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> TimeAmount {
         // A request waits at its entry node, which can try all others. But that node cannot send a streamed body again.
-        let waitsHere = !query.isFromPeer || !query.isBuffered && !hasUsedPeer
+        let waitsHere = !query.isFromPeer || !query.isBuffered && searchesForSender
         return waitsHere && query.holder == nil ? candidates.queueTimeout - progress.waited : .zero
     }
 
-    /// A peer passes a streamed request on only once. Otherwise refusals would send it along every path of the cluster.
     private func mayForward(_ query: UpstreamQuery) -> Bool {
-        !query.isFromPeer || !query.trail.isEmpty && !hasUsedPeer
+        !query.isFromPeer || !query.trail.isEmpty && searchesForSender
     }
+
+    /// A peer passes a streamed request on only once. Otherwise refusals would send it along every path of the cluster.
+    /// A retry after an agent's refusal is not passed on at all: its body has not flowed, so the sender can search.
+    private var searchesForSender: Bool { !hasUsedPeer && (!progress.isLastResort || progress.failedAgents.isEmpty) }
 
     private mutating func charge(_ time: TimeAmount) {
         progress.waited += time

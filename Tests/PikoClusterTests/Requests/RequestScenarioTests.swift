@@ -140,6 +140,17 @@ import Testing
         #expect(simulation.run() == [] && request.dials == 5)
     }
 
+    @Test func retriesDoNotSendAStreamedRequestThroughAllPeersAgain() {
+        let simulation = RequestSimulation(nodes: 10)
+        for first in [0, 2, 4, 6, 8] {
+            let agent = SimulatedAgent(at: [first, first + 1], in: simulation)
+            agent.outages = [(first == 8 ? 8_000..<16_000 : 0..<99_000, .refuses)]
+            agent.start()
+        }
+        for entry in 0..<8 { SimulatedRequest(.streamedAfterContinue, via: entry, at: 8_010, in: simulation) }
+        expectAllServed(simulation, within: 10_500)
+    }
+
     @Test func whatIsLeftOfTheQueueTimeoutCrossesHops() {
         let simulation = RequestSimulation(nodes: 2)
         let agent = SimulatedAgent(at: [0], in: simulation).start()
