@@ -39,8 +39,13 @@ final class StoredAgentIndex: Sendable {
     private static let processKind = TableKind<String>("agents", encode: { $0 }, decode: { parseProcess(in: $0) })
 
     private static func parseProcess(in json: String) -> String? {
-        guard let key = json.utf8.firstRange(of: #""agent_id":""#.utf8) else { return nil }
-        return String(decoding: json.utf8[key.upperBound...].prefix { $0 != UInt8(ascii: "\"") }, as: UTF8.self)
+        // `storedJSON` ends with this field. The generic search of the standard library takes 100 µs for a row.
+        let key = Array(#""agent_id":""#.utf8)
+        let bytes = Array(json.utf8)
+        guard let start = bytes.indices.last(where: { bytes[$0] == key[0] && bytes[$0...].starts(with: key) }) else {
+            return nil
+        }
+        return String(decoding: bytes[(start + key.count)...].prefix { $0 != key[0] }, as: UTF8.self)
     }
 
     init(_ table: NodeTable) {

@@ -67,9 +67,10 @@ struct StoredAgents: Sendable {
 
         let now = WallTime.now.rounded(.down)
         let last = table[Self.kind, row.identity]?.writtenAt.rounded(.down) ?? .epoch
+        guard isOpen || now > last + Self.minWriteInterval else { return }
         let signer = latestSigningKeyID(of: row)
         let hasNewSigner = isOpen && row.key != row.name && signer != row.signedBy
-        guard hasNewSigner || now > last + (isOpen ? Self.refreshInterval : Self.minWriteInterval) else { return }
+        guard hasNewSigner || !isOpen || now > last + Self.refreshInterval else { return }
 
         var row = row
         if !isOpen, let signer { row.signedBy = signer }
