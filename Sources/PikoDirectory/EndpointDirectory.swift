@@ -67,6 +67,8 @@ package struct EndpointDirectory: Sendable {
     package var search: MissingAgentTracker
     /// The endpoints whose status or departure has changed.
     package private(set) var journal = ChangeJournal()
+    /// The endpoints whose agents may have changed.
+    package private(set) var agentJournal = ChangeJournal()
     /// The number of listed endpoints in each state, and of those that are offline because of a revocation.
     package private(set) var stateCounts: [EndpointState: Int] = [:]
     package private(set) var revokedCount = 0
@@ -283,6 +285,7 @@ package struct EndpointDirectory: Sendable {
     /// Derives the endpoint's status. Call it after every change of the endpoint's entry, departure or nodes.
     private mutating func refreshStatus(of endpoint: String, now: WallTime) {
         guard var entry = entries[endpoint] else { return }
+        agentJournal.record(endpoint)
         var status = entry.reportedStatus(peers: peers)
 
         if entry.isServed != (status != nil) {

@@ -55,9 +55,9 @@ extension EndpointDirectory {
         for (id, summary) in local.summaries {
             var isCounter = true
             var hasOneName = true
-            for place in locations[summary.fingerprint] where contributors.contains(place.node) {
-                if place.node < localID { isCounter = false }
-                if place.name != summary.fingerprint.name { hasOneName = false }
+            for place in locations[summary.fingerprint] {
+                if place.node < localID, contributors.contains(place.node) { isCounter = false }
+                if place.name != summary.fingerprint.name, contributors.contains(place.node) { hasOneName = false }
             }
             guard hasOneName else {
                 share.uncounted += local.connected(id: id)

@@ -75,7 +75,7 @@ extension AgentListHandler {
         let index = node.agents.stored
         var names =
             endpoint.map(index.entryNames(ofEndpoint:))
-            ?? Set(areAll ? index.entryNames : index.entryNames(offlineIn: node.directory.snapshot))
+            ?? (areAll ? Set(index.entryNames) : index.entryNames(offlineIn: node.directory.snapshot))
         if !names.isEmpty { names.subtract(tunnels.map(\.identity)) }
         return node.storedAgents.rows(inEntries: names).filter { !node.tenants.isOfRemovedTenant($0) }
     }

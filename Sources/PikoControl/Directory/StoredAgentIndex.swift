@@ -30,6 +30,9 @@ final class StoredAgentIndex: Sendable {
         var byTenant: [String: Set<String>] = [:]
         var byEndpoint: [String: Set<String>] = [:]
         var byProcess: [String: Set<String>] = [:]
+        /// The entries that had no agent at this revision of `agentJournal`, or were written since.
+        var mayBeOffline: Set<String> = []
+        var revision: UInt64?
     }
 
     private let table: NodeTable
@@ -60,9 +63,22 @@ final class StoredAgentIndex: Sendable {
     func entryNames(ofProcess id: String) -> Set<String> { state.withLock { $0.byProcess[id] ?? [] } }
     var entryNames: [String] { Array(state.withLock { $0.rows }.keys) }
 
-    /// The entries for whose endpoint and name no node announces an agent.
-    func entryNames(offlineIn directory: EndpointDirectory) -> [String] {
-        state.withLock { $0.rows }.compactMap { directory.hasAgent(named: $1.name, at: $1.endpoint) ? nil : $0 }
+    /// The entries for whose endpoint and name no node announces an agent. It visits only the entries that may have
+    /// changed since the last call, and those that were offline then. Call it from one queue only.
+    func entryNames(offlineIn directory: EndpointDirectory) -> Set<String> {
+        let rows = state.withLock { state -> [(key: String, value: Row)] in
+            let changed = directory.agentJournal.changes(since: state.revision)
+            state.revision = directory.agentJournal.revision
+            var names = exchange(&state.mayBeOffline, with: [])
+            guard let changed else { return Array(state.rows) }
+
+            for endpoint in changed { names.formUnion(state.byEndpoint[endpoint] ?? []) }
+            return names.compactMap { name in state.rows[name].map { (key: name, value: $0) } }
+        }
+
+        let offline = Set(rows.compactMap { directory.hasAgent(named: $1.name, at: $1.endpoint) ? nil : $0 })
+        state.withLock { $0.mayBeOffline.formUnion(offline) }
+        return offline
     }
 
     func agent(inEntry name: String) -> FleetAgent? {
@@ -82,6 +98,7 @@ final class StoredAgentIndex: Sendable {
             state.withLock { state in
                 if let old = state.rows.removeValue(forKey: name) {
                     state.byTenant.remove(name, from: TenantID.candidateOwner(ofEndpoint: old.endpoint))
+                    state.mayBeOffline.remove(name)
                     state.byEndpoint.remove(name, from: old.endpoint)
                     if let process = old.process { state.byProcess.remove(name, from: process) }
                 }
@@ -89,6 +106,7 @@ final class StoredAgentIndex: Sendable {
                 guard let entry = table[Self.processKind, name] else { return }
                 let row = Row(entry: name, process: entry.value)
                 state.rows[name] = row
+                if state.revision != nil { state.mayBeOffline.insert(name) }
                 state.byTenant[TenantID.candidateOwner(ofEndpoint: row.endpoint), default: []].insert(name)
                 state.byEndpoint[row.endpoint, default: []].insert(name)
                 if let process = row.process { state.byProcess[process, default: []].insert(name) }

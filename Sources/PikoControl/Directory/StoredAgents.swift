@@ -129,7 +129,7 @@ struct StoredAgents: Sendable {
 
     /// The stored agents that are not connected according to gossip, and have no connected successor.
     func offlineAgents(in directory: EndpointDirectory) -> [FleetAgent] {
-        let offline = Set(index.stored.entryNames(offlineIn: directory))
+        let offline = index.stored.entryNames(offlineIn: directory)
         let parts = offline.compactMap(index.stored.agent(inEntry:))
         let ids = Set(parts.map(\.id)).filter {
             !directory.isConnected(FleetAgent(id: $0))

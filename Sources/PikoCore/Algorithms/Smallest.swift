@@ -3,7 +3,7 @@
 
 extension Sequence {
     /// The same as `sorted(by:).prefix(count)`. It sorts small batches only, so it takes about one pass.
-    public func smallest(_ count: Int, by precedes: (Element, Element) -> Bool) -> [Element] {
+    @inlinable public func smallest(_ count: Int, by precedes: (Element, Element) -> Bool) -> [Element] {
         guard count > 0 else { return [] }
 
         var first: [Element] = []
