@@ -133,6 +133,7 @@ def fleet_costs(agents: int) -> dict[str, Cost]:
     """Pages and events are measured ten times."""
     with idle_cluster(3, agents) as cluster:
         node = cluster.nodes[0]
+        connected = time.monotonic()
 
         def load_pages(load: Callable[[], list[Any]]) -> None:
             for _ in range(10):
@@ -157,6 +158,8 @@ def fleet_costs(agents: int) -> dict[str, Cost]:
             time.sleep(2)
             costs["events"] = cluster.cost(cause_events).above(costs["connected"])
 
+        # A disconnect rewrites only a row that is a minute old. That must apply to both sizes.
+        time.sleep(max(0, connected + 61 - REACTION - time.monotonic()))
         leaving = cluster.cost(leave)
         time.sleep(REACTION)
         costs["offline"] = cluster.watch(SPAN)

@@ -284,9 +284,13 @@ class ScaleCluster:
     def quiesce(self, seconds: float = 2) -> None:
         """Waits until the nodes have replicated and saved their tables: no more for so many seconds."""
 
+        def last_writes() -> list[int]:
+            """A node renames each file into its folder."""
+            return [folder.stat().st_mtime_ns for node in self.nodes for folder in node.folder.glob("state/agents")]
+
         def is_quiet() -> bool:
-            before = self.nodes[-1].disk_mib()
-            return self.watch(seconds).tcp < 2000 * len(self.nodes) and self.nodes[-1].disk_mib() == before
+            before = last_writes()
+            return self.watch(seconds).tcp < 2000 * len(self.nodes) and last_writes() == before
 
         wait_for("the tables are replicated", is_quiet, timeout=600, interval=0)
 
