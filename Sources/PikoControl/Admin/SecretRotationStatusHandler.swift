@@ -29,7 +29,9 @@ struct SecretRotationStatusHandler {
 
     /// Collects the users of old secrets from all nodes, and which peers did not respond.
     func collect(for request: AdminRequest, completion: @escaping ([SigningSecretUsage], _ silent: [String]) -> Void) {
-        lists.forwards.ask(node.otherNodes, for: request, target: { _ in "/status/secrets/local" }) { replies in
+        lists.forwards.ask(node.otherNodes, for: request) { _ in
+            "/status/secrets/local"
+        } completion: { replies in
             buildResponse(then: { completion($0.0, $0.1) }) { [node] own -> ([SigningSecretUsage], [String]) in
                 let stored = node.storedAgents.rows(excluding: []).filter { !node.tenants.isOfRemovedTenant($0) }
                 var uses = own + node.signingSecretUsages(in: stored)
