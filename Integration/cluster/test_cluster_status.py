@@ -80,7 +80,8 @@ def test_the_gossip_pages_list_nodes_and_entries(pair):
     status, state = ask(one, "/status/gossip/nodes/two")
     entries = {item["key"]: item["value"] for item in state["Entries"]}
     assert (entries["proxy_addr"], entries["admin_addr"], entries["endpoint:web"]) == (two.proxy, two.admin, "2")
-    assert state["version"] == state["Entries"][-1]["version"] and (state["id"], state["addr"]) == ("two", two.gossip)
+    # The page omits reports and the hashes of agents, which can be the newest keys.
+    assert state["version"] >= state["Entries"][-1]["version"] and (state["id"], state["addr"]) == ("two", two.gossip)
     assert set(state["Entries"][0]) == {"key", "value", "version", "internal", "deleted"}
     assert ask(one, "/status/gossip/nodes/nobody")[0] == 404
 
