@@ -127,6 +127,7 @@ def test_guides_have_short_paragraphs_and_leave_the_other_implementation_to_its_
 def test_the_summary_and_the_chart_of_the_benchmarks_match_their_tables(tmp_path: pathlib.Path) -> None:
     files = ["reference/benchmarks.md", "images/benchmarks.svg"]
     shutil.copytree(ROOT / "Benchmarks", tmp_path / "Benchmarks")
+    (tmp_path / "Integration").symlink_to(ROOT / "Integration")
     for name in files:
         (tmp_path / "docs" / name).parent.mkdir(parents=True)
     shutil.copy(ROOT / "docs" / files[0], tmp_path / "docs" / files[0])
