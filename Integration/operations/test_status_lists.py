@@ -137,6 +137,23 @@ def test_an_offline_agent_with_a_token_stays_listed_after_a_restart_of_the_node(
     assert abs(row["since"] - time.time()) < 600
 
 
+@pytest.mark.tokenless("the test makes its own tokens")
+def test_an_agent_that_restarts_with_fewer_listeners_has_one_row_on_a_page(piko):
+    def connect_agent(node, name, process):
+        fields = [bearer(token({"sub": "acme"}), "authorization"), ("x-piko-agent", process)]
+        return FakeAgent(node.upstream, name, headers=fields)
+
+    flags = ["--upstream.auth.hmac-secret-key", SECRET, "--cluster.gossip.keys", "a5" * 32]
+    one = piko.server(*flags)
+    two = piko.server(*flags, "--cluster.join", one.gossip)
+    eventually(lambda: two.ready)
+    with connect_agent(one, "web", "a1"), connect_agent(two, "db", "a1"):
+        eventually(lambda: [row["endpoint_count"] for row in fleet(one)] == [2])
+    with connect_agent(one, "web", "a2"):
+        eventually(lambda: "closed unexpectedly" in str(get(one, "/status/endpoints?search=db")))
+        eventually(lambda: [row["id"] for row in fleet(one, "limit=9")] == ["a2"])
+
+
 def test_an_endpoint_shows_the_protocol_and_bytes_of_a_session_that_is_still_open(piko):
     def endpoint(node):
         return get(node, "/status/overview")["endpoints"][0]

@@ -135,11 +135,13 @@ extension AgentListHandler {
             sum.arrivals += share.arrivals
         }
 
-        var parts = sum.candidates + sum.uncounted
-        parts += node.storedAgents.offlineAgents(in: node.directory.snapshot)
-        parts.removeAll { !$0.isOnline && node.tenants.wasRemoved($0.tenant, after: $0.since) }
         let arrivals = Set(sum.arrivals)
-        if !arrivals.isEmpty { parts.removeAll { !$0.isOnline && !arrivals.isDisjoint(with: $0.identities) } }
+        let reported = sum.uncounted.filter { !$0.isOnline }
+        let offline = node.storedAgents.offlineAgents(in: node.directory.snapshot, adding: reported).filter { part in
+            isListedAsOffline(part, silent: silent, on: node)
+                && (arrivals.isEmpty || arrivals.isDisjoint(with: part.identities))
+        }
+        let parts = sum.candidates + sum.uncounted.filter(\.isOnline) + offline
         return makeResponse(of: parts, shares: sum, silent: silent, query: query, on: node)
     }
 

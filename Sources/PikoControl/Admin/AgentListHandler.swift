@@ -94,11 +94,13 @@ struct AgentListHandler {
         parts += node.storedAgents.agents(
             matching: selection, excluding: Set(parts.flatMap(\.identities)),
             isStoredTenant: node.tenants.isInSharedTable)
-        parts.removeAll { !$0.isOnline && node.tenants.wasRemoved($0.tenant, after: $0.since) }
-        if !silent.isEmpty {
-            parts.removeAll { part in !part.isOnline && node.directory.read { $0.isConnected(part, to: silent) } }
-        }
-        return (parts, silent)
+        return (parts.filter { $0.isOnline || isListedAsOffline($0, silent: silent, on: node) }, silent)
+    }
+
+    /// An agent is not offline just because its node did not respond.
+    static func isListedAsOffline(_ part: FleetAgent, silent: [String], on node: ServerNode) -> Bool {
+        guard !node.tenants.wasRemoved(part.tenant, after: part.since) else { return false }
+        return silent.isEmpty || !node.directory.read { $0.isConnected(part, to: silent) }
     }
 
     private static func decodeAgents(in reply: PeerReply) -> [FleetAgent]? {

@@ -128,9 +128,10 @@ struct StoredAgents: Sendable {
     }
 
     /// The stored agents that are not connected according to gossip, and have no connected successor.
-    func offlineAgents(in directory: EndpointDirectory) -> [FleetAgent] {
+    /// - Parameter reported: further offline agents. Their nodes may know only some of their endpoints.
+    func offlineAgents(in directory: EndpointDirectory, adding reported: [FleetAgent]) -> [FleetAgent] {
         let offline = index.stored.entryNames(offlineIn: directory)
-        let parts = offline.compactMap(index.stored.agent(inEntry:))
+        let parts = reported + offline.compactMap(index.stored.agent(inEntry:))
         let ids = Set(parts.map(\.id)).filter {
             !directory.isConnected(FleetAgent(id: $0))
                 && index.stored.entryNames(ofProcess: $0).isSubset(of: offline)
