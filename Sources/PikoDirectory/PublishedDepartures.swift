@@ -60,8 +60,10 @@ struct PublishedDepartures: Sendable {
             return
         }
 
-        let rank = UInt64(peers.active.count { $0 < localID })
-        let delay: TimeAmount = .seconds(rank) + (outage.agent == nil ? Self.witnessTime : .zero)
+        // Later nodes wait in groups of doubling size, so that 100 nodes agree within seconds, too.
+        let rank = peers.active.count { $0 < localID }
+        let turn = UInt64(min(rank, 2 * (rank.bitWidth - rank.leadingZeroBitCount)))
+        let delay: TimeAmount = .seconds(turn) + (outage.agent == nil ? Self.witnessTime : .zero)
         let key = PendingKey(departure: outage, since: now, delay: outage.isLocal ? .zero : delay)
         pending[endpoint] = before?.departure == outage ? before : key
     }
