@@ -36,7 +36,10 @@ public struct ListQuery: Sendable {
         search = Array((query["search"] ?? "").lowercased().utf8)
         after = query["after"].flatMap { $0.isEmpty ? nil : $0 }
         guard let text = query["limit"], !text.isEmpty else { return }
-        guard let number = UInt(text) else { throw InvalidParameter("limit", expected: "a number of rows", got: text) }
+        let isNumber = text.utf8.allSatisfy { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains($0) }
+        guard let number = UInt(text) ?? (isNumber ? UInt.max : nil) else {
+            throw InvalidParameter("limit", expected: "a number of rows", got: text)
+        }
         limit = Int(clamping: number)
     }
 
