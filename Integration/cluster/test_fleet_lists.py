@@ -12,7 +12,16 @@ from urllib.parse import quote
 import pytest
 from harness.builds import release_0_3_0
 from harness.piko import binary
-from harness.scale import ADMIN, GOSSIP, NODES, UPSTREAM, ScaleCluster, request, run, wait_for
+from harness.scale import (
+    ADMIN,
+    GOSSIP,
+    NODES,
+    UPSTREAM,
+    ScaleCluster,
+    request,
+    run,
+    wait_for,
+)
 from harness.stand_ins import endpoint, subject
 
 pytestmark = [pytest.mark.namespaces, pytest.mark.timeout(600)]
