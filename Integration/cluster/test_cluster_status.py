@@ -160,6 +160,10 @@ def status(piko, node, *words):
     return ended.out
 
 
+def test_the_summary_of_a_node_without_tunnels_points_to_the_agents_of_its_peers(piko, pair):
+    assert "no agent is connected to this node; list those of the cluster" in status(piko, pair[0])
+
+
 def test_status_commands_print_the_same_yaml_as_piko_0_9(piko, pair):
     one, two = pair
     # Recorded from Piko 0.9, with the addresses replaced.

@@ -45,7 +45,8 @@ struct StatusSummaryCommand: KeyedCommand {
         let problems = (try? page(ProblemListResponse.path)).map(ProblemListResponse.init)
         // Omit the problem "No agent is connected", because the section about agents already shows that.
         let otherProblems = problems?.lines(omittingKind: "no_agents") ?? []
-        let tunnels = Self.formatAgents(agents, total: overview["tunnels"]?.text.flatMap { Int($0) } ?? 0)
+        let total = overview["tunnels"]?.text.flatMap { Int($0) } ?? 0
+        let tunnels = Self.formatAgents(agents, total: total) ?? Self.formatNoAgents(nodes: nodes)
         let impaired = Self.formatImpairedEndpoints(endpoints, counts: overview["states"])
         // Older servers do not have this page.
         let rotation = (try? page(StatusSecretsCommand.path)).flatMap {
@@ -68,10 +69,15 @@ struct StatusSummaryCommand: KeyedCommand {
         return ", up \(uptime); requests: \(integerField("requests")), errors (5xx): \(integerField("errors"))"
     }
 
-    private static func formatAgents(_ agents: YAMLNode, total: Int) -> String {
-        guard case .sequence(let tunnels) = agents.content, !tunnels.isEmpty else {
-            return "no agent is connected; start one next to a service: piko agent http my-app 3000"
+    private static func formatNoAgents(nodes: YAMLNode) -> String {
+        if case .sequence(let all) = nodes.content, all.contains(where: { Int($0.shown("upstreams")) ?? 0 > 0 }) {
+            return "no agent is connected to this node; list those of the cluster: piko server status agents"
         }
+        return "no agent is connected; start one next to a service: piko agent http my-app 3000"
+    }
+
+    private static func formatAgents(_ agents: YAMLNode, total: Int) -> String? {
+        guard case .sequence(let tunnels) = agents.content, !tunnels.isEmpty else { return nil }
         let rows = tunnels.prefix(maxTunnels).map(\.withoutDetailColumns)
         let first = YAMLNode(content: .sequence(rows)).printed(as: .table)
         let more = max(tunnels.count, total) - maxTunnels
