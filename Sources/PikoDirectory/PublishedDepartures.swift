@@ -6,7 +6,7 @@ import PikoCore
 /// The departures in gossip, where each is a key of one node.
 ///
 /// A node publishes a departure unless an active peer already publishes one that is as good. The node that had the
-/// tunnel does so at once. Every other node waits one second for each active node with a lower id, so normally it sees
+/// tunnel does so at once. Every other node waits longer, the more active nodes have a lower id, so normally it sees
 /// another node's key first. When the publisher stops or fails, the same rule picks its successor. So a departure is
 /// sent once, outlives its node, and reaches nodes that join later. Keys are paced, because routes queue behind them.
 struct PublishedDepartures: Sendable {
