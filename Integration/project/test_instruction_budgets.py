@@ -111,7 +111,7 @@ def test_a_new_connection_through_a_forward_stays_within_its_budget(piko, files)
 
 
 def test_many_path_routes_add_little_to_a_request(piko, files, tmp_path):
-    """Each request is for another route or endpoint than the one before, so a connection's cache does not help."""
+    """Each request is for another route. Its baseline hits or misses the cache of sites as it does."""
     node = piko.server()
     names = [f"{prefix}{number}" for prefix in ("shop/", "Mall/", "web-") for number in range(1200)]
     listeners = [{"endpoint_id": name, "addr": files.addr, "strip_path": "/" in name} for name in names]
@@ -135,11 +135,11 @@ def test_many_path_routes_add_little_to_a_request(piko, files, tmp_path):
         uncounted.start(PikoProcess, "agent", uncounted.looped("agent", "start", "--config.path", config))
         eventually(lambda: len(json.loads(node.ask("/status/upstream/endpoints").body)) == len(names), 300)
 
-        plain = count("/hello", "web-{number}")
+        hit, miss = count("/hello", "web-0"), count("/hello", "web-{number}")
         ratios = {
-            "by host name": count("/{number}/hello", "shop") / plain,
-            "by header": count("/{number}/hello", "any", "x-piko-endpoint: shop/{number}\r\n") / plain,
-            "in another case": count("/{number}/hello", "mall") / plain,
+            "by host name": count("/{number}/hello", "shop") / hit,
+            "by header": count("/{number}/hello", "any", "x-piko-endpoint: shop/{number}\r\n") / miss,
+            "in another case": count("/{number}/hello", "mall") / hit,
         }
-    print(plain, ratios)
+    print(hit, miss, ratios)
     assert max(ratios.values()) <= 1.5
