@@ -200,6 +200,7 @@ def pgbench(plan: Any) -> list[Figure]:
             report = database.pgbench(port, "--no-vacuum", "--time", str(plan.seconds), *flags.split())
             return float(re.findall(r"tps = ([\d.]+)", report)[0])
 
+        rate(port, "-S")  # warms the caches of PostgreSQL
         for flags, limits in PGBENCH_LIMITS.items():
             rounds = [{name: rate(port, flags) for name, port in ports.items()} for _ in range(plan.rounds)]
             for baseline, limit in limits.items():
