@@ -93,7 +93,10 @@ def test_each_integer_without_a_maximum_has_64_bits():
             assert schema.get("format") == "int64", schema
         return schema
 
-    json.loads(SPECIFICATION.read_text(), object_hook=check)
+    specification = json.loads(SPECIFICATION.read_text())
+    # The client chooses this value, and the server accepts any size. A format would imply a maximum.
+    del specification["components"]["parameters"]["limit"]
+    json.loads(json.dumps(specification), object_hook=check)
 
 
 def closed(schema: dict) -> dict:
