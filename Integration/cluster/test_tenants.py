@@ -3,6 +3,7 @@
 
 import contextlib
 import json
+import sys
 import time
 
 import pytest
@@ -45,7 +46,7 @@ def servers(piko):
 
 
 @timed(10)
-def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_each(servers, limit):
+def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_each(servers, limit, request):
     backend, begin = Backend(servers[0].node), time.monotonic()
     tokens = {name: backend.add(name) for name in NAMES}
     creation = time.monotonic() - begin
@@ -59,6 +60,9 @@ def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_ea
             pairs = zip(events.changes, events.received[1:], strict=False)
             return [change for change, event in pairs if change[1] or probe not in json.dumps(event)]
 
+        # A thread that waits for the GIL wakes at this interval. At 5 ms, 1,500 of them starve each other and miss pings.
+        request.addfinalizer(lambda usual=sys.getswitchinterval(): sys.setswitchinterval(usual))
+        sys.setswitchinterval(0.5)
         for number, name in enumerate(NAMES):
             for server in servers:
                 agents.enter_context(server.tunnel(tokens[name], name, agent=f"{number + 1:x}"))
