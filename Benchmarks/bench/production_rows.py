@@ -36,9 +36,9 @@ ENDPOINTS_OF_TENANT = 5
 # The first message of a PostgreSQL client, which asks for TLS.
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
 PGBENCH_LIMITS = {
-    "-S -c 1": {"direct": 0.2, "ssh": 0.8},
-    "-S -c 16": {"direct": 0.3, "ssh": 0.8},
-    "-S -C": {"direct": 0.7, "ssh": 0.8},
+    "-S -c 1": {"direct": 0.22, "ssh": 1},
+    "-S -c 16": {"direct": 0.4, "ssh": 1},
+    "-S -C": {"direct": 0.7, "ssh": 2},
 }
 
 

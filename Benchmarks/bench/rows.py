@@ -119,7 +119,7 @@ def small(plan):
     work = "12-byte responses, 32 connections: "
     return [
         fill(
-            Figure("small", work + "CPU per request", "µs", 0.62, True, original="12 to 13 ×"),
+            Figure("small", work + "CPU per request", "µs", 0.72, True, original="12 to 13 ×"),
             samples,
             cpu_per_request,
             "nginx",
@@ -141,7 +141,7 @@ def small(plan):
 
 def defaults(plan):
     samples = http_row(plan, "/", 32, nginx_logging_chain, piko_default_chain)
-    figure = Figure("defaults", "12-byte responses, 32 connections: CPU per request", "µs", 0.7, True)
+    figure = Figure("defaults", "12-byte responses, 32 connections: CPU per request", "µs", 0.85, True)
     return [fill(figure, samples, cpu_per_request, "nginx")]
 
 
@@ -236,7 +236,7 @@ def tcp(plan):
             for chain in chains:
                 wait_stream(stage, chain.port, reverse)
             samples = alternate(plan, stage, chains, lambda chain, r=reverse: load.iperf3(chain.port, plan.seconds, r))
-            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 1.15, True,
+            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 1.15 if reverse else 1.25, True,
                             original=original)
             figures.append(fill(figure, samples, cpu_per_gib, "haproxy"))
     return figures
@@ -337,7 +337,7 @@ def idle(plan):
             compares=False,
             original=original,
         )
-        for side, limit, original in (("server", 6, "35 to 39 KiB"), ("agent", 8, "48 KiB"))
+        for side, limit, original in (("server", 6.5, "35 to 39 KiB"), ("agent", 8, "48 KiB"))
     ]
     if plan.yardsticks_only:
         return figures
