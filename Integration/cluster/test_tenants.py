@@ -61,7 +61,8 @@ def test_500_tenants_work_on_all_nodes_at_once_and_their_agents_are_one_event_ea
             return [change for change, event in pairs if change[1] or probe not in json.dumps(event)]
 
         # A thread that waits for the GIL wakes at this interval. At 5 ms, 1,500 of them starve each other and miss pings.
-        request.addfinalizer(lambda usual=sys.getswitchinterval(): sys.setswitchinterval(usual))
+        usual = sys.getswitchinterval()
+        request.addfinalizer(lambda: sys.setswitchinterval(usual))
         sys.setswitchinterval(0.5)
         for number, name in enumerate(NAMES):
             for server in servers:
