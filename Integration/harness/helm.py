@@ -37,7 +37,8 @@ class Helm:
             file = self.directory / f"values-{number}.yaml"
             file.write_text(text)
             flags += ["-f", file]
-        env = {**os.environ, **self.env, "KUBECONFIG": "/dev/null"}
+        # Helm runs for a moment, and would spend a third of it on garbage collection.
+        env = {**os.environ, **self.env, "KUBECONFIG": "/dev/null", "GOGC": "off"}
         if cluster:
             env["HELM_KUBEAPISERVER"] = f"http://127.0.0.1:{cluster.server_port}"
             flags += ["--dry-run=server", "--disable-openapi-validation"]
@@ -58,7 +59,7 @@ class Helm:
 
 
 def objects(text: str) -> Objects:
-    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(text) if item}
+    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.load_all(text, yaml.CSafeLoader) if item}
 
 
 def nodes(items: Objects) -> dict[str, Any]:
