@@ -10,6 +10,7 @@ from .piko import ROOT
 
 # The last commit before the directory of agents.
 EARLIER = "69a3162c"
+RELEASE_0_3_0 = "e0f1efda"
 
 
 def export(commit: str, name: str) -> Path:
@@ -53,4 +54,4 @@ def without_diagnostics() -> str:
 
 def release_0_3_0() -> str:
     """The last release without kept tokens. PIKO_0_3_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_3_0") or build(export("e0f1efda", "0.3.0"))
+    return os.environ.get("PIKO_0_3_0") or build(export(RELEASE_0_3_0, "0.3.0"))

@@ -20,7 +20,7 @@ import threading
 
 import pytest
 
-from harness.builds import EARLIER
+from harness.builds import EARLIER, RELEASE_0_3_0
 from harness.guide import steps
 from harness.piko import ROOT, Piko, binary
 from harness.process import Process
@@ -426,6 +426,31 @@ def test_an_upgrade_from_an_earlier_version_keeps_what_runs(machine, commit):
     eventually(lambda: "my-app: 1" in machine.sh("piko server status upstream endpoints || true"), 30, "the agent")
     machine.sh(request)
     remove(machine, ["/etc/letsencrypt/renewal-hooks/deploy/piko"])
+
+
+@long
+def test_an_upgrade_from_0_3_0_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path):
+    shutil.copy(next(checkout_with_packages(RELEASE_0_3_0).glob(".build/dist/*.deb")), machine.root / "root/old.deb")
+    install_old = "apt-get install -y --allow-downgrades ./old.deb"
+    machine.sh(install_old)
+
+    def versions():
+        rows = machine.sh("piko server status agents -o json 2>/dev/null || true")
+        return re.findall(r'"version": ?"(.*?)"', rows)
+
+    with pebble(machine, authority, tmp_path) as directory:
+        follow_the_pages(machine, directory)
+        tunnels, new = len(versions()), run(binary(), "--version").split()[-1]
+        assert tunnels >= 2, "an agent and a device"
+        for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, "0.3.0")):
+            machine.sh(f"piko server tenant add {tenant}")
+            before = machine.processes()
+            machine.sh(install)
+            eventually(lambda before=before: not {0, *before} & set(machine.processes()), 90, "new processes")
+            eventually(lambda version=version: versions() == [version] * tunnels, 90, f"agents of {version}")
+            machine.sh("curl -fsS --cacert roots.pem https://my-app.piko.example.com/ready")
+            assert {"acme", tenant} <= set(re.findall(r"\w+", machine.sh("piko server tenant list")))
+    remove(machine)
 
 
 @long
