@@ -16,8 +16,8 @@ from harness.stand_ins import endpoint, sign, subject
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.namespaces, pytest.mark.timeout(3600)]
 
-# Leaves room within 20,000 open files.
-TUNNELS_PER_NODE = 14500
+# With 20,000 open files, a node accepts about 13,900 tunnels. The fleet must fit while one node is down.
+TUNNELS_PER_NODE = 13000
 
 
 @contextlib.contextmanager
