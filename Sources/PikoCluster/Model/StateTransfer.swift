@@ -7,7 +7,8 @@ import PikoCore
 ///
 /// It waits only for peers that it knows to have such state, so a lone node and a new cluster do not wait. The transfer
 /// may take any time while it advances, because the timeouts count from the last progress. They are short if the node
-/// has one copy of the state, and only compares it with others, or if the peers have become unreachable.
+/// has one copy of the state, and only compares it with others. Without a copy, it also waits for peers that have
+/// become unreachable: its restart makes them all discard its old routes, which stalls them if the fleet is large.
 struct StateTransfer: Sendable {
     /// How far the node has read one kind of state.
     struct Progress: Equatable, Sendable {
@@ -22,8 +23,8 @@ struct StateTransfer: Sendable {
         var isMissing: Bool { !hasCopy && (awaitsReachablePeer || awaitsUnreachablePeer) }
 
         fileprivate var timeout: TimeAmount {
-            if isMissing, awaitsReachablePeer { return StateTransfer.longTimeout }
-            return isMissing || awaitsReachablePeer ? StateTransfer.shortTimeout : .zero
+            if isMissing { return StateTransfer.longTimeout }
+            return awaitsReachablePeer ? StateTransfer.shortTimeout : .zero
         }
 
         mutating func awaitPeer(isReachable: Bool) {

@@ -91,14 +91,14 @@ import Testing
         #expect(node.table["revoked", "0"] != nil)
     }
 
-    @Test("a peer that sends nothing is awaited for 30 s, or for 5 s if it is unreachable or another peer was read")
+    @Test("a peer that sends nothing is awaited for 30 s, even if it is unreachable, or for 5 s if another was read")
     func timeouts() throws {
         var stalled = Joiner(peers: 1)
         #expect(try stalled.run(steps: 8, failing: ["0"]).suffix(2) == [.wait, .giveUp])
 
         var lost = Joiner(peers: 1)
         lost.reading.updatePeer("0", isReachable: false)
-        #expect(try lost.run(steps: 2) == [.wait, .giveUp])
+        #expect(try lost.run(steps: 8).suffix(2) == [.wait, .giveUp])
 
         var served = Joiner(peers: 2)
         served.reading.updatePeer("1", revision: TableRevision(run: 7, changes: 1, digest: 7))
