@@ -18,11 +18,11 @@ enum GossipKey {
     /// Reads what `key(of:_:)` returns; nil for another key.
     static func mark(in key: String) -> (EndpointGossipAttribute, endpoint: String)? {
         guard key.hasPrefix(markPrefix) else { return nil }
-        let rest = key.dropFirst(markPrefix.count)
-        guard let colon = rest.firstIndex(of: ":"), let mark = EndpointGossipAttribute(text: rest[..<colon]) else {
-            return nil
-        }
-        return (mark, String(rest[rest.index(after: colon)...]))
+        let rest = key.utf8.dropFirst(markPrefix.utf8.count)
+        guard let colon = rest.firstIndex(of: UInt8(ascii: ":")),
+            let mark = EndpointGossipAttribute(text: String(Substring(rest[..<colon])))
+        else { return nil }
+        return (mark, String(Substring(rest[colon...].dropFirst())))
     }
 
     /// The secret with which a node proves that it is a member, in a cluster without gossip keys. Never shown.

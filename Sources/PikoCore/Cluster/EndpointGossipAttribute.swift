@@ -32,7 +32,7 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
     case process(AgentFingerprint)
 
     /// - Parameter text: as in gossip.
-    public init?(text: some StringProtocol) {
+    public init?(text: String) {
         if text == "ill" {
             self = .unhealthy
         } else if text == "stopping" {
@@ -57,7 +57,7 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
             self = .service(health)
         } else if text.hasPrefix("withdrawn-"), let time = UInt64(text.dropFirst(10)) {
             self = .withdrawn(unixSeconds: time)
-        } else if let service = ServiceProtocol(rawValue: String(text)), ServiceProtocol.announced.contains(service) {
+        } else if let service = ServiceProtocol(rawValue: text), ServiceProtocol.announced.contains(service) {
             self = .speaks(service)
         } else {
             return nil

@@ -24,6 +24,7 @@ public enum UntrustedText {
     }
 
     /// Whether the UTF-8 text has a C0 or C1 control character, or DEL. No name that a peer sends may have one.
+    @inlinable
     public static func hasControlCharacter(_ text: some Sequence<UInt8>) -> Bool {
         var previous: UInt8 = 0
         for byte in text {
