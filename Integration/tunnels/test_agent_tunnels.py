@@ -219,6 +219,16 @@ def test_an_agent_reconnects_if_a_node_dies_while_the_agent_is_leaving_it(piko, 
 # Retrying forever
 
 
+def test_a_known_refusal_becomes_a_warning_when_the_last_tunnel_closes(piko, service):
+    with FakeCluster("a", nodes=2) as cluster:
+        agent = piko.agent("http", cluster.url, "web", service.addr)
+        session = cluster.tunnel("a")
+        cluster.refuse("a", 401, "not you")
+        assert agent.wait_line(lambda line: "not you" in line.get("error", ""))["level"] == "info"
+        session.close()
+        agent.wait_line(lambda line: "not you" in line.get("error", "") and line["level"] == "warn")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("status", [401, 404, 503])
 def test_a_connected_agent_keeps_retrying_after_any_refusal(piko, service, status):

@@ -444,7 +444,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         failures += 1
         let wait = take(event)
         guard stage == .running else { return }
-        let isNews = reported.count < Self.maxReported && reported.insert(reason).inserted
+        // A reason is reported again when no tunnel is left, because only then is it a warning.
+        let report = "\(plan.servingCount > 0) \(reason)"
+        let isNews = reported.count < Self.maxReported && reported.insert(report).inserted
         handler.tunnels(
             self,
             didMeet: UpstreamTrouble(
