@@ -139,7 +139,7 @@ struct TenantTokenLedger: Sendable {
 
         for tenant in tenants.sorted(by: { $0.id < $1.id }) {
             let tokens = tokens(of: tenant, in: context).filter { !context.isRevoked($0.id) }
-            if tokens.isEmpty { plan.uncovered[tenant.id] = "no recorded token" }
+            if tokens.isEmpty { plan.uncovered[tenant.id] = "no recorded token: issue one with `tenant add`" }
 
             for var record in tokens {
                 if record.keyID == key.id, !record.isKept {
