@@ -5,6 +5,7 @@
 
 import argparse
 import os
+import signal
 import sys
 import time
 
@@ -21,6 +22,8 @@ def main() -> int:
     parser.add_argument("--clients", type=int, default=4, help="how many clients there are at a time")
     options = parser.parse_args()
     folder = room.enter()
+    # A run in the background of a script ignores SIGINT, and so would the forwards that it starts.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     stage = Stage(folder, options.seed)
     crowd = Crowd(stage, options.clients, options.seed)
     end = time.monotonic() + options.seconds
