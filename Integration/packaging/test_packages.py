@@ -355,9 +355,6 @@ def follow_the_pages(machine, directory):
 
     The certificates are of another authority, and the admin port takes the place of the service."""
     assert machine.sh("stat -c '%U %G %a' /etc/piko") == "root piko 750\n"
-    machine.sh("systemctl start piko-server", fails=True)  # there is no configuration
-    assert "run 'piko server init' first" in machine.sh("journalctl --sync; journalctl -t piko")
-    assert machine.sh("systemctl show -p ActiveState --value piko-server") == "failed\n"
     [configure] = commands("use-cases/single-server.md", "1. Write the configuration")
     [start] = commands("use-cases/single-server.md", "2. Start the server")
     machine.sh(f"{configure}echo 'acme: {{directory: {directory}}}' >> /etc/piko/server.yaml")
@@ -407,6 +404,9 @@ def remove(machine, leaves=()):
 @long
 def test_the_deb_runs_as_the_pages_say_and_leaves_nothing_when_purged(machine, authority, tmp_path):
     machine.sh("sh dist/install.sh")
+    machine.sh("systemctl start piko-server", fails=True)  # there is no configuration
+    assert "run 'piko server init' first" in machine.sh("journalctl --sync; journalctl -t piko")
+    assert machine.sh("systemctl show -p ActiveState --value piko-server") == "failed\n"
     with pebble(machine, authority, tmp_path) as directory:
         follow_the_pages(machine, directory)
     remove(machine)
