@@ -32,6 +32,7 @@ import Testing
         func oneIn(_ count: Int) -> Bool { Int.random(in: 0..<count, using: &random) == 0 }
 
         let forward = SimulatedForward(seed: seed)
+        defer { forward.shutDown() }
         let count = seed % 20 == 0 ? 1000 : [1, 2, 10, 100].randomElement(using: &random)!
         forward.agents = oneIn(3) ? ["a", "b"] : ["a"]
         forward.serverShares = !oneIn(4)
@@ -82,6 +83,7 @@ import Testing
     func anOutageCostsAPoolAsManyDialsAsOneSession(fault: SimulatedForward.Fault, serverShares: Bool) {
         let dials = [1, 1000].map { count in
             let forward = pool(of: count) { $0.serverShares = serverShares }
+            defer { forward.shutDown() }
             let before = (dials: forward.dials, streams: forward.streams)
             forward.suffer(fault, for: .seconds(12))
             let during = forward.dials - before.dials
@@ -98,6 +100,7 @@ import Testing
 
     @Test func aPoolOpensIfTheHandshakeTakesLongerThanTheFirstTimeout() {
         let forward = pool(of: 0) { $0.handshake = .seconds(6) }
+        defer { forward.shutDown() }
         for _ in 0..<100 { forward.connect() }
         forward.advance(.seconds(12))
         #expect(forward.working.count == 99)
@@ -110,6 +113,7 @@ import Testing
     @Test(arguments: [1, 2])
     func aDialToAFrozenNodeDelaysAPoolByASecond(frozen: Int) {
         let forward = pool(of: 0) { $0.frozenDials = frozen }
+        defer { forward.shutDown() }
         let delay = TimeAmount.seconds(UInt64(frozen))
         for _ in 0..<100 { forward.connect() }
         forward.advance(delay + .milliseconds(500))
@@ -127,6 +131,7 @@ import Testing
 
     @Test func anOfflineAgentDoesNotDelayTheSessionsOfAnother() {
         let forward = pool(of: 200) { $0.agents = ["a", "b"] }
+        defer { forward.shutDown() }
         forward.suffer(.cut, for: .seconds(3))
         forward.suffer(.firstAgentOffline, for: .seconds(3))
         #expect(forward.working.map(\.id) == forward.sessions.filter { $0.listener == "b" }.map(\.id))
@@ -134,6 +139,7 @@ import Testing
 
     @Test func refusedSessionsShareOneReplacementAndOpenOnesStay() {
         let forward = pool(of: 1)
+        defer { forward.shutDown() }
         let old = forward.sessions[0].transport?.shared
         for index: UInt64 in 0..<40 { forward.after(.milliseconds(index * 20)) { forward.connect() } }
         forward.suffer(.partition, for: .seconds(2))
@@ -144,6 +150,7 @@ import Testing
     @Test(arguments: [0, 1])
     func theClientsOfAnOfflineEndpointFailQuicklyWithFewDials(earlier: Int) {
         let forward = pool(of: earlier)
+        defer { forward.shutDown() }
         for session in forward.sessions { forward.close(session) }
         for index: UInt64 in 0..<500 {
             forward.after(.milliseconds(index * 20)) {
@@ -158,6 +165,7 @@ import Testing
     @Test(arguments: [0, 1])
     func fewClientsThatGaveUpInAnOutageReachTheService(earlier: Int) {
         let forward = pool(of: earlier)
+        defer { forward.shutDown() }
         for index: UInt64 in 0..<390 {
             forward.after(.milliseconds(index * 30)) {
                 let session = forward.connect()
@@ -171,6 +179,7 @@ import Testing
 
     @Test func clientsThatSendNothingAreServedOnAHealthyPath() {
         let forward = pool(of: 0)
+        defer { forward.shutDown() }
         for _ in 0..<10 { forward.abandon(forward.connect()) }
         forward.advance(.seconds(1))
         #expect(forward.working.count == 10)
@@ -179,6 +188,7 @@ import Testing
     @Test(arguments: [true, false])
     func movesArePacedAndNotPermanent(allowsMoves: Bool) {
         let forward = pool(of: 100) { $0.allowsMoves = allowsMoves }
+        defer { forward.shutDown() }
         for session in forward.sessions { forward.beginTransfer(session) }
         #expect(forward.moves == 16)
         forward.advance(.seconds(3))
@@ -191,6 +201,7 @@ import Testing
 
     @Test func aMoveMayTakeLongerThanAResumption() {
         let forward = pool(of: 1)
+        defer { forward.shutDown() }
         forward.handshake = .seconds(8)
         forward.beginTransfer(forward.sessions[0])
         forward.advance(.seconds(10))
@@ -199,6 +210,7 @@ import Testing
 
     @Test func sessionsEndIfThePathReturnsTooLate() {
         let forward = pool(of: 100)
+        defer { forward.shutDown() }
         forward.suffer(.cut, for: .seconds(125))
         #expect(forward.sessions.count { $0.wasAborted && $0.outcomes == [.closed] } == 100)
         #expect(forward.dials < 160)

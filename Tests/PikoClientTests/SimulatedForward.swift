@@ -94,6 +94,9 @@ final class SimulatedForward {
         events[((now + max(delay, .milliseconds(1))).uptime.milliseconds + 9) / 10, default: []].append(event)
     }
 
+    /// Drops the pending events, which retain the simulation.
+    func shutDown() { events = [:] }
+
     func advance(_ time: TimeAmount) {
         let end = now + time
         while now < end {
