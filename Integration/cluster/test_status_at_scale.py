@@ -3,6 +3,7 @@
 
 import concurrent.futures
 import json
+import time
 
 import pytest
 from harness.process import PikoProcess
@@ -23,6 +24,12 @@ def endpoints(node):
 
 def traffic(nodes):
     return sum(node.metric(f"piko_gossip_{kind}_bytes_outbound_total") for node in nodes for kind in ("stream", "packet"))
+
+
+def is_quiet(nodes):
+    before = traffic(nodes)
+    time.sleep(2)
+    return traffic(nodes) - before < 50_000
 
 
 def cost(piko, names):
@@ -52,6 +59,8 @@ def cost(piko, names):
     agent.kill()
     agent.checked = True
     eventually(lambda: not any(endpoints(node) for node in nodes), 400)
+    # Departures are paced. A count that ended before the last one would depend on the speed of the machine.
+    eventually(lambda: is_quiet(nodes), 400)
     figures = sum(cpu(node.pid) for node in nodes), traffic(nodes), traffic(nodes) - before
     for node in nodes:
         node.stop()
