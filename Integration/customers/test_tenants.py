@@ -21,7 +21,7 @@ from harness.fleet import (
 from harness.ports import free_port
 from harness.tenants import Backend, of_tenant, scoped
 from harness.tokens import bearer, ec_key, key_set, token
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.client import fetch
 from peer.service import reply
 from peer.wire import Wire, connect
@@ -343,7 +343,8 @@ def test_a_node_answers_503_until_it_has_read_the_table(piko):
     eventually(lambda: any(line["msg"] == "server started" for line in second.lines()))
 
     def status(name):
-        return fetch(second.proxy, name, headers=[bearer(of_tenant(name, CLIENTS))]).status
+        # The node holds such requests during its first 10 s, which equals the client's default timeout.
+        return fetch(second.proxy, name, headers=[bearer(of_tenant(name, CLIENTS))], timeout=PATIENCE).status
 
     assert status("acme") == status("globex") == Backend(second).ask("GET", "/tenants")[0] == 503
     piko.server("--config.path", first.file, "--state-dir", first.state, "--cluster.gossip.bind-addr",

@@ -76,7 +76,8 @@ def test_a_forward_finishes_what_runs_and_exits_with_0(piko):
 
 @pytest.mark.parametrize("who", ["server", "agent"])
 def test_unfinished_requests_are_aborted_after_the_grace_period(piko, held, who):
-    node = piko.server("--grace-period", "1s")
+    # The node queues the aborted GET for another agent. The default timeout for that equals the client's.
+    node = piko.server("--grace-period", "1s", "--proxy.queue-timeout", "1s")
     agent = piko.agent("http", node, "web", held.addr, "--grace-period", "1s")
     process = node if who == "server" else agent
     with Client(node.proxy) as client:
