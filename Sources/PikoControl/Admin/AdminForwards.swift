@@ -20,12 +20,22 @@ final class AdminForwards {
         let peer: String
         let address: HostPort
         let request: AdminRequest
-        let timeout: TimeAmount
+        let timeout: Timeout
         let answer: (HTTPResponse) -> Void
         var passesCallersToken = false
 
+        var queue: Int { timeout.isShort ? 1 : 0 }
+    }
+
+    /// The time for a peer's whole answer.
+    struct Timeout {
+        var base: TimeAmount = AdminForwards.timeout
+        /// For a list, which takes longer the more tunnels the peer has.
+        var tunnels: Int = 0
+
+        var total: TimeAmount { base + .milliseconds(UInt64(clamping: min(tunnels, 80_000)) / 2) }
         /// Revocations and events have short timeouts. They must neither wait for lists nor make them fail.
-        var queue: Int { timeout < AdminForwards.timeout ? 1 : 0 }
+        var isShort: Bool { base < AdminForwards.timeout }
     }
 
     private let loop: EventLoop
@@ -33,12 +43,7 @@ final class AdminForwards {
     private var credentials: PeerCredentials
     private var exchanges: [ObjectIdentifier: HTTPClient] = [:]
 
-    /// Timeout for the whole answer.
     static let timeout: TimeAmount = .seconds(10)
-    /// The same for a list, which takes longer the more tunnels the peer has.
-    static func timeout(of peer: ClusterNode) -> TimeAmount {
-        timeout + .milliseconds(UInt64(clamping: min(peer.upstreamCount, 80_000)) / 2)
-    }
     /// Memory limit for all answers together, until they have been sent to the clients.
     private let budget = ByteBudget(bytes: min(SystemLimits.current.memory / 8, AdminQuery.maxResponse))
 
@@ -67,7 +72,7 @@ final class AdminForwards {
 
         var replies: [PeerReply] = []
         let count = peers.count
-        func get(_ page: String, from id: String, at address: String, timeout: TimeAmount) {
+        func get(_ page: String, from id: String, at address: String, timeout: Timeout) {
             let lookup = AdminRequest(page, caller: request.caller, credentials: request.credentials)
             ask(id, at: address, lookup, timeout: timeout) { answer in
                 if answer.status == 404, let fallback, page != fallback {
@@ -79,14 +84,14 @@ final class AdminForwards {
         }
 
         for peer in peers {
-            let timeout = Self.timeout(of: peer) - Self.timeout + timeout
+            let timeout = Timeout(base: timeout, tunnels: peer.upstreamCount)
             get(target(peer.id), from: peer.id, at: peer.adminAddress, timeout: timeout)
         }
     }
 
     /// Sends a request to the admin port at "host:port". Calls `answer` once, unless `end` is called before.
     func ask(
-        _ peer: String, at address: String, _ request: AdminRequest, timeout: TimeAmount,
+        _ peer: String, at address: String, _ request: AdminRequest, timeout: Timeout,
         _ answer: @escaping (HTTPResponse) -> Void
     ) {
         guard let hostPort = HostPort(address), !hostPort.host.isEmpty else {
@@ -98,7 +103,7 @@ final class AdminForwards {
 
     private func send(_ call: PeerRequest) {
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: call.address.host, port: call.address.port)
-        var page = HTTPClientRequest(url: url, target: call.request.http.target, timeout: call.timeout)
+        var page = HTTPClientRequest(url: url, target: call.request.http.target, timeout: call.timeout.total)
         page.tls = tls
         page.longest = AdminQuery.maxResponse
         let token = call.passesCallersToken ? nil : credentials.signToken(for: call.request.caller, to: call.peer)

@@ -118,7 +118,8 @@ final class AdminPort {
         case .nowhere(let reason): client.respond(.error(404, message: reason))
         case .node(let id):
             guard let peer = node.cluster.node(id) else { return client.respond(.error(404, message: "no node \(id)")) }
-            forwards.ask(id, at: peer.adminAddress, request, timeout: AdminForwards.timeout(of: peer), client.respond)
+            let timeout = AdminForwards.Timeout(tunnels: peer.upstreamCount)
+            forwards.ask(id, at: peer.adminAddress, request, timeout: timeout, client.respond)
         }
     }
 

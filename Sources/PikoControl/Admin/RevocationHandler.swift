@@ -181,7 +181,7 @@ final class RevocationHandler {
         }
 
         for other in others {
-            forwards.ask(other.id, at: other.adminAddress, lookup, timeout: Self.timeout) {
+            forwards.ask(other.id, at: other.adminAddress, lookup, timeout: .init(base: Self.timeout)) {
                 take($0.status == 200 ? AuthenticatedPrincipalTracker.LookupResult(json: $0.body) : nil)
             }
         }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The queue of requests to the admin ports of peers.
 
+import PikoCore
 import Testing
 
 @testable import PikoControl
@@ -21,5 +22,11 @@ import Testing
         let other = queue.enqueue(100, to: "healthy")
         let timeout = queue.finishRequest(to: "frozen", hasResponse: false)
         #expect(other.send == [100] && timeout.fail == Array(16..<100))
+    }
+
+    @Test func aPollForEventsDoesNotQueueWithListsAtAPeerWithManyTunnels() {
+        let poll = AdminForwards.Timeout(base: .seconds(3), tunnels: 20_000)
+        #expect(poll.isShort && poll.total == .seconds(13))
+        #expect(!AdminForwards.Timeout().isShort)
     }
 }
