@@ -27,7 +27,8 @@ def claims(text, port):
 
 
 def test_init_writes_a_private_server_and_overwrites_nothing(run, tmp_path):
-    assert "needs a copy" in run("server", "init", "a: b", "--cluster.join", "10.0.0.1,10.0.0.2").text
+    text = run("server", "init", "a: b", "--cluster.join", "10.0.0.1,10.0.0.2").text
+    assert "needs a copy" in text and "Keep the ports 8002 (admin) and 8003 (gossip, TCP and UDP) private" in text
     files = {path: path.read_text() for path in (tmp_path / "a: b").iterdir()}
     config = yaml.safe_load(files[tmp_path / "a: b/server.yaml"])
     assert config["access"] == [{"endpoints": ["*"], "allow": ["token"]}] and len(config["cluster"]["join"]) == 2

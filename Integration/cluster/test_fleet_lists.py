@@ -23,6 +23,8 @@ from harness.scale import (
     wait_for,
 )
 from harness.stand_ins import endpoint, subject
+from harness.tokens import bearer, ec_key, pem, token
+from harness.usage import eventually
 
 pytestmark = [pytest.mark.namespaces, pytest.mark.timeout(600)]
 
@@ -104,13 +106,28 @@ def test_a_peer_gets_a_token_that_only_reads_for_a_minute(tmp_path):
                 return head.decode()
 
         cluster.settle(0)
-        (token,) = re.findall(r"Bearer (\S+)", overhear())
-        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+        (signed,) = re.findall(r"Bearer (\S+)", overhear())
+        claims = json.loads(base64.urlsafe_b64decode(signed.split(".")[1] + "=="))
         assert claims["sub"] == "operator" and claims["exp"] <= time.time() + 60
-        headers = {"authorization": f"Bearer {token}"}
+        headers = {"authorization": f"Bearer {signed}"}
         assert request(ADMIN + 1, "/status/fleet", headers)[0] == 200
         assert request(ADMIN + 1, "/revoked/ann", headers, "PUT")[0] == 403
         assert request(ADMIN + 1, "/status/fleet", {"x-piko-forward": "true"})[0] == 401
+
+
+def test_a_node_that_cannot_sign_passes_on_the_callers_token_and_warns_once(piko):
+    key = ec_key()
+    flags = "--admin.auth.ecdsa-public-key", pem(key)
+    peer = piko.server(*flags)
+    node = piko.server(*flags, "--cluster.join", peer.gossip)
+    operator = [bearer(token({}, key, "ES256"))]
+
+    def page(path):
+        return json.loads(node.ask(path, operator).body)
+
+    eventually(lambda: len(page("/status/cluster/nodes")) == 2)
+    assert [page("/status/fleet")["silent"] for _ in range(2)] == [[], []]
+    assert node.log.count("admin tokens are sent to peers without TLS") == 1
 
 
 @pytest.mark.slow
