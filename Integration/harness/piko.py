@@ -155,7 +155,9 @@ class Piko:
             command = list(command)
             at = command.index("--engine.loops") + 1
             command[at] = min(int(command[at]), 4)
-        program = changeable() if "LD_PRELOAD" in (options.get("env") or {}) else binary(command[0])
+        # No test has a certificate of a public CA, and OpenSSL 3.0 is slow to parse the system's bundle.
+        options["env"] = {"SSL_CERT_FILE": "/dev/null", **(options.get("env") or {})}
+        program = changeable() if "LD_PRELOAD" in options["env"] else binary(command[0])
         process = kind([*prefix, program, *command], self.directory, f"{self.started:03}-{name}", **options)
         self.processes.append(process)
         return process
