@@ -43,10 +43,13 @@ def is_unique(elements):
 
 
 @pytest.mark.parametrize("name", SETS)
-def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, authority, name):
+@pytest.mark.parametrize("releases", [
+    pytest.param(slice(-1, None), id="latest"), pytest.param(slice(-1), id="earlier", marks=pytest.mark.slow),
+])
+def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, authority, name, releases):
     chart = f"charts/{SETS[name].get('chart', 'piko')}"
     now = helm.template(chart=ROOT / chart, values=values(name))
-    for release in SETS[name]["releases"]:
+    for release in SETS[name]["releases"][releases]:
         folder = tmp_path / release
         folder.mkdir()
         archive = subprocess.run(["git", "archive", release, chart], cwd=ROOT, capture_output=True, check=True).stdout
