@@ -11,8 +11,6 @@ NATIVE := $(if $(filter aarch64,$(shell uname -m)),arm64,amd64)
 DIST := $(CURDIR)/.build/$(NATIVE)
 PYTHON := PYTHONDONTWRITEBYTECODE= .venv/bin/python
 PYTEST := $(PYTHON) -m pytest -q Integration
-# The program that tests start.
-FAST := PIKO_BIN=$(CURDIR)/.build/tests/debug/piko
 # Whole processes mostly wait, so more tests run than there are processors.
 PARALLEL := -n 10 --dist worksteal
 # Debug information would cost half a minute to compile. The index is needed: SwiftPM looks for tests in it.
@@ -21,8 +19,8 @@ DEBUG := -debug-info-format none
 # incremental build, the other targets use that.
 # The unit tests are compiled beside ten pytest workers. With one job for each processor, they would finish last, and
 # then run on a machine that is half idle.
-WHOLE_MODULES := $(patsubst %,-Xswiftc %,-wmo -num-threads 2 -disable-batch-mode -no-emit-module-separately-wmo) \
-	--jobs $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
+WHOLE_MODULES := $(patsubst %,-Xswiftc %,-wmo -num-threads 2 -disable-batch-mode -no-emit-module-separately-wmo \
+	-Xfrontend -disable-llvm-verify) --jobs $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
 IS_INCREMENTAL := $(shell grep -sL -e -wmo .build/tests/debug.yaml)
 # A folder of its own, because SwiftPM lets only one build at a time into each.
 TESTS := --scratch-path .build/tests $(if $(IS_INCREMENTAL),,$(WHOLE_MODULES))
@@ -78,7 +76,7 @@ ifeq ($(shell find Package.swift Sources scripts/static -newer $(PIKO) 2>&1 | se
 else
 	@echo "Building and running the unoptimized program. For real use, run 'make build'."
 	$(call compile,piko)
-	@$(FAST) scripts/demo
+	@PIKO_BIN=$(CURDIR)/.build/tests/debug/piko scripts/demo
 endif
 
 # macOS has no static programs, so this one needs the libraries of Homebrew.
@@ -153,9 +151,13 @@ programs:
 	$(call compile,piko --explicit-target-dependency-import-check error)
 	$(call compile,HeadDump)
 
+# The tests start thousands of processes. With the Swift runtime linked statically, a start costs a quarter less.
 processes:
 	$(call section,whole processes)
-	$(FAST) $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL)
+	@swiftc -static-stdlib -use-ld=lld -o .build/tests/piko @.build/tests/debug/piko.product/Objects.LinkFileList \
+		-Xlinker --defsym=main=PikoApp_main -luv -lssl -lcrypto -lnghttp2 -lyaml \
+		-l_FoundationCShims -l_FoundationCollections -lswiftSynchronization
+	PIKO_BIN=$(CURDIR)/.build/tests/piko $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL)
 
 # `make changed` gives the parsers that have changed three seconds, and `make test-all` gives all of them a minute.
 FUZZ_SECONDS ?= 3
