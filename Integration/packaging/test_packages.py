@@ -351,7 +351,7 @@ def pebble(machine, certificates, directory):
 
 
 def follow_the_pages(machine, directory):
-    """Does what the pages say about a server, its first agent and a device.
+    """Does what the pages say about a server, its first agent and a device. Returns the command of a request.
 
     The certificates are of another authority, and the admin port takes the place of the service."""
     assert machine.sh("stat -c '%U %G %a' /etc/piko") == "root piko 750\n"
@@ -365,7 +365,8 @@ def follow_the_pages(machine, directory):
     machine.sh(agent.replace(" 3000 ", service))
     log = "journalctl -u piko-agent@my-app -o cat"
     eventually(lambda: "connected to server" in machine.sh(log), 60, "the agent")
-    machine.sh(request.replace("curl", "curl -fsS --cacert roots.pem").replace(".com/", ".com/ready"))
+    request = request.replace("curl", "curl -fsS --cacert roots.pem").replace(".com/", ".com/ready")
+    machine.sh(request)
     assert "my-app" in machine.sh("piko server status agents")
     key, enrol = steps("device-fleets")[:2]
     machine.sh(key + enrol.replace(":3000", ":8002").replace("connect:", "connect:\n  tls: {root_cas: roots.pem}"))
@@ -374,6 +375,7 @@ def follow_the_pages(machine, directory):
     # The device has a token of its own, and the key is as it was.
     copy = "/etc/piko/agent-device.files/connect.token_file"
     machine.sh(f"cmp device.key {copy} && grep -q '[.]' {copy}.device")
+    return request
 
 
 def follow_the_first_pages(machine, source):
@@ -439,7 +441,7 @@ def test_an_upgrade_from_0_3_0_and_its_rollback_keep_tunnels_and_state(machine, 
         return re.findall(r'"version": ?"(.*?)"', rows)
 
     with pebble(machine, authority, tmp_path) as directory:
-        follow_the_pages(machine, directory)
+        request = follow_the_pages(machine, directory)
         tunnels, new = len(versions()), run(binary(), "--version").split()[-1]
         assert tunnels >= 2, "an agent and a device"
         for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, "0.3.0")):
@@ -448,7 +450,7 @@ def test_an_upgrade_from_0_3_0_and_its_rollback_keep_tunnels_and_state(machine, 
             machine.sh(install)
             eventually(lambda before=before: not {0, *before} & set(machine.processes()), 90, "new processes")
             eventually(lambda version=version: versions() == [version] * tunnels, 90, f"agents of {version}")
-            machine.sh("curl -fsS --cacert roots.pem https://my-app.piko.example.com/ready")
+            machine.sh(request)
             assert {"acme", tenant} <= set(re.findall(r"\w+", machine.sh("piko server tenant list")))
     remove(machine)
 
