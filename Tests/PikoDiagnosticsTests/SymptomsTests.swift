@@ -65,6 +65,21 @@ import Testing
         #expect(counts == [1, 1, 0, 1, 1, 1, 0])
     }
 
+    @Test func anEntryThatWasMergedIntoAGroupEndsWithItsFault() {
+        var history = UnresolvedProblemTracker()
+        let polls: [(time: WallTime, peers: [String])] = [
+            (10, ["d"]), (15, ["d"]), (16, ["b", "c", "d"]), (17, ["d"]), (18, []),
+        ]
+        let counts = polls.map { poll -> Int in
+            var node = NodeDiagnosticFacts(id: "a", version: "1", time: poll.time)
+            node.links = poll.peers.map { .init(to: $0, port: "udp", since: 10) }
+            var list = ClusterProblemList(of: [node], now: poll.time)
+            _ = history.update(&list, now: poll.time) { _ in true }
+            return list.all.count
+        }
+        #expect(counts == [1, 1, 1, 1, 0])
+    }
+
     /// The entries after 15 s with ten responses a second, and 20 s with the given traffic.
     private static func kinds(served: UInt64, unanswered: UInt64) -> [Problem.Kind] {
         var window = RequestOutcomeWindow()

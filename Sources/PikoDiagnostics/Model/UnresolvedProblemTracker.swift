@@ -24,7 +24,8 @@ struct UnresolvedProblemTracker: Sendable {
     }
 
     private var records: [String: TrackedProblem] = [:]
-    private var lastUpdate = WallTime.epoch
+    /// The names of the previous list. A problem that was merged into another entry has not left it.
+    private var lastNames: Set<String> = []
 
     init() {}
 
@@ -42,7 +43,7 @@ struct UnresolvedProblemTracker: Sendable {
             let known = records[name].flatMap { now - $0.last < Self.pause ? $0 : nil }
             list.all[index].since = list.all[index].since ?? known?.problem.since ?? now
             var record = known ?? TrackedProblem(problem: list.all[index], first: now, last: now)
-            if record.isLogged, record.last < lastUpdate { record.isIntermittent = true }
+            if record.isLogged, !lastNames.contains(name) { record.isIntermittent = true }
             record.problem = list.all[index]
             record.last = now
             if !record.isLogged, now - record.first >= Self.settling {
@@ -51,7 +52,7 @@ struct UnresolvedProblemTracker: Sendable {
             }
             records[name] = record
         }
-        lastUpdate = now
+        lastNames = list.names
 
         for record in records.values where record.isIntermittent && now - record.last < Self.pause {
             list.keepListed(record.problem)
