@@ -17,10 +17,12 @@ PARALLEL := -n 10 --dist worksteal
 DEBUG := -debug-info-format none
 # Compiling whole modules takes 30 % less time than the first incremental build. Once `make changed` has made an
 # incremental build, the other targets use that.
+WHOLE_MODULES := $(patsubst %,-Xswiftc %,-wmo -num-threads 2 -disable-batch-mode -no-emit-module-separately-wmo)
+# LLVM's verifier checks the compiler, not our code.
+WHOLE_MODULES += -Xswiftc -Xfrontend -Xswiftc -disable-llvm-verify
 # The unit tests are compiled beside ten pytest workers. With one job for each processor, they would finish last, and
 # then run on a machine that is half idle.
-WHOLE_MODULES := $(patsubst %,-Xswiftc %,-wmo -num-threads 2 -disable-batch-mode -no-emit-module-separately-wmo \
-	-Xfrontend -disable-llvm-verify) --jobs $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
+WHOLE_MODULES += --jobs $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
 IS_INCREMENTAL := $(shell grep -sL -e -wmo .build/tests/debug.yaml)
 # A folder of its own, because SwiftPM lets only one build at a time into each.
 TESTS := --scratch-path .build/tests $(if $(IS_INCREMENTAL),,$(WHOLE_MODULES))

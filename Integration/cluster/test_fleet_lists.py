@@ -115,6 +115,8 @@ def test_a_peer_gets_a_token_that_only_reads_for_a_minute(tmp_path):
         assert request(ADMIN + 1, "/status/fleet", {"x-piko-forward": "true"})[0] == 401
 
 
+@pytest.mark.plain("the warning is about an admin port without TLS")
+@pytest.mark.tokenless("with a shared secret, the node could sign")
 def test_a_node_that_cannot_sign_passes_on_the_callers_token_and_warns_once(piko):
     key = ec_key()
     flags = "--admin.auth.ecdsa-public-key", pem(key)
