@@ -42,16 +42,16 @@ class Counted(Piko):
         for process in self.processes:
             subprocess.run(["vgdb", f"--pid={process.pid}", *words], check=True, capture_output=True, timeout=60)
 
-    def count(self, work, calls=SAMPLE):
+    def count(self, work):
         """The instructions of one call of `work`. Timers add to a sample, so the lowest of three counts."""
         self.control("instrumentation", "on")
         samples = []
         for _ in range(3):
             self.control("zero")
-            for _ in range(calls):
+            for _ in range(SAMPLE):
                 work()
             self.control("dump")
-            samples.append(sum(self.take_profile(process) for process in self.processes) // calls)
+            samples.append(sum(self.take_profile(process) for process in self.processes) // SAMPLE)
         self.control("instrumentation", "off")
         return min(samples)
 
@@ -127,7 +127,7 @@ def test_many_path_routes_add_little_to_a_request(piko, files, tmp_path):
                 client.send(head.format(number=next(numbers)).encode())
                 assert client.response().body == b"Hello World!"
 
-            return piko.count(request, 30)
+            return piko.count(request)
 
     with contextlib.ExitStack() as stack:
         uncounted = Piko(tmp_path, loops=1)
