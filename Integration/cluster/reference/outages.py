@@ -16,6 +16,9 @@ from peer.wire import Ended
 from .deployment import INGRESS
 from .network import DOMAIN
 
+# A starting node refuses admin tokens until it has its peers' revocations.
+STARTING = {"error": "tenants not read yet"}
+
 
 class Observer(Background):
     """Sets `notify.url`. Twice a second, it sends a request to `web` and reads the lists of the running nodes."""
@@ -43,10 +46,14 @@ class Observer(Background):
 
     def read(self, node):
         try:
-            entries = json.loads(node.process.ask("/status/problems").body)["problems"]
+            page = json.loads(node.process.ask("/status/problems").body)
         except (Ended, OSError):
+            page = None
+        if page in (None, STARTING):
             self.lists.pop(node.id, None)
             return
+        assert "problems" in page, page
+        entries = page["problems"]
         self.lists[node.id] = entries
         self.longest = max(self.longest, entries, key=len)
         self.critical += [entry for entry in entries if entry["level"] == "now"]
