@@ -30,6 +30,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.alone  # the failover tests limit pauses to 1 s
 def test_failover_and_key_rotation_pass_without_diagnostics(piko, monkeypatch):
     monkeypatch.setenv("PIKO_BIN", builds.without_diagnostics())
     assert piko.server().ask("/status/problems").status == 404
