@@ -147,8 +147,9 @@ def main():
             threading.Thread(target=Worker(options, number, out).run, args=(stop,)) for number in range(options.workers)
         ]
         [thread.start() for thread in threads]
-        while not stop.wait(0.2):
-            pass
+        # stop.wait() takes a lock that the signal handler needs in this same thread, so it could deadlock.
+        while not stop.is_set():
+            time.sleep(0.02)
         [thread.join(2 * TIMEOUT) for thread in threads]
 
 

@@ -190,8 +190,9 @@ def main():
     with open(options.out, "w", buffering=1) as file:
         out = Lines(file)
         streams = [Stream(options, number, stop, out) for number in range(options.streams)]
-        while not stop.wait(0.2):
-            pass
+        # stop.wait() takes a lock that the signal handler needs in this same thread, so it could deadlock.
+        while not stop.is_set():
+            time.sleep(0.02)
         deadline = time.monotonic() + LAST_EXCHANGE
         for stream in streams:
             stream.thread.join(max(0.0, deadline - time.monotonic()))
