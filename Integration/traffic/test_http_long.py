@@ -99,7 +99,7 @@ def peaks(web, done, gap=0.02):
 
 
 def flat(web, transfer, limit=24 * MEBI):
-    """The limit allows for a stream's largest window, 16 MiB on a slow path, and some buffers."""
+    """Needs an idle machine. Load lengthens the round trip, so the window grows, and its buffer can exceed `limit`."""
     transfer(4)  # warm up pools and windows
     done, failures = threading.Event(), []
 
@@ -211,7 +211,7 @@ def expected(size):
     return digest.digest()
 
 
-@pytest.mark.slow
+@pytest.mark.alone
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("direction", [download, upload])
 def test_a_large_body_passes_with_flat_memory(web, direction, version):
@@ -219,6 +219,7 @@ def test_a_large_body_passes_with_flat_memory(web, direction, version):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("direction", [download, upload])
