@@ -239,6 +239,8 @@ arm64:
 
 # An agent for ARM at a server of this machine, and the reverse. Few tests at a time, because emulation is slow.
 EMULATED := /tcp/test_tcp.py Integration/traffic/test_http_messages.py Integration/traffic/test_http_upgrades.py Integration/tls/test_tls.py
+# This test limits idle CPU time, which the emulator multiplies.
+EMULATED += -k 'not test_an_idle_connection_stays'
 emulated: arm64
 	@scripts/install-deps emulator
 	scripts/arm64/boot
