@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: MIT
 # A node that reaches no peer: what its writes report, and how it starts.
 
+import ctypes
+import pathlib
 import signal
 import socket
+import struct
 import time
 
 import pytest
@@ -12,6 +15,7 @@ from harness.ports import free_port
 from harness.tenants import Backend, of_tenant
 from harness.tokens import token
 from harness.usage import eventually
+from peer.link import Link
 
 pytestmark = [
     pytest.mark.usefixtures("own_tokens"),
@@ -33,6 +37,36 @@ def silent():
     """An address that never responds."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+def drop_packets(listener, first_port, last_port):
+    """Attaches a BPF filter that drops the packets from a range of source ports."""
+    load, at_least, above, keep_bytes, attach_filter = 0x28, 0x35, 0x25, 0x06, 26
+    steps = [(load, 0, 0, 0), (at_least, 0, 2, first_port), (above, 1, 0, last_port)]
+    steps += [(keep_bytes, 0, 0, 0), (keep_bytes, 0, 0, 1 << 20)]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    listener.setsockopt(socket.SOL_SOCKET, attach_filter, struct.pack("HP", len(steps), ctypes.addressof(code)))
+
+
+def dialing_ports(port):
+    """The source ports of the connections to `port` in the state SYN_SENT."""
+    rows = map(str.split, pathlib.Path("/proc/net/tcp").read_text().splitlines())
+    return [int(row[1][-4:], 16) for row in rows if row[2:4] == [f"0100007F:{port:04X}", "02"]]
+
+
+@pytest.mark.slow
+@timed(5)
+def test_a_node_joins_soon_although_a_load_balancer_first_picks_a_dead_node(piko, limit):
+    """The chart's join Service can still lead to a deleted pod. Retransmissions go to the same pod."""
+    first = piko.server()
+    with Link(first.gossip) as balancer:
+        drop_packets(balancer.listener, 0, 65535)
+        second = piko.server("--cluster.join", balancer.addr, wait=False)
+        port = eventually(lambda: dialing_ports(balancer.port))[0]
+        drop_packets(balancer.listener, port, port)
+        begin = time.monotonic()
+        piko.until(second, lambda: first.active == 2)
+        assert time.monotonic() - begin < limit
 
 
 def test_a_write_names_a_seed_that_times_out_and_not_one_that_refuses(piko, silent):

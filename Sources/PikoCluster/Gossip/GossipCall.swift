@@ -28,7 +28,7 @@ final class GossipCall {
     ///   - onRejected: called if the peer's answer is rejected.
     static func start(
         _ message: [UInt8], to address: String, expecting expected: GossipStream.Expected, sealing: GossipSealing?,
-        on loop: EventLoop,
+        dialTimeout: TimeAmount, on loop: EventLoop,
         onRejected: @escaping (GossipRejection) -> Void, completion: @escaping ([UInt8]?) -> Void
     ) -> GossipCall {
         let call = GossipCall(
@@ -38,7 +38,7 @@ final class GossipCall {
             loop.post { this.pending.complete(with: nil) }
             return call
         }
-        call.dialer = Dialer.dial(host: hostPort.host, port: hostPort.port, timeout: GossipStream.timeout, on: loop) {
+        call.dialer = Dialer.dial(host: hostPort.host, port: hostPort.port, timeout: dialTimeout, on: loop) {
             call.dialled($0)
         }
         return call

@@ -486,10 +486,15 @@ package final class GossipShell {
         calls.last += 1
         let number = calls.last
         let deadline = loop.now + SeedTimeoutTracker.timeout
-        if gossip.seeds.contains(target) { seedTimeouts.didDial(target, now: loop.now) }
+        let isSeed = gossip.seeds.contains(target)
+        if isSeed { seedTimeouts.didDial(target, now: loop.now) }
+
+        // A seed may be a load balancer that has picked a dead node. Only a new connection makes it pick again.
+        let dialTimeout = isSeed && !gossip.isJoined ? JoinProgress.replyTimeout : GossipStream.timeout
+        assert(dialTimeout > SeedTimeoutTracker.timeout, "an earlier failure counts as a refusal")
         calls.open[number] = GossipCall.start(
             message, to: target, expecting: expected,
-            sealing: expected != .tablePart && isPlain(target) ? nil : sealing, on: loop
+            sealing: expected != .tablePart && isPlain(target) ? nil : sealing, dialTimeout: dialTimeout, on: loop
         ) { [weak self] in
             self?.handle(.rejected($0, from: target))
         } completion: { [unowned self] reply in
