@@ -2,6 +2,8 @@
 # Chromium for the tests of pages.
 # Tests share the program, but no cookie or cache, and each has ports of its own.
 
+import os
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -27,13 +29,20 @@ class Browsers:
     def start(self, flags: list[str]) -> Any:
         from selenium import webdriver
 
+        # Chromium cancels queued requests when an address of the machine changes, as when a test starts a container.
+        folder = self.folders.mktemp("chromium")
+        library = folder / "static_network.so"
+        source = Path(__file__).with_name("static_network.c")
+        subprocess.run(["clang", "-shared", "-fPIC", source, "-o", library], check=True)
+        service = webdriver.ChromeService("/usr/bin/chromedriver", env={**os.environ, "LD_PRELOAD": str(library)})
+
         options = webdriver.ChromeOptions()
         options.binary_location = "/usr/bin/chromium"
-        for flag in [*FLAGS, f"--user-data-dir={self.folders.mktemp('chromium')}", *flags]:
+        for flag in [*FLAGS, f"--user-data-dir={folder}", *flags]:
             options.add_argument(flag)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         options.accept_insecure_certs = True  # tests make their own
-        browser = webdriver.Chrome(options, webdriver.ChromeService("/usr/bin/chromedriver"))
+        browser = webdriver.Chrome(options, service)
         browser.set_page_load_timeout(120)
         return browser
 
