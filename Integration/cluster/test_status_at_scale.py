@@ -9,7 +9,7 @@ import pytest
 from harness.process import PikoProcess
 from harness.usage import cpu, eventually
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(1200)]
 
 COMMANDS = [
     "", "agents", "agents --all", "problems", "upstream endpoints", "cluster nodes", "cluster node local",
