@@ -25,7 +25,10 @@ static void *burst(void *unused) {
     return unused;
 }
 
-int main(void) {
+int main(int count, char **arguments) {
+    void *volatile earlier = malloc(atoi(arguments[1]));
+    free(earlier);
+
     pthread_t thread;
     pthread_create(&thread, NULL, burst, NULL);
     pthread_join(thread, NULL);
@@ -36,13 +39,16 @@ int main(void) {
 
 
 @pytest.mark.linux("it needs glibc and /proc")
-def test_the_heap_of_a_worker_thread_shrinks_after_a_burst(tmp_path):
+@pytest.mark.parametrize("in_program, earlier", [(False, 1), (True, 16 << 20)], ids=["sdk", "after a large buffer"])
+def test_the_heap_of_a_worker_thread_shrinks_after_a_burst(tmp_path, in_program, earlier):
     (tmp_path / "burst.c").write_text(PROGRAM)
     shim = ROOT / "Sources/CUV"
     options = ["-ffunction-sections", "-Wl,--gc-sections", "-pthread", f"-I{shim}", f"-I{shim}/include"]
     sources = ["burst.c", shim / "system/process_linux.c"]
+    if in_program:
+        sources.append(ROOT / "scripts/static/program.c")
     subprocess.run(["cc", *options, *sources, "-o", "burst"], cwd=tmp_path, check=True)
 
-    status = subprocess.check_output([tmp_path / "burst"], text=True)
+    status = subprocess.check_output([tmp_path / "burst", str(earlier)], text=True)
     kibibytes = int(status.partition("RssAnon:")[2].split()[0])
     assert kibibytes < 4096

@@ -3,6 +3,7 @@
 // `make build` and `make dist`, with resolver.c and openssl.c.
 #define _GNU_SOURCE 1
 #include <dlfcn.h>
+#include <malloc.h>
 #include <nss.h>
 #include <signal.h>
 #include <stdint.h>
@@ -22,6 +23,15 @@ static void prepare(void) {
     sbrk(-(intptr_t)sbrk(0) & (getpagesize() - 1));
 }
 __attribute__((section(".preinit_array"), used)) static void (*const first)(void) = prepare;
+
+// When a mapped block is freed, glibc raises its trim threshold to twice that size, and never lowers it. After one
+// large download, each loop would keep up to 16 MiB that malloc_trim cannot return. Fixed thresholds turn that off.
+// This is not in the engine, because the SDK must not configure the allocator of its host.
+__attribute__((constructor)) static void pin_malloc_thresholds(void) {
+    enum { THRESHOLD = 512 * 1024 };   // above the size of every pooled buffer
+    mallopt(M_MMAP_THRESHOLD, THRESHOLD);
+    mallopt(M_TRIM_THRESHOLD, THRESHOLD);
+}
 
 // /etc/nsswitch.conf can name modules, such as `myhostname`. They need exactly the C library that they were built for,
 // so the program would abort. resolver.c asks them through another process.
