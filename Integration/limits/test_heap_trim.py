@@ -7,6 +7,7 @@ import pytest
 from harness.piko import ROOT
 
 # The small blocks fill the thread's cache, so the last one goes to a fast bin. It pins the buffers below it.
+# The burst must stay below twice the earlier buffer, which is the trim threshold that glibc would choose.
 PROGRAM = r"""
 #include <pthread.h>
 #include <stdio.h>
@@ -39,7 +40,7 @@ int main(int count, char **arguments) {
 
 
 @pytest.mark.linux("it needs glibc and /proc")
-@pytest.mark.parametrize("in_program, earlier", [(False, 1), (True, 16 << 20)], ids=["sdk", "after a large buffer"])
+@pytest.mark.parametrize("in_program, earlier", [(False, 1), (True, 16 << 20)], ids=["first", "after a large buffer"])
 def test_the_heap_of_a_worker_thread_shrinks_after_a_burst(tmp_path, in_program, earlier):
     (tmp_path / "burst.c").write_text(PROGRAM)
     shim = ROOT / "Sources/CUV"
