@@ -4,17 +4,18 @@
 // lane and the session close once, the session last; nothing is left on the loop.
 // fuzz-sources: Sources/CUV/*/*.c Tests/EngineC/tunnel_support.c Tests/EngineC/check.c
 // fuzz-libraries: uv crypto ssl nghttp2
+// fuzz-seeds: lanes.hex
 #include "session.h"
 
 #include "yamux/yamux_lanes.h"
 
-enum { STREAMS = 8, TAPS = 8, BODY = 70000 };
+enum { STREAMS = 8, TAPS = 8, BODY = 70000, DRAINS = 1000 };
 
 static struct {
     cuv_loop *loop;
     cuv_yamux *session;
     cuv_stream *streams[STREAMS];
-    int stream_count, tap_count, open_lanes;
+    int stream_count, tap_count, open_lanes, drains;
     tap *taps[TAPS];   // the first is the tunnel
     bool gone[TAPS];
     uint8_t on_read;   // what the reader does
@@ -48,7 +49,10 @@ static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_
     return count;
 }
 
-static void on_drain(void *ctx, cuv_stream *stream) { on_read(ctx, stream, NULL, 0); }
+// A tap never fills. Without a limit, one large window update would cause millions of writes.
+static void on_drain(void *ctx, cuv_stream *stream) {
+    if (game.drains++ < DRAINS) on_read(ctx, stream, NULL, 0);
+}
 
 static void on_closed(void *ctx, cuv_stream *stream, int status) {
     (void)status;
