@@ -187,19 +187,18 @@ def test_a_firewall_blocks_some_agents_from_their_services(deployment, result, b
     workload = Workload(deployment)
     for _ in range(2):
         usual = max(replicas.burst() for _ in range(3))
-        # Nodes prefer their own agents, so the forward may not use all of them.
-        used = replicas.uses().keys()
+        used = replicas.uses().keys() - replicas.bypassed()
         numbers = sorted(range(count), key=lambda number: -sum(agent == number for agent, _ in used))[:blocked]
         listeners = {listener for listener in used if listener[0] in numbers}
 
         before, slowest = replicas.timeouts(), 0
         with replicas.blocked(numbers):
-            while not listeners <= (replicas.timeouts() - before).keys():
+            while not listeners - replicas.bypassed() <= (replicas.timeouts() - before).keys():
                 slowest = max(slowest, replicas.burst())
             later = max(replicas.burst() for _ in range(3))
 
         before, repaired = replicas.uses(), time.monotonic()
-        while not listeners <= (replicas.uses() - before).keys():
+        while not listeners - replicas.bypassed() <= (replicas.uses() - before).keys():
             assert time.monotonic() - repaired < 15, "the agents get traffic again"
             replicas.burst()
         figures = {"usual": usual, "slowest": slowest, "later": later, "back_after": time.monotonic() - repaired}

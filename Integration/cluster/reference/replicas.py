@@ -72,6 +72,21 @@ class Replicas:
     def timeouts(self):
         return self.count_lines(lambda line: line["msg"] == "service not reached")
 
+    def bypassed(self):
+        """The listeners that the forward does not reach now, because its node prefers its own agents.
+
+        The forward can change its node: it gets a GoAway when all agents on its loop are unhealthy."""
+
+        def lines(daemon, message):
+            wanted = {"msg": message, "endpoint_id": DATABASE}.items()
+            return [line for line in daemon.process.lines() if wanted <= line.items()]
+
+        _, entry = max((line["ts"], node.name) for node in self.deployment.nodes for line in lines(node, "connected"))
+        remote = {
+            (number, DATABASE) for number, agent in enumerate(self.agents)
+            if all(line["node_id"] != entry for line in lines(agent, "connected to server"))}
+        return remote if len(remote) < len(self.agents) else set()
+
     def call(self, kind):
         begin, name = time.monotonic(), secrets.token_hex(8)
         if kind == "psql":
