@@ -7,7 +7,7 @@ import pytest
 from harness.piko import ROOT
 
 # The small blocks fill the thread's cache, so the last one goes to a fast bin. It pins the buffers below it.
-# The burst must stay below twice the earlier buffer, which is the trim threshold that glibc would choose.
+# Freeing `earlier` raises the default trim threshold to twice its size. A burst above that would hide the bug.
 PROGRAM = r"""
 #include <pthread.h>
 #include <stdio.h>

@@ -75,7 +75,7 @@ class Replicas:
     def bypassed(self):
         """The listeners that the forward does not reach now, because its node prefers its own agents.
 
-        The forward can change its node: it gets a GoAway when all agents on its loop are unhealthy."""
+        The forward can change its node: a node sends GoAway if only its other loops have healthy agents."""
 
         def lines(daemon, message):
             wanted = {"msg": message, "endpoint_id": DATABASE}.items()
