@@ -21,7 +21,9 @@ def section_of(row):
     """None for a row that is printed, but not on the page."""
     if row.startswith("production-"):
         return PRODUCTION
-    sections = {"wan-lanes": None, "scale": None, "defaults": DEFAULTS}
+    if row.startswith("scale"):
+        return None
+    sections = {"wan-lanes": None, "defaults": DEFAULTS}
     return sections.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 

@@ -6,6 +6,7 @@ import importlib
 import os
 import pathlib
 import re
+import runpy
 import shutil
 import socket
 import subprocess
@@ -144,6 +145,30 @@ def test_a_benchmark_run_rewrites_the_section_of_its_rows_and_no_other(tmp_path,
     page.write_text(f"\n## First\n\nMeasured last year, on one line.\n\n| old |\n{other}")
     report.write(page, "First", [], types.SimpleNamespace(rounds=3, seconds=5))
     assert "| old |" not in page.read_text() and page.read_text().endswith(other)
+
+
+@pytest.mark.parametrize("broken", [None, "production-http"])
+def test_writing_one_benchmark_row_drops_no_other_row_of_its_table(tmp_path, monkeypatch, broken):
+    monkeypatch.syspath_prepend(ROOT / "Benchmarks")
+    command = runpy.run_path(ROOT / "Benchmarks/run")["main"].__globals__
+    figure = importlib.import_module("bench.figure").Figure
+
+    def measure(name):
+        if name == broken:
+            raise command["BenchError"]("no nginx")
+        return [figure(name, name, "ms", 1, True, 1, 1)]
+
+    page = tmp_path / "benchmarks.md"
+    page.write_text("\n## On the production path\n\nMeasured last year.\n\n| production-old |\n")
+    names = ["production-http", "production-idle"]
+    command["ROWS"] = {name: lambda _, name=name: measure(name) for name in names} | {"small": None}
+    command["PAGE"] = page
+    monkeypatch.setattr(command["summary"], "write", lambda _: None)
+    monkeypatch.setattr("sys.argv", ["run", "--write", "production-idle"])
+    monkeypatch.setenv("OPENSSL_CONF", "/dev/null")  # main sets it, and this restores it
+
+    assert command["main"]() == (1 if broken else 0)
+    assert re.findall(r"production-\w+", page.read_text()) == (["production-old"] if broken else names)
 
 
 def test_the_command_line_page_matches_the_help() -> None:
