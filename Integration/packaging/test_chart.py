@@ -5,6 +5,7 @@
 import base64
 import contextlib
 import copy
+import functools
 import http.server
 import json
 import os
@@ -410,6 +411,24 @@ def test_the_load_balancer_has_plain_ports_only_with_a_warning(helm, kubernetes,
     manifest, _, notes = done.stdout.partition("MANIFEST:")[2].partition("\nNOTES:")
     assert {port["port"] for port in objects(manifest)["Service", "web-piko-lb"]["spec"]["ports"]} == ports
     assert ("port 8001 without TLS" in notes) == (8001 in ports)
+
+
+def test_the_request_in_the_notes_waits_for_its_port(helm, kubernetes, tmp_path):
+    """kube-proxy and `kubectl port-forward` open the port some time after the pod is ready."""
+    notes = helm.run("install", "web", CHART, cluster=kubernetes).stdout.partition("\nNOTES:")[2]
+    [request] = re.findall(r"^  (curl .*)", notes, re.MULTILINE)
+    (tmp_path / "client.token").write_text("token")
+    (tmp_path / "index.html").write_text("hello")
+    port = free_port()
+    command = ["sh", "-c", f"{request} -sS --connect-to ::127.0.0.1:{port}"]
+
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as curl:
+        assert b"(7)" in curl.stderr.readline()
+        handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
+        with http.server.HTTPServer(("127.0.0.1", port), handler) as service:
+            service.timeout = 20
+            service.handle_request()
+        assert curl.stdout.read() == b"hello"
 
 
 def test_an_upgrade_keeps_the_number_of_nodes_that_autoscaling_chose(helm, kubernetes):
