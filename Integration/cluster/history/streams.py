@@ -100,21 +100,32 @@ class History:
 
     def talk(self, stream: Stream, wire: Wire, out: str, back: str) -> None:
         """Sends and receives at the same time. A TCP stream ends with a half-close, a WebSocket with its last byte."""
+        was_reset = threading.Event()
 
         def send() -> None:
-            with contextlib.suppress(OSError):
+            try:
                 stream.send(out, wire.send)
                 if stream.kind == "TCP":
                     wire.shut()
+            except OSError as error:
+                # A reset that follows a clean end is EPIPE.
+                if isinstance(error, ConnectionResetError):
+                    was_reset.set()
+
+        def receive() -> Iterator[bytes]:
+            yield from raw(wire, None if stream.kind == "TCP" else stream.sizes[back])
+            # Linux reports a reset once. If a write gets the error, the read returns a clean end.
+            sender.join()
+            if wire.how == "end" and was_reset.is_set():
+                raise Ended(b"", "reset")
 
         sender = threading.Thread(target=send, daemon=True)
         sender.start()
         try:
-            self.verify(stream, back, raw(wire, None if stream.kind == "TCP" else stream.sizes[back]))
+            self.verify(stream, back, receive())
         except (Ended, OSError):
             wire.reset()
             raise
-        sender.join()
 
     @contextlib.contextmanager
     def arrival(self, number: bytes, site: str) -> Iterator[Stream]:
