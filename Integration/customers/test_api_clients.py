@@ -11,6 +11,7 @@ import sys
 
 import jsonschema_rs
 import pytest
+from harness.builds import RELEASE_0_3_0
 from harness.fleet import OPERATOR, Server
 from harness.piko import ROOT, Node
 from harness.tenants import Backend, scoped
@@ -196,9 +197,17 @@ func main() {
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-def test_a_generated_go_client_uses_the_api_and_reads_large_counters(piko, tmp_path):
+@pytest.mark.parametrize("release", [None, RELEASE_0_3_0])
+def test_a_generated_go_client_uses_the_api_and_reads_large_counters(piko, tmp_path, release):
+    specification, properties = SPECIFICATION, "withGoMod=false"
+    if release:
+        specification = tmp_path / "openapi.json"
+        show = ["git", "show", f"{release}:./openapi.json"]
+        specification.write_bytes(subprocess.check_output(show, cwd=SPECIFICATION.parent))
+        properties += "," + re.search(r"`-p (\S+)`", (ROOT / "docs/operations/upgrades.md").read_text())[1]
+
     generator = pathlib.Path(sys.executable).with_name("openapi-generator-cli")
-    options = "-g", "go", "-p", "withGoMod=false", "-i", SPECIFICATION, "-o", tmp_path / "api"
+    options = "-g", "go", "-p", properties, "-i", specification, "-o", tmp_path / "api"
     subprocess.run([generator, "generate", *options], check=True, stdout=subprocess.DEVNULL)
     # No operation returns this type, and it alone needs a module from the network.
     (tmp_path / "api/model_event.go").unlink()
