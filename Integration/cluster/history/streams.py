@@ -107,10 +107,11 @@ class History:
                 stream.send(out, wire.send)
                 if stream.kind == "TCP":
                     wire.shut()
-            except OSError as error:
-                # A reset that follows a clean end is EPIPE.
-                if isinstance(error, ConnectionResetError):
-                    was_reset.set()
+            except ConnectionResetError:
+                was_reset.set()
+            except OSError:
+                # EPIPE can follow a FIN, so it does not excuse a truncation.
+                pass
 
         def receive() -> Iterator[bytes]:
             yield from raw(wire, None if stream.kind == "TCP" else stream.sizes[back])
