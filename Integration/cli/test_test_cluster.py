@@ -130,10 +130,36 @@ def test_churn_replaces_nodes_without_a_failed_request(piko, start, service):
 def test_the_nodes_exit_when_the_command_is_killed(start):
     cluster = start("--nodes", "2")
     children = cluster.children
-    assert len(children) == 2
+    assert len(children) == 2, cluster.log
     cluster.kill()
     cluster.checked = True
     eventually(lambda: all(map(gone, children)), 15)
+
+
+# Leaves few ephemeral ports, so that one which is released early is soon chosen again. Half are in use for UDP.
+FEW_PORTS = """
+import os, pathlib, socket, subprocess, sys
+subprocess.run("ip link set lo up".split(), check=True)
+pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("40000 40255")
+for port in range(40000, 40256):
+    if port % 4 < 2:
+        taken = socket.socket(type=socket.SOCK_DGRAM)
+        taken.bind(("127.0.0.1", port))
+        os.set_inheritable(taken.detach(), True)
+os.execv(sys.argv[1], sys.argv[1:])
+"""
+
+
+@pytest.mark.linux("it makes a network namespace")
+def test_each_node_can_bind_the_ports_that_were_chosen_for_it(piko):
+    command = piko.looped("test", "cluster", "--nodes", "8", "--grace-period", "5s")
+    prefix = ["unshare", "--map-root-user", "--net", sys.executable, "-c", FEW_PORTS]
+    cluster = piko.start(Cluster, "test-cluster", command, prefix=prefix)
+
+    def outcomes():
+        return [line for line in cluster.lines() if line["msg"] in ("server started", "server failed")]
+    eventually(lambda: len(outcomes()) >= 8, 30)
+    assert sorted(line.get("error") or line["node_id"] for line in outcomes()) == [f"node-{n}" for n in range(1, 9)]
 
 
 # Commands that run the cluster as a child process and wait for it: a shell, a shell with nohup, and a terminal that

@@ -265,6 +265,18 @@ int cuv_listen_probe(const cuv_address *at, cuv_address *bound) {
     return error;
 }
 
+int cuv_listen_reserve(const cuv_address *at, cuv_address *bound, int *fd) {
+    int error;
+    *fd = bound_socket(at, false, &error);
+    if (*fd < 0) return error;
+    error = address_of(*fd, bound);
+    if (error < 0 || !CUV_TCP_SHARES_BOUND_ADDRESS) {
+        close(*fd);
+        *fd = -1;
+    }
+    return error;
+}
+
 static void on_handle_closed(uv_handle_t *handle) {
     cuv_listener *listener = handle->data;
     if (--listener->handles > 0) return;

@@ -19,11 +19,12 @@ short cuv_tcp_fd_peer_events(int fd);
 /// Whether accepted sockets have the options of their listening socket.
 enum { CUV_TCP_INHERITS_OPTIONS = CUV_LINUX };
 
-/// Whether SO_REUSEADDR lets a socket bind one address of a port whose wildcard address has a listener.
+/// Whether SO_REUSEADDR lets a socket bind one address of a port whose wildcard address has a listener, and whether it
+/// lets a socket listen on the address of another that is only bound.
 #ifdef __APPLE__
-enum { CUV_TCP_SHADOWS_WILDCARD = true };
+enum { CUV_TCP_SHADOWS_WILDCARD = true, CUV_TCP_SHARES_BOUND_ADDRESS = false };
 #else
-enum { CUV_TCP_SHADOWS_WILDCARD = false };
+enum { CUV_TCP_SHADOWS_WILDCARD = false, CUV_TCP_SHARES_BOUND_ADDRESS = true };
 #endif
 
 /// Linux sends SIGPIPE to the writing thread, and loops block it. Darwin sends it to the whole process.

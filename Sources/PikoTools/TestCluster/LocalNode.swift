@@ -10,25 +10,16 @@ import PikoRuntime
 
 /// The addresses that a node listens on, all on the loopback interface.
 struct LocalNodePorts: Sendable {
-    let proxy: SocketAddress
-    let upstream: SocketAddress
-    let admin: SocketAddress
-    let gossip: SocketAddress
+    let proxy: ReservedPort
+    let upstream: ReservedPort
+    let admin: ReservedPort
+    let gossip: ReservedPort
 
-    /// Finds ports that are currently free.
-    static func free(on loop: EventLoop) throws(EngineError) -> LocalNodePorts {
-        // Hold all four ports open at the same time, so that none is chosen twice.
-        var listeners: [Listener] = []
-        defer { for listener in listeners { listener.close() } }
-        var addresses: [SocketAddress] = []
-        for _ in 0..<4 {
-            let listener = try Listener.listen(at: SocketAddress(host: "127.0.0.1", port: 0)!, shared: false, on: loop)
-            { $0.abort() }
-            listeners.append(listener)
-            guard let address = listener.address else { throw .closed }
-            addresses.append(address)
-        }
-        return LocalNodePorts(proxy: addresses[0], upstream: addresses[1], admin: addresses[2], gossip: addresses[3])
+    init(on loop: EventLoop) throws(EngineError) {
+        proxy = try ReservedPort()
+        upstream = try ReservedPort()
+        admin = try ReservedPort()
+        gossip = try ReservedPort.alsoFreeForUDP(on: loop)
     }
 }
 
@@ -48,7 +39,7 @@ final class LocalNode {
         throws(EngineError)
     {
         self.number = number
-        ports = try LocalNodePorts.free(on: loop)
+        ports = try LocalNodePorts(on: loop)
         process = try ChildProcess.start(Self.arguments(number, ports, seeds, configuration))
     }
 
@@ -58,9 +49,9 @@ final class LocalNode {
         _ number: Int, _ ports: LocalNodePorts, _ seeds: [SocketAddress], _ configuration: TestClusterConfiguration
     ) -> [String] {
         var arguments = [
-            "server", "--cluster.node-id=\(id(number))", "--proxy.bind-addr=\(ports.proxy)",
-            "--upstream.bind-addr=\(ports.upstream)",
-            "--admin.bind-addr=\(ports.admin)", "--cluster.gossip.bind-addr=\(ports.gossip)",
+            "server", "--cluster.node-id=\(id(number))", "--proxy.bind-addr=\(ports.proxy.address)",
+            "--upstream.bind-addr=\(ports.upstream.address)",
+            "--admin.bind-addr=\(ports.admin.address)", "--cluster.gossip.bind-addr=\(ports.gossip.address)",
             "--engine.loops=\(configuration.engine.loops)", "--log.level=\(configuration.log.level.name)",
             "--log.format=\(configuration.log.format.rawValue)",
             "--grace-period=\(configuration.gracePeriod.configured)",
@@ -75,7 +66,7 @@ final class LocalNode {
     /// not been answered yet.
     func askReady(on loop: EventLoop, completion: @escaping (Bool) -> Void) {
         guard probe == nil else { return }
-        let url = ConfiguredURL(host: ports.admin.host, port: ports.admin.port)
+        let url = ConfiguredURL(host: ports.admin.address.host, port: ports.admin.address.port)
         probe = HTTPClient(HTTPClientRequest(url: url, target: "/ready", timeout: Self.timeout), on: loop) {
             [weak self] answer in
             self?.probe = nil

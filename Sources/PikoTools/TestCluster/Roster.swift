@@ -33,9 +33,9 @@ final class Roster: Sendable {
 
     private static func address(_ node: LocalNodePorts, _ port: BalancedPort) -> SocketAddress {
         switch port {
-        case .proxy: node.proxy
-        case .upstream: node.upstream
-        case .admin: node.admin
+        case .proxy: node.proxy.address
+        case .upstream: node.upstream.address
+        case .admin: node.admin.address
         }
     }
 }

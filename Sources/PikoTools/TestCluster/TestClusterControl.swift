@@ -131,16 +131,16 @@ final class TestClusterControl: EndingControl {
     }
 
     private func start(_ number: Int) {
-        let seeds = nodes.values.sorted { $0.number < $1.number }.map(\.ports.gossip)
+        let seeds = nodes.values.sorted { $0.number < $1.number }.map(\.ports.gossip.address)
         do throws(EngineError) {
             let node = try LocalNode(number, joining: seeds, configuration, on: loop)
             nodes[number] = node
             log.info("node started") {
                 $0.add("node_id", LocalNode.id(number))
                 $0.add("pid", node.process.id)
-                $0.add("proxy_addr", node.ports.proxy.description)
-                $0.add("upstream_addr", node.ports.upstream.description)
-                $0.add("admin_addr", node.ports.admin.description)
+                $0.add("proxy_addr", node.ports.proxy.address.description)
+                $0.add("upstream_addr", node.ports.upstream.address.description)
+                $0.add("admin_addr", node.ports.admin.address.description)
             }
         } catch {
             plan.ended(number, now: loop.now)
