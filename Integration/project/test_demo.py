@@ -5,12 +5,15 @@
 import json
 import os
 import re
+import runpy
 import signal
+import socket
 import subprocess
 
 import pytest
 
 from harness.piko import ROOT, binary
+from harness.ports import free_port
 from harness.usage import eventually
 
 LAST_LINE = "The server keeps running"
@@ -98,3 +101,11 @@ def test_the_printed_agent_command_exposes_your_own_service(demo, piko, service)
     agent = piko.agent("http", url, "my-app", service.addr)
     page = demo.page.replace("demo.", "my-app.")
     eventually(lambda: curl(page) == "hello", 10.0, f"an answer from {page}\n{agent.log}")
+
+
+@pytest.mark.linux("Darwin lets no listener share a reserved port")
+def test_a_port_stays_reserved_until_the_server_binds_it():
+    port_near, wanted = runpy.run_path(ROOT / "scripts/demo")["port_near"], free_port()
+    assert port_near(wanted) == wanted
+    assert port_near(wanted) != wanted, "a second demo gets the same port"
+    socket.create_server(("127.0.0.1", wanted)).close()
