@@ -10,12 +10,13 @@
 import json
 import pathlib
 import re
-import socket
 import subprocess
 import sys
 import time
 import urllib.error
 import urllib.request
+
+from harness.ports import free_port
 
 ROOT = pathlib.Path(__file__).parent.parent
 LIST = pathlib.Path(__file__).with_name("offered.txt")
@@ -112,12 +113,6 @@ def value_paths(schema, definitions):
     for name, inner in schema.get("properties", {}).items():
         yield name
         yield from (f"{name}.{path}" for path in value_paths(inner, definitions))
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
 
 
 def pages(program):
