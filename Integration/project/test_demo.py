@@ -104,7 +104,7 @@ def test_the_printed_agent_command_exposes_your_own_service(demo, piko, service)
 
 
 @pytest.mark.linux("Darwin lets no listener share a reserved port")
-def test_a_port_stays_reserved_until_the_server_binds_it():
+def test_a_selected_port_is_reserved_for_the_server():
     port_near, wanted = runpy.run_path(ROOT / "scripts/demo")["port_near"], free_port()
     assert port_near(wanted) == wanted
     assert port_near(wanted) != wanted, "a second demo gets the same port"
