@@ -26,9 +26,12 @@ cuv_listener *cuv_listen(
 /// with the free port that was selected), or returns an error. Any thread.
 int cuv_listen_probe(const cuv_address *at, cuv_address *bound);
 
-/// Like cuv_listen_probe, but for the listener of another process. The system selects the port for no other socket
-/// until the caller closes *fd. On Darwin, that would also exclude the listener, so *fd is -1. Any thread.
-int cuv_listen_reserve(const cuv_address *at, cuv_address *bound, int *fd);
+/// Binds a socket without listening, so that the system selects its port for no other TCP socket. Sets *bound and
+/// returns the descriptor, which the caller closes, or returns an error. Any thread.
+int cuv_listen_reserve(const cuv_address *at, cuv_address *bound);
+
+/// Whether a listener can bind a port while it is reserved. Any thread.
+bool cuv_listen_shares_reserved_port(void);
 
 /// Which listeners stop first when the process runs out of file descriptors: those with the highest rank.
 typedef enum cuv_rank { CUV_RANK_OPERATORS, CUV_RANK_AGENTS, CUV_RANK_CLIENTS } cuv_rank;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Listening sockets. This file watches the socket and calls accept itself, instead of libuv. So it can count refused
 // connections and does not busy-loop when file descriptors run out. It also does not depend on libuv's single spare
-// descriptor per loop, which another thread can take. Loop thread only, except cuv_listen_probe.
+// descriptor per loop, which another thread can take. Loop thread only, except cuv_listen_probe and cuv_listen_reserve.
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -265,17 +265,17 @@ int cuv_listen_probe(const cuv_address *at, cuv_address *bound) {
     return error;
 }
 
-int cuv_listen_reserve(const cuv_address *at, cuv_address *bound, int *fd) {
+int cuv_listen_reserve(const cuv_address *at, cuv_address *bound) {
     int error;
-    *fd = bound_socket(at, false, &error);
-    if (*fd < 0) return error;
-    error = address_of(*fd, bound);
-    if (error < 0 || !CUV_TCP_SHARES_BOUND_ADDRESS) {
-        close(*fd);
-        *fd = -1;
-    }
+    int fd = bound_socket(at, false, &error);
+    if (fd < 0) return error;
+    error = address_of(fd, bound);
+    if (error == 0) return fd;
+    close(fd);
     return error;
 }
+
+bool cuv_listen_shares_reserved_port(void) { return CUV_TCP_SHARES_BOUND_ADDRESS; }
 
 static void on_handle_closed(uv_handle_t *handle) {
     cuv_listener *listener = handle->data;

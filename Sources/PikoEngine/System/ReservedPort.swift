@@ -1,22 +1,27 @@
 // SPDX-License-Identifier: MIT
-// A free loopback port for a child process. A socket stays bound to it without listening, so Linux selects it for no
-// other TCP socket, while the child can still listen there. On Darwin, the port is only known to have been free.
+// A free loopback port for a child process. A socket stays bound to it without listening, so the system selects it for
+// no other TCP socket. On Linux, the child can still listen there.
 
 internal import CUV
 
 /// The reservation lasts as long as this value.
 package struct ReservedPort: Sendable {
     package let address: SocketAddress
-    private let socket: OpenFile?
+    private var socket: OpenFile?
 
     package init() throws(EngineError) {
         var any = SocketAddress(host: "127.0.0.1", port: 0)!.raw
         var bound = cuv_address()
-        var descriptor: Int32 = -1
-        try EngineError.check(cuv_listen_reserve(&any, &bound, &descriptor))
+        let descriptor = cuv_listen_reserve(&any, &bound)
+        try EngineError.check(descriptor)
 
         address = SocketAddress(bound)
-        socket = descriptor < 0 ? nil : OpenFile(owning: descriptor)
+        socket = OpenFile(owning: descriptor)
+    }
+
+    /// Lets the child listen. On Darwin this ends the reservation, so reserve all of the child's ports first.
+    package mutating func allowListener() {
+        if !cuv_listen_shares_reserved_port() { socket = nil }
     }
 
     /// Reserves a TCP port whose number is also free for UDP at the moment.

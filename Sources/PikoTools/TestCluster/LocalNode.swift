@@ -10,16 +10,21 @@ import PikoRuntime
 
 /// The addresses that a node listens on, all on the loopback interface.
 struct LocalNodePorts: Sendable {
-    let proxy: ReservedPort
-    let upstream: ReservedPort
-    let admin: ReservedPort
-    let gossip: ReservedPort
+    private(set) var proxy: ReservedPort
+    private(set) var upstream: ReservedPort
+    private(set) var admin: ReservedPort
+    private(set) var gossip: ReservedPort
 
     init(on loop: EventLoop) throws(EngineError) {
         proxy = try ReservedPort()
         upstream = try ReservedPort()
         admin = try ReservedPort()
         gossip = try ReservedPort.alsoFreeForUDP(on: loop)
+
+        proxy.allowListener()
+        upstream.allowListener()
+        admin.allowListener()
+        gossip.allowListener()
     }
 }
 
