@@ -136,7 +136,7 @@ def test_the_nodes_exit_when_the_command_is_killed(start):
     eventually(lambda: all(map(gone, children)), 15)
 
 
-# Leaves few ephemeral ports, so that one which is released early is soon chosen again. Half are in use for UDP.
+# Narrows the ephemeral range to provoke collisions. Half of the odd ports and half of the even ones are bound for UDP.
 FEW_PORTS = """
 import os, pathlib, socket, subprocess, sys
 subprocess.run("ip link set lo up".split(), check=True)

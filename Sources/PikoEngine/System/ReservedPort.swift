@@ -4,7 +4,8 @@
 
 internal import CUV
 
-/// The reservation lasts as long as this value.
+/// The reservation lasts as long as this value. Those of `Listener.probe` do not suffice here: a process keeps only
+/// the latest few, and they are meant for its own listeners.
 package struct ReservedPort: Sendable {
     package let address: SocketAddress
     private var socket: OpenFile?
