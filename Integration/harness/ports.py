@@ -1,18 +1,21 @@
 # SPDX-License-Identifier: MIT
-# Free ports without a race: below the kernel's ephemeral range, each held by a lock file for as long as this
-# process lives, so that parallel workers and other runs on the machine never get the same one.
-# (Piko binds its ports with SO_REUSEPORT, so two processes could otherwise share a port unnoticed.)
+# Ports for every listener of the tests: outside the kernel's ephemeral range, and reserved by lock files for as long as
+# this process lives, so that parallel workers and other runs on the machine never get the same one.
+# An ephemeral port is unsafe: Piko keeps dialling a closed listener, and would reach the next test that gets its port.
+# Piko also binds its ports with SO_REUSEPORT, so two processes could share a port unnoticed.
 
 import fcntl
-import itertools
 import os
 import pathlib
 import socket
+import threading
 
 LOCKS = pathlib.Path("/tmp/piko-integration-ports")
-FIRST, LAST = 12000, 32000
-held = []
-order = itertools.cycle(range(FIRST, LAST))
+BLOCK_SIZE = 50  # ports for each lock file, which takes a descriptor
+# The recorded messages of Piko 0.9 advertise ports in the gap.
+BLOCKS = [*range(12000, 28000, BLOCK_SIZE), *range(28200, 32750, BLOCK_SIZE)]
+unused: list[int] = []
+unused_lock = threading.Lock()
 
 
 def free_on(family, host, port):
@@ -24,18 +27,26 @@ def free_on(family, host, port):
     return True
 
 
-def free_port():
-    """A port that is free on IPv4 and IPv6, reserved until this process exits."""
+def reserve_block() -> range:
+    """Locks a block that no process holds, this one included, and returns its ports."""
     LOCKS.mkdir(exist_ok=True, mode=0o777)
-    for port in itertools.islice(order, LAST - FIRST):
-        handle = os.open(LOCKS / str(port), os.O_CREAT | os.O_RDWR, 0o666)
+    for first in BLOCKS:
+        handle = os.open(LOCKS / str(first), os.O_CREAT | os.O_RDWR, 0o666)
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             os.close(handle)
             continue
-        if free_on(socket.AF_INET, "0.0.0.0", port) and free_on(socket.AF_INET6, "::", port):
-            held.append(handle)
-            return port
-        os.close(handle)
-    raise RuntimeError("no free port")
+        return range(first, first + BLOCK_SIZE)
+    raise RuntimeError("no free port: is another test run in progress?")
+
+
+def free_port():
+    """A port that is free on IPv4 and IPv6, reserved until this process exits."""
+    with unused_lock:
+        while True:
+            if not unused:
+                unused.extend(reserve_block())
+            port = unused.pop(0)
+            if free_on(socket.AF_INET, "0.0.0.0", port) and free_on(socket.AF_INET6, "::", port):
+                return port
