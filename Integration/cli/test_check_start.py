@@ -28,7 +28,7 @@ def public(addr: str, protocol: str = "tcp") -> dict[str, str]:
 def test_a_server_that_cannot_start_fails_the_check(run, file, service):
     port = free_port()
     with socket.socket(type=socket.SOCK_DGRAM) as udp:
-        udp.bind(("127.0.0.1", 0))
+        udp.bind(("127.0.0.1", free_port()))
         for settings, error in [
             ({"ports": [public(local(port))] * 2}, "ports[1].addr: expected an address that ports[0].addr does not"),
             ({"ports": [public(f":{port}")], "admin": {"bind_addr": local(port)}}, "that admin.bind_addr does not use"),

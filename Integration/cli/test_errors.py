@@ -8,6 +8,7 @@ import socket
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from harness.ports import free_port
 from harness.tokens import pem
 
 SERVER = [
@@ -230,7 +231,7 @@ def test_an_error_is_one_printable_line_even_for_control_characters(run):
 
 
 def test_the_error_names_a_port_that_is_in_use(run):
-    with socket.create_server(("127.0.0.1", 0)) as taken:
+    with socket.create_server(("127.0.0.1", free_port())) as taken:
         port = taken.getsockname()[1]
         ended = run("forward", f"127.0.0.1:{port}", "e")
         assert ended.code == 1 and f'"error":"cannot listen at 127.0.0.1:{port}: address already in use"' in ended.err

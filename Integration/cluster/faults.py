@@ -61,7 +61,7 @@ class Chat:
             def log_message(self, *_: object) -> None:
                 pass
 
-        self.server = http.server.ThreadingHTTPServer(("0.0.0.0", 0), Handler)
+        self.server = http.server.ThreadingHTTPServer(("0.0.0.0", free_port()), Handler)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
     @property
@@ -173,7 +173,7 @@ def behind_agents(site: Site) -> Iterator[Fault]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     identity = Authority(site.directory).identity()
     context.load_cert_chain(identity.cert, identity.key)
-    hidden = site.ends.enter_context(socket.create_server(("127.0.0.1", 0)))
+    hidden = site.ends.enter_context(socket.create_server(("127.0.0.1", free_port())))
 
     def greet() -> None:
         while True:

@@ -7,6 +7,7 @@ import contextlib
 import socket
 import threading
 
+from harness.ports import free_port
 from peer.tls import TLSSocket
 from peer.wire import Wire, address, connect
 
@@ -20,7 +21,7 @@ class Gate:
 
     def __init__(self):
         self.context = None
-        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.addr = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.behind = None
         self.speaks = True

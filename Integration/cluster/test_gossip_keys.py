@@ -31,7 +31,7 @@ class Relay(Background):
         self.packets = []
         self.other = ("127.0.0.1", 9)
         self.front = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self.front.bind(("127.0.0.1", 0))
+        self.front.bind(("127.0.0.1", free_port()))
         self.front.settimeout(0.2)
         self.addr = "127.0.0.1:%d" % self.front.getsockname()[1]
 

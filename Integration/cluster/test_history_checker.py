@@ -5,6 +5,7 @@ import socket
 import threading
 
 import pytest
+from harness.ports import free_port
 from peer.wire import Ended, Wire, readable
 
 from .history.streams import History, Stream
@@ -31,7 +32,7 @@ def test_only_a_clean_end_is_a_violation_if_the_sender_notices_first(end, violat
     history = History("")
     stream = Stream(1, "TCP", "office", seconds=0.5, sizes={"up": 100, "down": 100})
     with (
-        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_server(("127.0.0.1", free_port())) as listener,
         WritesFirst(socket.create_connection(listener.getsockname(), 10)) as client,
     ):
         end(Wire(listener.accept()[0]))

@@ -35,7 +35,7 @@ def isolation(server):
 @pytest.fixture
 def silent():
     """An address that never responds."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_server(("127.0.0.1", free_port())) as listener:
         yield f"127.0.0.1:{listener.getsockname()[1]}"
 
 

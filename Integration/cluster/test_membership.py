@@ -148,7 +148,7 @@ def test_without_abort_if_join_fails_a_node_keeps_running_and_joins_later(piko):
 def test_the_error_names_a_gossip_port_that_is_in_use(piko, three):
     for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
         with socket.socket(socket.AF_INET, kind) as taken:
-            taken.bind(("127.0.0.1", 0))
+            taken.bind(("127.0.0.1", free_port()))
             place = f"127.0.0.1:{taken.getsockname()[1]}"
             if kind == socket.SOCK_STREAM:
                 taken.listen()
@@ -188,9 +188,9 @@ def inodes(node, table):
 class Peer:
     """A scripted gossip peer that uses another MessagePack library."""
 
-    def __init__(self, name, port=0):
+    def __init__(self, name):
         self.udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self.udp.bind(("127.0.0.1", port))
+        self.udp.bind(("127.0.0.1", free_port()))
         self.udp.settimeout(10)
         self.name = name
         self.addr = f"127.0.0.1:{self.udp.getsockname()[1]}"
@@ -254,7 +254,7 @@ def recorded(name, peer):
 
 def test_recorded_piko_0_9_messages_can_join_query_and_leave(piko):
     node = start(piko, "node-a")
-    with Peer("node-b", free_port()) as peer:
+    with Peer("node-b") as peer:
         _, (header, delta) = peer.ask(node, recorded("join request accepted by the Go node", peer))
         assert header == {"node_id": "node-a", "addr": node.gossip}
         own = next(item for item in delta if item["id"] == "node-a")
@@ -290,7 +290,7 @@ def test_recorded_piko_0_9_messages_can_join_query_and_leave(piko):
 
 def test_recorded_piko_0_9_replies_are_understood(piko):
     """A node joins a peer that replies with recorded messages of Piko 0.9."""
-    with Peer("node-a", free_port()) as peer, socket.create_server(address(peer.addr)) as listener:
+    with Peer("node-a") as peer, socket.create_server(address(peer.addr)) as listener:
         listener.settimeout(10)
         node = start(piko, "node-b", "--cluster.join", peer.addr, wait=False)
         connection, _ = listener.accept()
@@ -325,7 +325,7 @@ def test_a_node_with_rules_names_the_nodes_that_do_not_check_them(piko, tmp_path
     rules.write_text('access: [{endpoints: ["*"], allow: [everyone]}]\n')
     node = start(piko, "strict", "--config.path", rules)
     start(piko, "also-strict", "--config.path", rules, "--cluster.join", node.gossip)
-    with Peer("node-b", free_port()) as original, Peer("first") as first:
+    with Peer("node-b") as original, Peer("first") as first:
         original.ask(node, recorded("join request accepted by the Go node", original))
         keys = {"proxy_addr": "127.0.0.1:1", "admin_addr": "127.0.0.1:2", "_internal:member": "x"}
         entries = [

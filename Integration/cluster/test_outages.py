@@ -116,7 +116,7 @@ def distant(port):
                 copy(self.request, behind, 0.05)
                 back.join()
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
+    with socketserver.ThreadingTCPServer(("127.0.0.1", free_port()), Relay) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             yield server.server_address[1]

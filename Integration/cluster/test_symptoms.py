@@ -191,7 +191,10 @@ def test_an_agent_reports_that_its_service_resets_requests(piko):
 def test_an_agent_reports_dropped_syns_although_its_clients_leave_first(piko):
     node = piko.server()
     # Linux drops SYNs while the accept queue is full.
-    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+    with (
+        socket.create_server(("127.0.0.1", free_port()), backlog=0) as full,
+        socket.create_connection(full.getsockname()),
+    ):
         piko.agent("http", node, "web", f"127.0.0.1:{full.getsockname()[1]}")
 
         def impatient():

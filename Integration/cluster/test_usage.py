@@ -94,7 +94,7 @@ def test_a_session_that_moves_to_its_own_connection_counts_once(piko, tmp_path):
 @pytest.mark.slow
 def test_udp_sessions_count_once_while_they_are_open(piko, tmp_path):
     with socket.socket(type=socket.SOCK_DGRAM) as service, socket.socket(type=socket.SOCK_DGRAM) as client:
-        service.bind(("127.0.0.1", 0))
+        service.bind(("127.0.0.1", free_port()))
         service.settimeout(10), client.settimeout(10)
         numbers = [free_port() for _ in range(3)]
         ports = [{"addr": f"127.0.0.1:{port}", "endpoint_id": "game", "protocol": "udp"} for port in numbers[:2]]

@@ -151,7 +151,7 @@ def test_a_line_that_cannot_be_written_is_counted(piko, database):
 def test_a_udp_client_is_logged_with_its_name(piko):
     node, port = piko.server(*AUTH), free_port()
     with socket.socket(type=socket.SOCK_DGRAM) as service, socket.socket(type=socket.SOCK_DGRAM) as client:
-        service.bind(("127.0.0.1", 0))
+        service.bind(("127.0.0.1", free_port()))
         listener = {"endpoint_id": "game", "addr": f"127.0.0.1:{service.getsockname()[1]}", "protocol": "udp"}
         customer = Customer(piko, node.upstream_url, [listener]).start(node)
         command = ["forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", node.proxy_url, *AS_ANN]

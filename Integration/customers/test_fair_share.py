@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 from harness.fleet import OLD, OPERATOR, reload
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.tenants import Backend
 from harness.tokens import SECRET, bearer, token
@@ -178,7 +179,7 @@ def test_with_limits_of_2000_a_tenant_that_tries_twice_as_much_causes_no_error_f
         (tmp_path / f"{name}.yaml").write_text(json.dumps({"connect": connect, "listeners": listeners}))
         return piko.start(PikoProcess, "agent", ["agent", "start", "--config.path", tmp_path / f"{name}.yaml"])
 
-    with socket.create_server(("127.0.0.1", 0), backlog=4096) as hanging, contextlib.ExitStack() as stack:
+    with socket.create_server(("127.0.0.1", free_port()), backlog=4096) as hanging, contextlib.ExitStack() as stack:
         agents = [start("quiet", "early", 1, service.addr)]
         eventually(lambda: "quiet-early0" in tunnels(node))
         noisy = start("noisy", "api", 4000, f"127.0.0.1:{hanging.getsockname()[1]}")

@@ -150,7 +150,7 @@ def test_disable_ends_udp_clients(piko):
     file.write_text(json.dumps({"ports": [{"addr": f"127.0.0.1:{port}", "endpoint_id": name, "protocol": "udp"}]}))
     node = piko.server("--config.path", file)
     with socket.socket(type=socket.SOCK_DGRAM) as service, socket.socket(type=socket.SOCK_DGRAM) as client:
-        service.bind(("127.0.0.1", 0))
+        service.bind(("127.0.0.1", free_port()))
         service.settimeout(0.3)
         listener = {"endpoint_id": name, "addr": f"127.0.0.1:{service.getsockname()[1]}", "protocol": "udp"}
         customer = Customer(piko, node.upstream_url, [listener]).start(node)

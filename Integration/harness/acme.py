@@ -117,7 +117,7 @@ class Front:
             def log_message(self, *_):
                 pass
 
-        self.server = http.server.ThreadingHTTPServer((pebble[0], 0), Handler)
+        self.server = http.server.ThreadingHTTPServer((pebble[0], free_port()), Handler)
         self.server.daemon_threads = True
         self.port = self.server.server_address[1]
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from .ports import free_port
+
 WINDOW = (1200, 900)
 FLAGS = [
     "--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu",
@@ -34,7 +36,8 @@ class Browsers:
         library = folder / "static_network.so"
         source = Path(__file__).with_name("static_network.c")
         subprocess.run(["clang", "-shared", "-fPIC", source, "-o", library], check=True)
-        service = webdriver.ChromeService("/usr/bin/chromedriver", env={**os.environ, "LD_PRELOAD": str(library)})
+        env = {**os.environ, "LD_PRELOAD": str(library)}
+        service = webdriver.ChromeService("/usr/bin/chromedriver", port=free_port(), env=env)
 
         options = webdriver.ChromeOptions()
         options.binary_location = "/usr/bin/chromium"

@@ -12,6 +12,8 @@ from urllib.parse import parse_qs, urlsplit
 
 from harness.certificates import Authority
 
+from .ports import free_port
+
 NAMESPACE = "shop"
 SERVICES = f"/api/v1/namespaces/{NAMESPACE}/services"
 EVENTS = f"/api/v1/namespaces/{NAMESPACE}/events"
@@ -117,7 +119,7 @@ class API(ThreadingHTTPServer):
     daemon_threads = True
 
     def __init__(self, directory: pathlib.Path, authority: Authority, hosts: dict[str, str]) -> None:
-        super().__init__(("127.0.0.1", 0), Requests)
+        super().__init__(("127.0.0.1", free_port()), Requests)
         self.account = directory / "account"
         self.account.mkdir()
         for name, text in {

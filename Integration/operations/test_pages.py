@@ -441,7 +441,7 @@ def test_messages_of_a_websocket_are_a_list_that_grows(piko, browser, tmp_path):
         for text in socket:
             socket.send(json.dumps({"echo": text, "token": "s3cret"}))
 
-    with serve(answer, "127.0.0.1", 0) as server:
+    with serve(answer, "127.0.0.1", free_port()) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         page = inspect(piko, browser, f"127.0.0.1:{server.socket.getsockname()[1]}")
         with connect(f"ws://{page.node.proxy}/chat", additional_headers={"x-piko-endpoint": "web"}) as socket:

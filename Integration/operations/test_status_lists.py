@@ -9,6 +9,7 @@ import threading
 import time
 
 import pytest
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.tokens import SECRET, bearer, token
 from harness.usage import eventually
@@ -102,7 +103,7 @@ def test_the_status_command_reads_more_values_than_a_configuration_may_have(piko
         def do_GET(self):
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
-    with http.server.HTTPServer(("127.0.0.1", 0), Admin) as admin:
+    with http.server.HTTPServer(("127.0.0.1", free_port()), Admin) as admin:
         threading.Thread(target=admin.handle_request, daemon=True).start()
         url = f"http://127.0.0.1:{admin.server_port}"
         done = piko.run("server", "status", "upstream", "endpoints", "--server.url", url, "-o", "json", timeout=60)

@@ -255,7 +255,7 @@ def test_a_closed_client_of_piko_0_9_holds_an_agent_only_until_its_bytes_are_del
     payload = random.Random(size).randbytes(size)
     with socket.socket() as database:
         database.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        database.bind(("127.0.0.1", 0))
+        database.bind(("127.0.0.1", free_port()))
         database.listen()
         database.settimeout(10)
         entry, last = piko.servers(nodes)

@@ -128,7 +128,7 @@ class API(http.server.BaseHTTPRequestHandler):
 @pytest.fixture
 def kubernetes():
     """A cluster without piko, as far as Helm looks."""
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), API)
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), API)
     server.objects = {"/api/v1/namespaces/kube-system": {"kind": "Namespace", "apiVersion": "v1", "metadata": {}}}
     threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
     yield server

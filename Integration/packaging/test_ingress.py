@@ -98,7 +98,7 @@ def site():
         for message in connection:
             connection.send(message)
 
-    with serve(echo, "127.0.0.1", 0, process_request=page) as server:
+    with serve(echo, "127.0.0.1", free_port(), process_request=page) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield "127.0.0.1:%d" % server.socket.getsockname()[1]
@@ -219,7 +219,8 @@ def test_nginx_passes_grpc_streams_and_their_status(piko, authority, tmp_path):
 
     handler = grpc.method_handlers_generic_handler("test", {"repeat": grpc.stream_stream_rpc_method_handler(repeat)})
     service = grpc.server(concurrent.futures.ThreadPoolExecutor(2), [handler])
-    addr = f"127.0.0.1:{service.add_insecure_port('127.0.0.1:0')}"
+    addr = f"127.0.0.1:{free_port()}"
+    service.add_insecure_port(addr)
     service.start()
     node, port = piko.server("--proxy.trusted-proxies", "127.0.0.1"), free_port()
     ingress = nginx(tmp_path, port, authority.identity("DNS:web.localhost"), node)

@@ -13,6 +13,7 @@ import yaml
 from harness.certificates import Authority
 from harness.helm import AGENTS, CHART, Helm, agent_check, nodes, objects, server_check
 from harness.piko import ROOT, binary
+from harness.ports import free_port
 
 pytestmark = [
     pytest.mark.plain("the page has its own certificates"),
@@ -50,7 +51,7 @@ def test_the_program_accepts_the_values(
     values = [VALUES[base], SECRET, *(VALUES[name] for name in names)]
     # `--config.check` contacts the provider: here a port that is reserved and refuses connections.
     with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
+        closed.bind(("127.0.0.1", free_port()))
         provider = f"127.0.0.1:{closed.getsockname()[1]}"
         items = helm.template(values=[text.replace("accounts.google.com", provider) for text in values])
         done = server_check(items, authority.identity(), tmp_path)

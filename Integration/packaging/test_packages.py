@@ -23,6 +23,7 @@ import pytest
 from harness.builds import EARLIER, RELEASE_0_3_0
 from harness.guide import steps
 from harness.piko import ROOT, Piko, binary
+from harness.ports import free_port
 from harness.process import Process
 from harness.usage import eventually
 from peer.client import fetch
@@ -65,7 +66,7 @@ def web():
 
     def serve(directory):
         handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=directory)
-        servers.append(http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler))
+        servers.append(http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), handler))
         threading.Thread(target=servers[-1].serve_forever).start()
         return f"http://127.0.0.1:{servers[-1].server_port}"
 

@@ -6,6 +6,8 @@ import itertools
 import socket
 import threading
 
+from harness.ports import free_port
+
 from .wire import address, spell
 
 
@@ -15,7 +17,7 @@ class FakeBalancer:
     def __init__(self, *addrs, port=0):
         self.addrs = itertools.cycle(addrs)
         self.count = len(addrs)
-        self.listener = socket.create_server(("127.0.0.1", port))
+        self.listener = socket.create_server(("127.0.0.1", port or free_port()))
         self.addr = spell(*self.listener.getsockname())
         self.sockets = [self.listener]
         threading.Thread(target=self.accept, daemon=True).start()

@@ -12,6 +12,7 @@ import time
 from urllib.parse import parse_qs, quote, unquote, urlencode, urlsplit
 
 import jwt
+from harness.ports import free_port
 
 from . import http1
 from .client import Client
@@ -50,7 +51,7 @@ class Provider:
             def log_message(self, *_):
                 pass
 
-        self.server = http.server.ThreadingHTTPServer((host, 0), Handler)
+        self.server = http.server.ThreadingHTTPServer((host, free_port()), Handler)
         if context:
             self.server.socket = context.wrap_socket(self.server.socket, True, do_handshake_on_connect=False)
         self.server.daemon_threads = True

@@ -6,6 +6,8 @@ import queue
 import socket
 import threading
 
+from harness.ports import free_port
+
 from . import http1
 from .wire import Ended, Wire, spell
 from .websocket import WebSocket
@@ -24,7 +26,7 @@ class FakeServer:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self.listener = socket.socket(family)
         self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self.listener.bind((host, 0))
+        self.listener.bind((host, free_port()))
         self.listener.listen(64)
         self.addr = spell(*self.listener.getsockname()[:2])
         self.url = f"http://{self.addr}"

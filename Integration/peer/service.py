@@ -7,6 +7,8 @@ import queue
 import socket
 import threading
 
+from harness.ports import free_port
+
 from . import http1
 from .wire import Ended, Wire, spell
 
@@ -129,7 +131,7 @@ class Service(Script):
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self.listener = socket.socket(family)
         self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self.listener.bind((host, port))
+        self.listener.bind((host, port or free_port()))
         self.listener.listen(backlog)
         self.addr = spell(*self.listener.getsockname()[:2])
         self.port = self.listener.getsockname()[1]

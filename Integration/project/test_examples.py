@@ -180,7 +180,7 @@ def test_the_grpc_example_calls_grpcio(tmp_path, piko, node):
     program = build("GRPC", "GRPC")
     service = grpc.server(futures.ThreadPoolExecutor(4))
     service.add_generic_rpc_handlers([Echo()])
-    port = service.add_insecure_port("127.0.0.1:0")
+    port = service.add_insecure_port(f"127.0.0.1:{free_port()}")
     service.start()
     try:
         piko.agent("http", node, "my-grpc", port, "--upstream-protocol", "h2c")

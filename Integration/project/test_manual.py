@@ -16,6 +16,7 @@ import types
 import pytest
 from harness.certificates import Authority
 from harness.piko import ROOT, binary
+from harness.ports import free_port
 
 pytestmark = [
     pytest.mark.plain("the pages have their own certificates"),
@@ -107,7 +108,7 @@ def test_the_program_accepts_the_yaml_block(block: str, tmp_path: pathlib.Path, 
     secrets = {variable: os.urandom(32).hex() for variable in re.findall(r"\$\{?([A-Z_]+)", text)}
     # `--config.check` contacts identity providers. They become a port that is reserved here and refuses connections.
     with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
+        closed.bind(("127.0.0.1", free_port()))
         url = f"https://127.0.0.1:{closed.getsockname()[1]}"
         text = re.sub(r"\b((?:issuer|endpoint|directory): \"?)https://[\w.-]+", rf"\g<1>{url}", text)
         (tmp_path / "piko.yaml").write_text(text)

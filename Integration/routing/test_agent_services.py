@@ -122,7 +122,7 @@ def test_the_agents_port_reports_readiness(piko, service):
 
 def test_an_agent_runs_when_its_own_port_is_in_use(piko, service):
     node = piko.server()
-    with socket.create_server(("127.0.0.1", 0)) as taken:
+    with socket.create_server(("127.0.0.1", free_port())) as taken:
         place = f"127.0.0.1:{taken.getsockname()[1]}"
         agent = piko.agent("http", node, "web", service.addr, "--server.enabled", "--server.bind-addr", place)
         assert fetch(node.proxy, "web").status == 200

@@ -61,7 +61,7 @@ def test_an_ill_service_gets_no_requests_until_it_is_well_again(piko: Piko) -> N
 def refusing() -> Iterator[str]:
     """The address of a port that refuses connections."""
     with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
+        taken.bind(("127.0.0.1", free_port()))
         yield f"127.0.0.1:{taken.getsockname()[1]}"
 
 
@@ -188,7 +188,7 @@ def grpc_service(check: Callable[[bytes, grpc.ServicerContext], bytes] | None) -
     server = grpc.server(futures.ThreadPoolExecutor(2))
     methods = {"Check": grpc.unary_unary_rpc_method_handler(check)} if check else {}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)])
-    port = server.add_insecure_port("127.0.0.1:0")
+    port = server.add_insecure_port(f"127.0.0.1:{free_port()}")
     server.start()
     try:
         yield port

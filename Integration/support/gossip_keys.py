@@ -10,6 +10,7 @@ import msgpack
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from harness.ports import free_port
 from peer.wire import address
 
 OLD, NEW = "0b" * 32, "5kQXLwKZ3Yh0mRk0bq9c8T4sE2nVxJ7uG1dPzOaYfWs="
@@ -49,7 +50,7 @@ class Sealer:
         self.life = secrets.token_bytes(16)
         self.stamp = 1 << 40
         self.udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self.udp.bind(("127.0.0.1", 0))
+        self.udp.bind(("127.0.0.1", free_port()))
         self.udp.settimeout(10)
         self.addr = f"127.0.0.1:{self.udp.getsockname()[1]}"
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from harness.piko import Node, Piko
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import PATIENCE
 from peer.wire import readable
@@ -17,7 +18,7 @@ from peer.wire import readable
 
 def udp() -> socket.socket:
     made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    made.bind(("127.0.0.1", 0))
+    made.bind(("127.0.0.1", free_port()))
     made.settimeout(10)
     return made
 

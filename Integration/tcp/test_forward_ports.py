@@ -118,7 +118,7 @@ def test_a_reload_moves_the_clients_of_a_udp_port_to_its_new_endpoint(piko: Piko
 
     with udp() as old, udp() as new, udp() as client:
         for name, service in (("old", old), ("new", new)):
-            service.bind(("127.0.0.1", 0))
+            service.bind(("127.0.0.1", free_port()))
             piko.agent("udp", node, name, f"127.0.0.1:{service.getsockname()[1]}")
         lead("old")
         words = ["forward", "start", "--config.path", path, "--connect.url", node.proxy_url, *piko.dialling]

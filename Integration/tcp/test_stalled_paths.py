@@ -10,6 +10,7 @@ import threading
 import time
 
 import pytest
+from harness.ports import free_port
 from harness.usage import eventually
 from peer.link import Link
 from peer.service import Service
@@ -63,7 +64,11 @@ def test_a_client_that_only_listens_gets_its_notification_after_a_stall(piko):
 
 def test_a_new_session_dials_again_if_the_ingress_chose_a_frozen_node(piko):
     node = piko.server("--grace-period", "1s")
-    with Service(echo, raw=True) as service, Link(node.proxy) as link, socket.create_server(("127.0.0.1", 0)) as frozen:
+    with (
+        Service(echo, raw=True) as service,
+        Link(node.proxy) as link,
+        socket.create_server(("127.0.0.1", free_port())) as frozen,
+    ):
         first = session(piko, node, link, service)
         first.send(b"x")
         assert first.read_exact(1) == b"x"
@@ -150,7 +155,7 @@ def pause_of(sender, receiver, pattern):
 )
 def test_a_dead_node_behind_an_ingress_is_detected_whatever_the_traffic(piko, idle, rate, limit):
     node = piko.server("--grace-period", "1s")
-    with socket.create_server(("127.0.0.1", 0)) as service, Link(node.proxy, rate) as link:
+    with socket.create_server(("127.0.0.1", free_port())) as service, Link(node.proxy, rate) as link:
         service.settimeout(30)
         piko.agent("tcp", node, "db", f"127.0.0.1:{service.getsockname()[1]}", "--grace-period", "1s")
         forward = piko.forward(f"http://{link.addr}", "db", "--grace-period", "1s")

@@ -22,6 +22,7 @@ os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "false"
 import grpc  # noqa: E402
 
 from cluster.scene import Scene
+from harness.ports import free_port
 from harness.usage import eventually
 from peer.client import fetch
 from peer.http2 import HTTP2Service
@@ -252,10 +253,10 @@ def calls(authority):
     server = grpc.server(futures.ThreadPoolExecutor(20), options=PINGS)
     handler = Calls()
     server.add_generic_rpc_handlers([handler])
-    handler.port = server.add_insecure_port("127.0.0.1:0")
+    handler.port = server.add_insecure_port(f"127.0.0.1:{free_port()}")
     identity = authority.identity()
     pair = tuple(pathlib.Path(path).read_bytes() for path in (identity.key, identity.cert))
-    handler.secure_port = server.add_secure_port("localhost:0", grpc.ssl_server_credentials([pair]))
+    handler.secure_port = server.add_secure_port(f"localhost:{free_port()}", grpc.ssl_server_credentials([pair]))
     server.start()
     yield handler
     handler.cancelled.set()

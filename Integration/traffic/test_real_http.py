@@ -15,6 +15,7 @@ from websockets.asyncio.client import connect
 from websockets.asyncio.server import serve
 
 from harness.piko import Piko
+from harness.ports import free_port
 from harness.real import Nginx
 from peer.client import Client
 
@@ -255,7 +256,7 @@ async def talk(connection, number):
 @pytest.mark.parametrize("kind", ["http", "tcp"])
 def test_websockets_library_at_both_ends(piko, kind):
     async def run():
-        async with serve(echo, "127.0.0.1", 0, max_size=None) as server:
+        async with serve(echo, "127.0.0.1", free_port(), max_size=None) as server:
             port = server.sockets[0].getsockname()[1]
             node = piko.server()  # not on another thread: a child process dies with the thread that started it
             piko.agent(kind, node, "ws", f"127.0.0.1:{port}")
@@ -271,7 +272,7 @@ def test_websockets_close_codes_pass(piko, kind):
         await socket.close(4001, "reason")
 
     async def run():
-        async with serve(leave, "127.0.0.1", 0) as server:
+        async with serve(leave, "127.0.0.1", free_port()) as server:
             port = server.sockets[0].getsockname()[1]
             node = piko.server()  # not on another thread: a child process dies with the thread that started it
             piko.agent(kind, node, "ws", f"127.0.0.1:{port}")

@@ -8,6 +8,7 @@ import threading
 import time
 
 import pytest
+from harness.ports import free_port
 from peer.client import Client
 from peer.service import Service
 from peer.wire import Wire, connect
@@ -34,7 +35,7 @@ class Pieces(http.server.BaseHTTPRequestHandler):
 
 @pytest.fixture
 def pieces():
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Pieces) as server:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), Pieces) as server:
         server.daemon_threads = True
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield f"127.0.0.1:{server.server_address[1]}"

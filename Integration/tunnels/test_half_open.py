@@ -15,6 +15,7 @@ import pytest
 
 from cluster.place import run
 from harness.attacked import KIBI, MEBI, Scene
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.real import Nginx
 from harness.usage import descriptors, eventually
@@ -34,7 +35,7 @@ class Late:
         self.asked = 0
         self.loop = asyncio.new_event_loop()
         self.gate = asyncio.Event()
-        server = self.loop.run_until_complete(asyncio.start_server(self.serve, host, 0, backlog=1024))
+        server = self.loop.run_until_complete(asyncio.start_server(self.serve, host, free_port(), backlog=1024))
         self.addr = f"{host}:{server.sockets[0].getsockname()[1]}"
         self.thread = threading.Thread(target=self.loop.run_forever)
         self.thread.start()

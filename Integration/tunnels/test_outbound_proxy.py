@@ -12,6 +12,7 @@ import pytest
 
 from harness.certificates import Armour
 from harness.piko import Piko
+from harness.ports import free_port
 from harness.proxies import PASSWORD, USER, Microsocks, Squid, Tinyproxy
 from harness.tokens import Issuer, key_set, rsa_key
 from harness.usage import eventually
@@ -69,7 +70,7 @@ def talks(forward, text=b"through the proxy"):
 @pytest.fixture
 def echo():
     """A service that echoes what it receives."""
-    listener = socket.create_server(("127.0.0.1", 0))
+    listener = socket.create_server(("127.0.0.1", free_port()))
 
     def serve(connection):
         with connection, contextlib.suppress(ConnectionError):  # a stopping agent resets its connections
@@ -293,7 +294,7 @@ class FakeProxy:
         self.answer, self.slowly, self.close_after = answer, slowly, close
         self.heads = []
         self.open = []
-        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.addr = "127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self.run, daemon=True).start()
 

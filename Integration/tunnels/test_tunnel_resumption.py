@@ -125,7 +125,7 @@ def grpc_echo():
     method = grpc.stream_stream_rpc_method_handler(lambda messages, _: iter(messages))
     handler = grpc.method_handlers_generic_handler("test", {"echo": method})
     service = grpc.server(concurrent.futures.ThreadPoolExecutor(2), [handler])
-    port = service.add_insecure_port("127.0.0.1:0")
+    port = service.add_insecure_port(f"127.0.0.1:{free_port()}")
     service.start()
     try:
         yield f"127.0.0.1:{port}"

@@ -168,7 +168,7 @@ def test_a_changed_rule_ends_the_sessions_that_it_no_longer_permits(piko: Piko, 
     server = piko.server("--config.path", permit("127.0.0.0/8"))
     with udp() as service, udp() as kept, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as ended:
         agent = piko.agent("udp", server, "game", f"127.0.0.1:{service.getsockname()[1]}")
-        ended.bind(("127.0.0.2", 0))
+        ended.bind(("127.0.0.2", free_port()))
         sources = []
         for client in (ended, kept):
             client.sendto(b"hello", ("127.0.0.1", port))

@@ -50,7 +50,7 @@ def addr_of(service: socket.socket) -> str:
 def bound(host: str, port: int = 0) -> socket.socket:
     made = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
-    made.bind((host, port))
+    made.bind((host, port or free_port()))
     made.settimeout(10)
     return made
 

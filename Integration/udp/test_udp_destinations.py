@@ -35,7 +35,7 @@ def test_an_internal_address_is_probed_only_for_an_internal_server(piko, request
         flags = ["--connect.proxy-url", proxy.url]
 
     with socket.socket(type=socket.SOCK_DGRAM) as host, echo() as (service, _), udp() as client:
-        host.bind((advertised, 0))
+        host.bind((advertised, free_port()))
         host.setblocking(False)
         node = piko.server("--upstream.advertise-addr", f"{advertised}:{host.getsockname()[1]}", host=server)
         piko.agent("udp", node, "game", service, *flags, *(["--connect.share"] if path == "shared" else []))
