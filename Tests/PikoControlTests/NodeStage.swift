@@ -89,8 +89,8 @@ final class NodeStage {
 }
 
 extension TestSocket {
-    /// A port without a listener.
-    static func deadPort() throws -> UInt16 { try TestSocket.listening().port }
+    /// Ports without a listener. They are not ephemeral, so no parallel test gets them.
+    static let deadPorts: [UInt16] = [1, 2, 3]
 
     /// Reads one request head and sends the response.
     @discardableResult

@@ -145,7 +145,7 @@ import Testing
     func refusedDial() throws {
         try NodeStage.run { stage in
             let other = try TestSocket.listening()
-            stage.add("dead", at: try TestSocket.deadPort(), listeners: 1 << 24)
+            stage.add("dead", at: TestSocket.deadPorts[0], listeners: 1 << 24)
             stage.add("other", at: other.port)
             for request in [Self.get, Self.post] {
                 let client = try stage.connect()
@@ -160,7 +160,7 @@ import Testing
     @Test("after three nodes that cannot be reached, a fourth gets the request")
     func deadNodes() throws {
         try NodeStage.run { stage in
-            for id in ["a", "b", "c"] { stage.add(id, at: try TestSocket.deadPort(), listeners: 1 << 24) }
+            for (id, port) in zip(["a", "b", "c"], TestSocket.deadPorts) { stage.add(id, at: port, listeners: 1 << 24) }
             let other = try TestSocket.listening()
             stage.add("other", at: other.port)
             let client = try stage.connect()
@@ -384,7 +384,7 @@ import Testing
     @Test("x-piko-forward: a TCP client forwarded by a node is never forwarded again, and its refusal is marked")
     func forwardedTunnel() throws {
         try NodeStage.run { stage in
-            stage.add("other", at: try TestSocket.deadPort())
+            stage.add("other", at: TestSocket.deadPorts[0])
             let member = try stage.connect()
             try member.send(
                 "GET /_piko/v1/tcp/my HTTP/1.1\r\nHost: any\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
@@ -400,7 +400,7 @@ import Testing
     )
     func drain() throws {
         try NodeStage.run { stage in
-            stage.add("other", at: try TestSocket.deadPort())
+            stage.add("other", at: TestSocket.deadPorts[0])
             let member = try stage.connect()
             let stranger = try stage.connect(from: "127.0.0.2")
             for client in [member, stranger] {
