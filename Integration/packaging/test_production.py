@@ -112,7 +112,9 @@ def test_the_steps_of_the_page_serve_an_agent_and_keep_a_revocation(containers, 
     }.items():
         commands = commands.replace(shown, local)
     env = {"PIKO_IMAGE": image, "SSL_CERT_FILE": authority.roots, "CURL_CA_BUNDLE": authority.roots}
-    haproxy = re.search(r"image: (\S+/haproxy:\S+)", (folder / "compose.yaml").read_text())[1]
+    haproxy = f"localhost/haproxy:{PROJECT}"  # test_compose.py creates and removes the original tag, in parallel
+    file = folder / "compose.yaml"
+    file.write_text(re.sub(r"\S+/haproxy:\d\S+", haproxy, file.read_text()))
     containers.pack(haproxy, "/usr/sbin/haproxy", command="haproxy -db -f /usr/local/etc/haproxy/haproxy.cfg")
     busybox = re.search(r"\S+/busybox:\S+", blocks("operations/backup", "Docker Compose")[0])[0]
     containers.pack(busybox, "/usr/bin/tar", command="tar")
