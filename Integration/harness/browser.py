@@ -71,3 +71,4 @@ class Browsers:
     def close(self) -> None:
         for browser in self.started.values():
             browser.quit()
+        self.started.clear()

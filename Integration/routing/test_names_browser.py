@@ -43,7 +43,7 @@ def browser_flags(identities):
 @pytest.mark.long
 @pytest.mark.tokenless("Chromium sends no tokens")
 @pytest.mark.timeout(300)
-def test_chromium_opens_sites_of_all_kinds(piko, authority, tmp_path, identities, browser, service):
+def test_chromium_opens_sites_of_all_kinds(piko, authority, tmp_path, identities, browsers, browser, service):
     path = tmp_path / "server.yaml"
     configure(path, ("shop.example.com", "web", identities["shop"]))
     node = secure(piko, authority, ["proxy"], "--config.path", path, identity=identities["server"])
@@ -60,3 +60,4 @@ def test_chromium_opens_sites_of_all_kinds(piko, authority, tmp_path, identities
         refused = [line for line in node.lines() if line.get("request", {}).get("status") == 421]
         assert refused, "Chromium no longer uses one connection for several names: is the 421 still needed?"
         assert vault.request().head.get("host") == f"vault.{DOMAIN}:{port}".encode()
+    browsers.close()  # the agent would wait for the idle connection, which Chromium keeps half-closed
