@@ -12,7 +12,7 @@ import pytest
 
 from harness.piko import Node
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import eventually, thread_files
 from peer.client import fetch
 from peer.wire import Ended
 
@@ -27,12 +27,7 @@ class Cluster(Node):
 
     @property
     def children(self):
-        with open(f"/proc/{self.pid}/task/{self.pid}/children") as own:
-            pids = own.read().split()
-        for task in os.listdir(f"/proc/{self.pid}/task"):
-            with open(f"/proc/{self.pid}/task/{task}/children") as more:
-                pids += more.read().split()
-        return sorted(set(map(int, pids)))
+        return sorted({int(pid) for pids in thread_files(self.pid, "children") for pid in pids.split()})
 
     def active(self, count, without=None):
         """Whether exactly `count` nodes are active, and `without` is not. False if the asked node is just exiting."""

@@ -3,7 +3,6 @@
 # status`, and the metrics. The field names and the YAML are as recorded from Piko 0.9.
 
 import json
-import pathlib
 import re
 import signal
 
@@ -98,20 +97,11 @@ def test_a_request_with_forward_is_answered_by_the_named_node(pair):
         assert ask(one, f"/status/cluster/nodes?forward={name}")[0] == 404
 
 
-def state(task):
-    """The state of a thread, given its directory below /proc; T means stopped."""
-    return (task / "stat").read_text().rpartition(")")[2].split()[0]
-
-
 @pytest.mark.slow
 def test_forwarding_to_a_node_that_does_not_answer_returns_502(pair):
     one, two = pair
     two.signal(signal.SIGSTOP)
     try:
-        eventually(
-            lambda: all(state(task) == "T" for task in pathlib.Path(f"/proc/{two.pid}/task").iterdir()),
-            what="all threads stopped",
-        )
         # The node times out after 10 s; this client waits longer, to receive the error.
         frozen = fetch(one.admin, "admin", "/health?forward=two", timeout=20)
     finally:

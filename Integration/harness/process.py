@@ -9,7 +9,7 @@ import shutil
 import signal
 import subprocess
 
-from .usage import PATIENCE, eventually
+from .usage import PATIENCE, eventually, thread_files
 
 # Both are part of util-linux. Some tests change PATH for their processes.
 SETPRIV, PRLIMIT = (shutil.which(name) or name for name in ("setpriv", "prlimit"))
@@ -93,8 +93,7 @@ class Process:
 
     def is_stopped(self):
         """Whether every thread has stopped; the kernel stops them one after another."""
-        tasks = pathlib.Path(f"/proc/{self.pid}/task").glob("*/stat")
-        return all(task.read_text().rpartition(")")[2].split()[0] == "T" for task in tasks)
+        return all(stat.rpartition(")")[2].split()[0] == "T" for stat in thread_files(self.pid, "stat"))
 
     def wait(self, timeout=10.0):
         """Waits for the process and returns its exit status. Raises an AssertionError after the timeout."""

@@ -42,9 +42,18 @@ def cpu_time(pid):
     return total / 1e9
 
 
+def thread_files(pid: int, name: str) -> list[str]:
+    """The text of one /proc file of each thread. Idle threads of Dispatch exit at any time."""
+    texts = []
+    for task in pathlib.Path(f"/proc/{pid}/task").glob("*"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            texts.append((task / name).read_text())
+    return texts
+
+
 def wakeups(pid):
     """How often the threads have gone to sleep."""
-    lines = (line for file in pathlib.Path(f"/proc/{pid}/task").glob("*/status") for line in file.read_text().splitlines())
+    lines = (line for status in thread_files(pid, "status") for line in status.splitlines())
     return sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt_switches"))
 
 

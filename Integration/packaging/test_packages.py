@@ -169,7 +169,8 @@ class Machine:
         assert self.container.poll() is None
         pid = self.container.pid
         children = pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        return next((pid for pid in children if pathlib.Path(f"/proc/{pid}/comm").read_text() == "systemd\n"), None)
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # nspawn's setup process has just exited
+            return next((pid for pid in children if pathlib.Path(f"/proc/{pid}/comm").read_text() == "systemd\n"), None)
 
     def sh(self, script, fails=False):
         variables = "HOME=/root DEBIAN_FRONTEND=noninteractive PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
