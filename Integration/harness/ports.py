@@ -11,8 +11,8 @@ import socket
 import threading
 
 LOCKS = pathlib.Path("/tmp/piko-integration-ports")
-BLOCK_SIZE = 50  # ports for each lock file, which takes a descriptor
-# The recorded messages of Piko 0.9 advertise ports in the gap.
+BLOCK_SIZE = 50  # ports per lock file; each lock keeps a file descriptor open
+# Skips 28000 to 28199: the recorded messages of Piko 0.9 advertise those ports, so a node may dial them.
 BLOCKS = [*range(12000, 28000, BLOCK_SIZE), *range(28200, 32750, BLOCK_SIZE)]
 unused: list[int] = []
 unused_lock = threading.Lock()
@@ -28,7 +28,7 @@ def free_on(family, host, port):
 
 
 def reserve_block() -> range:
-    """Locks a block that no process holds, this one included, and returns its ports."""
+    """Locks the first free block until this process exits, and returns its ports."""
     LOCKS.mkdir(exist_ok=True, mode=0o777)
     for first in BLOCKS:
         handle = os.open(LOCKS / str(first), os.O_CREAT | os.O_RDWR, 0o666)

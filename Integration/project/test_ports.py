@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-# With a single ephemeral port, the kernel would reuse it every time.
+# With a single ephemeral port, two listeners on port 0 would get the same one. The dial then needs a source port.
 SCRIPT = """
 import os, pathlib, socket, subprocess
 from peer.service import Service
