@@ -31,7 +31,7 @@ COMMANDS = [
     "forward udp", "forward status", "forward list", "server status problems", "server tenant add",
     "server tenant list", "server tenant remove", "server routes", "agent network", "agent install network",
     "agent enable", "agent disable", "forward proxy", "server init", "server status secrets", "token agent",
-    "token client", "token admin", "agent install",
+    "token client", "token admin", "agent install", "server tenant keep-tokens",
 ]  # fmt: skip
 
 # What commands end with, without a server.

@@ -11,6 +11,7 @@ from .piko import ROOT
 # The last commit before the directory of agents.
 EARLIER = "69a3162c"
 RELEASE_0_3_0 = "e0f1efda"
+RELEASE_0_4_0 = "9ec24a4e"
 
 
 def export(commit: str, name: str) -> Path:

@@ -32,7 +32,9 @@ pytestmark = [
 ]
 STORED = pathlib.Path(__file__).parents[1] / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
-RELEASES = {"896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852, "e0f1efda": 1798596385}
+RELEASES = {
+    "896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852, "e0f1efda": 1798596385, "9ec24a4e": 1798767426,
+}
 
 
 @pytest.fixture(params=RELEASES)
@@ -179,3 +181,10 @@ def test_disable_all_still_holds(piko, stored):
     done = piko.start(PikoProcess, "enable", ["agent", "enable", "ssh", "--config.path", config])
     done.checked = True
     assert done.wait(30) == 0 and "the whole agent stays disabled" in done.out
+
+
+@pytest.mark.parametrize("stored", list(RELEASES)[4:], indirect=True)
+def test_a_kept_token_still_outlives_its_secret(piko, stored):
+    folder = stored[0] / "rotated"
+    node = piko.server("--secret-file", folder / "secret", "--state-dir", folder / "state", env=stored[1])
+    dial_tunnel(node.upstream, "acme-web", [bearer((folder / "acme").read_text().strip())]).close()
