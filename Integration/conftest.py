@@ -5,6 +5,7 @@
 
 import gc
 import os
+import resource
 import signal
 import sys
 import threading
@@ -14,6 +15,7 @@ import pytest
 sys.path.insert(0, os.path.dirname(__file__))
 
 from cluster.place import Namespaces  # noqa: E402
+from harness import needs, skips  # noqa: E402
 from harness.browser import Browsers  # noqa: E402
 from harness.certificates import Armour, Authority  # noqa: E402
 from harness.piko import Piko  # noqa: E402
@@ -30,6 +32,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # with one of them, and idle processors.
 PATIENT = (
     "test_a_webhook_is_told_what_is_wrong",
+    "test_a_dead_database_behind_a_load_balancer",
     "test_an_expired_certificate_is_shown_until",
     "test_twenty_seconds_of_ordinary_disturbances",
     "test_a_name_with_a_certificate_gets_an_error_page",
@@ -62,9 +65,27 @@ def pytest_configure(config):
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # do not pass nohup's ignored SIGHUP on to the tested programs
     os.environ["XDG_STATE_HOME"] = "/dev/null"  # agents keep no names in the home of the tester
     os.environ["XDG_CONFIG_HOME"] = "/nonexistent"  # and the login of the tester is not used
+    needs.extend_path()
+    sys.addaudithook(needs.require_started_program)
+    # Some tests open thousands of connections, and a login shell permits 1,024.
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     if config.getoption("tokens"):
         Piko.tokens_everywhere = Everywhere()
         wire.line_behind_endpoint = Piko.tokens_everywhere.line
+
+
+@pytest.hookimpl(tryfirst=True)  # before the fixtures
+def pytest_runtest_setup(item):
+    if item.get_closest_marker("namespaces"):
+        needs.require("namespaces")
+    for mark in item.iter_markers("require"):
+        needs.require(*mark.args)
+
+
+def pytest_terminal_summary(terminalreporter):
+    reasons = [report.longrepr[2].removeprefix("Skipped: ") for report in terminalreporter.stats.get("skipped", [])]
+    skips.report([f"process tests: {reason}" for reason in reasons])
 
 
 def pytest_report_header(config):

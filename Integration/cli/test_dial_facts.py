@@ -31,7 +31,7 @@ pytestmark = [
 ]
 
 USER = types.SimpleNamespace(pw_uid=300_000 + os.getpid(), pw_gid=65534)
-as_root = pytest.mark.skipif(os.getuid() != 0, reason="runs processes as another user")
+as_root = pytest.mark.require("root")
 
 NGINX = """
 daemon off; master_process off; pid nginx.pid; events {}

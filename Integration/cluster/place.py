@@ -10,6 +10,7 @@ import json
 import os
 import subprocess
 
+from harness.needs import require
 from harness.ports import free_port
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -67,9 +68,7 @@ class Namespaces:
     PORTS = {"proxy": 8000, "upstream": 8001, "admin": 8002, "gossip": 8003}
 
     def __init__(self, count):
-        assert (
-            os.getuid() == 0
-        ), "cutting networks needs root: run this test as root, or leave it out with -m 'not namespaces'"
+        require("namespaces")
         self.names = [f"piko-{os.getpid()}-{number}" for number in range(count)]
         self.hub = f"piko-{os.getpid()}-hub"
         self.home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from .needs import require
 from .ports import free_port
 
 WINDOW = (1200, 900)
@@ -29,6 +30,7 @@ class Browsers:
         self.started: dict[tuple[str, ...], Any] = {}
 
     def start(self, flags: list[str]) -> Any:
+        require("/usr/bin/chromium", "/usr/bin/chromedriver")
         from selenium import webdriver
 
         # Chromium cancels queued requests when an address of the machine changes, as when a test starts a container.

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from .needs import require
 from .piko import ROOT
 
 # The last commit before the directory of agents.
@@ -15,6 +16,7 @@ RELEASE_0_4_0 = "9ec24a4e"
 
 
 def export(commit: str, name: str) -> Path:
+    require("history")
     folder = ROOT / ".build" / name
     folder.mkdir(parents=True, exist_ok=True)
     # Files that a commit has deleted must not be compiled. The build cache stays.

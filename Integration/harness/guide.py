@@ -9,6 +9,7 @@ import subprocess
 import sys
 
 from .certificates import Authority
+from .needs import require
 from .piko import ROOT, binary
 from .real import postgres_tools
 from .systemd import Machine
@@ -69,6 +70,7 @@ def shell_script(section: str) -> str:
 
 def follow(commands: str, directory: pathlib.Path, authority: Authority, *, postgres: bool = False) -> str:
     """Returns the output. The machine has a web service on port 3000, and optionally PostgreSQL on port 5432."""
+    require("namespaces", "curl", "jq")
     machine, identity = Machine(directory), authority.identity("DNS:piko.example.com,DNS:*.piko.example.com")
     # The services get no variables, so they find the CA where systems have their bundle.
     bundle = machine.root / "etc/ssl/certs/ca-certificates.crt"

@@ -6,13 +6,13 @@ import os
 import pathlib
 import re
 import subprocess
-import sys
 from http.server import HTTPServer
 from typing import Any
 
 import yaml
 
 from harness.certificates import Identity
+from harness.needs import require
 from harness.piko import ROOT, binary
 
 CHART = ROOT / "charts/piko"
@@ -25,6 +25,7 @@ Objects = dict[tuple[str, str], dict[str, Any]]
 
 class Helm:
     def __init__(self, directory: pathlib.Path) -> None:
+        require("helm")
         self.directory = directory
         self.env = {f"HELM_{name}_HOME": str(directory) for name in ("CACHE", "CONFIG", "DATA")}
 
@@ -42,9 +43,8 @@ class Helm:
         if cluster:
             env["HELM_KUBEAPISERVER"] = f"http://127.0.0.1:{cluster.server_port}"
             flags += ["--dry-run=server", "--disable-openapi-validation"]
-        helm = pathlib.Path(sys.executable).parent / "helm"
         return subprocess.run(
-            [helm, *command, *flags], check=False, env=env, capture_output=True, text=True, timeout=30)
+            ["helm", *command, *flags], check=False, env=env, capture_output=True, text=True, timeout=30)
 
     def template(self, *flags: str, chart: pathlib.Path = CHART, **options: Any) -> Objects:
         done = self.run("template", "web", chart, *flags, **options)

@@ -25,7 +25,7 @@ def has_namespaces() -> bool:
 def has_ipv6() -> bool:
     try:
         with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
-            probe.bind(("::1", 0))
+            probe.connect(("::1", 9))  # sends nothing
     except OSError:
         return False
     return True
@@ -82,3 +82,17 @@ def require(*needs: str) -> None:
         if requires_all():
             pytest.fail(f"{reason}, and PIKO_REQUIRE_ALL is set", pytrace=False)
         pytest.skip(reason)
+
+
+def require_program(program: str) -> None:
+    """Starting a program of the machine states the need for it. Paths that a test has made are left alone."""
+    if "/" not in program or program.startswith("/usr/"):
+        require("namespaces" if program == "unshare" else program)
+
+
+def require_started_program(event: str, arguments: tuple) -> None:
+    """A hook for `sys.addaudithook`, which sees each call of `subprocess`."""
+    if event == "subprocess.Popen":
+        program, _, _, env = arguments
+        if env is None or env.get("PATH") == os.environ["PATH"]:
+            require_program(os.fsdecode(program))

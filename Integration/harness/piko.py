@@ -56,7 +56,7 @@ def listening(addr):
 
 def has_listener(port: int) -> bool:
     """Asks the kernel. A connection to a forward would reach the service, at some time during the test."""
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+    for table in filter(os.path.exists, ("/proc/net/tcp", "/proc/net/tcp6")):
         with open(table) as lines:
             rows = (line.split() for line in itertools.islice(lines, 1, None))
             # The kernel lists the listeners (state 0A) first.

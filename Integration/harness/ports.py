@@ -10,6 +10,8 @@ import pathlib
 import socket
 import threading
 
+from .needs import has
+
 LOCKS = pathlib.Path("/tmp/piko-integration-ports")
 BLOCK_SIZE = 50  # ports per lock file; each lock keeps a file descriptor open
 # Skips 28000 to 28199: the recorded messages of Piko 0.9 advertise those ports, so a node may dial them.
@@ -29,9 +31,12 @@ def free_on(family, host, port):
 
 def reserve_block() -> range:
     """Locks the first free block until this process exits, and returns its ports."""
-    LOCKS.mkdir(exist_ok=True, mode=0o777)
+    # All users share the locks. Without the sticky bit, O_CREAT may open another user's file.
+    LOCKS.mkdir(exist_ok=True)
+    if LOCKS.lstat().st_uid == os.getuid():
+        LOCKS.chmod(0o777)
     for first in BLOCKS:
-        handle = os.open(LOCKS / str(first), os.O_CREAT | os.O_RDWR, 0o666)
+        handle = os.open(LOCKS / str(first), os.O_CREAT | os.O_RDONLY | os.O_NOFOLLOW, 0o666)
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -48,5 +53,5 @@ def free_port():
             if not unused:
                 unused.extend(reserve_block())
             port = unused.pop(0)
-            if free_on(socket.AF_INET, "0.0.0.0", port) and free_on(socket.AF_INET6, "::", port):
+            if free_on(socket.AF_INET, "0.0.0.0", port) and (not has("ipv6") or free_on(socket.AF_INET6, "::", port)):
                 return port

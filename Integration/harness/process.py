@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 
+from .needs import require, require_program
 from .usage import PATIENCE, eventually, thread_files
 
 # Both are part of util-linux. Some tests change PATH for their processes.
@@ -43,6 +44,9 @@ class Process:
 
     def __init__(self, command, directory, name, descriptor_limit=None, user=None, env=None, cwd=None, pass_fds=()):
         self.command = [str(part) for part in command]
+        require_program(self.command[0])
+        if user:
+            require("root")
         self.name = name
         self.log_path = pathlib.Path(directory) / f"{name}.err"
         self.out_path = pathlib.Path(directory) / f"{name}.out"

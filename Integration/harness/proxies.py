@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 
+from .needs import require
 from .piko import listening
 from .ports import free_port
 from .process import Process
@@ -96,6 +97,7 @@ class Squid(Process):
     TLS port, with the certificate `cert` for localhost."""
 
     def __init__(self, directory, open=False):
+        require("squid")
         user = plain_user("proxy")
         base = self.base = owned(user)
         self.port, self.secure = free_port(), free_port()

@@ -10,6 +10,7 @@ import signal
 import subprocess
 import tempfile
 
+from .needs import require
 from .piko import listening
 from .ports import free_port
 from .process import Process
@@ -72,6 +73,7 @@ class Nginx(Process):
 
 class Redis(Process):
     def __init__(self, directory):
+        require("redis-server")
         user = plain_user("redis")
         self.data = owned(user)
         self.port = free_port()
@@ -103,16 +105,16 @@ class Redis(Process):
 
 def postgres_tools():
     """The directory of initdb and postgres, which Debian does not put on the PATH."""
-    if path := shutil.which("initdb"):
-        return pathlib.Path(path).resolve().parent
-    return max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
+    initdb = shutil.which("initdb") or str(max(pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb"), default="initdb"))
+    require(initdb)
+    return pathlib.Path(initdb).resolve().parent
 
 
 class Postgres(Process):
     """User `postgres`, no password, database `postgres`. With a certificate in `identity`, it also speaks TLS."""
 
     def __init__(self, directory, identity=None, max_connections=100):
-        user, tools = plain_user("postgres"), postgres_tools()
+        tools, user = postgres_tools(), plain_user("postgres")
         base = self.base = owned(user)
         data = base / "data"
         self.port = free_port()

@@ -8,6 +8,7 @@ import pathlib
 import signal
 import subprocess
 
+from .needs import require
 from .piko import binary
 
 # Like systemd, it passes no variable on, and `restart` stops the running process first.
@@ -37,6 +38,7 @@ class Machine:
     """`files` is its /etc/piko. Commands run in `directory`."""
 
     def __init__(self, directory: pathlib.Path) -> None:
+        require("namespaces")
         self.directory = directory
         self.root = directory / "machine"
         self.files = self.root / "etc/piko"

@@ -14,6 +14,7 @@ import shutil
 import ssl
 
 from harness.certificates import Authority, openssl
+from harness.needs import extend_path, require
 from harness.piko import ROOT, binary
 from harness.real import postgres_tools
 from harness.usage import eventually
@@ -143,14 +144,14 @@ class Cluster:
     # Starting and stopping it
 
     def up(self, is_kept=False):
-        assert os.getuid() == 0, "the cluster needs root"
-        assert (TOOLS / "complete").exists(), "run scripts/install-deps apps"
+        extend_path()
+        require("namespaces", "cgroups-v1", "gateway-api", "helm", str(TOOLS / "bin/kubelet"))
         definitions = sorted(pathlib.Path(os.environ.get("PIKO_GATEWAY_API", "")).resolve().glob("gateway.*.yaml"))
         assert definitions, "PIKO_GATEWAY_API: expected the folder config/crd/standard of kubernetes-sigs/gateway-api 1.5"
         (self.home / ".kube").mkdir(parents=True)
         (self.directory / "bin").mkdir()
         (self.directory / "bin/piko").symlink_to(os.path.abspath(binary()))
-        (self.directory / "bin/helm").symlink_to(ROOT / ".venv/bin/helm")
+        (self.directory / "bin/helm").symlink_to(shutil.which("helm"))
 
         self.connect_machines(is_kept)
         kubeconfig = self.start_api_server()

@@ -11,6 +11,7 @@ import uuid
 
 import pytest
 
+from harness.needs import require
 from harness.piko import ROOT, binary
 
 # runc works with cgroups of both versions. Some machines allow fewer files and processes than podman asks for.
@@ -59,6 +60,7 @@ class Containers:
 
 @pytest.fixture(scope="session")
 def containers(tmp_path_factory):
+    require("namespaces", "podman", "buildah")
     return Containers(tmp_path_factory.mktemp("containers"))
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 import yaml
 from harness.helm import AGENTS, Helm, Objects, agent_check
+from harness.needs import require
 from harness.piko import ROOT
 
 pytestmark = [
@@ -63,6 +64,7 @@ def test_another_service_restarts_no_agent(helm: Helm) -> None:
 
 
 def test_the_objects_are_valid(helm: Helm) -> None:
+    require("kubernetes-validate")
     import kubernetes_validate  # takes seconds, which every worker would spend
 
     unusual = {

@@ -23,6 +23,7 @@ from cluster.balancer import Balancer
 from cluster.traffic import Load, Service
 from harness.fleet import device_key, headers, is_signed
 from harness.helm import CHART, Helm, nodes, objects, secrets, server_check, variables
+from harness.needs import require
 from harness.piko import ROOT, binary, listening
 from harness.ports import free_port
 from harness.process import PikoProcess
@@ -142,6 +143,7 @@ def helm(tmp_path):
 
 
 def check(items, version):
+    require("kubernetes-validate")
     import kubernetes_validate  # takes seconds, which every worker would spend
 
     for (kind, _), item in items.items():
@@ -195,6 +197,7 @@ def test_a_release_of_piko_0_9_can_be_upgraded(helm):
 
 def test_a_release_of_the_first_chart_can_be_upgraded_but_gets_no_volumes(helm, kubernetes, tmp_path):
     """Kubernetes refuses to change a StatefulSet, except for a few fields."""
+    require("history")
     archive = subprocess.run(["git", "archive", FIRST, "charts/piko"], cwd=ROOT, capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
     done = helm.run("template", "web", tmp_path / "charts/piko")
@@ -413,6 +416,7 @@ def test_the_load_balancer_has_plain_ports_only_with_a_warning(helm, kubernetes,
     assert ("port 8001 without TLS" in notes) == (8001 in ports)
 
 
+@pytest.mark.require("curl")
 def test_the_request_in_the_notes_waits_for_its_port(helm, kubernetes, tmp_path):
     """kube-proxy and `kubectl port-forward` open the port some time after the pod is ready."""
     notes = helm.run("install", "web", CHART, cluster=kubernetes).stdout.partition("\nNOTES:")[2]

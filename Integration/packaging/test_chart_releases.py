@@ -9,6 +9,7 @@ import offered
 import pytest
 import yaml
 from harness.helm import AGENTS, Helm, agent_check, nodes, objects, server_check
+from harness.needs import require
 from harness.piko import ROOT
 
 pytestmark = [
@@ -52,6 +53,7 @@ def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, 
     for release in SETS[name]["releases"][releases]:
         folder = tmp_path / release
         folder.mkdir()
+        require("history")
         archive = subprocess.run(["git", "archive", release, chart], cwd=ROOT, capture_output=True, check=True).stdout
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
         before = helm.template(chart=folder / chart, values=values(name))
@@ -81,6 +83,7 @@ def test_the_manifest_needs_the_same_secret_and_admits_the_same_clients_as_that_
         return config, nodes(items)["template"]["spec"]["volumes"]
 
     path = "docker/kubernetes/server.yaml"
+    require("history")
     before = subprocess.run(["git", "show", f"69a3162c:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
     assert access((ROOT / path).read_text()) == access(before)
 

@@ -22,6 +22,7 @@ import pytest
 
 from harness.builds import EARLIER, RELEASE_0_3_0
 from harness.guide import steps
+from harness.needs import require
 from harness.piko import ROOT, Piko, binary
 from harness.ports import free_port
 from harness.process import Process
@@ -196,6 +197,7 @@ def checkout_with_packages(commit):
         fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be building one
         if not list(source.glob(".build/dist/*.deb")):
             shutil.rmtree(source, ignore_errors=True)
+            require("history")
             run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
             run("git", "-C", source, "checkout", "--quiet", commit)
             (source / ".venv").symlink_to(ROOT / ".venv")

@@ -5,7 +5,6 @@
 import os
 import pathlib
 import subprocess
-import sys
 
 import pytest
 import yaml
@@ -28,7 +27,7 @@ def publish(checkout: pathlib.Path) -> None:
         (checkout / name).write_text(text)
         (checkout / name).chmod(0o755)
     env = os.environ | {
-        "PATH": f"{checkout}/bin:{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}",
+        "PATH": f"{checkout}/bin:{os.environ['PATH']}",
         "GITHUB_REF_NAME": f"v{VERSION}", "GITHUB_REPOSITORY": "Vendor/Piko", "GITHUB_ACTOR": "ann", "TOKEN": "token",
         "GITHUB_ENV": str(checkout / "env"), "RELEASE_URL": "https://example.com/release",
         "SIGNING_KEY": subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey"], text=True),
@@ -38,6 +37,7 @@ def publish(checkout: pathlib.Path) -> None:
         subprocess.run(["bash", "-ec", step.get("run", "")], cwd=checkout, env=env, stdin=subprocess.DEVNULL, check=True)
 
 
+@pytest.mark.require("helm")
 def test_the_published_charts_have_the_version_and_the_image_of_the_release(tmp_path: pathlib.Path) -> None:
     publish(tmp_path)
     pushed = (tmp_path / "bin/skopeo.words").read_text().split()[-1].removeprefix("docker://")

@@ -15,6 +15,7 @@ os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "false"  # see test_http2.py
 import grpc  # noqa: E402
 
 from harness.examples import Example, build, build_package
+from harness.needs import require
 from harness.piko import ROOT, listening
 from harness.ports import free_port
 from harness.process import Process
@@ -80,6 +81,7 @@ def test_the_echo_example_fails_with_one_line_if_the_server_refuses_it(tmp_path,
 def test_a_program_elsewhere_names_the_library_by_a_git_address(tmp_path, piko, node):
     """SwiftPM gets what is committed, and forbids some build settings."""
     library, package = tmp_path / "piko.git", tmp_path / "program"
+    require("history")
     subprocess.run(["git", "clone", "--quiet", "--bare", ROOT, library], check=True)
     commit = subprocess.run(["git", "-C", library, "rev-parse", "HEAD"], check=True, capture_output=True, text=True)
     shutil.copytree(ROOT / "Examples/Echo", package, ignore=shutil.ignore_patterns(".build", "Package.resolved"))

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Dials that are refused, time out, are closed or aborted before they open, or are written to before they open; over
 // IPv4 and IPv6. The engine runs on its loop threads; the main thread plays the peers on loopback.
+// Needs IPv6 on loopback.
 #include <unistd.h>
 
 #include "check.h"

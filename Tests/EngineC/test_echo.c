@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // A flow from a stream to itself is an echo: every byte comes back in order, followed by the end, over IPv4 and IPv6.
 // The engine runs on its loop threads; the main thread plays the peers on loopback.
+// Needs IPv6 on loopback.
 #include <unistd.h>
 
 #include "check.h"

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // UDP sockets: packets over IPv4 and IPv6, dual stack, ports in use, counted losses, closing inside a packet's
 // callback. The sockets live on a loop; the main thread plays the peers with plain sockets.
+// Needs IPv6 on loopback.
 #include <arpa/inet.h>
 #include <netinet/in.h>
 
