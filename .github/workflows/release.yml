@@ -10,6 +10,7 @@ permissions:
   contents: read
 
 env:
+  PIKO_REQUIRE_ALL: "1"
   RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
 
 jobs:
@@ -36,19 +37,16 @@ jobs:
           grep -q "^## \[$version\] - 20" CHANGELOG.md ||
             { echo "::error::CHANGELOG.md has no date for $version"; exit 1; }
       - name: Test and build
-        run: |
-          docker run --rm --privileged --env RELEASE_URL --volume "$PWD:/piko" --workdir /piko swift:6.3-bookworm sh -euc '
-            apt-get -qq update
-            apt-get -qq install -y --no-install-recommends ca-certificates git make python3
-            git config --global --add safe.directory /piko
-            make test
-            make dist
-            make dist ARCH=arm64'
+        run: .devcontainer/run sh -ec 'make test; make dist; make dist ARCH=arm64; cp -r .build/dist out'
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: dist
-          path: .build/dist
-          include-hidden-files: true # the folder is below a hidden one
+          path: out
+
+  slow:
+    uses: ./.github/workflows/nightly.yml
+    with:
+      parts: '["program slow"]'
 
   # Both programs were built on x86-64.
   try:
@@ -70,7 +68,7 @@ jobs:
           PIKO_BIN=/usr/bin/piko timeout --preserve-status 20 scripts/demo
 
   publish:
-    needs: try
+    needs: [try, slow]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

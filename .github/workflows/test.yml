@@ -9,6 +9,9 @@ on:
 permissions:
   contents: read
 
+env:
+  PIKO_REQUIRE_ALL: "1"
+
 concurrency:
   group: test-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
@@ -22,14 +25,7 @@ jobs:
         with:
           fetch-depth: 0 # `make check` compares with early commits
           persist-credentials: false
-      # The tests create network namespaces and containers, which needs a privileged container.
-      - name: Test
-        run: |
-          docker run --rm --privileged --volume "$PWD:/piko" --workdir /piko swift:6.3-bookworm sh -euc '
-            apt-get -qq update
-            apt-get -qq install -y --no-install-recommends ca-certificates git make python3
-            git config --global --add safe.directory /piko
-            make test'
+      - run: .devcontainer/run make test
 
   # The integration tests need Linux, so this job runs the unit tests and one tunnel. It publishes nothing.
   macos:
