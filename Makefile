@@ -5,7 +5,6 @@ SWIFT ?= swift
 # Swift 6.4 has another default. The scripts rely on the folders of this one, and on its static linking.
 BUILD := $(SWIFT) build --build-system native
 PIKO := .build/release/piko
-STATIC := .build/static
 # The program of a release for this machine's processor, and what it is made from.
 NATIVE := $(if $(filter aarch64,$(shell uname -m)),arm64,amd64)
 DIST := $(CURDIR)/.build/$(NATIVE)
@@ -33,34 +32,21 @@ UBSAN := -Xcc -fsanitize=undefined -Xcc -fno-sanitize-recover=undefined
 ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan $(WHOLE_MODULES)
 TSAN := --sanitize=thread --scratch-path .build-tsan $(WHOLE_MODULES)
 
-# The program contains every library, also the C library, so that it runs on every Linux. scripts/static says how.
-# -static-pie keeps its addresses random, and RELR saves 1.7 MB of what that needs. glibc before 2.36, such as that of
-# Ubuntu 22.04, cannot read RELR, so the program would crash.
-# The unit tests check exclusive access to memory; doing it here, too, would cost 8 % of the instructions of a request.
-# The functions of a request lie side by side (order.txt), which needs a section for each function.
-# Debug information would cost 15 s.
-RELR = $(shell getconf GNU_LIBC_VERSION | awk -F. '$$2 >= 36 {print "--pack-dyn-relocs=relr"}')
-LINK = --gc-sections --icf=all $(RELR) --no-export-dynamic --wrap=getaddrinfo \
-	--wrap=_swift_stdlib_getScalarName --symbol-ordering-file=$(CURDIR)/scripts/static/order.txt \
-	--no-warn-symbol-ordering \
-	-T$(CURDIR)/scripts/static/sections.ld \
-	$(foreach name,program resolver openssl,$(CURDIR)/$(STATIC)/$(name).o)
-RELEASE = $(BUILD) -c release -debug-info-format none --static-swift-stdlib --disable-local-rpath \
-	--pkg-config-path $(CURDIR)/$(STATIC) -Xswiftc -enforce-exclusivity=unchecked -Xswiftc -use-ld=lld \
-	-Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections \
-	-Xswiftc -Xclang-linker -Xswiftc -static-pie $(foreach option,$(LINK),-Xlinker $(option))
+# Each step of `make test` adds what it has skipped.
+SKIPS := $(CURDIR)/.build/skips.txt
 
 section = @printf '\n==== %s\n' "$(1)"
 # Builds a product for the tests. The compiler remarks on each whole module that it is not incremental.
 compile = @bash -o pipefail -c '$(BUILD) --quiet $(DEBUG) $(TESTS) --product $(1) 2>&1 | sed /^remark:/d'
 
-.PHONY: help run build programs processes test test-processes test-unit test-symbols test-check compiled changed \
-	test-all portable check unit engine integration fuzz sanitizers player docs bench dist dist-program arm64 emulated clean
+.PHONY: help run build programs processes test test-processes test-unit test-check compiled changed \
+	test-all portable check unit engine integration fuzz sanitizers asan tsan player docs bench dist dist-program \
+	arm64 emulated clean
 
 help:
 	@echo "make run        install what is missing, build, show a request through a tunnel"
 	@echo "make build      the optimized program, $(PIKO)"
-	@echo "make changed    the tests that your change can break"
+	@echo "make changed    the incremental build, the unit tests and the tests of the C engine"
 	@echo "make test       every behaviour once; what CI runs"
 	@echo "make test-all   also TLS and tokens everywhere with 16 loops, sanitizers, long faults, measurements"
 	@echo "make unit       the unit tests; FILTER=PikoCoreTests runs those of one target"
@@ -71,7 +57,7 @@ help:
 
 # Uses the build of `make test`, unless the optimized program is up to date.
 run:
-	@scripts/install-deps run
+	@scripts/install-deps build
 ifeq ($(shell find Package.swift Sources scripts/static -newer $(PIKO) 2>&1 | sed 1q),)
 	@echo "Running the optimized program, $(PIKO)."
 	@scripts/demo
@@ -82,29 +68,25 @@ else
 endif
 
 # macOS has no static programs, so this one needs the libraries of Homebrew.
-# On Linux, SwiftPM does not know the libraries, so the old program is removed to make it link again.
 build:
 	@scripts/install-deps build
 ifeq ($(shell uname -s),Darwin)
 	@$(BUILD) -c release -debug-info-format none -Xswiftc -enforce-exclusivity=unchecked --product piko
 else
-	@scripts/static/libraries $(STATIC)
-	@rm -f $(PIKO)
-	@$(RELEASE) --product piko
+	@scripts/static/build
 endif
 
 # Integration tests mostly wait, so the unit tests are compiled beside them. The tests in C start at once, while the
 # program is built.
 test:
-	@scripts/check-machine
-	@scripts/install-deps build
-	@$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-symbols engine
+	@scripts/install-deps $(if $(filter Darwin,$(shell uname -s)),test,build)
+	@mkdir -p .build && rm -f $(SKIPS)
+	@export PIKO_SKIPS=$${PIKO_SKIPS:-$(SKIPS)}; trap 'echo; scripts/require --summary $$PIKO_SKIPS' EXIT; \
+		$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-unit engine
 test-processes: programs test-check
 	@$(MAKE) --no-print-directory processes
 test-unit: programs
 	@$(MAKE) --no-print-directory unit
-test-symbols: test-unit test-check
-	@scripts/check-macos --symbols .build/tests/debug
 test-check:
 	@scripts/install-deps test
 	@$(MAKE) --no-print-directory check compiled
@@ -113,12 +95,11 @@ test-check:
 compiled:
 	@$(PYTEST) --collect-only --no-header >/dev/null
 
-# What your change can break. `scripts/changed --help` says more.
 changed:
-	@scripts/install-deps test
-	@scripts/changed $(if $(SINCE),--since $(SINCE))
+	@scripts/install-deps build
+	@$(MAKE) --no-print-directory IS_INCREMENTAL=yes programs unit engine
 
-# Layers, style, a test for every promise, and the C files for macOS. Each check first proves that it can fail.
+# Layers, style, a test for every promise, and the linters. Each check first proves that it can fail.
 check:
 	$(call section,layers and style)
 	scripts/check-layers --self-test
@@ -129,10 +110,11 @@ check:
 	scripts/check-promises
 	scripts/check-selection --self-test
 	scripts/check-selection
-	scripts/check-new-files --self-test
-	scripts/check-new-files
-	scripts/check-macos --self-test
-	scripts/check-macos
+	scripts/require history scripts/check-new-files --self-test
+	.venv/bin/ruff check --quiet --no-cache
+	@# Pages show control characters as text, so their scripts look for them.
+	.venv/bin/oxlint --deny-warnings --allow no-control-regex Sources/*/Web
+	scripts/require history scripts/check-new-files
 
 # `swift test` would also build the tools that the packages bring. The tests of the SDK run alone: others occupy all
 # threads of the concurrency runtime for seconds.
@@ -144,7 +126,8 @@ unit:
 
 engine:
 	$(call section,the C engine under AddressSanitizer and UndefinedBehaviorSanitizer)
-	Tests/EngineC/run asan
+	scripts/require asan Tests/EngineC/run asan
+	@scripts/require --has asan || Tests/EngineC/run plain
 
 integration: programs compiled processes
 
@@ -161,7 +144,7 @@ processes:
 		-l_FoundationCShims -l_FoundationCollections -lswiftSynchronization
 	PIKO_BIN=$(CURDIR)/.build/tests/piko $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL)
 
-# `make changed` gives the parsers that have changed three seconds, and `make test-all` gives all of them a minute.
+# For each parser. `make test-all` gives it a minute.
 FUZZ_SECONDS ?= 3
 fuzz:
 	$(call section,fuzzing of the parsers)
@@ -174,10 +157,15 @@ test-all:
 	@scripts/test-all $(PARTS)
 
 # The tests of agent, forward, SDK and a single server, with the fallbacks that macOS uses instead of Linux's calls.
+# It also compiles the C files for macOS.
 PORTABLE := $(addprefix Integration/,cli customers routing tcp tls traffic tunnels udp)
 portable: programs
 	$(call section,the portable fallbacks)
+	@scripts/install-deps portable
 	$(call compile,pikoPackageTests)
+	scripts/check-macos --self-test
+	scripts/check-macos
+	scripts/check-macos --symbols .build/tests/debug
 	scripts/link-portable pikoPackageTests
 	.build/portable/pikoPackageTests --testing-library swift-testing --filter PikoTests
 	scripts/link-portable piko
@@ -185,9 +173,13 @@ portable: programs
 		-m "not (alone or slow or long or linux)" $(PARALLEL)
 
 sanitizers:
+	@scripts/require asan $(MAKE) --no-print-directory asan
+	@scripts/require tsan $(MAKE) --no-print-directory tsan
+asan:
 	$(call section,unit tests under AddressSanitizer and UndefinedBehaviorSanitizer)
 	$(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(ASAN)
 	export UBSAN_OPTIONS=print_stacktrace=1; $(call suite,$(ASAN))
+tsan:
 	$(call section,the engine under ThreadSanitizer)
 	PIKO_TEST_TARGET=PikoEngineTests $(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(TSAN)
 	PIKO_TEST_TARGET=PikoEngineTests $(TEST) $(TSAN) --skip-build
@@ -220,17 +212,11 @@ dist: $(if $(filter arm64/x86_64,$(ARCH)/$(shell uname -m)),arm64,dist-program)
 	@scripts/install-deps dist
 	@ARCH=$(ARCH) scripts/dist
 
-# As `make build`, with the current libraries of Debian 13. link.tar has all inputs of the linker, which the LGPL of glibc
-# requires to be available.
-dist-program: STATIC := .build/$(NATIVE)/static
-dist-program: RELR := --pack-dyn-relocs=relr
+# As `make build`, with the current libraries of Debian 13.
 dist-program:
 	@scripts/install-deps sysroot
 	@scripts/static/sysroot $(NATIVE) $(DIST)/sysroot
-	@scripts/static/libraries $(STATIC) $(DIST)/sysroot
-	@rm -f $(DIST)/build/release/piko
-	@$(RELEASE) --product piko --scratch-path $(DIST)/build --sdk $(DIST)/sysroot \
-		-Xswiftc -sysroot -Xswiftc $(DIST)/sysroot -Xlinker --reproduce=$(DIST)/link.tar
+	@scripts/static/build $(DIST)
 	@ln -f $(DIST)/build/release/piko $(DIST)/piko
 
 arm64:

@@ -36,7 +36,7 @@ def test_make_build_asks_for_homebrew(tmp_path: pathlib.Path) -> None:
     assert not (tmp_path / "commands").exists()
 
 
-def test_make_test_without_root_builds_nothing_and_names_a_container(tmp_path: pathlib.Path) -> None:
-    result = build(tmp_path, "test", id="echo 501")
-    assert result.returncode != 0 and "needs root" in result.stderr and "docker run" in result.stderr
+def test_make_test_builds_nothing_and_names_the_container(tmp_path: pathlib.Path) -> None:
+    result = build(tmp_path, "test")
+    assert result.returncode != 0 and ".devcontainer/run make test" in result.stderr
     assert not (tmp_path / "commands").exists()
