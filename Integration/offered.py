@@ -76,7 +76,8 @@ def flags(program):
 
 def exits(program):
     for words in ENDS:
-        yield f"exit {run(program, words).returncode} piko {words}".rstrip()
+        unprivileged = words.replace("forward 1 ", f"forward {free_port()} ")
+        yield f"exit {run(program, unprivileged).returncode} piko {words}".rstrip()
 
 
 def keys(page):

@@ -420,7 +420,7 @@ def test_config_check_accepts_a_valid_configuration(run, file):
     assert run("agent", "http", "web", "3000", "--config.check").text == "the configuration is valid\n"
     listeners = file("listeners: [{endpoint_id: a, addr: 1}]\n")
     assert run("agent", "start", "--config.path", listeners, "--config.check").text == "the configuration is valid\n"
-    ports = file("ports: [{endpoint_id: a, addr: 1}]\n")
+    ports = file(f"ports: [{{endpoint_id: a, addr: {free_port()}}}]\n")
     assert run("forward", "start", "--config.path", ports, "--config.check").text == "the configuration is valid\n"
     assert run("forward", "4000", "web", "--config.check").text == "the configuration is valid\n"
     assert run("forward", "tcp", "4000", "web", "--config.check").text == "the configuration is valid\n"

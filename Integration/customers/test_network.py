@@ -99,6 +99,7 @@ def test_bytes_of_a_service_that_speaks_first_arrive(piko):
 
 
 @pytest.mark.namespaces
+@pytest.mark.require("ipv6")
 def test_a_server_that_asks_for_anything_reaches_nothing_outside_the_list(piko, listed, unlisted, tmp_path):
     port, hosts = listed.port, tmp_path / "hosts"
     hosts.write_text("127.0.0.2 db.corp a.kafka.corp\n127.0.0.3 b.kafka.corp other.corp\n")

@@ -9,13 +9,18 @@ import struct
 import threading
 from collections.abc import Iterator
 
+from .needs import skip
+
 ATTACH_FILTER, DETACH_FILTER = 26, 27
 
 
 def drop_packets(sock: socket.socket) -> None:
     """From now on, the system ignores all packets for this socket."""
     return_zero = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
-    sock.setsockopt(socket.SOL_SOCKET, ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(return_zero)))
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(return_zero)))
+    except PermissionError:
+        skip("needs CAP_NET_ADMIN, for a socket filter")
 
 
 @contextlib.contextmanager

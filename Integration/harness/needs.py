@@ -77,11 +77,16 @@ def requires_all() -> bool:
 def require(*needs: str) -> None:
     """A need is a key of NEEDS or a program. `@pytest.mark.require(…)` calls this before the test's fixtures."""
     if reason := missing(*needs):
-        import pytest  # scripts import this module without .venv
+        skip(reason)
 
-        if requires_all():
-            pytest.fail(f"{reason}, and PIKO_REQUIRE_ALL is set", pytrace=False)
-        pytest.skip(reason)
+
+def skip(reason: str) -> None:
+    """For a need that only the attempt can show."""
+    import pytest  # scripts import this module without .venv
+
+    if requires_all():
+        pytest.fail(f"{reason}, and PIKO_REQUIRE_ALL is set", pytrace=False)
+    pytest.skip(reason)
 
 
 def require_program(program: str) -> None:

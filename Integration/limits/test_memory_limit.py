@@ -13,6 +13,7 @@ import time
 import urllib.request
 
 import pytest
+from harness.needs import require
 from harness.ports import free_port
 from harness.real import Postgres, postgres_tools
 from harness.tokens import SECRET, token
@@ -46,6 +47,7 @@ class Group:
 
 @pytest.fixture
 def group():
+    require("namespaces")
     groups = []
 
     def make(name, mebibytes=64):

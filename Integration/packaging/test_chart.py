@@ -479,6 +479,7 @@ def test_the_chart_names_the_version_of_the_program():
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] in version.split()
 
 
+@pytest.mark.require("helm")
 def test_the_manifests_are_up_to_date_and_valid(tmp_path):
     env = {**os.environ, "HELM_CONFIG_HOME": str(tmp_path)}
     subprocess.run([MANIFESTS / "write", tmp_path / "server.yaml"], check=True, timeout=30, env=env)

@@ -63,6 +63,7 @@ def release(tmp_path_factory):
 @pytest.fixture
 def web():
     """Serves folders on a loopback port."""
+    require("curl")
     servers = []
 
     def serve(directory):

@@ -95,6 +95,7 @@ def test_ctrl_c_leaves_no_process_and_no_file(demo):
     assert os.listdir(demo.directory) == []
 
 
+@pytest.mark.require("curl")
 def test_the_printed_agent_command_exposes_your_own_service(demo, piko, service):
     line = next(line for line in demo.story if " agent http my-app 3000" in line)
     url = line.partition("--connect.url ")[2] or "http://127.0.0.1:8001"

@@ -71,6 +71,7 @@ def test_local_development(tmp_path, authority):
     assert "/hooks" in json.dumps(json.loads(request)) and status == "401"
 
 
+@pytest.mark.require("jq")
 def test_a_security_team_verifies_a_release(tmp_path: pathlib.Path) -> None:
     page = (ROOT / "docs/security/customer-security-team.md").read_text()
     verify = ["sh", "-ec", shell_script(page.partition("## How do we verify")[2].partition("\n## ")[0])]

@@ -47,6 +47,7 @@ def test_a_request_does_not_wait_forever(piko: Piko, service: Service) -> None:
     assert fetch(server.proxy, "shop", timeout=5).status == 502
 
 
+@pytest.mark.require("ipv6")
 def test_an_agent_finds_the_second_node_behind_a_name_with_two_addresses(piko: Piko, service: Service) -> None:
     one = piko.server("--cluster.node-id", "one")
     port = one.upstream.rsplit(":", 1)[1]

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from harness.durations import timed
+from harness.needs import require
 from harness.piko import Node, Piko
 from harness.ports import free_port
 from harness.process import PikoProcess
@@ -141,6 +142,7 @@ def test_the_first_burst_of_a_client_arrives(piko: Piko, tmp_path: Path, entry: 
 @pytest.fixture
 def dual_stack(tmp_path: Path) -> list[object]:
     """A prefix for a command to which `both.test` has three addresses of two families."""
+    require("ipv6")
     hosts = tmp_path / "hosts"
     hosts.write_text("::1 both.test\n127.0.0.1 both.test\n127.0.0.2 both.test\n")
     return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
@@ -204,6 +206,7 @@ def test_an_agent_finds_its_service_at_any_address_of_the_name(
 
 
 @pytest.mark.parametrize("host", ["", "0.0.0.0"])
+@pytest.mark.require("ipv6")
 def test_replies_come_from_the_address_that_the_client_used(piko: Piko, tmp_path: Path, host: str) -> None:
     port = free_port()
     server = piko.server("--config.path", public_port(tmp_path, f"{host}:{port}"))
