@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # `piko server init`, and the commands that find its secret: `piko token` and those for the admin port.
 
+import contextlib
 import json
 import os
 import re
@@ -14,6 +15,7 @@ from harness.guide import follow, shell_script
 from harness.piko import ROOT, binary
 from harness.ports import free_port
 from harness.private import PrivateServer, new_secret
+from harness.terminal import ForegroundJob
 from harness.tokens import derived, token
 from peer.service import reply
 
@@ -24,6 +26,19 @@ SECRET = new_secret()
 
 def claims(text, port):
     return jwt.decode(text.strip(), derived(SECRET, port), ["HS256"])
+
+
+def test_the_expiry_line_stays_out_of_a_token_that_is_captured_from_a_terminal(tmp_path):
+    def screen(redirection):
+        words = binary(), "token", "agent", "app", "--secret-file", tmp_path / "secret"
+        with contextlib.closing(ForegroundJob(["sh", "-c", f'"$@" {redirection}', "sh", *words])) as job:
+            assert job.wait() == 0
+            return job.output.decode()
+
+    (tmp_path / "secret").touch(0o600)
+    (tmp_path / "secret").write_text(SECRET)
+    assert claims(screen(""), "upstream")["piko"]["endpoints"] == ["app"]
+    assert screen(">/dev/null").startswith("The token expires at ")
 
 
 def test_init_writes_a_private_server_and_overwrites_nothing(run, tmp_path):

@@ -151,7 +151,8 @@ struct Token: KeyedCommand {
             // Alone it opens nothing. An empty list would permit all endpoints on servers of Piko 0.9.
             content.endpoints = [""]
         }
-        if OpenFile.standardError.isTerminal {
+        // `ssh -t` and `kubectl exec -it` merge both outputs, so the line would end up in the user's token file.
+        if OpenFile.standardError.isTerminal, !OpenFile.standardOutput.isTerminal {
             Console.writeError("The token expires at \(ISO8601.format(expiry.rounded(.down))).\n")
         }
         throw CommandExit.text(TokenMaker.token(content, for: auth))

@@ -19,6 +19,7 @@ public final class OpenFile: Sendable {
     }
 
     public static let standardInput = OpenFile(borrowing: 0)
+    public static let standardOutput = OpenFile(borrowing: 1)
     public static let standardError = OpenFile(borrowing: 2)
 
     private let descriptor: Int32
