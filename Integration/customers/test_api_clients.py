@@ -11,8 +11,10 @@ import sys
 
 import jsonschema_rs
 import pytest
-from harness.builds import RELEASE_0_3_0
+from harness.builds import RELEASE_0_3_0, RELEASE_0_4_0
 from harness.fleet import OPERATOR, Server
+from harness.guide import blocks
+from harness.needs import require
 from harness.piko import ROOT, Node
 from harness.tenants import Backend, scoped
 from harness.tokens import bearer, token
@@ -27,6 +29,13 @@ pytestmark = [
     pytest.mark.plain("the backend of the tests speaks plain HTTP"),
 ]
 SPECIFICATION = ROOT / "Sources/PikoTenants/openapi.json"
+
+
+def specification_of(release: str | None) -> str:
+    if not release:
+        return SPECIFICATION.read_text()
+    require("history")
+    return subprocess.check_output(["git", "show", f"{release}:./openapi.json"], cwd=SPECIFICATION.parent, text=True)
 
 
 def test_a_chunked_body_is_read_up_to_the_limit(piko):
@@ -107,8 +116,10 @@ def closed(schema: dict) -> dict:
     return schema
 
 
-def test_the_specification_has_each_field_of_real_responses(piko, service):
-    api = json.loads(SPECIFICATION.read_text(), object_hook=closed)
+@pytest.mark.parametrize("release", [None, RELEASE_0_4_0])
+def test_the_specification_has_each_field_of_real_responses(piko, service, release):
+    """Clients that were generated from a release's specification may reject any other field."""
+    api = json.loads(specification_of(release), object_hook=closed)
     # Behind a proxy, a TCP endpoint without a rule is public, which is also a problem.
     server, checked = Server(piko, "one", proxy={"trusted_proxies": ["10.0.0.1"]}), set()
 
@@ -197,14 +208,16 @@ func main() {
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("release", [None, RELEASE_0_3_0])
+@pytest.mark.parametrize("release", [None, RELEASE_0_3_0, RELEASE_0_4_0])
 def test_a_generated_go_client_uses_the_api_and_reads_large_counters(piko, tmp_path, release):
-    specification, properties = SPECIFICATION, "withGoMod=false"
-    if release:
-        specification = tmp_path / "openapi.json"
-        show = ["git", "show", f"{release}:./openapi.json"]
-        specification.write_bytes(subprocess.check_output(show, cwd=SPECIFICATION.parent))
-        properties += "," + re.search(r"`-p (\S+)`", (ROOT / "docs/operations/upgrades.md").read_text())[1]
+    """The client of 0.4.0 has the generator's defaults, with which it rejects unknown fields."""
+    require("java", "go")
+    specification, properties = tmp_path / "openapi.json", "withGoMod=false"
+    specification.write_text(specification_of(release))
+    if release == RELEASE_0_3_0:
+        [command] = blocks("reference/admin-api", "Generated clients")
+        assert command.strip() in SPECIFICATION.read_text()
+        properties += "," + re.search(r" -p (\S+)", command)[1]
 
     generator = pathlib.Path(sys.executable).with_name("openapi-generator-cli")
     options = "-g", "go", "-p", properties, "-i", specification, "-o", tmp_path / "api"
