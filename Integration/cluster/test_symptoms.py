@@ -88,6 +88,33 @@ def test_cancelled_queries_are_no_problem(piko):
         assert not [one for one in problems(node) if "db" in one["endpoints"]]
 
 
+def test_a_dead_database_behind_a_load_balancer_is_listed_but_not_one_whose_pool_cancels_queries(piko):
+    def database(conn):
+        while conn.read_some() == b"query":
+            conn.send(b"rows")
+
+    def send(forward, message):
+        with connect(forward.addr) as session:
+            session.sendall(message)
+            return session.recv(4)
+
+    def clients():
+        pooled.sendall(b"query")
+        assert (send(busy, b"cancel"), pooled.recv(4), send(dead, b"query")) == (b"", b"rows", b"")
+        time.sleep(0.2)
+
+    node = piko.server("--proxy.auth.hmac-secret-key", OLD)
+    with Service(database, raw=True) as healthy, Service(database, raw=True) as balancer:
+        piko.agent("tcp", node, "busy", healthy.addr)
+        piko.agent("tcp", node, "dead", balancer.addr)
+        busy, dead = (piko.forward(node, name, "--connect.token", token({"sub": name}, OLD)) for name in ("busy", "dead"))
+        assert send(busy, b"query") == send(dead, b"query") == b"rows"
+        balancer.fresh(lambda conn: conn.read_some())
+        with connect(busy.addr) as pooled:
+            assert entry(node, "requests_fail", "before its first byte", clients, timeout=90)["endpoints"] == ["dead"]
+            assert not [one for one in problems(node) if "busy" in one["endpoints"]]
+
+
 def test_a_closed_udp_port_is_listed_but_not_a_one_way_service_or_a_scanned_port(piko):
     public = f"127.0.0.1:{free_port()}"
     ports = [{"addr": public, "endpoint_id": "dns", "protocol": "udp"}, {"addr": public, "endpoint_id": "scanned"}]

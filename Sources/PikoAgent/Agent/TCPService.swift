@@ -22,7 +22,7 @@ final class TCPService: AgentService {
     private let sessions: ListenerAuditLog
     /// The service, for the audit log.
     private let target: String
-    private let streams = OpenConnections()
+    private var streams: [ObjectIdentifier: ServedStream] = [:]
     var outages: OutageMonitor?
 
     init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerAuditLog, owner: AgentLoop) {
@@ -54,12 +54,12 @@ final class TCPService: AgentService {
         }
         let served = ServedStream(stream, session: sessions.beginSession(header).session, service: self)
         owner.openConnections.add(served) { served.abort() }
-        streams.add(served) { served.abort() }
+        streams[ObjectIdentifier(served)] = served
         served.dial(host: url.host, port: url.port, timeout: timeout, on: owner.loop)
     }
 
     func drain() {}
-    func abortSessions() { streams.abortAll() }
+    func abortSessions() { for served in Array(streams.values) { served.abort() } }
     func end() {}
     /// The open streams are counted by the loop's `openConnections`.
     var count: Int { 0 }
@@ -71,15 +71,17 @@ final class TCPService: AgentService {
 
     fileprivate func didFail(_ served: ServedStream, _ error: EngineError, facts: DialFacts? = nil) {
         owner.openConnections.remove(served)
-        streams.remove(served)
+        streams[ObjectIdentifier(served)] = nil
         sessions.endSession(served.session, error: error.description)
         log.serviceNotReached(endpoint, at: url.hostPort.description, error, facts: facts)
     }
 
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
         owner.openConnections.remove(served)
-        streams.remove(served)
-        if !served.hasStalled { outages?.sessionDidEnd(end) }
+        streams[ObjectIdentifier(served)] = nil
+        if !served.hasStalled {
+            outages?.sessionDidEnd(end) { streams.values.reduce(0) { $0 + $1.bytesFromService } }
+        }
         sessions.endSession(served.session, relay: end)
         // In a terminal, the audit line has the same text.
         accessLog.connection(accessLog.isForPeople ? nil : accessLevel, to: endpoint, on: owner.loop, end)
@@ -98,6 +100,7 @@ private final class ServedStream: ConnectionHandler {
     /// Runs after a waiting client has closed the session.
     private var stallTimer: Timer?
     private(set) var hasStalled = false
+    var bytesFromService: UInt64 { relay?.bytes.received ?? 0 }
 
     init(_ stream: Connection, session: AuditSession, service: TCPService) {
         self.session = session

@@ -44,8 +44,7 @@ package final class OutageMonitor {
     package var onDialsTimeOut: (Bool) -> Void = { _ in }
     package var onError: (AgentError) -> Void = { _ in }
     private var lastError: (error: AgentError, at: Deadline)?
-    /// Whether the service has ever sent a byte. Some, such as syslog, never do.
-    private var hasResponded = false
+    private var responses = ServiceResponseTracker()
     /// For `piko agent status`; nil after a successful dial. It stays on this machine.
     package private(set) var lastFailure: DialFailure?
     private var rejections = SessionRejectionDetector()
@@ -72,16 +71,18 @@ package final class OutageMonitor {
     package func wasClientAwaitingReply(
         unansweredBytes bytes: UInt64, unansweredFor age: TimeAmount, bytesFromService received: UInt64
     ) -> Bool {
-        (hasResponded || received > 0) && bytes <= Self.maxRequestSize && age >= RequestOutcomeCounters.minTimeout
+        (responses.hasResponded || received > 0) && bytes <= Self.maxRequestSize
+            && age >= RequestOutcomeCounters.minTimeout
     }
 
     /// Reports a TCP session that the service has ended early. The node cannot see which side ended it.
-    package func sessionDidEnd(_ end: RelayEnd) {
+    /// - Parameter receivedInOpenSessions: adds up the bytes that the service has sent in the other sessions.
+    package func sessionDidEnd(_ end: RelayEnd, receivedInOpenSessions: () -> UInt64) {
         recordActivity()
         let duration = TimeAmount.milliseconds(end.nanoseconds / 1_000_000)
 
         guard end.received == 0 else {
-            hasResponded = true
+            responses.recordResponse(at: loop.now)
             // A service that closes with unread data resets the connection, regardless of which side sent last.
             let message = end.lastReply == 0 && (end.error != nil || end.leftUnread) ? end.received : end.lastReply
             let session = SessionRejectionDetector.SessionStatistics(
@@ -92,14 +93,17 @@ package final class OutageMonitor {
         }
 
         if !end.secondEndedFirst {
-            guard hasResponded, end.sent > 0, end.error != .aborted, duration >= RequestOutcomeCounters.minTimeout
+            guard responses.hasResponded, end.sent > 0, end.error != .aborted,
+                duration >= RequestOutcomeCounters.minTimeout
             else {
                 return
             }
             onError(AgentError(.sessionUnanswered))
         } else if let error = end.error {
             onError(AgentError(.sessionFailed, error: error))
-        } else if duration < SessionRejectionDetector.maxDuration, end.sent == 0 {
+        } else if duration < SessionRejectionDetector.maxDuration,
+            end.sent == 0 || responses.hasStoppedResponding(at: loop.now, openSessionBytes: receivedInOpenSessions)
+        {
             onError(AgentError(.sessionClosed))
         }
     }
