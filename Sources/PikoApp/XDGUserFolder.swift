@@ -83,7 +83,7 @@ extension Loaded {
             configuration[keyPath: part].tokenFile.isEmpty
         else { return }
 
-        let isGiven = settings.contains { $0.path == "connect.url" } || fileSetsURL(part)
+        let isGiven = setsURL(part)
         let url = configuration[keyPath: part].url
         let own = isGiven ? SavedLogin.all.first { $0.mayBeSent(to: url) || url.isSubdomain(of: $0.url) } ?? last : last
         // Use the login's URL if the user has given none. A client may also give the URL of an endpoint, which is a
@@ -98,9 +98,11 @@ extension Loaded {
         configuration[keyPath: part].tls.trustCA(ofLoginAt: own.url)
     }
 
-    /// Whether the configuration file sets `connect.url`. It applies the file to a copy with an invalid port, because a
-    /// comparison with the default would miss a file that sets the default URL.
-    private func fileSetsURL(_ part: WritableKeyPath<Configuration, some ServerConnectionSettings>) -> Bool {
+    /// Whether the user has set `connect.url`. It applies the file to a copy with an invalid port, because a comparison
+    /// with the default would miss a file that sets the default URL.
+    func setsURL(_ part: WritableKeyPath<Configuration, some ServerConnectionSettings>) -> Bool {
+        if settings.contains(where: { $0.path == "connect.url" }) { return true }
+
         var other = configuration
         other[keyPath: part].url.port = 0
         readFile(&other)

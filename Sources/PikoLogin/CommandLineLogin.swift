@@ -85,6 +85,7 @@ public struct CommandLineLogin: Sendable {
         var own = ForwardConnectConfiguration()
         own.url = kept.url
         own.tls = connect.tls
+        own.headers = connect.headers
         own.proxyURL = connect.proxyURL
         guard let reply = try? sendLoginAPIRequest("GET", token: kept.login, connect: own), reply.status == 200 else {
             return []
@@ -119,7 +120,7 @@ public struct CommandLineLogin: Sendable {
         request.method = method
         request.tls = try BlockingHTTPClient.tlsIdentity(connect.tls, section: "connect.tls", for: connect.url)
         request.proxy = connect.proxyURL
-        if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }
+        request.fields = connect.headers.fields(withToken: token)
         return try BlockingHTTPClient.fetchResponse(to: request)
     }
 

@@ -23,7 +23,7 @@ public enum EndpointListQuery {
         request.proxy = connect.proxyURL
         do throws(DialFailure) {
             let credential = try ServerDialSettings(connect, tls: nil).loadCredential()
-            if !credential.isEmpty { request.fields = [("authorization", "Bearer \(credential)")] }
+            request.fields = connect.headers.fields(withToken: credential)
         } catch {
             throw makeErrorWithHint(error)
         }

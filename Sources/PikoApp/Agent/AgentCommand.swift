@@ -53,6 +53,7 @@ struct AgentLine {
         defaults.configuration.inspect.enabled = StandardDescriptors.hasTerminal
         var loaded = try Loaded.read(
             arguments, into: defaults, flags: flags.under("", \.listener) + keys, fileKeys: keys, help: help)
+        try loaded.applyConnectVariables(for: \.configuration.connect, keys: keys)
         loaded.applySavedLoginIfNoToken(for: \.configuration.connect, address: \.agents)
         return loaded
     }

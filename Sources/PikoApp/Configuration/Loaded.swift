@@ -17,6 +17,8 @@ struct Loaded<Configuration> {
     var countBeforeDashes: Int?
     /// The flags that were given, except for those of the configuration file.
     var settings: [FlagSetting] = []
+    /// The names of the environment variables that have added to `settings`, by path.
+    var variables: [String: String] = [:]
     /// What works, but probably not as the user wants.
     var warnings: [ConfigurationWarning] = []
     /// Further lines for the output of `--config.check`.
@@ -58,7 +60,9 @@ struct Loaded<Configuration> {
     }
 
     /// How the user names the settings.
-    var names: SettingNameFormatter { SettingNameFormatter(hasFile: !file.path.isEmpty, flags: settings.map(\.path)) }
+    var names: SettingNameFormatter {
+        SettingNameFormatter(hasFile: !file.path.isEmpty, flags: settings.map(\.path), variables: variables)
+    }
 
     /// Returns the same command line with another configuration.
     func with<Other>(_ configuration: Other) -> Loaded<Other> {
@@ -66,6 +70,7 @@ struct Loaded<Configuration> {
         other.file = file
         other.rest = rest
         other.settings = settings
+        other.variables = variables
         other.warnings = warnings
         other.usage = usage
         return other

@@ -29,6 +29,7 @@ struct Forward: Command {
         let keys = ForwardConfiguration.keys
         var loaded = try Loaded.read(
             arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help)
+        try loaded.applyConnectVariables(for: \.connect, keys: keys)
         loaded.applySavedLoginIfNoToken(for: \.connect, address: \.url)
         return loaded
     }

@@ -38,6 +38,7 @@ struct ForwardListCommand: KeyedCommand {
             fileKeys: ForwardListConfiguration.fileKeys,
             help: help)
         _ = try loaded.arguments()
+        try loaded.applyConnectVariables(for: \.forward.connect, keys: ForwardListConfiguration.fileKeys)
         loaded.applySavedLoginIfNoToken(for: \.forward.connect, address: \.url)
         try loaded.configuration.forward.check()
         try loaded.configuration.forward.takeProxy(from: .process)

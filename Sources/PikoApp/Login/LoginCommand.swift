@@ -27,7 +27,9 @@ struct LoginCommand: KeyedCommand {
 
     /// The flags that configure the connection to the server.
     static var keys: [ConfigurationKey<ForwardConfiguration>] {
-        ForwardConfiguration.keys.filter { $0.path == "connect.proxy_url" || $0.path.hasPrefix("connect.tls.") }
+        ForwardConfiguration.keys.filter {
+            ["connect.headers", "connect.proxy_url"].contains($0.path) || $0.path.hasPrefix("connect.tls.")
+        }
     }
 
     func run(_ arguments: [String]) throws {
@@ -127,6 +129,8 @@ struct LogoutCommand: KeyedCommand {
         for login in all {
             var configuration = configuration
             configuration.connect.url = login.url
+            // The headers are the secrets of one ingress, so only the server of the last login gets them.
+            if login != all[0] { configuration.connect.headers = ConnectHeaders() }
             configuration.connect.tls.trustCA(ofLoginAt: login.url)
             try configuration.check()
             try configuration.takeProxy(from: .process)

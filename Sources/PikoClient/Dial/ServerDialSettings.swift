@@ -17,6 +17,7 @@ public struct ServerDialSettings: Sendable {
     public var tokenFileKey = TokenFile.key
     /// A file with the login of a person (SavedLogin), used instead of a token. Empty for no file.
     private var loginFile = ""
+    private var headers = ConnectHeaders()
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
 
@@ -28,6 +29,7 @@ public struct ServerDialSettings: Sendable {
         token = connect.token
         tokenFile = connect.tokenFile
         loginFile = connect.loginFile
+        headers = connect.headers
         proxy = connect.proxyURL
     }
 
@@ -45,7 +47,7 @@ public struct ServerDialSettings: Sendable {
         let token = try loadCredential()
         var request = WebSocketRequest(url: url, path: path, proxy: proxy, timeout: timeout)
         request.fields.append(("User-Agent", PikoVersion.agent))
-        if !token.isEmpty { request.fields.append(("Authorization", "Bearer \(token)")) }
+        request.fields += headers.fields(withToken: token)
         request.tls = url.scheme == .https ? tls?() : nil
         return request
     }
@@ -53,5 +55,7 @@ public struct ServerDialSettings: Sendable {
 
 extension WebSocketRequest {
     /// A hash of the request's token, to detect that the token has changed.
-    var tokenHash: Int { fields.first { $0.name == "Authorization" }?.value.hashValue ?? 0 }
+    var tokenHash: Int {
+        fields.last { $0.name == "Authorization" || $0.name == "x-piko-authorization" }?.value.hashValue ?? 0
+    }
 }

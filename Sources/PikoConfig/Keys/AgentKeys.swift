@@ -24,10 +24,10 @@ extension AgentConfiguration {
             .init(
                 "url", \.url, .url(8001),
                 """
-                URL of the server's upstream port, such as https://piko.example.com. May include the path prefix of \
-                an ingress.
+                URL of the server's upstream port, such as https://piko.example.com. May include a path prefix. \
+                Or set PIKO_CONNECT_URL.
                 """),
-            ConfigurationKey("token", \.token, .token, "Token for the server.").live(),
+            ConfigurationKey("token", \.token, .token, "Token for the server. Or set PIKO_CONNECT_TOKEN.").live(),
             ConfigurationKey(
                 "token_file", \.tokenFile, .path,
                 "File with the token for the server, read again for each connection. Cannot be combined with "
@@ -87,6 +87,7 @@ extension AgentConfiguration {
                 Multiplex all tunnels to the same node over one connection. With many listeners, this reduces \
                 keep-alive traffic.
                 """),
+            ConfigurationKey("headers", \.headers, .connectHeaders, SharedKeys.headersHelp).unset(by: "[]").live(),
             ConfigurationKey("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp).live(),
         ]
     }

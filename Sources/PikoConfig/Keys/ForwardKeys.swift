@@ -32,10 +32,10 @@ extension ForwardConfiguration {
             .init(
                 "url", \.url, .url(8000),
                 """
-                URL of the server's proxy port, such as https://piko.example.com. May include the path prefix of an \
-                ingress.
+                URL of the server's proxy port, such as https://piko.example.com. May include a path prefix. \
+                Or set PIKO_CONNECT_URL.
                 """),
-            .init("token", \.token, .token, "Token for the server."),
+            .init("token", \.token, .token, "Token for the server. Or set PIKO_CONNECT_TOKEN."),
             .init(
                 "token_file", \.tokenFile, .path,
                 "File with the token for the server, read again for each connection. Cannot be combined with "
@@ -47,6 +47,7 @@ extension ForwardConfiguration {
                 TCP session resumption: how long a connection waits to resume after a node or network failure. 0 \
                 disables it.
                 """),
+            ConfigurationKey("headers", \.headers, .connectHeaders, SharedKeys.headersHelp).unset(by: "[]"),
             .init("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp),
         ]
         return keys.live() + SharedKeys.clientTLS.under("tls", \.tls)

@@ -147,6 +147,10 @@ enum SharedKeys {
         ]
     }
 
+    static var headersHelp: String {
+        "Headers for an ingress with its own login, such as \"X-Api-Key: KEY\". Sent with each request to the server."
+    }
+
     static var proxyHelp: String {
         """
         HTTP or SOCKS5 proxy to reach the server through, such as socks5://user:password@localhost:1080. Default: \

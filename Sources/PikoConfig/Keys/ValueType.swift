@@ -80,6 +80,18 @@ extension ValueType {
     }
 }
 
+extension ValueType<ConnectHeaders> {
+    static var connectHeaders: Self {
+        var type = Self.list(
+            "LIST", "a list of headers such as \"X-Api-Key: KEY\"", read: { ConnectHeaders(lines: $0) },
+            write: { $0.lines.joined(separator: ",") })
+        type.hasHeaders = true
+        type.isSecret = true
+        type.objection = ConnectHeaders.describeMistake(in:)
+        return type.neverEmpty()
+    }
+}
+
 extension ValueType<Bool> {
     static var boolean: Self {
         Self("", "true or false", read: Self.parse) { $0 ? "true" : "false" }

@@ -17,7 +17,7 @@ struct EmptyValuePolicy {
     /// Keys that protect no port: a client's own credentials, and optional extras.
     private static let optional: Set = [
         "connect.token", "connect.token_file", "connect.tls.cert", "connect.tls.key", "proxy.error_page",
-        "acme.dns_hook", "acme.email", "acme.eab.id", "acme.eab.key",
+        "acme.dns_hook", "acme.email", "acme.eab.id", "acme.eab.key", "connect.headers",
     ]
 
     /// Whether the value is empty and may be treated as if the key were not in the file.

@@ -80,6 +80,13 @@ public struct FlagReader<Root> {
         }
     }
 
+    /// Sets the key at `path` from an environment variable, which errors name.
+    public func apply(_ text: String, ofVariable name: String, at path: String, to root: inout Root)
+        throws(ConfigurationError)
+    {
+        try keys.first { $0.path == path }?.access().assign(&root, [text], name)
+    }
+
     /// Returns the given flags in the order of the table.
     public func settings(_ given: Given) -> [FlagSetting] {
         keys.compactMap { key in

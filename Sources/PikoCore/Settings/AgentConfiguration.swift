@@ -161,6 +161,7 @@ public struct AgentConnectConfiguration: ServerConnectionSettings, Equatable, Se
     /// A file with the token, read again for every dial. Empty: no file.
     public var tokenFile = ""
     public var loginFile = ""
+    public var headers = ConnectHeaders()
     /// The secret of a device that can keep nothing. Empty: it keeps one in a file.
     public var deviceID = ""
     /// Sent as `x-piko-tenant-id`. Empty: not sent.

@@ -37,6 +37,7 @@ public struct ForwardConnectConfiguration: ServerConnectionSettings, Equatable, 
     /// A file with the token, read again for every connection. Empty: no file.
     public var tokenFile = ""
     public var loginFile = ""
+    public var headers = ConnectHeaders()
     /// Timeout for one connection to the server.
     public var timeout: Duration = .seconds(30)
     /// How long a connection waits for its agent after the network or a node failed. 0: it ends.

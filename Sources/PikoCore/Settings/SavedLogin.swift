@@ -67,6 +67,7 @@ public protocol ServerConnectionSettings {
     var tokenFile: String { get }
     /// The file with the user's login, read again for every dial. Empty: none.
     var loginFile: String { get set }
+    var headers: ConnectHeaders { get }
     var proxyURL: OutboundProxy? { get }
     var tls: ClientTLSConfiguration { get set }
 }

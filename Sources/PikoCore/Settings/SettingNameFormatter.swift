@@ -4,18 +4,21 @@
 public struct SettingNameFormatter: Sendable {
     private let hasFile: Bool
     private let flags: Set<String>
+    private let variables: [String: String]
 
     /// - Parameters:
     ///   - hasFile: whether the command was started with a configuration file.
     ///   - flags: the paths of the keys that were given as flags.
-    public init(hasFile: Bool, flags: [String] = []) {
+    ///   - variables: the names of the environment variables that have set keys, by path.
+    public init(hasFile: Bool, flags: [String] = [], variables: [String: String] = [:]) {
         self.hasFile = hasFile
         self.flags = Set(flags)
+        self.variables = variables
     }
 
     /// Returns the name of a key: "connect.url" in a file, or "--connect.url".
     public subscript(path: String) -> String {
-        hasFile && !flags.contains(path) ? path : Self.flagName(path)
+        variables[path] ?? (hasFile && !flags.contains(path) ? path : Self.flagName(path))
     }
 
     /// Returns the flag of a key: "--proxy.bind-addr" for "proxy.bind_addr".

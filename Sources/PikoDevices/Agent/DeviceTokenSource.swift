@@ -361,7 +361,7 @@ final class DeviceTokenSource: CredentialSource {
         request.tls = tls
         request.proxy = connect.proxyURL
         request.longest = 64 << 10
-        request.fields = [("authorization", "Bearer \(token)"), ("content-length", "0")]
+        request.fields = connect.headers.fields(withToken: token) + [(name: "content-length", value: "0")]
 
         var handshake = HandshakeRequest()
         handshake.tenant = connect.tenantID

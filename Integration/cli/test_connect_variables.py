@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: MIT
+# PIKO_CONNECT_URL and PIKO_CONNECT_TOKEN: which server gets which token.
+
+import json
+
+import pytest
+from harness.needs import require
+from harness.process import PikoProcess
+from harness.systemd import Machine
+from harness.tokens import SECRET, token
+from peer.client import fetch
+from peer.service import Service, reply
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.plain("the processes have only the settings of the test"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+]
+
+
+@pytest.mark.parametrize("command", ["agent tcp db {addr}", "forward 0 db", "forward list"])
+def test_the_variables_fill_in_what_flags_and_file_leave_open(piko, tmp_path, command):
+    (tmp_path / "token").write_text("stored")
+    for url, held, flags, expected in [
+        ("{url}", "variable\n", "", b"Bearer variable"),
+        ("{url}", "", "", None),
+        ("", "variable", "--connect.url {url}", b"Bearer variable"),
+        ("{url}/", "variable", "--config.path piko.yaml", b"Bearer variable"),
+        ("{url}", "variable", "--connect.token flag", b"Bearer flag"),
+        ("{url}", "variable", "--connect.token-file token", b"Bearer stored"),
+        ("{other}", "variable", "--connect.url {url}", None),
+        ("{other}", "variable", "--config.path piko.yaml", None),
+        ("no url", "no token", "--connect.url {url}", None),
+    ]:
+        with Service(reply(503)) as server, Service() as other:
+            names = {"url": f"http://{server.addr}", "other": f"http://{other.addr}", "addr": other.addr}
+            (tmp_path / "piko.yaml").write_text(json.dumps({"connect": {"url": names["url"]}}))
+            env = {"PIKO_CONNECT_URL": url.format(**names), "PIKO_CONNECT_TOKEN": held, "HOME": str(tmp_path)}
+            process = piko.start(PikoProcess, "run", f"{command} {flags}".format(**names).split(), env=env, cwd=tmp_path)
+            process.checked = True
+            try:
+                assert server.request().get("authorization") == expected, (url, held, flags)
+            finally:
+                process.kill()
+
+
+@pytest.mark.parametrize("name", ["PIKO_CONNECT_URL", "PIKO_CONNECT_TOKEN"])
+def test_an_error_names_the_variable_and_hides_the_token(piko, name):
+    ended = piko.run("forward", "0", "db", "--config.check", env={name: "two words"})
+    assert ended.child.returncode == 1 and f"{name}: expected" in ended.log
+    assert ("two words" in ended.log) == name.endswith("URL")
+
+
+@pytest.mark.namespaces
+@pytest.mark.linux("needs systemd")
+@pytest.mark.parametrize("words", ["http web {addr}", "--config.path agent.yaml"])
+def test_install_stores_the_variables_and_the_headers(piko, service, tmp_path, words):
+    require("namespaces")
+    node, machine, held = piko.server("--upstream.auth.hmac-secret-key", SECRET), Machine(tmp_path), token()
+    (tmp_path / "agent.yaml").write_text(f'listeners: [{{endpoint_id: web, addr: "{service.addr}"}}]\n')
+    try:
+        done = machine.piko(
+            "agent", "install", *words.format(addr=service.addr).split(), "--connect.headers", "X-Key: sesame",
+            PIKO_CONNECT_URL=node.upstream_url, PIKO_CONNECT_TOKEN=held)
+        assert done.returncode == 0 and fetch(node.proxy, "web").status == 200, done.stderr
+        assert "X-Key: sesame" in (machine.files / "agent-web.yaml").read_text()
+        assert not any(secret in done.stdout + done.stderr for secret in (held, "sesame"))
+
+        done = machine.piko("forward", "install", "0", "db", PIKO_CONNECT_URL=node.proxy_url, PIKO_CONNECT_TOKEN=held)
+        stored = (machine.files / "forward-db.yaml").read_text()
+        assert done.returncode == 0 and held in stored and node.proxy_url in stored
+    finally:
+        machine.stop()

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: MIT
+// PIKO_CONNECT_URL and PIKO_CONNECT_TOKEN, for platforms that have only environment variables. Main thread.
+
+import PikoConfig
+import PikoCore
+import PikoEngine
+
+private struct ConnectVariable {
+    let name: String
+    let path: String
+    let text: String
+
+    /// nil if the variable is unset or empty.
+    init?(_ name: String, path: String) {
+        guard let text = Environment[name]?.trimmed, !text.isEmpty else { return nil }
+        self.name = name
+        self.path = path
+        self.text = text
+    }
+}
+
+extension Loaded {
+    /// Fills in what the flags and the file leave open. The values join `settings`, so `install` stores them.
+    mutating func applyConnectVariables(
+        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>, keys: [ConfigurationKey<Configuration>]
+    ) throws {
+        let connect = configuration[keyPath: part]
+        if let url = ConnectVariable("PIKO_CONNECT_URL", path: "connect.url") {
+            if setsURL(part) {
+                // The token belongs to the variable's server, and no other server may get it.
+                var other = self
+                guard (try? other.apply(url, keys: keys)) != nil, other.configuration[keyPath: part].url == connect.url
+                else { return }
+            } else {
+                try apply(url, keys: keys)
+            }
+        }
+
+        guard connect.token.isEmpty, connect.tokenFile.isEmpty else { return }
+        if let token = ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token") { try apply(token, keys: keys) }
+    }
+
+    private mutating func apply(_ variable: ConnectVariable, keys: [ConfigurationKey<Configuration>]) throws {
+        try FlagReader(keys).apply(variable.text, ofVariable: variable.name, at: variable.path, to: &configuration)
+        settings.append(FlagSetting(variable.path, variable.text))
+        variables[variable.path] = variable.name
+    }
+}
