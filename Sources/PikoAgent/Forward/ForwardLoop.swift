@@ -32,6 +32,7 @@ final class ForwardLoop: EndingLoop {
     private var nextProbe: Timer?
     private var lastInterruption: Deadline = .distantPast
     private var isStopping = false
+    private var random = SeededRandomGenerator(seed: .random(in: 0 ... .max))
     /// On the first loop of `piko forward proxy`.
     var proxy: ForwardProxy?
     private let sharedConnections = EndpointConnectionPool()
@@ -170,7 +171,7 @@ final class ForwardLoop: EndingLoop {
             report(failure, of: endpoint, .error)
             return shared.mainThread.fail()
         }
-        let isReached = failure?.isOfEndpoint ?? true
+        let isReached = failure.map(isOfEndpoint) ?? true
         if let failure, isReached || !isRepeated { report(failure, of: endpoint, .warn) }
         if failure == nil { shared.didReachEndpoint(endpoint) }
         if isReached {
@@ -255,29 +256,33 @@ final class ForwardLoop: EndingLoop {
         if service == .tcp, configuration.command != nil {
             forwarded.upload = shared.trackUpload(seesEarlyBytes: forwarded.sendsEarlyBytes)
         }
-        logInterruptions(of: forwarded, to: endpoint)
-        forwarded.start(endpoint, settings(service, target)) { [unowned self, unowned forwarded] in
+        var dial = settings(service, target)
+        dial.requestID = RequestID.new(random.next(), random.next())
+        let session = SessionLabel(target: target, id: dial.requestID)
+        logInterruptions(of: forwarded, to: endpoint, session: session)
+        forwarded.start(endpoint, dial) { [unowned self, unowned forwarded] in
             openConnections.remove(forwarded)
             packetClients.remove(forwarded)
             self.forwarded[ObjectIdentifier(forwarded)] = nil
             port.openCount -= 1
             if port.isClosed, port.openCount == 0 { forgetUnusedPorts() }
             let isClean = if case .closed(let end) = $0 { end.error == nil } else { false }
-            if standard == nil || !isClean { log($0, of: endpoint, target, service, denial: forwarded.denial) }
+            if standard == nil || !isClean { log($0, of: endpoint, session, service, denial: forwarded.denial) }
             standard?.partDidEnd(isClean: isClean)
         }
     }
 
-    private func logInterruptions(of forwarded: ForwardedConnection, to endpoint: String) {
+    private func logInterruptions(of forwarded: ForwardedConnection, to endpoint: String, session: SessionLabel) {
         var wasReported = false
         forwarded.onInterruption = { [unowned self, log, shared, hints] failure in
             wasReported = true
             // The sessions of a pool report the same failure in one turn.
-            if let failure, !failure.isOfEndpoint, exchange(&lastInterruption, with: loop.now) != loop.now {
-                shared.status.record(failure, of: endpoint, hint: hints.describeInterruption(failure).hint)
+            if let failure, !isOfEndpoint(failure), exchange(&lastInterruption, with: loop.now) != loop.now {
+                shared.status.record(failure, of: nil, hint: hints.describeInterruption(failure).hint)
             }
             log.writeRateLimited(.warn, .connectionInterrupted) {
                 $0.add("endpoint_id", endpoint)
+                $0.add(session)
                 $0.add("url", hints.connect.url.description)
                 guard let failure else { return }
                 let cause = hints.describeInterruption(failure)
@@ -293,6 +298,7 @@ final class ForwardLoop: EndingLoop {
             // A user who has seen the warning above must also see its end.
             log.write(wasReported && isAttached ? .warn : .info, .connectionResumed) {
                 $0.add("endpoint_id", endpoint)
+                $0.add(session)
                 $0.add("pause_ms", pause.milliseconds)
             }
             wasReported = false
@@ -317,7 +323,7 @@ final class ForwardLoop: EndingLoop {
     }
 
     private func log(
-        _ end: ForwardedConnection.End, of endpoint: String, _ target: NetworkTarget?, _ service: ServiceProtocol,
+        _ end: ForwardedConnection.End, of endpoint: String, _ session: SessionLabel, _ service: ServiceProtocol,
         denial: DialFailure?
     ) {
         switch end {
@@ -327,7 +333,7 @@ final class ForwardLoop: EndingLoop {
             if end.error != .interrupted { shared.didReachEndpoint(endpoint) }
             log.write(isLost ? .warn : log.isForPeople ? .info : .debug, .connectionEnded) {
                 $0.add("endpoint_id", endpoint)
-                if let target { $0.add("target", target.description) }
+                $0.add(session)
                 if service == .udp { $0.add("protocol", "udp") }
                 $0.add("sent", end.sent)
                 $0.add("received", end.received)
@@ -339,22 +345,29 @@ final class ForwardLoop: EndingLoop {
                 }
             }
         case .notReached(let failure):
-            shared.counters.count(failure.isOfEndpoint ? .endpoint : .server)
-            report(failure, of: endpoint, .warn, target: target)
+            shared.counters.count(isOfEndpoint(failure) ? .endpoint : .server)
+            report(failure, of: endpoint, .warn, session: session)
         case .cancelled: break
         }
     }
 
-    private func report(_ failure: DialFailure, of endpoint: String, _ level: LogLevel, target: NetworkTarget? = nil) {
+    /// Whether the server was reached, but not the endpoint.
+    private func isOfEndpoint(_ failure: DialFailure) -> Bool {
+        failure.refusal?.concernsOneEndpoint(of: configuration) ?? false
+    }
+
+    private func report(
+        _ failure: DialFailure, of endpoint: String, _ level: LogLevel, session: SessionLabel = SessionLabel()
+    ) {
         var hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
-        if target != nil, failure.refusal?.reason == .proxy(.notFound) {
+        if session.target != nil, failure.refusal?.reason == .proxy(.notFound) {
             hint = "upgrade the server: it does not support network listeners"
         }
 
-        shared.status.record(failure, of: endpoint, hint: hint)
-        log.writeRateLimited(level, failure.isOfEndpoint ? .endpointNotReached : .serverNotReached) {
+        shared.status.record(failure, of: isOfEndpoint(failure) ? endpoint : nil, hint: hint)
+        log.writeRateLimited(level, isOfEndpoint(failure) ? .endpointNotReached : .serverNotReached) {
             $0.add("endpoint_id", endpoint)
-            if let target { $0.add("target", target.description) }
+            $0.add(session)
             $0.add("url", configuration.connect.url.description)
             $0.add("error", failure.description)
             if let hint { $0.add("hint", hint) }
@@ -369,19 +382,10 @@ extension ForwardConfiguration {
 }
 
 extension ProcessStatus {
-    fileprivate func record(_ failure: DialFailure, of endpoint: String, hint: String?) {
-        // A missing endpoint is not the fault of this process.
-        let missing = failure.isOfEndpoint ? endpoint : nil
+    /// - Parameter missing: nil if the server has failed. A missing endpoint is not the fault of this process.
+    fileprivate func record(_ failure: DialFailure, of missing: String?, hint: String?) {
         recordFailure(failure.statusLines(dialling: missing ?? "the server", hint: hint), of: missing)
         recordDisconnected(missing == nil ? [failure.description] : [])
-    }
-}
-
-extension DialFailure {
-    /// Whether the server was reached, but not the endpoint.
-    fileprivate var isOfEndpoint: Bool {
-        guard let status, !isForeign, refusal?.receivedPath == nil else { return false }
-        return status == 403 || status == 502 || status == 504
     }
 }
 

@@ -17,6 +17,8 @@ public struct EndpointDial: Sendable {
     public var service = ServiceProtocol.tcp
     /// What a network listener is to connect to; nil for other endpoints.
     public var target: NetworkTarget?
+    /// Identifies one session in the logs of forward, nodes and agent, across resumptions. nil: the node picks an id.
+    package var requestID: String?
     /// Keeps connections with one of several sticky agents; nil: each may get another one.
     public var affinity: AgentAffinity?
     /// Called if the server has accepted a connection without checking the token.
@@ -50,6 +52,7 @@ public struct EndpointDial: Sendable {
             path ?? ReservedPath.path(to: endpoint, service: service), timeout: timeout)
         request.handshake.offersHalfClose = true
         request.handshake.offersDatagrams = service == .udp
+        if let requestID { request.fields.append(("x-request-id", requestID)) }
         if let affinity {
             request.fields.append(("\(StickyAgentPreference.field)", affinity.preference(for: endpoint).fieldValue))
         }

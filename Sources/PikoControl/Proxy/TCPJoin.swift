@@ -29,6 +29,7 @@ struct RelaySessionInfo {
     let isResumed: Bool
     /// Set if the forward can resume the session on a new connection after this one breaks.
     let resumption: ResumableSession?
+    let label: SessionLabel
 }
 
 extension TCPClientHandshake {
@@ -148,7 +149,8 @@ extension ServerPhases {
             endpoint: request.resolution.site.endpoint, client: principal, user: request.user,
             host: request.client.host, isForwarded: request.isForwarded, isUDP: request.resolution.speaks == .udp,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt, peer: peer, isResumed: tcp.isResuming,
-            resumption: tunnel.flatMap { ResumableSession(tcp.ticket, of: principal, through: $0) })
+            resumption: tunnel.flatMap { ResumableSession(tcp.ticket, of: principal, through: $0) },
+            label: SessionLabel(target: tcp.target, id: request.id))
         server.join(socket, to: stream, session: session, tunnel: tunnel)
     }
 }

@@ -210,10 +210,13 @@ package final class AccessLog {
     /// Writes the line of a TCP connection that has ended.
     /// - Parameter client: its address; nil if unknown.
     package func end(
-        connectionTo endpoint: String, by user: String, from client: NumericAddress?, isUDP: Bool, _ end: RelayEnd
+        connectionTo endpoint: String, by user: String, from client: NumericAddress?, isUDP: Bool,
+        session: SessionLabel = SessionLabel(), _ end: RelayEnd
     )
     {
-        log.connection(isDisabled ? nil : level, to: endpoint, by: user, from: client, isUDP: isUDP, on: loop, end)
+        log.connection(
+            isDisabled ? nil : level, to: endpoint, by: user, from: client, isUDP: isUDP, session: session,
+            on: loop, end)
     }
 
     // MARK: Header fields

@@ -14,11 +14,12 @@ extension Log {
     ///   - loop: writes the lines of each iteration together.
     package func connection(
         _ level: LogLevel?, to endpoint: String, by user: String = "", from client: NumericAddress? = nil,
-        isUDP: Bool = false, on loop: EventLoop? = nil, _ end: RelayEnd
+        isUDP: Bool = false, session: SessionLabel = SessionLabel(), on loop: EventLoop? = nil, _ end: RelayEnd
     ) {
         if let level, isEnabled(level) {
             writeBatched(level, event: .connection, on: loop) {
                 $0.add("endpoint_id", endpoint)
+                $0.add(session)
                 if isUDP { $0.add("protocol", "udp") }
                 if let client { $0.add("client", "\(client)") }
                 if !user.isEmpty { $0.add("user", user) }

@@ -44,7 +44,7 @@ struct LogText: Sendable {
         let error = fields["error"] ?? ""
         return switch event {
         case .request: request(fields)
-        case .connection, .connectionEnded: connection(name, fields)
+        case .connection, .connectionEnded: connection(name + Self.to(fields), fields)
         case .sessionStarted: "\(fields["user"] ?? "a client") connects to \(name) → \(session(fields))"
         case .sessionEnded: "\(connection(name, fields)) \(dim(fields["request_id"] ?? ""))"
         case .sessionRefused:
@@ -62,7 +62,7 @@ struct LogText: Sendable {
         case .serverNotReached: red("cannot connect to \(fields["url"] ?? ""): \(error)") + hint(fields)
         case .endpointNotReached: red("cannot reach \(name)\(Self.to(fields)): \(error)") + hint(fields)
         case .connectionInterrupted:
-            yellow("a connection to \(name) waits for \(fields["url"] ?? "the server")")
+            yellow("a connection to \(name)\(Self.to(fields)) waits for \(fields["url"] ?? "the server")")
                 + (error.isEmpty ? "" : ": \(error)") + "; retrying" + hint(fields)
         case .connectionResumed: "a connection to \(name) continues"
         case .nodeNotReached:
