@@ -2,6 +2,7 @@
 # Alert rules for Prometheus. They expect that the servers are scraped as job "piko", as in prometheus.yaml, or by the
 # Helm chart's ServiceMonitor, which adds the label program="piko-server". Piko itself detects problems, and
 # `piko server status problems` explains them. Only a node that is down cannot report itself.
+# The labels cluster, namespace and job tell clusters apart. All nodes of one cluster must agree in them.
 groups:
   - name: piko
     rules:
@@ -13,27 +14,32 @@ groups:
         annotations:
           summary: Prometheus cannot reach {{ $labels.instance }}.
 
+      # The cluster's own problems have no tenant label. Nodes before 0.5.0 export only piko_problems.
       - alert: PikoProblem
-        expr: max by (kind) (piko_problems{level="now"}) > 0
+        expr: >
+          max by (cluster, namespace, job, tenant, kind) (
+            piko_tenant_problems{level="now"} or ignoring (tenant) piko_problems{level="now"}) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "Piko has a critical problem: {{ $labels.kind }}"
+          summary: "Piko has a critical problem: {{ $labels.kind }}{{ with $labels.tenant }} (tenant {{ . }}){{ end }}"
           description: "For the affected endpoints, the cause and the remedy, run: piko server status problems"
 
       - alert: PikoProblemSoon
-        expr: max by (kind) (piko_problems{level="soon"}) > 0
+        expr: >
+          max by (cluster, namespace, job, tenant, kind) (
+            piko_tenant_problems{level="soon"} or ignoring (tenant) piko_problems{level="soon"}) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "Piko has a warning: {{ $labels.kind }}"
+          summary: "Piko has a warning: {{ $labels.kind }}{{ with $labels.tenant }} (tenant {{ . }}){{ end }}"
           description: "For the affected endpoints, the cause and the remedy, run: piko server status problems"
 
       # Routes in Alertmanager match these names. Some fire together with PikoProblem.
       - alert: PikoNoTunnels
-        expr: sum(piko_upstreams_connected_upstreams) == 0
+        expr: sum by (cluster, namespace, job) (piko_upstreams_connected_upstreams) == 0
         for: 5m
         labels:
           severity: critical
@@ -43,10 +49,10 @@ groups:
       # Requests for unknown endpoints are subtracted. The 0.01 hides rounding errors on a node without other requests.
       - alert: PikoRequestsFail
         expr: >
-          sum by (instance) (
+          sum by (cluster, namespace, job, instance) (
             rate(piko_proxy_requests_total{status=~"502|503|504"}[5m])
             or -rate(piko_proxy_unknown_endpoint_requests_total[5m]))
-          / (sum by (instance) (
+          / (sum by (cluster, namespace, job, instance) (
             rate(piko_proxy_requests_total[5m])
             or -rate(piko_proxy_unknown_endpoint_requests_total[5m])) > 0.01) > 0.05
         for: 5m
@@ -59,7 +65,9 @@ groups:
             service is too slow.
 
       - alert: PikoNodesDisagree
-        expr: max(piko_cluster_nodes{status="active"}) != min(piko_cluster_nodes{status="active"})
+        expr: >
+          max by (cluster, namespace, job) (piko_cluster_nodes{status="active"})
+          != min by (cluster, namespace, job) (piko_cluster_nodes{status="active"})
         for: 2m
         labels:
           severity: warning

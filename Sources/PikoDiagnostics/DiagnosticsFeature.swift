@@ -20,6 +20,7 @@ package final class DiagnosticsFeature: ServerFeature {
         let node = host.makeDiagnosticsSource()
         monitor = ProblemMonitor(problems, host: host, node: node)
         overview = DashboardHandler(problems, host: host, node: node)
+        reload(configuration)
     }
 
     package func register(in hooks: inout ServerHooks) {
@@ -35,7 +36,7 @@ package final class DiagnosticsFeature: ServerFeature {
         ]
         hooks.onHousekeeping.append(overview.sampleTraffic(forgettingEndpoints:))
 
-        hooks.shared.metrics.append(MetricsHook(after: .cluster) { $0.add(problems.list) })
+        hooks.shared.metrics.append(makeMetricsHook())
         hooks.shared.onClusterChange.append { problems.clusterDidChange($0) }
         hooks.shared.onAgentEvent = { problems.enqueueEvent(.agent($0)) }
         hooks.shared.onPeerReport = { problems.receive($0) }
@@ -50,8 +51,25 @@ package final class DiagnosticsFeature: ServerFeature {
         }
     }
 
-    package func reload(_ configuration: ServerConfiguration) {}
+    package func reload(_ configuration: ServerConfiguration) {
+        problems.configuredTenants.withLock { $0 = configuration.upstream.tenants.map(\.id) }
+    }
+
     package func stop() { monitor.stop() }
+
+    private func makeMetricsHook() -> MetricsHook {
+        MetricsHook(after: .cluster) { [problems, directory = host.directory, log = host.log] page in
+            let list = problems.list
+            let configured = problems.configuredTenants.withLock { $0 }
+            let tenants = EndpointTenantResolver(directory.snapshot, configured: configured)
+            let counts = TenantProblemCounts(
+                list.all, limit: FixedLimit.tenantProblems.value, tenantOfEndpoint: tenants.tenant(of:))
+            if counts.hasReachedLimit { log.recordLimitReached(.tenantProblems) }
+
+            page.add(list)
+            page.add(counts)
+        }
+    }
 
     private func dismissUnreachableNode(_ id: String, request: AdminRequest) -> HTTPResponse {
         guard let by = request.caller, request.method == .put else { return .error(405, message: "method not allowed") }

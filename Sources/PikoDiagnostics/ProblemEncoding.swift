@@ -44,6 +44,17 @@ extension JSONValue {
 }
 
 extension PrometheusText {
+    mutating func add(_ problems: TenantProblemCounts) {
+        begin("piko_tenant_problems", .gauge, "Current problems by tenant. The tenant is empty for the cluster's own.")
+        let sorted = problems.counts.sorted {
+            ($0.key.tenant, $0.key.kind.rawValue, $0.key.level) < ($1.key.tenant, $1.key.kind.rawValue, $1.key.level)
+        }
+        for (series, count) in sorted {
+            let labels = [("tenant", series.tenant), ("kind", series.kind.rawValue), ("level", series.level.rawValue)]
+            sample(labels, count)
+        }
+    }
+
     /// Adds the gauge `piko_problems`, with one sample for each kind and level. Piko 0.9 does not have this metric.
     mutating func add(_ list: ClusterProblemList) {
         begin("piko_problems", .gauge, "Entries of 'piko server status problems', by kind and level.")

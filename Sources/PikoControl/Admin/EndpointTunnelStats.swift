@@ -12,7 +12,7 @@ package struct EndpointTunnelStats: Sendable {
     package let roundTrip: UInt64?
 
     init(_ tunnels: [ServerTunnel]) {
-        roundTrip = tunnels.compactMap { $0.measureRoundTrip() }.min()
+        roundTrip = TunnelLoad.roundTrip(among: tunnels.map { ($0.load, $0.measureRoundTrip()) })
         protocols = Set(tunnels.compactMap { $0.service.speaks?.rawValue })
         for tunnel in tunnels { load.add(tunnel.load) }
     }

@@ -2,6 +2,8 @@
 // Adds the bytes of a server's TCP connections and UDP clients to their counters. Loop-confined.
 
 import PikoClient
+import PikoCore
+import PikoEngine
 import PikoProxy
 
 /// The meter of a TCP connection, or of the UDP clients of a channel.
@@ -43,6 +45,17 @@ extension ServerLoop {
 
         var snapshot = metrics.snapshot
         snapshot.tenants = usage.snapshot
+        for tunnel in tunnels.values where tunnel.meter.isInUse {
+            guard let tenant = tunnel.usage, let session = tunnel.session else { continue }
+            snapshot.tenants[tenant.id]?.recordRoundTrip(nanoseconds: session.roundTrip)
+        }
         return snapshot
+    }
+
+    func countTenantError(of client: ClientConnection) {
+        guard !client.isForwarded else { return }
+        let ofTunnel = client.request.record.tunnel.flatMap { tunnels[$0.session]?.usage }
+        let counters = ofTunnel ?? node.tenants.tenant(owning: client.endpoint).flatMap(usage.counters(of:))
+        counters?.errors &+= 1
     }
 }

@@ -236,6 +236,12 @@ final class ServerPhases: RequestPhases {
     func record(_ outcome: ClientOutcome, of client: ClientConnection) {
         // A forward repeats its attempt to resume a session, and its client does not notice.
         guard let outcomes, client.request.tcp?.holder == nil else { return }
+        switch outcome {
+        case .answered(let status), .rejected(_, let status, _):
+            if status >= 500 { server?.countTenantError(of: client) }
+        default: break
+        }
+
         guard case .rejected(let error, let status, let text) = outcome, let server else {
             return outcomes.record(outcome, of: client)
         }

@@ -6,21 +6,34 @@ import PikoEngine
 import PikoRuntime
 
 struct TunnelMeter {
-    /// Minimum time between two pings. They are sent only while the status pages are being read.
+    /// Minimum time between two pings of an idle tunnel. They are sent only while the status pages are being read.
     private static let pingInterval = TimeAmount.minutes(1)
 
     private var rate = RateMeter(now: .now)
     private var nextPing = Deadline.distantPast
+    private var requestsAtLastSample: UInt64 = 0
+    private var inUseUntil = Deadline.distantPast
     /// Only tunnels with recent traffic are sampled, so that an idle fleet costs nothing.
     private(set) var isSampled = false
 
+    /// Whether the tunnel has carried a request in the last minute, so that its round trip is kept fresh.
+    var isInUse: Bool { Deadline.now < inUseUntil }
+
     mutating func startSampling(_ session: TunnelSession?) {
+        inUseUntil = Deadline.now + Self.pingInterval
         isSampled = true
         rate.resume(at: session?.bytes ?? 0, now: .now)
     }
 
     /// Returns whether the tunnel needs further samples.
-    mutating func sampleByteRate(_ session: TunnelSession?, open: Int) -> Bool {
+    mutating func sample(_ session: TunnelSession?, open: Int, requests: UInt64) -> Bool {
+        // A busy tunnel needs no keep-alive pings, so nothing else would measure its round trip.
+        if open > 0 || requests != requestsAtLastSample {
+            session?.measure()
+            inUseUntil = Deadline.now + Self.pingInterval
+        }
+        requestsAtLastSample = requests
+
         rate.recordSample(session?.bytes ?? 0, now: .now)
         isSampled = open > 0 || load(of: session, open: open).bytesPerSecond > 0
         return isSampled
@@ -54,7 +67,8 @@ extension ServerTunnel {
 
     /// The last round trip in microseconds; nil before the first measurement.
     func measureRoundTrip() -> UInt64? {
-        if let sharedConnection { sharedConnection.roundTrip() } else { meter.pollRoundTripTime(of: session) }
+        if let sharedConnection, !meter.isInUse { return sharedConnection.roundTrip() }
+        return meter.pollRoundTripTime(of: session)
     }
 
     /// Returns this tunnel's part of its agent's row in the list of agents. A silent tunnel counts as offline.

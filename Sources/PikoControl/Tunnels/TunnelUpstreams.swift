@@ -44,7 +44,7 @@ final class TunnelUpstreams: UpstreamProvider {
     func sampleByteRates() {
         sampled = sampled.filter {
             guard let tunnel = server.tunnels[$0] else { return false }
-            return tunnel.meter.sampleByteRate(tunnel.session, open: tunnel.openCount)
+            return tunnel.meter.sample(tunnel.session, open: tunnel.openCount, requests: tunnel.requests)
         }
     }
 

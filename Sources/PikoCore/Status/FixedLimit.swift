@@ -18,6 +18,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
     case keySetKeys = "key_set_keys"
     case signingTenants = "signing_tenants"
     case tenantTokens = "tenant_tokens"
+    case tenantProblems = "tenant_problem_series"
     case auditSubjects = "audit_subjects"
     case auditPath = "audit_path_bytes"
     case callerName = "caller_name_bytes"
@@ -32,7 +33,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .queuedPerClient: 4_096
         case .offlineEndpoints, .tableReserve, .interruptedSessions: 10_000
         case .offlineAgents, .tableEntries: 100_000
-        case .agentSearches, .refusedFarewells: 1_000
+        case .agentSearches, .refusedFarewells, .tenantProblems: 1_000
         // 100,000 tunnels with four marks each, and as many deleted keys before a compaction.
         case .gossipKeys: 1_000_000
         case .gossipSeeds, .loggedHeaders: 64
@@ -63,6 +64,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .keySetKeys: "tokens of further keys are refused"
         case .signingTenants: "devices of further tenants do not move to a new secret"
         case .tenantTokens: "further tokens of this tenant are not recorded, so a rotation ends them"
+        case .tenantProblems: "further problems of tenants count as the cluster's"
         case .auditSubjects: "further uses of endpoints get no audit line"
         case .auditPath: "the audit log has the beginning of the path"
         case .callerName: "the audit log has the beginning of the name"

@@ -18,6 +18,11 @@ public struct TunnelLoad: Equatable, Sendable {
         bytesPerSecond &+= other.bytesPerSecond
     }
 
+    /// The shortest round trip of several tunnels. Those in use go first, because only their measurements are fresh.
+    public static func roundTrip(among parts: [(load: TunnelLoad, roundTrip: UInt64?)]) -> UInt64? {
+        parts.filter { $0.load.open > 0 }.compactMap(\.roundTrip).min() ?? parts.compactMap(\.roundTrip).min()
+    }
+
     public var fields: [(String, JSONValue)] {
         [("open", .number(open)), ("bytes", .number(bytes)), ("bytes_per_second", .number(bytesPerSecond))]
     }
@@ -110,7 +115,7 @@ public struct FleetAgent: Equatable, Sendable {
         }
         address = max(address, part.address)
         since = isOnline ? min(since, part.since) : max(since, part.since)
-        if let other = part.roundTrip { roundTrip = min(roundTrip ?? other, other) }
+        roundTrip = TunnelLoad.roundTrip(among: [(load, roundTrip), (part.load, part.roundTrip)])
         endpoints.formUnion(part.endpoints)
         nodes.formUnion(part.nodes)
         tokenIDs.formUnion(part.tokenIDs)

@@ -94,7 +94,8 @@ struct DashboardEndpointTable: Sendable {
 
         fields.append(("hour", hour.timeSeriesJSON(of: name)))
         fields.append(("protocols", .list(Set(parts.flatMap(\.protocols)).sorted().map { .text($0) })))
-        fields.append(("round_trip_us", parts.compactMap(\.roundTrip).min().map { .number($0) } ?? .null))
+        let roundTrip = TunnelLoad.roundTrip(among: parts.map { ($0.load, $0.roundTrip) })
+        fields.append(("round_trip_us", roundTrip.map { .number($0) } ?? .null))
         return .object(fields + parts.reduce(into: TunnelLoad()) { $0.add($1.load) }.fields)
     }
 }

@@ -32,6 +32,8 @@ final class ProblemStore: Sendable {
 
     private let state = Mutex(State())
     let callers = Mutex(KnownCallers())
+    /// The ids in `upstream.tenants`, for the metrics.
+    let configuredTenants = Mutex<[String]>([])
     private let events = Mutex<[DiagnosticEvent]>([])
 
     /// Maximum number of events between two polls: one for each tunnel of a full node.

@@ -27,6 +27,8 @@ package final class TenantOpenCounts: Sendable {
 package final class TenantCounters {
     package let id: String
     package var tunnels = 0
+    /// Counted by the client's node, because a failed request may have reached no tunnel.
+    package var errors: UInt64 = 0
     var requests: UInt64 = 0
     var receivedBytes: UInt64 = 0
     var sentBytes: UInt64 = 0
@@ -62,7 +64,7 @@ package final class TenantCounters {
     fileprivate var snapshot: TenantSnapshot {
         TenantSnapshot(
             tunnels: tunnels, open: open, requests: requests, connections: connections, receivedBytes: receivedBytes,
-            sentBytes: sentBytes)
+            sentBytes: sentBytes, errors: errors)
     }
 }
 
@@ -99,6 +101,11 @@ package struct TenantSnapshot: Equatable, Sendable {
     var connections: UInt64 = 0
     var receivedBytes: UInt64 = 0
     var sentBytes: UInt64 = 0
+    var errors: UInt64 = 0
+    /// That of the slowest tunnel in use, in nanoseconds; 0 if none is in use.
+    var roundTrip: UInt64 = 0
+
+    package mutating func recordRoundTrip(nanoseconds: UInt64) { roundTrip = max(roundTrip, nanoseconds) }
 
     mutating func add(_ more: TenantSnapshot) {
         tunnels += more.tunnels
@@ -107,6 +114,8 @@ package struct TenantSnapshot: Equatable, Sendable {
         connections &+= more.connections
         receivedBytes &+= more.receivedBytes
         sentBytes &+= more.sentBytes
+        errors &+= more.errors
+        recordRoundTrip(nanoseconds: more.roundTrip)
     }
 }
 
@@ -122,10 +131,16 @@ extension PrometheusText {
         for (labels, snapshot) in all { sample(labels, snapshot.requests) }
         begin("piko_tenant_connections_total", .counter, "TCP connections and UDP sessions to a tenant's endpoints.")
         for (labels, snapshot) in all { sample(labels, snapshot.connections) }
+        begin("piko_tenant_errors_total", .counter, "Requests and connections to a tenant that got a 5xx status.")
+        for (labels, snapshot) in all { sample(labels, snapshot.errors) }
 
         begin("piko_tenant_open", .gauge, "Open requests and connections in the tunnels of a tenant.")
         for (labels, snapshot) in all { sample(labels, snapshot.open) }
         begin("piko_tenant_tunnels", .gauge, "Tunnels of a tenant to this node.")
         for (labels, snapshot) in all { sample(labels, snapshot.tunnels) }
+        begin("piko_tenant_round_trip_seconds", .gauge, "Round-trip time of a tenant's slowest tunnel in use.")
+        for (labels, snapshot) in all where snapshot.roundTrip > 0 {
+            sample(labels, seconds: Double(snapshot.roundTrip) / 1e9)
+        }
     }
 }

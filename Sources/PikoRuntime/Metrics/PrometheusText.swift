@@ -29,6 +29,8 @@ public struct PrometheusText {
 
     public mutating func sample(_ value: Double) { line("", [], String(value)) }
 
+    package mutating func sample(_ labels: [(String, String)], seconds: Double) { line("", labels, String(seconds)) }
+
     /// Adds a histogram: a cumulative count for each bound, the sum and the total count.
     public mutating func sample(_ labels: [(String, String)], _ histogram: Histogram, _ scale: Histogram.Scale) {
         var total: UInt64 = 0

@@ -140,6 +140,7 @@ extension ClusterProblemList {
         }.sorted()
         problem.isPartial = problem.endpoints.count < mass.endpoints.count
         problem.since = since
+        problem.isOfCluster = true
         problem.why = "Either the network path to these servers has failed, or all these agents have stopped."
         problem.advice = "Check the ingress or load balancer, its certificate, and the DNS name that agents connect to."
         return [problem]
@@ -160,6 +161,7 @@ extension ClusterProblemList {
             what: "\(cause)\(formatNameList(endpoints, more: more)) \(verb) no agent left.")
         problem.endpoints = endpoints
         problem.isPartial = more > 0
+        problem.attribute(to: agents)
         problem.since = group.map(\.since).min()
 
         if group.allSatisfy({ $0.cause == .stopped }) {
@@ -254,6 +256,7 @@ extension ClusterProblemList {
             let endpoints = named.union(lost).sorted()
             var problem = makeRefusalWarning(error: error, rows: rows, quoting: endpoints, in: nodes)
             problem.endpoints = endpoints
+            problem.attribute(to: rows.map(\.row.agent))
             if isClusterEmpty || !lost.isEmpty { problem.level = .critical }
             return problem
         }

@@ -80,10 +80,8 @@ struct ClusterProblemList: Sendable {
         causes += Self.findSuddenRefusalProblems(in: nodes)
         Self.addPacketLoss(to: &causes, from: nodes)
         Self.addClockSkewCaveat(to: &causes)
+        Self.assignOwners(to: &causes, owners: owners, nodes: nodes)
 
-        for index in causes.indices {
-            if let owner = causes[index].endpoints.first.flatMap({ owners[$0] }) { causes[index].owner = owner }
-        }
         // Several nodes may report the same problem.
         let all = Self.sortedBySeverity(Array(Dictionary(causes.map { ($0.name, $0) }) { first, _ in first }.values))
         self.all = all

@@ -88,6 +88,10 @@ struct Problem: Equatable, Sendable {
     /// The tenant or other owner that the problem belongs to. When the list is too long, each owner gets a fair share
     /// of it.
     var owner = FairShareOwner.unknown
+    /// The affected tenants. If it is empty, the owners of `endpoints` apply.
+    var tenants: Set<String> = []
+    /// Whether the problem is the cluster's even if it affects only endpoints of tenants.
+    var isOfCluster = false
 
     init(_ kind: Kind, subject: String, level: Level, what: String) {
         self.kind = kind

@@ -242,6 +242,7 @@ extension ClusterProblemList {
         problem.why = "The tenant has reached its limits.\(words[0])."
         problem.advice = "Check its agents and services, or raise this limit."
         problem.owner = FairShareOwner(tenant: String(words[1]))
+        problem.tenants = [String(words[1])]
         return problem
     }
 

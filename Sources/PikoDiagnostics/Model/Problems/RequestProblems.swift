@@ -418,6 +418,7 @@ extension ClusterProblemList {
             .requestsFail, subject: first.endpoint, level: .critical,
             what: formatFailureSentence(for: sums) + describeCommonAgentOrTenant(for: sums))
         problem.endpoints = sums.map(\.endpoint).filter { !$0.isEmpty }
+        problem.isOfCluster = [.node, .peer].contains(first.origin) && first.cause?.cause != .tenantLimit
         problem.explain(by: first)
         problem.advice = first.advice
         problem.covered = sums.map { Problem.makeProblemName(.requestsFail, subject: $0.endpoint) }
