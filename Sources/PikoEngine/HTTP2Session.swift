@@ -12,6 +12,8 @@ public protocol HTTP2SessionHandler: AnyObject {
     func session(_ session: HTTP2Session, didAccept stream: Connection)
     /// A request was malformed or its head too long. The client has got the reason.
     func sessionDidRefuse(_ session: HTTP2Session)
+    /// The client has caused too many resets, and got a GOAWAY. The session closes after its open streams.
+    func sessionDidRetire(_ session: HTTP2Session)
     /// The last stream has ended.
     func sessionIsIdle(_ session: HTTP2Session)
     /// The last call, after all streams have closed. `error` is nil for a clean close, protocolViolation, limit if the
@@ -22,6 +24,7 @@ public protocol HTTP2SessionHandler: AnyObject {
 extension HTTP2SessionHandler {
     public func session(_ session: HTTP2Session, didAccept stream: Connection) {}
     public func sessionDidRefuse(_ session: HTTP2Session) {}
+    public func sessionDidRetire(_ session: HTTP2Session) {}
     public func sessionIsIdle(_ session: HTTP2Session) {}
 }
 
@@ -61,9 +64,11 @@ public final class HTTP2Session {
     ///   - headTimeout: time for a complete request head; 0: no limit.
     ///   - idleTimeout: time for the longest pause within a gRPC message; 0: no limit.
     ///   - acceptsWebSockets: clients may open WebSockets (RFC 8441).
+    ///   - isProxy: the peer is a trusted proxy, whose streams belong to many clients.
     public static func start(
         on carrier: Connection, isClient: Bool, maxHeaderBytes: Int, headTimeout: TimeAmount = .zero,
-        idleTimeout: TimeAmount = .zero, acceptsWebSockets: Bool = false, handler: any HTTP2SessionHandler
+        idleTimeout: TimeAmount = .zero, acceptsWebSockets: Bool = false, isProxy: Bool = false,
+        handler: any HTTP2SessionHandler
     ) throws(EngineError) -> HTTP2Session {
         guard let stream = carrier.stream, !carrier.isClosing else { throw .closed }
         let session = HTTP2Session(loop: carrier.loop, handler: handler)
@@ -72,7 +77,7 @@ public final class HTTP2Session {
             client: isClient, max_streams: 0, max_header_bytes: UInt32(clamping: maxHeaderBytes),
             head_timeout_ms: UInt32(clamping: headTimeout.milliseconds),
             idle_timeout_ms: UInt32(clamping: idleTimeout.milliseconds),
-            websockets: acceptsWebSockets)
+            websockets: acceptsWebSockets, is_proxy: isProxy)
         guard let raw = cuv_http2_new(stream, &config, eventTable, context.toOpaque()) else {
             context.release()
             throw .noMemory
@@ -111,6 +116,8 @@ public final class HTTP2Session {
 
     fileprivate func didRefuse() { handler?.sessionDidRefuse(self) }
 
+    fileprivate func didRetire() { handler?.sessionDidRetire(self) }
+
     fileprivate func isIdle() { handler?.sessionIsIdle(self) }
 
     fileprivate func didClose(_ status: Int32) {
@@ -130,6 +137,7 @@ nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_http2_events> = pe
     cuv_http2_events(
         on_stream: { context, _, stream in session(context).didAccept(stream!) },
         on_refused: { context, _ in session(context).didRefuse() },
+        on_retired: { context, _ in session(context).didRetire() },
         on_idle: { context, _ in session(context).isIdle() },
         on_closed: { context, _, status in session(context).didClose(status) }
     ))

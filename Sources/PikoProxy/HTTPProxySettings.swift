@@ -49,6 +49,8 @@ package struct HTTPProxySettings: Sendable {
     private static let idleTimeoutOfBalancers: TimeAmount = .seconds(620)
     /// The idle timeout while this process drains. Leaves time for a request that is already on its way.
     package var drainIdleTimeout: TimeAmount = .seconds(2)
+    /// For the open streams of an HTTP/2 connection that has had too many resets.
+    package var gracePeriod: TimeAmount = .minutes(1)
     /// For the whole request, from the end of its head.
     package var readTimeout: TimeAmount = .zero
     /// For the whole response, from the end of the request's head.

@@ -313,7 +313,7 @@ static void finish(cuv_hook *hook) {
     cuv_http2 *session = CUV_CONTAINER(hook, cuv_http2, finish);
     nghttp2_session_del(session->ng);
     cuv_timer_free(session->timer);
-    session->events->on_closed(session->ctx, session, session->status);
+    session->events->on_closed(session->ctx, session, session->retired ? CUV_E_LIMIT : session->status);
     cuv_loop_tally(session->loop)->sessions -= 1;
     cuv_object_give(session->loop, session, sizeof *session);
 }
@@ -339,6 +339,8 @@ static int make_session(cuv_http2 *session, const cuv_http2_config *config) {
     nghttp2_session_callbacks_set_on_frame_not_send_callback(callbacks, on_frame_not_sent);
     nghttp2_option_set_no_auto_window_update(option, 1);
     nghttp2_option_set_no_closed_streams(option, 1);
+    // http2_guard.c acts first, because the GOAWAY of nghttp2 has an error code.
+    nghttp2_option_set_stream_reset_rate_limit(option, 2 * HTTP2_RESET_BURST, 2 * HTTP2_RESET_RATE);
     nghttp2_option_set_max_send_header_block_length(option, HTTP2_SENT_HEAD);
     nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(option, 1);   // gRPC allows it
     int error = (config->client ? nghttp2_session_client_new2 : nghttp2_session_server_new2)(
@@ -357,6 +359,7 @@ static int say_settings(cuv_http2 *session, const cuv_http2_config *config) {
     };
     size_t count = sizeof settings / sizeof *settings - (config->websockets ? 0 : 1);
     if (config->client) settings[1].value = 0;   // the server must not push
+    if (config->is_proxy && settings[2].value > HTTP2_PROXY_HEAD) settings[2].value = HTTP2_PROXY_HEAD;
     int error = nghttp2_submit_settings(session->ng, NGHTTP2_FLAG_NONE, settings, count);
     if (error) return error;
     return nghttp2_session_set_local_window_size(session->ng, NGHTTP2_FLAG_NONE, 0, HTTP2_SESSION_WINDOW);
@@ -379,6 +382,7 @@ cuv_http2 *cuv_http2_new(
     session->events = events;
     session->ctx = ctx;
     session->client = config->client;
+    session->is_proxy = config->is_proxy;
     session->max_header_bytes = config->max_header_bytes ? config->max_header_bytes : HTTP2_HEAD;
     session->head_timeout_ms = config->head_timeout_ms;
     session->idle_timeout_ms = config->idle_timeout_ms;
@@ -421,6 +425,7 @@ void cuv_http2_go_away(cuv_http2 *session) {
 
 void http2_refuse_streams(cuv_http2 *session) {
     int32_t last = nghttp2_session_get_last_proc_stream_id(session->ng);
+    session->spare_streams = 0;
     nghttp2_submit_goaway(session->ng, NGHTTP2_FLAG_NONE, last, NGHTTP2_NO_ERROR, NULL, 0);
     http2_flush_soon(session);
 }

@@ -17,6 +17,9 @@ enum {
     HTTP2_SESSION_WINDOW = 16 << 20,      // the same for all streams together; the streams' windows are the real limit
     HTTP2_STREAMS = 1000,
     HTTP2_HEAD = 1 << 20,
+    HTTP2_PROXY_HEAD = 64 * 1024,         // announced to proxies: nghttp2 ends the connection for a longer field
+    HTTP2_RESET_BURST = 1000,             // streams that a client may reset at once
+    HTTP2_RESET_RATE = 33,                // and in each further second
     HTTP2_SENT_HEAD = 128 * 1024,         // peers with nghttp2 end the connection if a head has more than 9 frames
     HTTP2_CARRIER_FULL = 64 * 1024,       // frames wait while the carrier has queued this much
     HTTP2_ENDED = 16,                     // number of streams that the peer has ended and that are remembered
@@ -94,6 +97,7 @@ struct cuv_http2 {
     uint32_t max_header_bytes;
     int status;
     bool client;
+    bool is_proxy;
     bool leaving;              // the client was told to open no new streams
     bool over;                 // the carrier is closing
 
@@ -110,6 +114,9 @@ struct cuv_http2 {
     uint32_t ended_count;
     uint64_t period_ms;
     uint32_t frames, invalid;  // since period_ms
+    uint64_t refilled_ms;      // when the client may reset a whole burst of streams again
+    bool retired;
+    uint32_t spare_streams;    // streams that a retired session still accepts
 };
 
 /// Accepts no more streams. Those that the peer has opened finish, and then the session closes.
@@ -134,6 +141,8 @@ bool http2_append(cuv_loop *loop, cuv_buf **buf, const void *bytes, size_t count
 size_t http2_next_frame(cuv_http2 *session, const uint8_t *bytes, size_t count);
 /// Frames for streams up to `id` are ignored, because the peer has not heard that we reset the stream.
 void http2_expect_late(cuv_http2 *session, int32_t id);
+/// Counts a new stream of a retired session. Returns false if it was refused.
+bool http2_accept_spare(cuv_http2 *session, int32_t id);
 int http2_on_invalid_frame(nghttp2_session *ng, const nghttp2_frame *frame, int error, void *ctx);
 /// Checks from now on whether streams without a complete head, and closed streams, make progress.
 void http2_watch(cuv_http2 *session);

@@ -9,6 +9,7 @@ enum {
     PERIOD_MS = 10000,      // both counters start again after this time
     MAX_FRAMES = 10000,     // received frames without a request or a body, while no body is sent
     MAX_INVALID = 1000,     // frames that made us reset a stream
+    SPARE_STREAMS = 100,    // requests that a proxy may have sent before it reads a GOAWAY
     FLUSH_MS = 30000,       // time without progress after which a closed stream is reset
     SURPLUS_MS = 500,       // for a peer that still sends a message of which nobody needs the rest
     MAX_SURPLUS = 256 * 1024,
@@ -16,6 +17,39 @@ enum {
     TICK_MS = 1000,
     PREFIX = 5,             // a flag and the length of a gRPC message
 };
+
+// MARK: Resets
+
+// Opening and resetting streams evades the limit of open streams (CVE-2023-44487). But an ingress passes on the resets
+// of all its clients, so the session only stops accepting streams, and the open ones finish. A proxy cannot repeat a
+// request whose body it has sent, so those that cross the GOAWAY are served (RFC 9113 6.8).
+static void retire(cuv_http2 *session) {
+    if (session->retired) return;
+    session->retired = true;
+    session->spare_streams = session->is_proxy ? SPARE_STREAMS : 0;
+    if (session->is_proxy) cuv_http2_go_away(session);
+    else http2_refuse_streams(session);
+    if (session->events->on_retired) session->events->on_retired(session->ctx, session);
+}
+
+static void count_reset(cuv_http2 *session) {
+    const uint64_t cost_ms = 1000 / HTTP2_RESET_RATE;
+    uint64_t now = cuv_loop_now_ms(session->loop);
+    session->refilled_ms = (session->refilled_ms > now ? session->refilled_ms : now) + cost_ms;
+    if (session->refilled_ms - now > HTTP2_RESET_BURST * cost_ms) retire(session);
+}
+
+// nghttp2 accepts streams until the GOAWAY is sent, which a client prevents by not reading.
+bool http2_accept_spare(cuv_http2 *session, int32_t id) {
+    if (session->spare_streams == 0) {
+        http2_expect_late(session, id);
+        nghttp2_submit_rst_stream(session->ng, NGHTTP2_FLAG_NONE, id, NGHTTP2_REFUSED_STREAM);
+        return false;
+    }
+    if (session->spare_streams == 1) http2_refuse_streams(session);
+    else session->spare_streams -= 1;
+    return true;
+}
 
 // MARK: Frames
 
@@ -46,7 +80,9 @@ static void inspect(cuv_http2 *session, const uint8_t *header) {
     if (carries && is_closed(session, id)) return http2_fail(session, NGHTTP2_STREAM_CLOSED, CUV_E_PROTOCOL);
     bool ends = carries && (flags & NGHTTP2_FLAG_END_STREAM);
     if (ends || type == NGHTTP2_RST_STREAM) session->ended[session->ended_count++ % HTTP2_ENDED] = id;
-    bool useful = session->left > 0 || ends;
+    if (type == NGHTTP2_RST_STREAM) count_reset(session);
+    bool ignored = session->retired && !nghttp2_session_get_stream_user_data(session->ng, id);
+    bool useful = (session->left > 0 || ends) && !ignored;
     if (carries && useful) return;
     begin_period(session);
     if (++session->frames > MAX_FRAMES) http2_fail(session, NGHTTP2_ENHANCE_YOUR_CALM, CUV_E_LIMIT);
@@ -79,7 +115,9 @@ int http2_on_invalid_frame(nghttp2_session *ng, const nghttp2_frame *frame, int 
     http2_expect_late(session, frame->hd.stream_id);
     if (malformed && session->events->on_refused) session->events->on_refused(session->ctx, session);
     begin_period(session);
-    if (++session->invalid > MAX_INVALID) session->status = CUV_E_LIMIT;   // ends the session after this frame
+    if (++session->invalid <= MAX_INVALID) return 0;
+    if (session->is_proxy && session->invalid <= 2 * MAX_INVALID) retire(session);
+    else session->status = CUV_E_LIMIT;   // ends the session after this frame
     return 0;
 }
 

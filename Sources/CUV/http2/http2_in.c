@@ -32,6 +32,8 @@ int http2_on_begin_headers(nghttp2_session *ng, const nghttp2_frame *frame, void
     http2_stream *stream = nghttp2_session_get_stream_user_data(ng, frame->hd.stream_id);
     if (frame->hd.type != NGHTTP2_HEADERS) return 0;
     if (frame->headers.cat == NGHTTP2_HCAT_REQUEST) {
+        if (session->retired && !http2_accept_spare(session, frame->hd.stream_id))
+            return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         stream = http2_stream_new(session, frame->hd.stream_id, NULL, NULL);
         if (!stream) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         nghttp2_session_set_stream_user_data(ng, frame->hd.stream_id, stream);

@@ -17,6 +17,9 @@ typedef struct cuv_http2_events {
     void (*on_stream)(void *ctx, cuv_http2 *session, cuv_stream *stream);
     /// Called when a request was malformed or its head too long. The client got a RST_STREAM or a 431. May be NULL.
     void (*on_refused)(void *ctx, cuv_http2 *session);
+    /// Called once when the client has reset too many streams, or a proxy has sent too many malformed requests. It gets
+    /// a GOAWAY, and the session closes with CUV_E_LIMIT after its open streams. May be NULL.
+    void (*on_retired)(void *ctx, cuv_http2 *session);
     /// Called when the last stream has ended. May be NULL.
     void (*on_idle)(void *ctx, cuv_http2 *session);
     /// Called exactly once, as the last call. The session and its carrier are closed. status is 0 after a clean end,
@@ -33,6 +36,7 @@ typedef struct cuv_http2_config {
     uint32_t head_timeout_ms;     ///< time for a complete head; 0: no limit
     uint32_t idle_timeout_ms;     ///< longest pause within a gRPC message; 0: no limit
     bool websockets;              ///< clients may open WebSockets (RFC 8441)
+    bool is_proxy;                ///< the peer is a trusted proxy, whose streams belong to many clients
 } cuv_http2_config;
 
 /// Creates a session that owns `carrier` and replaces its reader, writer and owner. `events` must outlive the session

@@ -660,6 +660,7 @@ extension HTTPProxySettings {
         readHeaderTimeout = TimeAmount(http.readHeaderTimeout)
         idleTimeout = TimeAmount(http.idleTimeout)
         drainIdleTimeout = max(.milliseconds(1), min(drainIdleTimeout, TimeAmount(server.gracePeriod) / 2))
+        gracePeriod = TimeAmount(server.gracePeriod)
         readTimeout = TimeAmount(http.readTimeout)
         writeTimeout = TimeAmount(http.writeTimeout)
     }

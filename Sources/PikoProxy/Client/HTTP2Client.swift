@@ -26,6 +26,7 @@ package final class HTTP2Client: HTTP2SessionHandler {
     private let proxy: HTTPProxy
     private var session: HTTP2Session?
     private var idleTimer: Timer?
+    private var graceTimer: Timer?
     private var isFresh = true
     /// How often `leave` was called.
     private var requestsToLeave = 0
@@ -46,7 +47,8 @@ package final class HTTP2Client: HTTP2SessionHandler {
         session = try HTTP2Session.start(
             on: connection, isClient: false, maxHeaderBytes: proxy.settings.headLimits.bytes,
             headTimeout: proxy.settings.readHeaderTimeout, idleTimeout: proxy.settings.idleTimeout,
-            acceptsWebSockets: proxy.settings.http2WebSockets, handler: self)
+            acceptsWebSockets: proxy.settings.http2WebSockets,
+            isProxy: address.map { proxy.settings.trustedProxies.contains($0) } ?? false, handler: self)
         idleTimer = Timer(on: proxy.loop) { [unowned self] in leave() }
         awaitRequest()
     }
@@ -83,11 +85,22 @@ package final class HTTP2Client: HTTP2SessionHandler {
         if proxy.isDraining { drain() }
     }
 
+    package func sessionDidRetire(_ session: HTTP2Session) {
+        // Not rate-limited: the failed requests before it would use up the limit, and each line takes 1,000 resets.
+        proxy.log.warn("too many HTTP/2 resets") {
+            if let address { $0.add("peer", "\(address)") }
+            $0.add("hint", "the connection closes after its open requests, at the latest after grace_period")
+        }
+        graceTimer = Timer(on: proxy.loop) { [unowned self] in abort() }
+        graceTimer?.arm(proxy.settings.gracePeriod)
+    }
+
     package func sessionIsIdle(_ session: HTTP2Session) { awaitRequest() }
 
     package func sessionDidClose(_ session: HTTP2Session, error: EngineError?) {
         self.session = nil
         idleTimer = nil
+        graceTimer = nil
         if let fault = error?.http2Fault { proxy.metrics?.count(fault) }
         if let error { proxy.log.peer(.debug, "HTTP/2 connection ended") { $0.add("error", error.description) } }
         proxy.remove(self)
