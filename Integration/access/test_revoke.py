@@ -28,6 +28,21 @@ def node(piko, tmp_path):
     return piko.server(*GUARDS, "--state-dir", tmp_path / "state")
 
 
+@pytest.mark.parametrize(("method", "status", "error"), [("GET", 401, "revoked token"), ("POST", 403, "not allowed")])
+def test_a_revoked_request_without_a_response_gets_a_status(piko, held, method, status, error):
+    piko.tokens = None
+    node = piko.server(*GUARDS, "--proxy.auth.hmac-secret-key", SECRET)
+    serve(piko, node, "http", "web", held, {"sub": "agent"})
+    eventually(lambda: connected(node, "web"))
+    with Client(node.proxy) as ingress:
+        ingress.request("web", "/held", method, [bearer(token(sub="ann"))])
+        held.request()
+        revoke(piko, node, "ann")
+        response = ingress.response()
+        assert (response.status, json.loads(response.body)["error"]) == (status, error)
+        assert ingress.request("web", headers=[bearer(token(sub="bob"))]).response().status == 200
+
+
 def test_who_is_locked_out_loses_what_is_open_until_it_is_let_in_again(piko, node, service):
     service.raw, service.handler = True, lambda conn: [conn.send(conn.read_some()) for _ in range(9)]
     agent = serve(piko, node, "tcp", "db", service, {"sub": "ann", "piko": {"endpoints": ["db"]}})

@@ -57,7 +57,7 @@ let everyEvent: [ExchangeEvent] = [
     .uploadEnded(.complete), .uploadEnded(.sourceBroke), .uploadEnded(.sinkBroke), .uploadEnded(.malformed),
     .downloadEnded(.complete), .downloadEnded(.sourceBroke), .downloadEnded(.sinkBroke), .clientGone,
     .clockFired(stuck: true), .lingerFired(moving: false), .uploadWatched(moving: false), .overdue,
-    .tokenExpired,
+    .tokenExpired, .denied(ProxyError(.revoked)),
 ]
 
 func get(keepAlive: Bool = true) -> RequestTraits {

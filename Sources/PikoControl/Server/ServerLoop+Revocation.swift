@@ -45,8 +45,16 @@ extension ServerLoop {
             guard let denial = access.denial(for: client.principal, using: again.scope, by: rule) else { return }
             // Only the client's own node counts the closed connection, so that it is not counted twice.
             if !client.isForwarded { countRevokedConnection(denial, of: client.request.checked?.grant, as: \.clients) }
-            client.cut()
+            deny(client, reason: denial)
         }
+    }
+
+    private func deny(_ client: ClientConnection, reason denial: DenialReason) {
+        guard client.state == .exchange, client.request.hasHead else { return client.cut() }
+
+        let isAboutToken = ![DenialReason.closed, .unknownNetwork, .otherNetwork].contains(denial)
+        let hasLogin = client.principal.grant?.identity != nil
+        client.handle(.denied(isAboutToken && !hasLogin ? ProxyError(TokenFault(denial)) : .refusedByPolicy))
     }
 
     private func closeDeniedTunnel(_ tunnel: ServerTunnel, reason denial: DenialReason) {

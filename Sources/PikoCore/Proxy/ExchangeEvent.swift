@@ -48,6 +48,8 @@ public enum ExchangeEvent: Equatable, Sendable {
     case overdue
     /// The client's token has expired since the request began.
     case tokenExpired
+    /// The client has lost its access since the request began. A new request would get this error.
+    case denied(ProxyError)
     /// The node needs the connection's slot for another owner.
     case shed
 }

@@ -136,6 +136,7 @@ public struct HTTPExchange: Sendable {
         case .uploadWatched(let moving): return uploadWatched(moving)
         case .overdue: return overdue()
         case .tokenExpired: return tokenExpired()
+        case .denied(let error): return denied(error)
         case .shed: return phase == .selecting || phase == .waiting ? respond(.shed) : breakOff(.shed, .abort)
         }
     }
@@ -203,6 +204,13 @@ extension HTTPExchange {
         let isUnanswered = phase == .selecting || phase == .waiting
         guard isUnanswered, isUploading || request.method.isIdempotent else { return breakOff(.expired, .abort) }
         return respond(ProxyError(.expired))
+    }
+
+    /// An ingress takes a reset for a failure of the node, so the client gets a status if possible. It is a 403 if
+    /// repeating the request could do harm.
+    private mutating func denied(_ error: ProxyError) -> Directives {
+        guard phase == .selecting || phase == .waiting else { return clientGone() }
+        return respond(request.method.isIdempotent ? error : .refusedByPolicy)
     }
 }
 
