@@ -49,6 +49,7 @@ def test_headers_are_added_and_removed(piko, service):
     assert (answer.head.all("x-frame-options"), answer.get("server"), answer.body) == ([b"DENY"], None, b"body")
 
 
+@pytest.mark.tokenless("a token makes the response private")
 def test_the_value_of_a_header_in_a_flag_can_have_commas(piko, service):
     node = piko.server()
     lines = "Cache-Control: no-cache, no-store,X-From: https://a.example,https://b.example, X-At: Wed, 21 Oct 07:28"

@@ -39,7 +39,7 @@ def fields_of(node, name, *flags):  # noqa: F811
     url = f"{node.scheme}://{node.proxy}/{name.replace(' ', '-')}"
     http2 = [] if node.scheme == "https" else ["--http2-prior-knowledge"]
     out = subprocess.run(
-        ["curl", "-sS", "--max-time", "10", *http2, *flags, *node.curl, "-H", "x-piko-endpoint: web", "-D", "-",
+        ["curl", "-sS", "--max-time", "10", *http2, *flags, *node.curl, "-H", "host: web.example.com", "-D", "-",
          "-o", "/dev/null", url],
         check=True, capture_output=True, text=True,
     ).stdout
@@ -61,6 +61,7 @@ def nodes(piko):
 
 
 @pytest.mark.slow
+@pytest.mark.tokenless("a token makes the response private")
 def test_a_response_over_http2_has_the_fields_that_the_service_sent(nodes):
     for name, (head, *rest) in ANSWERS.items():
         trailers = rest[-1] if rest and isinstance(rest[-1], list) else []
@@ -69,6 +70,7 @@ def test_a_response_over_http2_has_the_fields_that_the_service_sent(nodes):
             assert fields_of(each, name) == (head[0][1], sent + trailers), name
 
 
+@pytest.mark.tokenless("a token makes the response private")
 def test_an_http1_client_gets_a_length_only_where_one_is_needed(nodes):
     added = {"redirect": [("content-length", "0")], "gRPC error": [("content-length", "0")]}
     for name, (head, *_) in ANSWERS.items():

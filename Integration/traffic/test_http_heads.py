@@ -183,6 +183,7 @@ def test_a_connection_header_cannot_remove_essential_headers(web):
     )
 
 
+@pytest.mark.tokenless("a token makes the response private")
 def test_fields_of_a_response_arrive_in_their_order_and_spelling(web):
     fields = [
         ("sErVer", "odd/1"),
@@ -201,6 +202,7 @@ def test_fields_of_a_response_arrive_in_their_order_and_spelling(web):
     assert [(n, v) for n, v in message.head.fields if n.lower() not in OWN] == pairs(fields)
 
 
+@pytest.mark.tokenless("a token makes the response private")
 def test_no_field_is_invented_in_a_response(web):
     web.serve(script(b"HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 2\r\n\r\nok", close=False))
     assert [n.lower() for n, _ in web.fetch().head.fields if n.lower() not in OWN] == [b"date", b"content-length"]

@@ -54,6 +54,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
 
     func serviceHealth(for client: ClientConnection) -> ServiceHealth? { nil }
     func wantsCaller(of client: ClientConnection) -> Bool { false }
+    func agentNeedsCredentials(of client: ClientConnection) -> Bool { false }
     func tenant(of client: ClientConnection) -> TenantCounters? { nil }
     func overdraft(of connection: Connection) -> AnyObject? { nil }
     func endSession(of client: ClientConnection, error: StaticString?) {

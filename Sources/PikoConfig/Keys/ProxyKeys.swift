@@ -5,14 +5,6 @@ import PikoCore
 
 extension ProxyConfiguration {
     static var keys: [ConfigurationKey<Self>] {
-        let addresses: [ConfigurationKey<Self>] = [
-            .init("bind_addr", \.bindAddr, .address(8000), "Address for clients. Without a host: all interfaces."),
-            .init(
-                "redirect_addr", \.redirectAddr, .optionalAddress(80),
-                "Address that redirects HTTP to HTTPS. Default: :80 if the key 'domain' is set, otherwise none."),
-            SharedKeys.advertise(\.advertiseAddr),
-        ]
-
         let own: [ConfigurationKey<Self>] = [
             .init(
                 "timeout", \.timeout, .duration,
@@ -44,6 +36,11 @@ extension ProxyConfiguration {
                 "allowed_origins", \.allowedOrigins, .hosts("origins such as https://example.com"),
                 "Origins of web pages that may open a WebSocket to a TCP endpoint. Default: none."
             ).unset(by: "[]"),
+            ConfigurationKey(
+                "shared_caching", \.sharedCaching,
+                .texts("a list of endpoints such as shop or dev-*") { EndpointRoutePattern($0) != nil },
+                "Protected endpoints, such as docs-*, that a CDN may cache. It must check access itself. Default: none."
+            ).unset(by: "[]"),
             .init(
                 "tcp_must_be_declared", \.tcpMustBeDeclared, .boolean,
                 """
@@ -57,12 +54,22 @@ extension ProxyConfiguration {
                 """),
         ]
 
-        return addresses + own.live()
+        return addressKeys + own.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog)
             + httpKeys.live().under("http", \.http)
             + limitKeys.live().under("limits", \.limits)
             + SharedKeys.auth.under("auth", \.auth)
             + SharedKeys.serverTLS.under("tls", \.tls)
+    }
+
+    private static var addressKeys: [ConfigurationKey<Self>] {
+        [
+            .init("bind_addr", \.bindAddr, .address(8000), "Address for clients. Without a host: all interfaces."),
+            .init(
+                "redirect_addr", \.redirectAddr, .optionalAddress(80),
+                "Address that redirects HTTP to HTTPS. Default: :80 if the key 'domain' is set, otherwise none."),
+            SharedKeys.advertise(\.advertiseAddr),
+        ]
     }
 
     private static var limitKeys: [ConfigurationKey<ProxyLimits>] {

@@ -106,6 +106,10 @@ public struct AccessRules: Sendable {
     private let rules: EndpointPatternIndex<Rule>
     /// Whether `access` is set. If not, `rules` has a single rule that is derived from `proxy.auth`.
     private(set) var isConfigured = true
+    /// Whether clients need a certificate, whatever their rule.
+    private(set) var needsCertificate = false
+    /// `proxy.shared_caching`.
+    private var sharedCaching: [EndpointRoutePattern] = []
     /// The groups that appear in any `allow` list.
     private let groups: Set<String>
     /// A hash of `groups` that is the same on all nodes. Logins store it, to detect that the set has changed.
@@ -136,6 +140,16 @@ public struct AccessRules: Sendable {
         all.allow = [server.proxy.auth.isEnabled ? "token" : "everyone"]
         self.init(server.access.isEmpty ? [all] : server.access, besides: server.serve + [server.admin.rule])
         isConfigured = !server.access.isEmpty
+        needsCertificate = !server.proxy.tls.clientCAs.isEmpty
+        sharedCaching = server.proxy.sharedCaching.compactMap { EndpointRoutePattern($0) }
+    }
+
+    /// Whether the cache in front checks access to this endpoint or route itself.
+    func allowsSharedCaching(of endpoint: String) -> Bool {
+        sharedCaching.contains {
+            $0.endpoints.matches(EndpointName.withoutRoute(endpoint).lowercased())
+                && $0.contains(route: EndpointName.routePath(of: endpoint))
+        }
     }
 
     var firstRule: Rule? { rules.all.first }

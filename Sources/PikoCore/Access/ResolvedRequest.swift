@@ -7,6 +7,10 @@ public struct ResolvedRequest: Sendable {
     public let site: Site
     /// The client's protocol.
     public let speaks: ServiceProtocol
+    /// Which clients a shared cache may serve the response to.
+    public private(set) var caching = SharedCaching()
+    /// The same, if the response depends on the client's credentials although its path is public.
+    public private(set) var cachingWithCredentials = SharedCaching()
     /// Which of the site's tunnels may serve the request.
     public private(set) var filter: TunnelFilter
     private let path: DecodedPath
@@ -29,6 +33,10 @@ public struct ResolvedRequest: Sendable {
         speaks = .http
         filter = TunnelFilter(.http)
         ruling = site.rules.match(path: path, ownsHost: site.ownsHost)
+
+        caching = ruling.rule?.admitsAll == true ? site.publicCaching : site.protectedCaching
+        let guardsOtherPaths = ruling.isOpenPath && ruling.enclosing?.admitsAll != true
+        cachingWithCredentials = guardsOtherPaths ? site.protectedCaching : caching
     }
 
     /// Resolves a TCP, TLS or UDP client.

@@ -92,6 +92,9 @@ final class HeadMemory {
     }
 
     @inline(__always)
+    func name(of field: HeadField) -> UnsafeRawBufferPointer { slice(Int(field.name), Int(field.nameCount)) }
+
+    @inline(__always)
     func value(at index: Int) -> UnsafeRawBufferPointer {
         slice(Int(fields[index].value), Int(fields[index].valueCount))
     }

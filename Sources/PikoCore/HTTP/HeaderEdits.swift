@@ -92,17 +92,19 @@ extension HeadMemory {
     /// Writes the header lines of a request or a response for the next hop: first those that `changes` adds, then the
     /// head's own. Consecutive lines that stay unchanged are copied in one piece.
     /// - Parameters:
+    ///   - checksAll: whether `stays` also gets the fields that are no `KnownField`.
     ///   - stays: whether HTTP and Piko let a line pass.
     ///   - replace: gets the index of a line that does not stay, and may write another one.
     @inline(__always)
     func writeFields(
-        _ changes: HeaderChanges?, to writer: HeadWriter, stays: (HeadField) -> Bool, replace: (Int) -> Void = { _ in }
+        _ changes: HeaderChanges?, to writer: HeadWriter, checksAll: Bool = false, stays: (HeadField) -> Bool,
+        replace: (Int) -> Void = { _ in }
     ) {
         changes?.edits.added.withUnsafeBytes { writer.append(verbatim: $0) }
         var run = fieldsStart
         for index in 0..<fieldCount {
             let field = fields[index]
-            if field.known == .other && !field.isNominated && changes == nil { continue }
+            if field.known == .other && !field.isNominated && changes == nil && !checksAll { continue }
             var line: [UInt8]?
             if stays(field) {
                 line = changes?.line(insteadOf: HeadFields(memory: self)[index])

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Writes a parsed response head for the client: status, reason and lines are copied unchanged and in order, and
-// hop-by-hop fields are removed. Confined to one event loop, like the head; no allocation.
+// hop-by-hop fields are removed. Confined to one event loop, like the head. Only X-Accel-Redirect allocates.
 
 /// The changes to a response head before it is forwarded.
 public struct ResponseRewrite: Sendable {
@@ -16,6 +16,9 @@ public struct ResponseRewrite: Sendable {
     public var lines = EscapedHeadText()
     /// Keeps `x-piko-no-length`, for a next hop that may write the head in HTTP/2.
     public var keepsNoLength = false
+    public var caching = SharedCaching()
+    /// Removes any `X-Accel-Redirect`: nginx would connect the client's WebSocket to the target.
+    public var answersUpgrade = false
 
     public init() {}
 }
@@ -38,10 +41,15 @@ extension ResponseHead {
         writer.append(value: reason)
         writer.endLine()
         var hasNoLength = false
-        memory.writeFields(changes, to: writer) { field in
+        let hasIngressFields = hasIngressFields(rewrite.caching)
+        memory.writeFields(changes, to: writer, checksAll: hasIngressFields) { field in
             guard stays(field, rewrite) else { return false }
+            if hasIngressFields, misleadsIngress(field, rewrite) { return false }
             if field.known == .xPikoNoLength { hasNoLength = true }
             return true
+        }
+        if !rewrite.caching.isEmpty, hasIngressFields || traits.status >= 200 {
+            rewrite.caching.writeFields(merging: hasIngressFields ? memory : nil, to: writer)
         }
         LoopList.append(rewrite.loops, to: writer)
         if !rewrite.lines.isEmpty { writer.append(lines: rewrite.lines) }
@@ -54,6 +62,23 @@ extension ResponseHead {
     }
 
     private var keepsUpgrade: Bool { traits.status == 101 || traits.status == 426 }
+
+    /// Whether any field needs the check of `misleadsIngress`. Most responses have none.
+    @inline(__always)
+    private func hasIngressFields(_ caching: SharedCaching) -> Bool {
+        for index in 0..<memory.fieldCount {
+            let name = memory.name(of: memory.fields[index])
+            if TokenList.element(name, is: "x-accel-redirect") || caching.replaces(name) { return true }
+        }
+        return false
+    }
+
+    private func misleadsIngress(_ field: HeadField, _ rewrite: ResponseRewrite) -> Bool {
+        let name = memory.name(of: field)
+        guard TokenList.element(name, is: "x-accel-redirect") else { return rewrite.caching.replaces(name) }
+        return rewrite.answersUpgrade
+            || InternalRedirect.mayReachOwnRoutes(memory.slice(Int(field.value), Int(field.valueCount)))
+    }
 
     private func stays(_ field: HeadField, _ rewrite: ResponseRewrite) -> Bool {
         switch field.known {

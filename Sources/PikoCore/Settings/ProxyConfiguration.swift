@@ -28,6 +28,8 @@ public struct ProxyConfiguration: Equatable, Sendable {
     public var proxyProtocol = false
     /// Origins of the web pages that may open TCP connections through this port.
     public var allowedOrigins: [String] = []
+    /// Patterns of the protected endpoints whose responses are not made private.
+    public var sharedCaching: [String] = []
     /// TCP clients can reach only endpoints whose agent declared that they serve TCP.
     public var tcpMustBeDeclared = false
     /// The file with the HTML page for failed requests of browsers. Empty: a standard page.

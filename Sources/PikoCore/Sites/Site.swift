@@ -41,17 +41,21 @@ public final class Site: Sendable {
     let rules: EndpointRules
     /// How many bytes of a path its rules and routes compare; 0: the path does not matter.
     let pathLength: Int
+    /// For responses whose access rule allows all clients, and for all others.
+    let publicCaching: SharedCaching
+    let protectedCaching: SharedCaching
 
     public static let none = Site(endpoint: nil)
 
     /// - Parameters:
     ///   - endpoint: nil if the request names none.
     ///   - access: nil denies all clients.
+    ///   - caching: what the way in which the request names the endpoint demands of shared caches.
     public init(
         endpoint: String?, host: String = "", place: LoginRole = .elsewhere, hasField: Bool = false,
         isForeign: Bool = false, isConfigured: Bool = false, ownsHost: Bool = false, isBareDomain: Bool = false,
         source: (names: RequestRoutingHeaders.OwnedCopy, version: UInt64)? = nil, parts: [String] = [],
-        access: AccessRules? = nil
+        access: AccessRules? = nil, caching: SharedCaching = []
     ) {
         self.endpoint = endpoint ?? ""
         isNamed = endpoint != nil
@@ -67,11 +71,14 @@ public final class Site: Sendable {
         self.parts = parts.map {
             Site(
                 endpoint: $0, host: host, place: place, hasField: hasField, isForeign: isForeign,
-                isConfigured: isConfigured, isBareDomain: isBareDomain, access: access)
+                isConfigured: isConfigured, isBareDomain: isBareDomain, access: access, caching: caching)
         }
         routeIndex = parts.count < RouteIndex.minRoutes ? nil : RouteIndex(self.parts.map(\.rules.route))
         rules = EndpointRules(for: endpoint ?? "", by: access)
         pathLength = self.parts.reduce(rules.pathLength) { max($0, $1.pathLength) }
+
+        protectedCaching = access?.allowsSharedCaching(of: endpoint ?? "") == true ? caching : .forbidden
+        publicCaching = access?.needsCertificate == true ? protectedCaching : caching
     }
 
     /// Returns a site with the same host name but another endpoint, for reserved paths that name the endpoint.

@@ -99,15 +99,26 @@ public struct SiteTable: Sendable {
         let place = homes.lazy.map { $0.loginRole(of: host, hasDot: hasDot) }.first { $0 != .elsewhere } ?? .elsewhere
         let configured = hosts?.endpoint(of: host)
         let isForeign = configured == nil && names.host.map { domains?.contains($0) == false } ?? false
+        let isBareDomain = configured == nil && domains?.isBareName(host) == true
 
         var label: String?
+        var caching = names.endpoint == nil || names.isForwarded ? SharedCaching() : .perEndpoint
         func site(_ endpoint: String?, isConfigured: Bool = false, isSettled: Bool = true) -> Site {
             Site(
                 endpoint: endpoint, host: host, place: place, hasField: names.endpoint != nil, isForeign: isForeign,
                 isConfigured: isConfigured, ownsHost: configured != nil && endpoint == configured,
-                isBareDomain: configured == nil && domains?.isBareName(host) == true,
+                isBareDomain: isBareDomain,
                 source: isSettled ? (RequestRoutingHeaders.OwnedCopy(names), version) : nil,
-                parts: endpoint.map { parts.routes(of: $0, host: label) } ?? [], access: access)
+                parts: endpoint.map { parts.routes(of: $0, host: label) } ?? [], access: access, caching: caching)
+        }
+
+        // Some CDNs ignore Vary, and would serve this response to the clients of the host name's own endpoint. That
+        // endpoint may be offline now, so the name alone decides. A header that repeats the name chooses nothing.
+        if caching == .perEndpoint, let named = names.endpoint, let value {
+            let labelSelects =
+                place != .home && !isBareDomain && hosts?.firstLabelMayNameEndpoint(in: value.whole) != false
+            let owner = configured.map { Array($0.utf8) } ?? (labelSelects ? value.endpoint?.map(TokenList.lower) : nil)
+            if let owner { caching = named.elementsEqual(owner) ? [] : [.perEndpoint, .forbidden] }
         }
 
         if let hosts, let value = names.host, names.endpoint == nil || !names.isForwarded {

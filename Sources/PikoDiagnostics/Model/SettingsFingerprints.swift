@@ -53,6 +53,7 @@ extension ServerConfiguration {
             "proxy.domains": [Fingerprints.joinAsSet(proxy.domains.map { $0.lowercased() })],
             "proxy.public_url": [proxy.publicURL?.description ?? ""],
             "proxy.allowed_origins": [Fingerprints.joinAsSet(proxy.allowedOrigins)],
+            "proxy.shared_caching": [Fingerprints.joinAsSet(proxy.sharedCaching)],
             "proxy.tcp_must_be_declared": ["\(proxy.tcpMustBeDeclared)"],
             "upstream.auth": upstream.auth.sharedParts,
             "upstream.tenants": [Fingerprints.joinAsSet(upstream.tenants.map(\.sharedText))],

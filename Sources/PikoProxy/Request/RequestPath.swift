@@ -455,10 +455,29 @@ extension ClientConnection {
         return view.response(to: client) { [proxy] in proxy.serviceDemandsTLS = true }
     }
 
+    /// The changes that keep an ingress from using a response for other clients. Interim heads need them too: older
+    /// versions of nginx take one for the final head.
+    @inline(__always)
+    private func makeResponseRewrite() -> ResponseRewrite {
+        var rewrite = ResponseRewrite()
+        rewrite.answersUpgrade = request.traits.isUpgrade
+        rewrite.caching = request.resolution.caching
+
+        // Even at a public path, credentials open a TCP service and pass an agent's `allow` list, and a login sends the
+        // user's name to the service.
+        let restricted = request.resolution.cachingWithCredentials
+        if restricted != rewrite.caching,
+            upstream.isRaw || request.checked?.grant?.identity != nil || proxy.phases.agentNeedsCredentials(of: self)
+        {
+            rewrite.caching = restricted
+        }
+        return rewrite
+    }
+
     private func writeInterim() {
         let writer = proxy.writer
         writer.clear()
-        proxy.responseHead.write(ResponseRewrite(), responseChanges(proxy.settings.view), to: writer)
+        proxy.responseHead.write(makeResponseRewrite(), responseChanges(proxy.settings.view), to: writer)
         downstream.write(writer.bytes)
     }
 
@@ -469,7 +488,7 @@ extension ClientConnection {
         if request.record.line != nil { request.record.answeredAt = EventLoop.nanoseconds }
         let writer = proxy.writer
         writer.clear()
-        var rewrite = ResponseRewrite()
+        var rewrite = makeResponseRewrite()
         if refusesHTTP2WebSocket { rewrite.status = ProxyError.badResponse.status }
         request.record.status = rewrite.status ?? response.status
         rewrite.connection = response.isUpgrade ? .implied : connectionOption(closes: closes)
@@ -667,6 +686,9 @@ extension ClientConnection {
         response.date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
         response.connection = connectionOption(closes: closes)
         response.omitsBody = request.traits.method == .head
+        if request.resolution.caching.contains(.forbidden), !response.lines.text.contains("cache-control:") {
+            response.lines += "cache-control: private\r\n"
+        }
         if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
         if response.isRefusal, kind == .nodeStream {
             // The session may have sent the request to the wrong loop.

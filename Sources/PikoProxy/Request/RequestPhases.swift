@@ -112,6 +112,9 @@ package protocol RequestPhases: AnyObject {
     /// On a server: that agent wants the name of the caller.
     func wantsCaller(of client: ClientConnection) -> Bool
 
+    /// On a server: that agent's `allow` list denies anonymous clients.
+    func agentNeedsCredentials(of client: ClientConnection) -> Bool
+
     /// On a server: the counters of that agent's tenant.
     func tenant(of client: ClientConnection) -> TenantCounters?
 
