@@ -6,7 +6,7 @@ import getpass
 import shutil
 import subprocess
 
-from harness.piko import ROOT
+from harness.needs import require
 from harness.real import owned, plain_user
 
 CONFIG = """
@@ -32,7 +32,8 @@ def installed_gitea(port, url):
     # It refuses to run as root, and the other user may not reach the checkout.
     user = plain_user("nobody")
     home = owned(user)
-    program = shutil.copy(shutil.which("gitea") or ROOT / ".venv/gitea/bin/gitea", home)
+    require("gitea")
+    program = shutil.copy(shutil.which("gitea"), home)
     config = home / "app.ini"
     config.write_text(CONFIG.format(user=user.pw_name if user else getpass.getuser(), port=port, url=url))
     config.chmod(0o666)

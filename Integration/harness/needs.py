@@ -91,7 +91,7 @@ def skip(reason: str) -> None:
 
 def require_program(program: str) -> None:
     """Starting a program of the machine states the need for it. Paths that a test has made are left alone."""
-    if "/" not in program or program.startswith("/usr/"):
+    if "/" not in program or program.startswith(("/usr/", f"{ROOT}/.venv/")):
         require("namespaces" if program == "unshare" else program)
 
 
