@@ -22,8 +22,6 @@ from peer.client import fetch
 from peer.service import Service
 from peer.wire import address, readable
 
-pytestmark = pytest.mark.alone
-
 GROUPS = pathlib.Path("/sys/fs/cgroup")
 
 
@@ -129,6 +127,7 @@ def count_complete(clients):
 
 @with_any_loops
 @pytest.mark.parametrize(("count", "mebibytes"), [(50, 64), (200, 256), (200, 64)])
+@pytest.mark.alone
 def test_slow_readers_finish_through_an_agent_and_a_forward(group, piko, loop_count, count, mebibytes):
     piko.loops = loop_count
     with Service(lambda conn: conn.send(BODY), raw=True) as service:
@@ -142,6 +141,7 @@ def test_slow_readers_finish_through_an_agent_and_a_forward(group, piko, loop_co
 @tokenless
 @with_any_loops
 @pytest.mark.parametrize(("count", "mebibytes"), [(100, 1024), (200, 64)])
+@pytest.mark.alone
 def test_slow_downloads_from_one_agent_finish(group, piko, loop_count, count, mebibytes):
     piko.loops = loop_count
     with Service(download(BODY), record=False) as service:
@@ -151,6 +151,7 @@ def test_slow_downloads_from_one_agent_finish(group, piko, loop_count, count, me
 
 
 @with_any_loops
+@pytest.mark.alone
 def test_a_parallel_dump_passes_through_an_agent_with_256_mib(group, piko, loop_count, tmp_path):
     def run(*command):
         return subprocess.run(command, check=True, capture_output=True, timeout=120).stdout
@@ -174,6 +175,7 @@ def test_a_parallel_dump_passes_through_an_agent_with_256_mib(group, piko, loop_
 @plain
 @tokenless
 @pytest.mark.parametrize(("loop_count", "node_count"), [(1, 1), (2, 1), (32, 1), (2, 2)])
+@pytest.mark.alone
 def test_1000_trickling_readers_of_one_owner_do_not_stop_another(group, piko, loop_count, node_count):
     piko.loops = loop_count
     flags = ["--upstream.auth.hmac-secret-key", SECRET]
@@ -199,6 +201,7 @@ def test_1000_trickling_readers_of_one_owner_do_not_stop_another(group, piko, lo
         assert WARNING not in home.log + entry.log
 
 
+@pytest.mark.alone
 def test_an_aborted_tcp_connection_has_a_warning_and_a_counter(group, piko):
     metrics = f"127.0.0.1:{free_port()}"
     done = threading.Event()
@@ -218,6 +221,7 @@ def test_an_aborted_tcp_connection_has_a_warning_and_a_counter(group, piko):
 
 @plain
 @tokenless
+@pytest.mark.alone
 def test_http2_uploads_to_a_slow_service_finish(group, piko, tmp_path):
     def compare(conn, head):
         received = bytearray()
@@ -238,6 +242,7 @@ def test_http2_uploads_to_a_slow_service_finish(group, piko, tmp_path):
 
 @plain
 @tokenless
+@pytest.mark.alone
 def test_memory_that_one_loop_has_freed_serves_the_next(group, piko):
     piko.loops = 32
     with Service(download(BODY), record=False) as service:
@@ -252,6 +257,7 @@ def test_memory_that_one_loop_has_freed_serves_the_next(group, piko):
             node.counts("piko_proxy_requests_in_flight", 0)
 
 
+@pytest.mark.alone
 def test_a_warm_pool_fetches_large_results_at_once(group, piko):
     def session(conn):
         conn.send(bytes(8192))
@@ -273,6 +279,7 @@ def test_a_warm_pool_fetches_large_results_at_once(group, piko):
 
 @plain
 @tokenless
+@pytest.mark.alone
 def test_only_the_owner_that_has_used_up_the_budget_waits(group, piko):
     with Service(download(BODY), record=False) as service, contextlib.ExitStack() as stack:
         node = piko.server("--upstream.auth.hmac-secret-key", SECRET, prefix=group("server").prefix)

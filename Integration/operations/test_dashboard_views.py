@@ -14,7 +14,6 @@ from peer.websocket import Refused
 from support.vendor import Vendor
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.usefixtures("own_tokens"),
     pytest.mark.tokenless("the tests make their own tokens"),
     pytest.mark.plain("the backend of the tests speaks plain HTTP"),
@@ -29,6 +28,7 @@ def agents():
         yield stack
 
 
+@pytest.mark.slow
 def test_the_views_show_what_is_wrong_and_for_whom(piko, browser, agents):
     page = Vendor(piko, browser, agents)
     page.log_in("all")
@@ -70,6 +70,7 @@ def test_the_views_show_what_is_wrong_and_for_whom(piko, browser, agents):
     page.picture("tenant")
 
 
+@pytest.mark.slow
 def test_a_dead_node_stays_listed_until_it_returns(piko, browser, agents):
     def restart(dead):
         node = piko.start(type(dead), "server", dead.command[1:])
@@ -129,6 +130,7 @@ def test_only_operators_who_may_revoke_see_rules_and_suspend(piko, browser, agen
     page.connect(token({"sub": "box"}, WRONG), "filed-app", fields=[("x-piko-tenant-id", "filed")])
 
 
+@pytest.mark.slow
 def test_the_keyboard_reaches_an_agent_after_a_tenants_token_was_refused(piko, browser, agents):
     from selenium.webdriver import ActionChains, Keys
 
@@ -156,6 +158,7 @@ def test_the_keyboard_reaches_an_agent_after_a_tenants_token_was_refused(piko, b
     assert "acme-shop" not in page.text and "Revoke" not in page.text
 
 
+@pytest.mark.slow
 def test_hostile_names_stay_text(piko, browser, agents):
     page = Vendor(piko, browser, agents)
     page.backend.add("acme", display_name=EVIL)
@@ -171,6 +174,7 @@ def test_hostile_names_stay_text(piko, browser, agents):
     assert shlex.split(page.find(".command code").text)[:5] == ["piko", "forward", "tcp", "5000", EVIL]
 
 
+@pytest.mark.slow
 def test_all_views_are_accessible_in_light_and_dark_and_on_a_phone(piko, browser, agents):
     axe = importlib.metadata.distribution("axe-playwright-python").locate_file("axe_playwright_python/axe.min.js").read_text()
     page = Vendor(piko, browser, agents)
@@ -202,6 +206,7 @@ def test_all_views_are_accessible_in_light_and_dark_and_on_a_phone(piko, browser
     assert not faults
 
 
+@pytest.mark.slow
 def test_a_tenants_page_lists_its_tokens_and_revokes_one(piko, browser, agents):
     page = Vendor(piko, browser, agents)
     page.populate()

@@ -92,7 +92,6 @@ def stale_route(piko):
     return nodes, [("x-piko-forward", "true"), proof(home), ("x-piko-node", node_id(home, entry))]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("new_home", [0, 2], ids=["the entry node", "a third node"])
 def test_a_streamed_body_follows_its_agent_to_another_node(piko, new_home):
     nodes, forwarded = stale_route(piko)
@@ -113,7 +112,6 @@ def test_a_streamed_body_follows_its_agent_to_another_node(piko, new_home):
         assert service.requests.qsize() == 1
 
 
-@pytest.mark.slow
 def test_a_streamed_body_avoids_the_node_that_it_came_from(piko):
     """An agent with two tunnels loses both at once. For a moment, each of the two nodes counts on the other."""
     (entry, home, third), forwarded = stale_route(piko)
@@ -123,7 +121,6 @@ def test_a_streamed_body_avoids_the_node_that_it_came_from(piko):
             assert fetch(home.proxy, "shop", "/", "POST", forwarded, [b"upload"]).body == b"upload"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("first", ["request", "close"])
 def test_a_post_waits_if_it_arrives_as_its_tunnel_closes(piko, first):
     """The node is frozen meanwhile, so it reads both events in one loop iteration."""
@@ -145,7 +142,6 @@ def test_a_post_waits_if_it_arrives_as_its_tunnel_closes(piko, first):
             assert client.response().body == b"second"
 
 
-@pytest.mark.slow
 def test_a_request_keeps_waiting_while_a_peer_answers_that_it_has_no_agent(piko):
     """A node passes on its agent's cause. So `home` answers as if it had lost the tunnel before gossip reports it."""
     home, entry = pair(piko, *LONG)
@@ -161,7 +157,6 @@ def test_a_request_keeps_waiting_while_a_peer_answers_that_it_has_no_agent(piko)
     assert (response.status, response.body, answers) == (200, b"order", [])
 
 
-@pytest.mark.slow
 def test_a_request_keeps_waiting_after_the_node_of_its_agent_has_crashed(piko, service):
     """Until gossip detects the crash, the entry node dials the other every second."""
     home, entry = nodes = pair(piko, *LONG, "--cluster.gossip.interval", "500ms")
@@ -192,7 +187,6 @@ def test_no_request_goes_to_the_old_id_of_a_node_that_is_back_after_a_crash(piko
             assert fetch(proxy, "shop", "/", "POST", body=body).body == b"hello"
 
 
-@pytest.mark.slow
 def test_a_request_waits_while_its_node_joins_the_cluster(piko, service):
     """nginx has no health checks, so it sends requests to a restarted node as soon as the port is open."""
     home = piko.server()
@@ -207,7 +201,6 @@ def test_a_request_waits_while_its_node_joins_the_cluster(piko, service):
         assert response.result().body == b"hello"
 
 
-@pytest.mark.slow
 def test_a_tcp_connection_that_waits_in_vain_gets_the_real_cause(piko, service):
     """By default, the queue timeout equals the connect timeout, whose error blames the service."""
     entry = piko.server()

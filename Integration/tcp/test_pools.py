@@ -194,7 +194,6 @@ def test_new_sessions_leave_a_node_that_refuses_them(piko, scene):
     assert (scene.link.count, scene.service.count) == (before + 1, 41)
 
 
-@pytest.mark.slow
 def test_the_clients_of_an_offline_endpoint_share_their_dials(scene):
     scene = scene(agents=0)
     began = time.monotonic()

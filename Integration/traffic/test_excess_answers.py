@@ -19,7 +19,6 @@ def twice(delay):
     return handler
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delay", [0, 0.002])
 def test_a_second_response_never_reaches_the_next_client(piko, delay):
     with Service(twice(delay)) as service:

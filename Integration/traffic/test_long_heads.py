@@ -91,7 +91,6 @@ def check_refused(crowd):
     )
 
 
-@pytest.mark.slow
 def test_unfinished_heads_use_a_limited_amount_of_memory(node):
     with Crowd(node.proxy, 600, head("good", b"")) as crowd:
         eventually(lambda: refused(node) >= 600 - BUDGET / len(LONG), 20, "refusals")
