@@ -3,7 +3,7 @@
 
 import itertools
 import json
-import re
+import runpy
 import socket
 import subprocess
 import sys
@@ -84,13 +84,11 @@ def test_a_slow_reader_is_disconnected(piko):
 
 def test_the_backend_of_the_manual_onboards_calls_and_offboards_a_customer(piko, service, monkeypatch):
     server = Server(piko, "one", proxy=signed_with(OLD))
-    page = (ROOT / "docs/use-cases/customer-networks.md").read_text()
     variables = {"ADMIN_URL": server.node.admin_url, "ADMIN_TOKEN": scoped("tenants"),
                  "PROXY_URL": server.node.proxy_url, "PROXY_TOKEN": token({}, OLD), "no_proxy": "*"}
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    backend = {}
-    exec(re.search(r"```python\n(# backend.py\n.*?)```", page, re.DOTALL)[1], backend)  # noqa: S102
+    backend = runpy.run_path(ROOT / "Examples/Backend/python/backend.py")
     events = backend["events"]()
     assert next(events)["type"] == "state"
     service.fresh(reply(body=b"42 orders"))

@@ -20,7 +20,9 @@ ip link set lo up; mount -t tmpfs none /run; mkdir -p /run/systemd/system
 """
 POSTGRES = """
 install -d -o postgres /run/postgresql
-runuser -u postgres -- sh -c 'cd /run/postgresql; initdb -A trust -N --locale=C data && pg_ctl -D data -l log start' >&2
+ip addr add 10.2.0.1 dev lo; echo 10.2.0.1 db.corp >> "$MACHINE/etc/hosts"
+runuser -u postgres -- sh -c 'cd /run/postgresql; initdb -A trust -N --locale=C data &&
+    echo host all all samehost trust >> data/pg_hba.conf && pg_ctl -D data -l log -o "-h localhost,10.2.0.1" start' >&2
 """
 MACHINE = """
 mount --bind "$MACHINE/etc" /etc; mount -t tmpfs none /var/lib; ln -s "$PIKO" "$MACHINE/bin/piko"

@@ -9,9 +9,11 @@ import urllib.parse
 
 import pytest
 
+from harness.fleet import OPERATOR, Server
 from harness.piko import ROOT, listening
 from harness.ports import free_port
 from harness.process import Process
+from harness.tenants import Backend
 from harness.tokens import SECRET, token
 from harness.usage import eventually
 from peer.client import fetch
@@ -90,6 +92,8 @@ def test_every_query_works_and_names_metrics_that_exist(prometheus):
 
     # It is empty in a healthy cluster.
     del panels["Problems by kind"]
+    # The test with tenants checks these.
+    panels = {title: queries for title, queries in panels.items() if not title.startswith("Tenants")}
     for title, queries in panels.items():
         eventually(lambda: any([prometheus.query(query) for query in queries]), 20, f"data for the panel {title!r}")
     assert {name: found for name, query in alerts.items() if (found := prometheus.query(query))} == {}
@@ -131,6 +135,26 @@ def test_requests_for_unknown_endpoints_fire_no_alert(tmp_path):
     file.write_text(json.dumps({"rule_files": [str(MONITORING / "alerts.yaml")], "tests": [test]}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_failing_tenant_is_named_by_the_panels_and_the_alert(piko, service, tmp_path):
+    node = Server(piko, "one").node
+    service.fresh(reply(500))
+    piko.agent("http", node, "acme-api", service.addr, "--connect.token", Backend(node).add("acme"), wait=False)
+    prometheus = Prometheus(tmp_path, [node.admin], node.admin, token({}, OPERATOR))
+    panels = [queries[0] for title, queries in dashboard().items() if title.startswith("Tenants")]
+
+    def tenants(query):
+        assert fetch(node.proxy, "acme-api").status >= 500
+        return [one["metric"].get("tenant") for one in prometheus.query(query) if float(one["value"][1]) > 0]
+
+    try:
+        rules = {rule["name"]: rule["query"] for rule in prometheus.ask("rules")["groups"][0]["rules"]}
+        assert len(panels) == 4
+        for query in [*panels, rules["PikoProblem"]]:
+            eventually(lambda query=query: tenants(query) == ["acme"], 30, query)
+    finally:
+        prometheus.kill()
 
 
 def test_promtool_accepts_the_metrics_of_server_and_agent(prometheus):
