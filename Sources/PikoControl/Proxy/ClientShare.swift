@@ -27,10 +27,6 @@ extension ClientConnection {
 }
 
 extension ServerPhases {
-    func agentNeedsCredentials(of client: ClientConnection) -> Bool {
-        client.upstream.tunnel.flatMap { server?.tunnels[$0.session] }?.permit.allowed?.allowsClient(nil) == false
-    }
-
     func overdraft(of connection: Connection) -> AnyObject? { connection.attachment as? OverLimitConnectionPermit }
 
     func applyFairShare(to client: ClientConnection, destination: Destination) -> Destination {

@@ -266,6 +266,10 @@ final class ServerPhases: RequestPhases {
     func wantsCaller(of client: ClientConnection) -> Bool { tunnel(of: client)?.service.wantsCallers == true }
     func tenant(of client: ClientConnection) -> TenantCounters? { tunnel(of: client)?.usage }
 
+    func agentNeedsCredentials(of client: ClientConnection) -> Bool {
+        tunnel(of: client)?.permit.allowed?.allowsClient(nil) == false
+    }
+
     private func tunnel(of client: ClientConnection) -> ServerTunnel? {
         client.upstream.tunnel.flatMap { server?.tunnels[$0.session] }
     }
