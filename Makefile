@@ -116,13 +116,11 @@ check:
 	.venv/bin/oxlint --deny-warnings --allow no-control-regex Sources/*/Web
 	scripts/require history scripts/check-new-files
 
-# `swift test` would also build the tools that the packages bring. The tests of the SDK run alone: others occupy all
-# threads of the concurrency runtime for seconds.
-suite = $(TEST) $(1) --skip-build --filter PikoTests && $(TEST) $(1) --skip-build --skip PikoTests
+# `swift test` would also build the tools that the packages bring.
 unit:
 	$(call section,unit tests)
 	$(call compile,pikoPackageTests)
-	@$(if $(FILTER),$(TEST) $(TESTS) --skip-build --filter '$(FILTER)',$(call suite,$(TESTS)))
+	@$(TEST) $(TESTS) --skip-build $(if $(FILTER),--filter '$(FILTER)')
 
 engine:
 	$(call section,the C engine under AddressSanitizer and UndefinedBehaviorSanitizer)
@@ -178,7 +176,7 @@ sanitizers:
 asan:
 	$(call section,unit tests under AddressSanitizer and UndefinedBehaviorSanitizer)
 	$(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(ASAN)
-	export UBSAN_OPTIONS=print_stacktrace=1; $(call suite,$(ASAN))
+	UBSAN_OPTIONS=print_stacktrace=1 $(TEST) $(ASAN) --skip-build
 tsan:
 	$(call section,the engine under ThreadSanitizer)
 	PIKO_TEST_TARGET=PikoEngineTests $(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(TSAN)

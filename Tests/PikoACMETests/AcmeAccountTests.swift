@@ -4,6 +4,7 @@
 import Dispatch
 import PikoEngine
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import PikoACME
@@ -23,7 +24,7 @@ import Testing
     import Glibc
 #endif
 
-struct AcmeAccountTests {
+@Suite(.blocking) struct AcmeAccountTests {
     private struct Signed: Decodable {
         let protected: String
         let payload: String

@@ -7,7 +7,7 @@ import Testing
 @testable import PikoACME
 @testable import PikoCore
 
-struct AcmeOrderTests {
+@Suite(.blocking) struct AcmeOrderTests {
     /// An order in progress, with the requests it has made.
     private final class Talk {
         var order: AcmeOrderStateMachine

@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoClient
@@ -13,7 +14,7 @@ extension DialFailure {
     }
 }
 
-@Suite struct DialHintTests {
+@Suite(.blocking) struct DialHintTests {
     private let url = ConfiguredURL(host: "piko.example.com", port: 8000)
     private let names = SettingNameFormatter(hasFile: true)
 

@@ -3,11 +3,12 @@
 
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoClient
 
-@Suite struct ForwardSimulationTests {
+@Suite(.blocking) struct ForwardSimulationTests {
     private func pool(of count: Int, prepare: (SimulatedForward) -> Void = { _ in }) -> SimulatedForward {
         let forward = SimulatedForward(seed: 1)
         prepare(forward)

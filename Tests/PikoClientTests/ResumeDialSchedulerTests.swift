@@ -2,6 +2,7 @@
 // When an agent dials to resume a session, in virtual time.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoClient
@@ -20,7 +21,7 @@ private struct Run {
     }
 }
 
-struct ResumePlanTests {
+@Suite(.blocking) struct ResumePlanTests {
     @Test func aQuickResumptionNeedsNoReplacement() {
         var run = Run()
         let steps = [run.take(.cut), run.take(.fellSilent), run.take(.connected), run.take(.peerResponded)]

@@ -11,7 +11,7 @@ import Testing
 @testable import PikoCluster
 @testable import TestSupport
 
-@Suite(.serialized) struct GossipShellTests {
+@Suite(.serialized, .blocking) struct GossipShellTests {
     @Test("two nodes: the second joins through a seed, and each learns the other's addresses and endpoints")
     func join() throws {
         try GossipNest.run { nest in
@@ -249,7 +249,7 @@ import Testing
         }
     }
 
-    @Test("a port whose UDP half is taken is refused, and port 0 picks one number for both")
+    @Test("a port whose UDP half is taken is refused, and port 0 picks one number for both", .needsIPv6)
     func ports() throws {
         try GossipNest.run { nest in
             let loop = nest.loop

@@ -9,7 +9,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoRuntime
 
-@Suite struct SeedLookupTests {
+@Suite(.blocking) struct SeedLookupTests {
     @Test("seeds: the gossip port is the default, and IPv6 works with and without brackets")
     func ports() throws {
         var cluster = ClusterConfiguration()

@@ -9,7 +9,7 @@ import Testing
 @testable import PikoControl
 @testable import TestSupport
 
-@Suite(.serialized) struct ClientLimitsTests {
+@Suite(.serialized, .blocking) struct ClientLimitsTests {
     private static let get = "GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n"
 
     private func status(_ socket: TestSocket) throws -> String {

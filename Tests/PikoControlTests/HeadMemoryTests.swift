@@ -18,7 +18,7 @@ import Testing
     import Glibc
 #endif
 
-@Suite(.serialized) struct HeadMemoryTests {
+@Suite(.serialized, .blocking) struct HeadMemoryTests {
     private static let total = 4 << 20
     private static let answer = "HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\n\r\nhello"
 

@@ -16,7 +16,7 @@ import Testing
     import Glibc
 #endif
 
-@Suite(.serialized) struct ProxyLoopbackTests {
+@Suite(.serialized, .blocking) struct ProxyLoopbackTests {
     static let head = "GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n"
     static let answer = "HTTP/1.1 200 OK\r\nDate: now\r\nContent-Length: 5\r\n\r\nhello"
 

@@ -11,7 +11,7 @@ import Testing
 @testable import PikoControl
 @testable import TestSupport
 
-@Suite(.serialized) struct RoutingTests {
+@Suite(.serialized, .blocking) struct RoutingTests {
     static let get = "GET /x HTTP/1.1\r\nHost: my.example\r\n\r\n"
     static let post = "POST /x HTTP/1.1\r\nHost: my.example\r\nContent-Length: 5\r\n\r\nhello"
     static let forwarded = "GET /x HTTP/1.1\r\nHost: my.example\r\nx-piko-forward: true\r\n\r\n"

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: MIT
 // The pages that nodes select together are those of the whole fleet.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
 @testable import PikoDirectory
 
-@Suite struct FleetShareTests {
+@Suite(.blocking) struct FleetShareTests {
     /// Agents share endpoints and names, and each listener has its own nodes.
     private func makeCluster(seed: UInt64) -> DirectoryCluster {
         var random = SeededRandomGenerator(seed: seed)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Random histories of three nodes and two agents, in virtual time.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -226,7 +227,7 @@ private struct History {
     }
 }
 
-@Suite struct HistoryTests {
+@Suite(.blocking) struct HistoryTests {
     @Test func allViewsAgreeAfterAnyHistoryAndPlannedChangesRaiseNoAlarm() {
         for seed in 0..<UInt64(1_000) {
             let isPlanned = seed % 4 == 0

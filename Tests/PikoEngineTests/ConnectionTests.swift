@@ -18,7 +18,7 @@ import Testing
     private let streamSocket = Int32(SOCK_STREAM.rawValue)
 #endif
 
-@Suite struct ConnectionTests {
+@Suite(.blocking) struct ConnectionTests {
     @Test("connection: after a half close the other direction still works")
     func halfClose() throws {
         try withLoops { loops in

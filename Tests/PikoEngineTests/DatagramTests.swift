@@ -2,12 +2,13 @@
 // UDP sockets on loopback. Real loops on their own threads; tests wait for packets, never for time.
 
 import PikoEngine
+import TestSupport
 import Testing
 
-@Suite struct DatagramTests {
+@Suite(.blocking) struct DatagramTests {
     private static func address(_ host: String) -> SocketAddress { SocketAddress(host: host, port: 0)! }
 
-    @Test("packets arrive whole, with the sender's address", arguments: ["127.0.0.1", "::1"])
+    @Test("packets arrive whole, with the sender's address", .needsIPv6, arguments: ["127.0.0.1", "::1"])
     func echo(_ host: String) throws {
         try withLoops { loops in
             let loop = loops[0]

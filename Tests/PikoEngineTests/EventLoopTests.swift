@@ -13,7 +13,7 @@ import Testing
     import Glibc
 #endif
 
-@Suite struct EventLoopTests {
+@Suite(.blocking) struct EventLoopTests {
     @Test("mailbox: posts of one thread arrive in order, and none is lost")
     func order() throws {
         try withLoops { loops in

@@ -7,7 +7,7 @@ import PikoEngine
 import TestSupport
 import Testing
 
-@Suite struct FlowTests {
+@Suite(.blocking) struct FlowTests {
     /// Two pairs on one loop: what the left client writes flows from the left server to the right client's peer.
     private final class Chain: FlowHandler {
         let left = (client: Script(), server: Script())

@@ -46,7 +46,7 @@ struct TestCertificates {
     }
 }
 
-@Suite struct TLSTests {
+@Suite(.blocking) struct TLSTests {
     let files = TestCertificates.shared
 
     private func server() throws -> TLSContext {

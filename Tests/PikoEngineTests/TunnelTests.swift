@@ -2,9 +2,10 @@
 // WebSockets and sessions over a real TCP connection on loopback. Scripts run on the loops' threads.
 
 import PikoEngine
+import TestSupport
 import Testing
 
-@Suite struct TunnelTests {
+@Suite(.blocking) struct TunnelTests {
     /// The two ends of a session; streams that the server opens are passed to the agent's script.
     private final class Ends: TunnelSessionHandler {
         var sessions: [TunnelSession] = []

@@ -11,7 +11,7 @@ import Testing
 @testable import PikoInspector
 @testable import PikoRuntime
 
-@Suite struct ReplayedRequestTests {
+@Suite(.blocking) struct ReplayedRequestTests {
     /// The service's end of the connection. It never ends the response.
     private final class Service: ConnectionHandler {
         let mainThread: MainThread

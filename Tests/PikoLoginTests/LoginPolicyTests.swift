@@ -130,7 +130,7 @@ extension String {
     }
 }
 
-struct LoginPolicyTests {
+@Suite(.blocking) struct LoginPolicyTests {
     @Test("requests for endpoints pass, and the bare host name serves only the pages of the login")
     func paths() throws {
         let browser = try Browser()

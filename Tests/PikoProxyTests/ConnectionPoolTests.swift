@@ -10,7 +10,7 @@ import Testing
 @testable import PikoRuntime
 @testable import TestSupport
 
-@Suite struct ConnectionPoolTests {
+@Suite(.blocking) struct ConnectionPoolTests {
     /// Waits for one connection of a pool and remembers it.
     private final class Receiver: UpstreamReceiver, ConnectionHandler {
         var opened: OpenedUpstream?

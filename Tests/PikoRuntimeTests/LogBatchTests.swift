@@ -9,7 +9,7 @@ import Testing
 @testable import PikoRuntime
 @testable import TestSupport
 
-struct LogBatchTests {
+@Suite(.blocking) struct LogBatchTests {
     /// Returns the writes of a sink whose limit is 12 bytes, and how many lines it has dropped.
     private func run(accepts: Bool = true, _ body: @escaping @Sendable (LogSink, EventLoop) -> Void) throws
         -> (writes: [String], dropped: UInt64)

@@ -21,7 +21,7 @@ private final class NoControl: EndingControl {
     func end() {}
 }
 
-@Suite struct ProcessFrameTests {
+@Suite(.blocking) struct ProcessFrameTests {
     private static func run(
         _ mainThread: MainThread, log: Log,
         control: @escaping @Sendable (EventLoop) throws(EngineError) -> NoControl = { _ in NoControl() },

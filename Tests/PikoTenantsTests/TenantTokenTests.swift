@@ -2,6 +2,7 @@
 // Which of a tenant's tokens a node accepts through rotations, with the real table, verifier and permissions.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @testable import PikoCluster
@@ -212,7 +213,7 @@ private struct Simulation {
     }
 }
 
-@Suite struct TenantTokenTests {
+@Suite(.blocking) struct TenantTokenTests {
     @Test("in any order and across a partition, a node accepts exactly the signed and the kept tokens that are live")
     func anyOrder() {
         var survivals = 0

@@ -7,7 +7,7 @@ import Testing
 
 @testable import PikoTokens
 
-struct KeySetDecisionTests {
+@Suite(.blocking) struct KeySetDecisionTests {
     @Test("key set: it is read at the start and again when it is old")
     func age() {
         var refresh = KeySetRefresh(age: 60_000)

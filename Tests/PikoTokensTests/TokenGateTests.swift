@@ -11,7 +11,7 @@ import Testing
 @testable import PikoRuntime
 @testable import PikoTokens
 
-struct TokenGateTests {
+@Suite(.blocking) struct TokenGateTests {
     private static let first = "the first secret, and it is a long one"
     private static let second = "the second secret, longer than the first"
 

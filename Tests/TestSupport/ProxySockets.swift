@@ -181,3 +181,23 @@ func comesTrue(_ condition: () throws -> Bool) rethrows -> Bool {
     }
     return true
 }
+
+extension Trait where Self == ConditionTrait {
+    /// As `require("ipv6")` in Integration/harness/needs.py.
+    package static var needsIPv6: Self {
+        .enabled(if: Environment["PIKO_REQUIRE_ALL"] == "1" || hasIPv6Loopback(), "needs IPv6 on loopback")
+    }
+}
+
+private func hasIPv6Loopback() -> Bool {
+    let probe = socket(AF_INET6, streamSocket, 0)
+    guard probe >= 0 else { return false }
+    defer { close(probe) }
+
+    var address = sockaddr_in6()
+    address.sin6_family = sa_family_t(AF_INET6)
+    address.sin6_addr = in6addr_loopback
+    return withUnsafeBytes(of: address) {
+        bind(probe, $0.baseAddress?.assumingMemoryBound(to: sockaddr.self), socklen_t($0.count)) == 0
+    }
+}

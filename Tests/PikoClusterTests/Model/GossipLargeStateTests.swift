@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: MIT
 // A node with more keys than a join carries: its peers still get them, but once. Virtual time, seeded; no sockets.
 
+import TestSupport
 import Testing
 
 @testable import PikoCluster
 @testable import PikoCore
 
-@Suite struct GossipLargeStateTests {
+@Suite(.blocking) struct GossipLargeStateTests {
     private static let endpoints = 400
 
     private func cluster(_ network: SimulatedCluster.Network) -> SimulatedCluster {

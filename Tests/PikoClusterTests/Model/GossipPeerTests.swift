@@ -9,7 +9,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoCore
 
-@Suite struct GossipPeerTests {
+@Suite(.blocking) struct GossipPeerTests {
     private struct Vectors: Decodable {
         struct Message: Decodable {
             var name: String

@@ -8,7 +8,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoCore
 
-@Suite struct GossipStateTests {
+@Suite(.blocking) struct GossipStateTests {
     private let peer = GossipPeer(id: "node-a", address: "127.0.0.1:8003")
 
     private func live(_ entries: VersionedEntries) -> [String: String] {

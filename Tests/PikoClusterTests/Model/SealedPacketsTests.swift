@@ -8,7 +8,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoCore
 
-@Suite struct SealedPacketsTests {
+@Suite(.blocking) struct SealedPacketsTests {
     /// One node's packets and its address.
     private final class End {
         let address: String

@@ -8,7 +8,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoCore
 
-@Suite struct SharedTableTests {
+@Suite(.blocking) struct SharedTableTests {
     /// A member, and the answers that it has received at some time.
     private struct Member {
         var table: SharedTable

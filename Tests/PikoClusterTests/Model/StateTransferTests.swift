@@ -7,7 +7,7 @@ import Testing
 @testable import PikoCluster
 @testable import PikoCore
 
-@Suite struct StateTransferTests {
+@Suite(.blocking) struct StateTransferTests {
     /// An empty node beside peers with equal tables, in which a revocation follows the rows of 200 agents.
     private struct Joiner {
         var peers: [SharedTable]

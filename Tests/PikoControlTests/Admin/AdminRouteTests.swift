@@ -9,7 +9,7 @@ import Testing
 @testable import PikoControl
 @testable import PikoRuntime
 
-@Suite struct AdminRouteTests {
+@Suite(.blocking) struct AdminRouteTests {
     private let page = AdminRoute([.get], ["ready"], needs: nil) { _, _ in }
 
     private func route(_ target: String, isForwarded: Bool = false) -> AdminRoute.Destination {

@@ -131,7 +131,7 @@ private final class Port {
     }
 }
 
-struct AccessPolicyTests {
+@Suite(.blocking) struct AccessPolicyTests {
     private let page = "Accept: text/html"
     private let program = "Authorization: Bearer login_ann"
     private let ann = "pass ann@example.com"

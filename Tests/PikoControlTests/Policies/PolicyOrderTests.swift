@@ -3,6 +3,7 @@
 
 import PikoCore
 import PikoEngine
+import TestSupport
 import Testing
 
 @testable import PikoControl
@@ -16,7 +17,7 @@ private struct Added: Policy {
     func decide(about request: any PolicyInput) -> PolicyDecision { .pass }
 }
 
-struct PolicyOrderTests {
+@Suite(.blocking) struct PolicyOrderTests {
     private func order(_ configuration: ServerConfiguration, adding policies: [PolicyHook]) throws -> [String] {
         var configuration = configuration
         configuration.engine.loops = 1

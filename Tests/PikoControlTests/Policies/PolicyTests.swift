@@ -55,7 +55,7 @@ private final class ForgetfulPolicy: Policy {
     }
 }
 
-@Suite(.serialized) struct PolicyTests {
+@Suite(.serialized, .blocking) struct PolicyTests {
     @Test("a policy refuses with a response of its own, and the connection stays open")
     func refusal() throws {
         let policies: @Sendable (EventLoop) -> [any Policy] = { _ in [SamplePolicy()] }

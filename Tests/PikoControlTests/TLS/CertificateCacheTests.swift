@@ -13,7 +13,7 @@ import Testing
 @testable import PikoControl
 @testable import PikoRuntime
 
-@Suite struct CertificateCacheTests {
+@Suite(.blocking) struct CertificateCacheTests {
     /// Certificate and key as PEM text, and the path of the certificate.
     private struct Made {
         let path = NSTemporaryDirectory() + "cache-\(UUID().uuidString).pem"

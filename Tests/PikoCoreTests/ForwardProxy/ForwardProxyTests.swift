@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT
 // The pure parts of `piko forward proxy`: its SOCKS5 handshake, and which local port a target gets.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
 
-struct ForwardProxyTests {
+@Suite(.blocking) struct ForwardProxyTests {
     private func request(_ bytes: [UInt8]) -> SOCKSHandshake.ParseResult {
         var handshake = SOCKSHandshake()
         let messages: [[UInt8]] = [[5, 2, 0, 2], [1, 1, 97, 2, 98, 99], bytes]

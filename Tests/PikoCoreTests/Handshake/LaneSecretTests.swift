@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT
 // The value by which a lane names its tunnel.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
 
-struct LaneSecretTests {
+@Suite(.blocking) struct LaneSecretTests {
     @Test func matchesOnlyItself() throws {
         var random = SeededRandomGenerator(seed: 1)
         let tunnel = TunnelID(loop: 3, session: 77)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Compares the address type with the system's parser and printer, and checks the edges of each kind of address.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -11,7 +12,7 @@ import Testing
     import Glibc
 #endif
 
-struct NumericAddressTests {
+@Suite(.blocking) struct NumericAddressTests {
     @Test(
         "address: texts that are valid addresses",
         arguments: [

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT
 // Builds URLs from random parts, and expects the parser to find those parts in the text and in its bytes.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
 
-struct URLPartsTests {
+@Suite(.blocking) struct URLPartsTests {
     @Test("URL: the parts of random URLs are found, in texts and in bytes")
     func parts() {
         var random = SeededRandomGenerator(seed: 71)

@@ -7,7 +7,7 @@ import Testing
 @testable import PikoCore
 @testable import TestSupport
 
-struct RequestAllowListTests {
+@Suite(.blocking) struct RequestAllowListTests {
     private let list = RequestAllowList([
         "GET /api/*", "POST /issue", "PUT /issue/*/comment", "GET /repos/{owner}/{repo_id}", "GET /raw/%7Bid%7D",
     ])

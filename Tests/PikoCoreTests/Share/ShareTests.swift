@@ -6,7 +6,7 @@ import Testing
 
 @testable import PikoCore
 
-@Suite struct ShareTests {
+@Suite(.blocking) struct ShareTests {
     private static let owners = ["a", "b", "c", "d"].map { FairShareOwner(tenant: $0) }
 
     @Test func theOwnerIsTheTenantOrTheSubjectOrTheKeyOfADevice() {

@@ -6,7 +6,7 @@ import Testing
 @testable import PikoCore
 @testable import TestSupport
 
-struct EndpointPartTests {
+@Suite(.blocking) struct EndpointPartTests {
     private func table(_ names: [String], _ rules: [AccessRule] = []) -> SiteTable {
         var table = SiteTable()
         var configuration = ServerConfiguration()

@@ -6,7 +6,7 @@ import Testing
 
 @testable import PikoCore
 
-@Suite struct FleetTests {
+@Suite(.blocking) struct FleetTests {
     @Test("the pages of a list have each row once, in order, even if rows have the same cursor", arguments: 1...20)
     func pages(seed: Int) throws {
         var random = SeededRandomGenerator(seed: UInt64(seed))
