@@ -208,4 +208,5 @@ def test_psycopg_fails_over_between_local_ports_and_libpq_does_not(vendor, tmp_p
 
 
 def test_kubernetes_accepts_the_pod():
+    require("kubernetes-validate")
     pytest.importorskip("kubernetes_validate").validate(POD, "1.36", strict=True)

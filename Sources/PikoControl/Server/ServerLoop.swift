@@ -286,7 +286,8 @@ final class ServerLoop: EndingLoop {
             if end.error == .protocolViolation { node.refusals.brokenClients.increment() }
             if end.error == .noMemory { proxy.recordMemoryShortage() }
             proxy.accessLog?.end(
-                connectionTo: endpoint, by: session.user, from: session.host, isUDP: session.isUDP, end)
+                connectionTo: endpoint, by: session.user, from: session.host, isUDP: session.isUDP,
+                session: session.label, end)
 
             if let relay {
                 openConnections.remove(relay)
