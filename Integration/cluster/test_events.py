@@ -71,6 +71,7 @@ ROWS = {
     "a node loses power": Row(
         events.power_loss, pause=10, paused=RESUMABLE, detection=5, **NODE_FAULT
     ),
+    "a node freezes": Row(events.freeze, pause=15, detection=8, **NODE_FAULT),
     # The node cannot tell a partition from the loss of its peers, so it stays ready.
     "a node is partitioned": Row(
         events.partition, pause=10, paused=RESUMABLE, detection=events.OUTAGE + 5, **NODE_FAULT
@@ -88,7 +89,10 @@ ROWS = {
     ),
 }
 # nginx has no health checks, so it keeps using a node that is not ready.
-BEHIND_NGINX = {"a node's gossip is blocked": {"detection": events.OUTAGE + 5}}
+BEHIND_NGINX = {
+    "a node's gossip is blocked": {"detection": events.OUTAGE + 5},
+    "a node freezes": {"detection": events.OUTAGE + 5, "paused": RESUMABLE},
+}
 
 
 def case(name, row):

@@ -12,19 +12,31 @@ http:
       rule: Host(`piko.example.com`) && PathPrefix(`/piko/`)
       priority: 2
       service: agents
+      middlewares: [failover]
       tls: {}
     clients:
       rule: HostRegexp(`^(.+\.)?piko\.example\.com$`)
       priority: 1
       service: clients
+      middlewares: [failover]
       tls: {}
+  middlewares:
+    failover:
+      retry: {attempts: 3}  # only if a node does not accept the connection
+  serversTransports:
+    nodes:
+      forwardingTimeouts: {dialTimeout: 1s}
   services:
     agents:
       loadBalancer:
+        healthCheck: {path: /_piko/ready, interval: 1s, timeout: 3s}
+        serversTransport: nodes
         servers:
           - url: http://127.0.0.1:8001
     clients:
       loadBalancer:
+        healthCheck: {path: /_piko/ready, interval: 1s, timeout: 3s}
+        serversTransport: nodes
         servers:
           - url: http://127.0.0.1:8000
 

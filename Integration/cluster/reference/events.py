@@ -57,6 +57,16 @@ def power_loss(deployment):
     return fault
 
 
+def freeze(deployment):
+    """The node's kernel still accepts connections and acknowledges bytes."""
+    process = deployment.busiest().process
+    process.signal(signal.SIGSTOP)
+    fault = time.monotonic()
+    time.sleep(OUTAGE)
+    process.signal(signal.SIGCONT)
+    return fault
+
+
 def partition(deployment):
     """One node loses its peers. The ingress still reaches it."""
     # The node with the fewest tunnels needs its peers most.
