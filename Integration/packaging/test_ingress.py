@@ -19,11 +19,12 @@ import pytest
 from websockets.asyncio.client import connect
 from websockets.sync.server import serve
 
-from cluster.place import Namespaces, run
+from cluster.place import Namespaces
 from harness.blackhole import drop_packets, unresponsive
 from harness.piko import ROOT, binary, listening
 from harness.ports import free_port
 from harness.process import PikoProcess, Process
+from harness.shipped_ingresses import apply_nginx_sysctls, caddy, haproxy, haproxy_http2, nginx, traefik
 from harness.usage import eventually
 from peer.client import fetch
 from peer.wire import Wire
@@ -36,55 +37,6 @@ pytestmark = [
     pytest.mark.plain("the proxies speak plain HTTP to the server"),
     pytest.mark.tokenless("the requests have no tokens"),
 ]
-
-
-class Ingress(Process):
-    """Starts a proxy with its example. `changes`: what to replace in the file besides the names and certificates."""
-
-    def __init__(self, directory, name, port, identity, node, changes, command, env=None):
-        text = (ROOT / "docker/ingress" / name).read_text()
-        changes = {
-            "piko.example.com": "localhost",
-            "127.0.0.1:8000": node.proxy,
-            "127.0.0.1:8001": node.upstream,
-            **changes,
-        }
-        for old, new in changes.items():
-            assert old in text, f"{name} has no {old!r}"
-            text = text.replace(old, str(new))
-        (directory / name).write_text(text)
-        super().__init__([*command, directory / name], directory, name, env=env)
-        eventually(lambda: listening(f"127.0.0.1:{port}"), what=f"{name} listens: {self.log}")
-
-
-def nginx(directory, port, identity, node):
-    own = f"access_log off; client_body_temp_path {directory}/body; proxy_temp_path {directory}/proxy;"
-    changes = {"/etc/nginx/piko.pem": identity.cert, "/etc/nginx/piko.key": identity.key,
-               "listen 443": f"listen 127.0.0.1:{port}", "http {": f"http {{ {own}"}
-    settings = f"daemon off; pid {directory}/pid;"
-    command = ["nginx", "-p", directory, "-e", directory / "error.log", "-g", settings, "-c"]
-    return Ingress(directory, "nginx.conf", port, identity, node, changes, command)
-
-
-def haproxy(directory, port, identity, node, server_options=""):
-    bundle = directory / "bundle.pem"
-    bundle.write_text("".join(pathlib.Path(part).read_text() for part in (identity.cert, identity.key)))
-    changes = {"/etc/haproxy/piko.pem": bundle, "bind :443": f"bind 127.0.0.1:{port}",
-               "port 8002": f"port {node.admin.rpartition(':')[2]}"}
-    changes[node.proxy] = f"{node.proxy} {server_options}"
-    return Ingress(directory, "haproxy.cfg", port, identity, node, changes, ["haproxy", "-db", "-f"])
-
-
-def haproxy_http2(*arguments):
-    return haproxy(*arguments, server_options="proto h2 check-proto h1")
-
-
-def caddy(directory, port, identity, node):
-    options = "{\n\tadmin off\n\tauto_https off\n\tdefault_bind 127.0.0.1\n}\n"
-    changes = {"/etc/caddy/piko.pem": identity.cert, "/etc/caddy/piko.key": identity.key,
-               "localhost, *.localhost": f"{options}localhost:{port}, *.localhost:{port}"}
-    home = {"XDG_DATA_HOME": str(directory), "XDG_CONFIG_HOME": str(directory)}
-    return Ingress(directory, "Caddyfile", port, identity, node, changes, ["caddy", "run", "--config"], home)
 
 
 @pytest.fixture
@@ -137,7 +89,7 @@ def test_each_example_carries_3000_tunnels(start, piko, authority, service, tmp_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("start", [nginx, haproxy, pytest.param(caddy, marks=pytest.mark.long)])
+@pytest.mark.parametrize("start", [nginx, haproxy, *(pytest.param(each, marks=pytest.mark.long) for each in (caddy, traefik))])
 def test_clients_agents_and_forwards_use_one_port_with_tls(start, piko, authority, site, tmp_path):
     node, port = piko.server(), free_port()
     trust = "--connect.tls.root-cas", authority.roots
@@ -247,8 +199,7 @@ def test_nginx_passes_grpc_streams_and_their_status(piko, authority, tmp_path):
 @pytest.mark.timeout(200)
 def test_nginx_ends_the_requests_in_flight_when_a_node_loses_power(authority, tmp_path):
     with contextlib.closing(Namespaces(0)) as network, contextlib.ExitStack() as stack:
-        for line in re.findall(r"^# +(sysctl .*)", (ROOT / "docker/ingress/nginx.conf").read_text(), re.MULTILINE):
-            run("ip", "netns", "exec", network.hub, *line.split())
+        apply_nginx_sysctls(network.hub)
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 8000)))
         node = types.SimpleNamespace(proxy="127.0.0.1:8000", upstream="127.0.0.1:8001")
         stack.callback(nginx(tmp_path, 443, authority.identity("DNS:localhost"), node).end, signal.SIGTERM)
