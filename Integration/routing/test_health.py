@@ -65,24 +65,18 @@ def refusing() -> Iterator[str]:
         yield f"127.0.0.1:{taken.getsockname()[1]}"
 
 
-def test_a_service_that_refuses_several_clients_comes_last(piko: Piko) -> None:
+def test_a_service_that_resets_several_clients_comes_last(piko: Piko) -> None:
     server = piko.server("--proxy.trusted-proxies", "127.0.0.1")
-    with Patient("well") as well, refusing() as closed:
+    with Patient("well") as well, Service(lambda conn: (conn.read_some(), conn.reset()), raw=True) as resetting:
         piko.agent("http", server, "shop", well.addr)
-        ill_agent = piko.agent("http", server, "shop", closed)
+        piko.agent("http", server, "shop", resetting.addr)
 
         def ask(client: int) -> int:
             return fetch(server.proxy, "shop", "/", headers=[("X-Forwarded-For", f"192.0.2.{client}")]).status
 
-        def refusals() -> int:
-            return sum(line["msg"] == "service not reached" for line in ill_agent.lines())
-
-        assert {ask(1) for _ in range(10)} == {200}
-        assert refusals() > 2, "one client alone changes nothing"
-        assert {ask(number % 2) for number in range(4)} == {200}
-        before = refusals()
+        assert [ask(1) for _ in range(10)].count(502) > 2, "one client alone changes nothing"
+        assert {ask(2) for _ in range(2)} == {200, 502}
         assert {ask(number) for number in range(10)} == {200}
-        assert refusals() == before
 
 
 def reason(agent: PikoProcess) -> str:

@@ -2,8 +2,10 @@
 # More agents never make a request fail: it goes on to the next agent, and one whose dials time out goes last.
 
 import concurrent.futures
+import contextlib
 import json
 import socket
+import ssl
 import time
 
 import pytest
@@ -14,6 +16,7 @@ from peer.balancer import FakeBalancer
 from peer.client import Client, fetch
 from peer.service import Service, echo
 from support.routing import KEYS, knows, node_id, proof
+from support.tls_services import SecureService
 
 QUICK_STOP = ["--grace-period", "1s"]
 KINDS = pytest.mark.parametrize("kind", ["http", "tcp"])
@@ -149,3 +152,72 @@ def test_only_a_peer_can_pass_on_how_long_a_request_has_waited(piko, service):
         time.sleep(0.6)
         piko.agent("http", home, "shop", service.addr)
         assert response.result().body == b"hello" and service.request().head.get("x-piko-search") is None
+
+
+@pytest.mark.parametrize("fault", ["refuses", pytest.param("fails TLS", marks=pytest.mark.slow)])
+def test_an_agent_that_has_never_reached_its_service_goes_last(piko, fault):
+    node, port = piko.server(*QUICK_STOP), free_port()
+    with Service(echo) as good, SecureService(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as keyless:
+        bad = f"127.0.0.1:{port}" if fault == "refuses" else f"https://{keyless.addr}"
+        for address in (bad, good.addr):
+            piko.agent("http", node, "shop", address)
+        for _ in range(2):
+            post(node.proxy)
+        if fault == "fails TLS":
+            eventually(lambda: len(keyless.refused) > 1, what="a probe")
+        for _ in range(10):
+            assert fetch(node.proxy, "shop", "/", "POST", body=[b"chunk"]).body == b"chunk"
+
+        if fault == "refuses":
+            with Service(echo, port=port) as late:
+                eventually(lambda: post(node.proxy) or late.requests.qsize(), 15, "the agent gets traffic")
+
+
+@pytest.mark.slow
+@KINDS
+def test_a_client_waits_for_one_of_the_agents_that_are_known_to_time_out(piko, kind):
+    home, entry = piko.servers(2, QUICK_STOP)
+    with Service(closing_echo) as service:
+        agents = [piko.agent(kind, node, "shop", service.addr, "--timeout", "1s") for node in (home, home, entry)]
+        piko.until(entry, lambda: sum(peer["upstreams"] for peer in entry.nodes) == 3)
+        address = entrance(piko, entry, kind)
+        drop_packets(service.listener)
+        for _ in range(3):
+            with Client(address) as client:
+                client.request("shop")
+                assert client.wire.ends() == "reset" if kind == "tcp" else client.response().status == 504
+        piko.stop()
+    assert failed_dials(*agents) == 3 + 1 + 1
+
+
+@pytest.mark.parametrize("survivor", [None, 3], ids=["all crash", "the third accepts the redial"])
+def test_a_request_that_crashes_its_service_is_delivered_three_times(piko, survivor):
+    deliveries = []
+
+    def replica(conn, head):
+        if head.target != b"/crash":
+            return conn.reply()
+        deliveries.append(head.get("x-piko-search"))
+        return conn.close() if len(deliveries) == survivor else conn.service.close()
+
+    home, entry = piko.servers(2, QUICK_STOP)
+    with contextlib.ExitStack() as stack:
+        for node in (entry, home, home, home, home):
+            service = stack.enter_context(Service(replica))
+            piko.agent("http", node, "shop", service.addr)
+            eventually(lambda node=node, service=service: fetch(node.proxy, "shop") and service.count)
+        piko.until(entry, lambda: sum(peer["upstreams"] for peer in entry.nodes) == 5)
+        assert fetch(entry.proxy, "shop", "/crash", timeout=30).status == 502
+        assert deliveries == [None] * 3
+
+
+@pytest.mark.slow
+def test_the_timeout_of_a_request_covers_its_attempts_on_all_loops(piko):
+    piko.loops = 4
+    node = piko.server(*QUICK_STOP, "--proxy.timeout", "3s")
+    with Service(closing_echo) as service:
+        agents = [piko.agent("http", node, "shop", service.addr, "--timeout", "2s") for _ in range(6)]
+        drop_packets(service.listener)
+        assert fetch(node.proxy, "shop", timeout=30).status == 504
+        piko.stop()
+    assert failed_dials(*agents) <= 1

@@ -51,6 +51,18 @@ def test_a_post_is_never_sent_twice(piko, service):
         assert service.requests.empty()
 
 
+@pytest.mark.slow
+def test_a_post_fails_30_s_after_the_machine_vanishes(piko, service):
+    node = piko.server("--proxy.timeout", "5m")
+    piko.agent("http", node, "web", service.addr)
+    with Client(node.proxy, 45) as client:
+        assert client.request("web").response().status == 200
+        vanish(service)
+        began = time.monotonic()
+        assert client.request("web", method="POST", body=b"buy").response().status == 502
+        assert time.monotonic() - began == pytest.approx(30, abs=4)
+
+
 def test_a_slow_service_gets_its_request_once(piko):
     def slow(conn, head):
         conn.service.requests.put(conn.read_body(head))

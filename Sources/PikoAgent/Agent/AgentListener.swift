@@ -94,7 +94,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
         service.outages?.onError = { [weak self] in self?.tunnels?.report($0) }
-        service.outages?.onDialsTimeOut = { [weak self] in self?.tunnels?.dialsTimeOut = $0 }
+        service.outages?.onDialHealth = { [weak self] in self?.tunnels?.dialHealth = $0 }
         service.outages?.onKeepAliveEnd = { [weak self] in self?.health?.checkSoon() }
         apply(configuration)
         checkHealth(from: .unchecked)

@@ -33,6 +33,9 @@ final class AgentRequestPhaseHooks: RequestPhases {
         if client.namesCaller, let caller = head.fields.value(of: .xPikoCaller) {
             client.request.user = StreamAuditHeader.decodeCaller(caller) ?? ""
         }
+        if let progress = head.fields.value(of: .xPikoSearch) {
+            client.request.search.receiveDeliveries(SearchProgress(fieldValue: progress).deliveries)
+        }
         if client.downstream.isRecorded, head.traits.method == .get, StaticAsset.hasAssetExtension(head.pathAndQuery) {
             client.downstream.markRecordAsStaticAsset()
         }

@@ -75,11 +75,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             tunnels.forEach(tellHealth)
         }
     }
-    /// Dials to the service time out. The nodes get that as its health, unless there is worse to report.
-    public var dialsTimeOut: Bool = false {
-        didSet { if dialsTimeOut != oldValue { tunnels.forEach(tellHealth) } }
+    /// What dials to the service show. The nodes get that as its health, unless there is worse to report.
+    public var dialHealth: ServiceHealth = .healthy {
+        didSet { if dialHealth != oldValue { tunnels.forEach(tellHealth) } }
     }
-    private var reportedHealth: ServiceHealth { health == .healthy && dialsTimeOut ? .isSilent : health }
+    private var reportedHealth: ServiceHealth { health == .healthy ? dialHealth : health }
     private let loop: EventLoop
     /// Carries the tunnels; nil if each has a connection of its own.
     private let shared: SharedConnections?

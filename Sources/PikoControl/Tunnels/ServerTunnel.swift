@@ -309,6 +309,7 @@ final class ServerTunnel: TunnelSessionHandler {
             offers: ServiceAdvertisement.offers(for: service.speaks, allowed: permit.allowed), owner: owner,
             listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest,
             isUnhealthy: condition.isUnhealthy, isRestarting: condition.isRestarting)
+        if condition.health == .isSilent { registry.set(id, dialsTimeOut: true) }
         if condition.isStopping { registry.setStopping(id) }
     }
 
@@ -331,7 +332,10 @@ final class ServerTunnel: TunnelSessionHandler {
 
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
         if code == ServiceHealth.stopping.code { isEndAnnounced = true }
-        if let health = ServiceHealth(code: code) { return condition.update(health: health) }
+        if let health = ServiceHealth(code: code) {
+            condition.update(health: health)
+            return registry.set(id, dialsTimeOut: condition.health == .isSilent)
+        }
         if let outage = ServiceOutageReport(code: code) { return condition.onOutage(outage) }
         if let error = AgentError(code: code) { return condition.onError(error) }
         if let reach = SecondNodeStatus(rawValue: code) { return condition.onReach(reach) }

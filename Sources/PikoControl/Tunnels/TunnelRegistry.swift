@@ -140,6 +140,8 @@ public final class TunnelRegistry: Sendable {
         change { $0.table.set(id, isUnhealthy: isUnhealthy, isRestarting: isRestarting) }
     }
 
+    func set(_ id: TunnelID, dialsTimeOut: Bool) { state.withLock { $0.table.set(id, dialsTimeOut: dialsTimeOut) } }
+
     func status(of id: TunnelID) -> CandidateStatus? { state.withLock { $0.table.status(of: id) } }
 
     func protocolMismatch(of endpoint: String, filter: TunnelFilter) -> ProxyError? {

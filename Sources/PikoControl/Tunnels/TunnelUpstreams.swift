@@ -116,18 +116,22 @@ final class TunnelUpstreams: UpstreamProvider {
 
     /// Opens a stream of a certain tunnel on this loop.
     private func open(_ id: TunnelID, for request: UpstreamRequest, receiver: any UpstreamReceiver) -> UpstreamAnswer {
-        guard let tunnel = server.tunnels[id.session], !tunnel.isSilent else { return .none(.noUpstreams) }
-        if let allowed = tunnel.permit.allowed, !request.isPreflight, !allowed.allowsClient(request.grant) {
-            return .none(.refusedByPolicy)
+        guard let tunnel = server.tunnels[id.session] else { return .none(.noUpstreams) }
+
+        var admission = StreamAdmission()
+        admission.isSilent = tunnel.isSilent
+        admission.allowsClient = request.isPreflight || tunnel.permit.allowed?.allowsClient(request.grant) != false
+        admission.lacksCredentials = tunnel.service.speaks == .network && request.grant == nil
+        admission.isDisabled = tunnel.condition.isDisabled
+        admission.isRestarting = tunnel.condition.isRestarting
+        admission.isTenantFull = tunnel.usage?.isFull == true
+        if let error = admission.refusal(isResuming: request.tcp?.isResuming == true) {
+            if error == .tenantLimit, let tenant = tunnel.usage {
+                node.recordRefusal(ofTenant: tenant.id, limitName: "connections")
+            }
+            return .none(error)
         }
-        // A rule can change after the agent has connected.
-        if tunnel.service.speaks == .network, request.grant == nil { return .none(.anonymous) }
-        if tunnel.condition.isDisabled { return .none(.disabled) }
-        if tunnel.condition.isRestarting, request.tcp?.holder == nil { return .none(.restarting) }
-        if let tenant = tunnel.usage, tenant.isFull, request.tcp?.isResuming != true {
-            node.recordRefusal(ofTenant: tenant.id, limitName: "connections")
-            return .none(.tenantLimit)
-        }
+
         if tunnel.awaitsAnswer {
             probed.add(receiver, to: id)
             return .later(until: .distantFuture)

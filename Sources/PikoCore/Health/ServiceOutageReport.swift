@@ -49,15 +49,16 @@ public struct OutageTracker: Sendable {
 
     private var lastUp: Deadline?
     private var downSince: Deadline?
-    /// The last dial got no answer at all. That is no restart, so requests go to other agents instead of waiting.
-    public private(set) var dialsTimeOut: Bool = false
+    /// Not healthy if the last dial has failed, and that is no restart: requests go to other agents instead of waiting.
+    /// `isSilent` stands for a timeout. `unchecked` only lowers the agent's rank, since its error names the cause.
+    public private(set) var dialHealth: ServiceHealth = .healthy
 
     public init() {}
 
     /// Records that the service has accepted a connection. Returns the report to send if this ends an outage.
     public mutating func recordSuccessfulConnect(at now: Deadline) -> ServiceOutageReport? {
         lastUp = now
-        dialsTimeOut = false
+        dialHealth = .healthy
         defer { downSince = nil }
         return downSince == nil ? nil : .ended
     }
@@ -69,7 +70,7 @@ public struct OutageTracker: Sendable {
     /// Records a failed connection attempt. Returns the report to send if this begins an outage. A service that was
     /// never up has no outage.
     public mutating func recordFailedConnect(isProbe: Bool, at now: Deadline) -> ServiceOutageReport? {
-        dialsTimeOut = false
+        dialHealth = lastUp == nil ? .unchecked : .healthy
         guard let lastUp, downSince == nil else { return nil }
         downSince = now
         let age = now - lastUp
@@ -77,11 +78,16 @@ public struct OutageTracker: Sendable {
         return .began(secondsAgo: age <= Self.freshness ? 0 : nil)
     }
 
-    public mutating func recordDialTimeout() { dialsTimeOut = true }
+    public mutating func recordDialTimeout() { dialHealth = .isSilent }
 
-    /// The time until the next probe; nil unless there is an outage.
+    /// Records a failure that a restart does not explain, such as an untrusted certificate.
+    public mutating func recordDialError() { dialHealth = .unchecked }
+
+    public var hasOutage: Bool { downSince != nil }
+
+    /// The time until the next probe; nil while dials succeed.
     public func probeDelay(at now: Deadline) -> TimeAmount? {
-        guard let downSince else { return dialsTimeOut ? .seconds(3) : nil }
+        guard let downSince else { return dialHealth == .healthy ? nil : .seconds(3) }
         return now - downSince < Self.restartTime ? .milliseconds(100) : .seconds(5)
     }
 }

@@ -35,6 +35,7 @@ public struct UpstreamTable: Sendable {
         var isUnhealthy = false
         var isRestarting = false
         var isStopping = false
+        var dialsTimeOut = false
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
 
@@ -89,10 +90,14 @@ public struct UpstreamTable: Sendable {
         }
     }
 
+    public mutating func set(_ id: TunnelID, dialsTimeOut: Bool) { _ = change(id) { $0.dialsTimeOut = dialsTimeOut } }
+
     /// nil if the tunnel is not in the table.
     public func status(of id: TunnelID) -> CandidateStatus? {
         guard let tunnel = owners[id].flatMap({ endpoints[$0] })?.first(where: { $0.id == id }) else { return nil }
-        return CandidateStatus(fitness: tunnel.fitness, isRestarting: tunnel.isRestarting, agent: tunnel.digest)
+        return CandidateStatus(
+            fitness: tunnel.fitness, isRestarting: tunnel.isRestarting, dialsTimeOut: tunnel.dialsTimeOut,
+            agent: tunnel.digest)
     }
 
     /// The reason if the endpoint has tunnels, but none that the filter admits.

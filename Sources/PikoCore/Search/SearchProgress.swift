@@ -10,7 +10,7 @@ extension AgentDigest {
     public init(publicName: String) { self.init(value: UInt32(truncatingIfNeeded: StableHash.of(publicName))) }
 }
 
-/// The value of `x-piko-search`, in a request to a peer and in the peer's refusal.
+/// The value of `x-piko-search`, in a request to a peer or an agent, and in its refusal.
 public struct SearchProgress: Equatable, Sendable {
     static let maxAgents: Int = 16
     private static let maxLength: Int = 512
@@ -21,6 +21,10 @@ public struct SearchProgress: Equatable, Sendable {
     private(set) var failedAgents: [AgentDigest] = []
     /// The sender has no better choice, even if the receiver's services are unhealthy.
     var isLastResort: Bool = false
+    /// How many failed attempts a service may have seen.
+    public internal(set) var deliveries: UInt8 = 0
+    /// The request has waited for one dial timeout, so it skips the agents that are known to time out.
+    var hasTimedOut: Bool = false
 
     @inline(__always)
     init() {}
@@ -34,6 +38,8 @@ public struct SearchProgress: Equatable, Sendable {
             case ("waited"?, let number?): waited = .milliseconds(UInt64(number) ?? 0)
             case ("failed"?, let digest?): UInt32(digest, radix: 16).map { recordFailure(of: AgentDigest(value: $0)) }
             case ("last"?, _): isLastResort = true
+            case ("delivered"?, let number?): deliveries = min(UInt8(number) ?? 0, UpstreamSearch.maxDeliveries)
+            case ("timeout"?, _): hasTimedOut = true
             default: break
             }
         }
@@ -41,9 +47,16 @@ public struct SearchProgress: Equatable, Sendable {
 
     /// nil if nothing has happened yet.
     public var fieldValue: String? {
-        guard waited > .zero || !failedAgents.isEmpty || isLastResort else { return nil }
-        let agents = failedAgents.map { ", failed=\(String($0.value, radix: 16))" }
-        return "waited=\(waited.milliseconds)\(agents.joined())\(isLastResort ? ", last" : "")"
+        guard waited > .zero || !failedAgents.isEmpty || isLastResort || deliveries > 0 || hasTimedOut else {
+            return nil
+        }
+
+        var value: String = "waited=\(waited.milliseconds)"
+        for agent in failedAgents { value += ", failed=\(String(agent.value, radix: 16))" }
+        if isLastResort { value += ", last" }
+        if deliveries > 0 { value += ", delivered=\(deliveries)" }
+        if hasTimedOut { value += ", timeout" }
+        return value
     }
 
     mutating func recordFailure(of agent: AgentDigest) {

@@ -45,6 +45,7 @@ public struct CandidateStatus: Equatable, Sendable {
     var tunnels: Int = 1
     /// Only a tunnel's own node knows this, and its agent.
     var isRestarting: Bool = false
+    var dialsTimeOut: Bool = false
     var agent: AgentDigest?
 
     func isBetter(than earlier: CandidateStatus?) -> Bool {

@@ -36,7 +36,7 @@ public struct UpstreamSearch: Sendable {
         case waiting(since: Deadline)
     }
 
-    /// How often services may get an idempotent request. It may be what crashes them.
+    /// How often services may get an idempotent request, on all hops together. It may be what crashes them.
     static let maxDeliveries: UInt8 = 3
     /// Ends a search although new tunnels keep appearing.
     private static let maxCandidates: Int = 256
@@ -56,8 +56,10 @@ public struct UpstreamSearch: Sendable {
     /// The most informative error of an upstream, and why this node last refused to use one of its tunnels.
     private var upstreamError: ProxyError?
     private var localError: ProxyError?
-    /// How many failed attempts a service may have seen.
-    private var deliveries: UInt8 = 0
+    /// An upstream of this hop was lost after a service may have seen the request.
+    private var wasLost: Bool = false
+    /// The sender has got a report of a silent upstream, so it makes any further delivery.
+    private var hasReportedSilence: Bool = false
     /// A retry uses a connection instead, which reaches all loops of a peer.
     public private(set) var hasUsedPeerSession: Bool = false
     public private(set) var hasUsedTunnel: Bool = false
@@ -78,11 +80,19 @@ public struct UpstreamSearch: Sendable {
 
 extension UpstreamSearch {
     /// A peer has sent its progress, with the request or with its refusal.
-    public mutating func receive(_ other: SearchProgress) {
+    /// - Parameter includesLoss: the peer has counted the loss or silence that is this search's next event.
+    public mutating func receive(_ other: SearchProgress, includesLoss: Bool = false) {
+        receiveDeliveries(includesLoss ? max(other.deliveries, 1) - 1 : other.deliveries)
+        progress.hasTimedOut = progress.hasTimedOut || other.hasTimedOut
         progress.waited = max(progress.waited, other.waited)
         progress.isLastResort = other.isLastResort
         for agent in other.failedAgents { progress.recordFailure(of: agent) }
     }
+
+    /// The only part of the progress that passes between a node and an agent.
+    public mutating func receiveDeliveries(_ count: UInt8) { progress.deliveries = max(progress.deliveries, count) }
+
+    public mutating func didReportSilence() { hasReportedSilence = true }
 
     public mutating func upstreamDidOpen(isPeerSession: Bool) {
         guard case .opening(let attempt) = state else { return }
@@ -116,8 +126,12 @@ extension UpstreamSearch {
 
     /// Returns the client's error, or nil if the search goes on.
     mutating func upstreamDidFail(_ error: ProxyError, replay: Replay) -> ProxyError? {
-        let wasSeen = deliveries > 0
-        if error.retry == .idempotent { deliveries += 1 }
+        let wasSeen = wasLost
+        if error.retry == .idempotent {
+            wasLost = true
+            progress.deliveries = min(progress.deliveries + 1, Self.maxDeliveries)
+        }
+        if error.cause == .dialTimeout { progress.hasTimedOut = true }
         if upstreamError.map(Self.isFinal) != true || error.kind == .tooManyConnections { upstreamError = error }
 
         switch state {
@@ -127,8 +141,9 @@ extension UpstreamSearch {
 
         // RFC 9110 9.2.2: a request that a service may have acted on is retried only if its method is idempotent.
         switch (error.retry, replay) {
-        case (.always, .ifUnseen), (.always, .always): return mayHaveDeliveredEarlyBytes ? .lost : nil
-        case (.idempotent, .always): return mayHaveDeliveredEarlyBytes || deliveries >= Self.maxDeliveries ? .lost : nil
+        case (.always, .ifUnseen), (.always, .always), (.idempotent, .always):
+            let isUsedUp = progress.deliveries >= Self.maxDeliveries || hasReportedSilence
+            return mayHaveDeliveredEarlyBytes || isUsedUp ? .lost : nil
         default: return wasSeen ? .lost : error
         }
     }
@@ -136,14 +151,14 @@ extension UpstreamSearch {
     /// Nothing was sent. Returns the client's error, or nil if the search goes on.
     mutating func dialDidFail(_ error: ProxyError) -> ProxyError? {
         // The service has stopped or is blocked, which has also broken a pooled connection. Only an idempotent request
-        // gets here after such a loss, so the agent's refusal lets the node try another agent.
+        // gets here after such a loss, so the agent's refusal lets the node try another agent. It counts the delivery.
         if error.cause == .refused || error.cause == .dialTimeout { return error }
         return upstreamDidFail(error, replay: .ifUnseen)
     }
 
     /// Returns whether the request is sent elsewhere, too. Only the first silent upstream stays open.
     mutating func upstreamDidFallSilent() -> Bool {
-        guard deliveries + 1 < Self.maxDeliveries else { return false }
+        guard progress.deliveries + 1 < Self.maxDeliveries, !hasReportedSilence else { return false }
         if silent == nil, case .sent(let attempt) = state { silent = attempt }
         return upstreamDidFail(.lost, replay: .always) == nil
     }
@@ -161,7 +176,7 @@ extension UpstreamSearch {
 
     /// The client's error if the search ends with this one. Once a service may have seen the request, it has to say so.
     func errorForClient(_ error: ProxyError) -> ProxyError {
-        if deliveries > 0 { return .lost }
+        if wasLost { return .lost }
         let isTemporary = error == .overloaded || error == .restarting || error.kind == .tooManyConnections
         return isTemporary ? error : upstreamError ?? error
     }
@@ -276,16 +291,22 @@ extension UpstreamSearch {
             guard let tunnel = candidates.selectTunnel(for: query, excluding: excludedTunnels) else { break }
 
             let attempt = Attempt(candidate: .tunnel(tunnel), start: now)
-            guard !progress.failedAgents.isEmpty, let agent = candidates.status(ofTunnel: tunnel)?.agent,
-                progress.failedAgents.contains(agent)
-            else {
+            guard let error = knownFailure(of: tunnel, among: candidates) else {
                 state = .opening(attempt)
                 return .open(tunnel)
             }
-            localError = localError ?? .refusedByAgent
-            record(attempt, error: .refusedByAgent, for: query, among: candidates, now: now)
+            localError = localError ?? error
+            record(attempt, error: error, for: query, among: candidates, now: now)
         }
         return mayForward(query) ? selectPeer(for: query, among: candidates, now: now) : nil
+    }
+
+    /// What a dial through this tunnel would only repeat; nil if it is worth a try.
+    private func knownFailure(of tunnel: TunnelID, among candidates: some UpstreamCandidates) -> ProxyError? {
+        guard progress.hasTimedOut || !progress.failedAgents.isEmpty, let status = candidates.status(ofTunnel: tunnel)
+        else { return nil }
+        if progress.hasTimedOut, status.dialsTimeOut { return .dialTimeout }
+        return status.agent.map(progress.failedAgents.contains) == true ? .refusedByAgent : nil
     }
 
     private mutating func selectPeer(

@@ -119,7 +119,11 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if request.isForwarded { kind = .peer }
         request.completedAt = proxy.loop.now
         if request.hasHead { connection.startReading() }
-        perform(request.exchange.begin())
+        clocks.state = arrival.deadline
+        if sendsHeartbeats { scheduleHeartbeat() }
+        if request.exchange.isUploading { scheduleUploadStallCheck() }
+        updateDeadline()
+        selectUpstream()
         if known.hasEnded { beginWatchingHalfClosedClient() }
     }
 

@@ -18,14 +18,18 @@ extension ClientConnection {
     }
 
     /// On a server: returns the request bytes to send to an HTTP agent, with the caller's name if the agent asked for
-    /// it.
-    func messageBytes(_ message: HeadWriter, addingCallerOf grant: TokenGrant) -> UnsafeRawBufferPointer {
-        guard proxy.phases.wantsCaller(of: self) else { return message.bytes }
+    /// it, and with the count of earlier deliveries.
+    func messageBytes(_ message: HeadWriter, addingCallerOf grant: TokenGrant?) -> UnsafeRawBufferPointer {
+        let namesCaller: Bool = grant != nil && proxy.phases.wantsCaller(of: self)
+        let deliveries: UInt8 = request.search.progress.deliveries
+        guard namesCaller || deliveries > 0 else { return message.bytes }
+
         let writer = proxy.writer
         let end = request.message.hopPart.lowerBound
         writer.clear()
         writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[..<end]))
-        StreamAuditHeader.writeCallerHeader(caller: grant.caller, to: writer)
+        if namesCaller, let grant { StreamAuditHeader.writeCallerHeader(caller: grant.caller, to: writer) }
+        if deliveries > 0 { writer.append(lines: "x-piko-search: delivered=\(String(deliveries))\r\n") }
         writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[end...]))
         return writer.bytes
     }

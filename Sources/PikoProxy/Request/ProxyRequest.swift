@@ -138,4 +138,6 @@ package struct ClientArrival: Sendable {
     /// If false, the request's head is among the connection's bytes and is read again.
     var isRead: Bool
     var client: KnownClient
+    /// When the request times out without a response.
+    var deadline: Deadline
 }

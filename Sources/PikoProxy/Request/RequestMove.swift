@@ -40,7 +40,7 @@ extension ClientConnection {
         request.record.isOpen = false
         request.record.tenant = nil
         request.counters = nil
-        let arrival = ClientArrival(request: request, isRead: isRead, client: known)
+        let arrival = ClientArrival(request: request, isRead: isRead, client: known, deadline: clocks.state)
 
         self.request = ProxyRequest()
         didMove()

@@ -259,9 +259,7 @@ extension ClientConnection {
         if let version = upstream.proxyProtocol { sendProxyHeader(version, to: connection) }
         var head = message.bytes
         if let node = upstream.pool?.settings.node { head = self.message(message, forNode: node) }
-        if upstream.mayRefuse, let grant = request.checked?.grant {
-            head = self.messageBytes(message, addingCallerOf: grant)
-        }
+        if upstream.mayRefuse { head = messageBytes(message, addingCallerOf: request.checked?.grant) }
         if request.traits.logsIn, upstream.understandsExpectation {
             head = writeRequestLineAndExpectField(of: head, to: connection)
         }
@@ -391,7 +389,7 @@ extension ClientConnection {
             handle(.upstreamDeclined(error))
             proxy.recycle(bytes)
         case .silent(let bytes, let count):
-            handle(.upstreamSilent)
+            peerDidReportSilence()
             proxy.recycle(bytes)
             return bytes.taken(count)
         case .malformed(let bytes, let reason):
@@ -640,7 +638,7 @@ extension ClientConnection {
         // A node can send a refused request elsewhere.
         response.tellsCause = request.isForwarded || kind == .nodeStream
         response.isRefusal = response.tellsCause && error.reachedNoService
-        if request.isForwarded, let progress = request.search.progress.fieldValue {
+        if request.isForwarded || response.isRefusal, let progress = request.search.progress.fieldValue {
             response.lines += "x-piko-search: \(progress)\r\n"
         }
         if request.isForwarded || isUncertain, error == .lost { response.lines += "x-piko-lost: 1\r\n" }

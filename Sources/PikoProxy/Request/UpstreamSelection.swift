@@ -132,8 +132,16 @@ extension ClientConnection {
         proxy.phases.serviceDidFail(self)
         if error != .lost { upstreamWroteNothing() }
         if upstream.isStale { request.search.connectionWasStale() }
-        if upstream.pool?.isOfNode == true, let progress = proxy.responseHead.fields.value(of: .xPikoSearch) {
-            request.search.receive(SearchProgress(fieldValue: progress))
+        receiveSearchProgress(includesLoss: error == .lost)
+    }
+
+    func receiveSearchProgress(includesLoss: Bool) {
+        guard let value = proxy.responseHead.fields.value(of: .xPikoSearch) else { return }
+        let progress = SearchProgress(fieldValue: value)
+        if upstream.pool?.isOfNode == true {
+            request.search.receive(progress, includesLoss: includesLoss)
+        } else {
+            request.search.receiveDeliveries(progress.deliveries)
         }
     }
 

@@ -74,6 +74,8 @@ package final class ConnectionPool {
 
     /// uvicorn and gunicorn close idle connections after a few seconds, and do not announce it.
     private static let maxIdleWithoutRetry: TimeAmount = .seconds(1)
+    /// That of `Connection.watchPeer`.
+    private static let vanishedTimeout: TimeAmount = .seconds(30)
 
     package private(set) var settings: ConnectionPoolSettings
     /// The pool connects to another node, not to a service.
@@ -222,12 +224,13 @@ package final class ConnectionPool {
 
     // MARK: Dialling
 
+    private var serverName: String? { settings.tls?.serverName ?? settings.serverName.map { "\($0)/\(settings.host)" } }
+
     private func dial(_ handler: any ConnectionHandler, _ receiver: any UpstreamReceiver, prefersHTTP2: Bool) {
         let key = ObjectIdentifier(receiver)
-        let name = settings.tls?.serverName ?? settings.serverName.map { "\($0)/\(settings.host)" }
         let dialer = Dialer.dial(
             host: settings.host, port: settings.port, timeout: settings.dialTimeout, tls: settings.tls?.context,
-            serverName: name, acceptsHTTP2: prefersHTTP2, on: loop
+            serverName: serverName, acceptsHTTP2: prefersHTTP2, on: loop
         ) { [self] in didDial($0, key) }
         pendingDials[key] = PendingDial(
             receiver: receiver, handler: handler, dialer: dialer, start: loop.now, prefersHTTP2: prefersHTTP2)
@@ -245,7 +248,7 @@ package final class ConnectionPool {
             connection.handler = dial.handler
             // If clients read slowly, long responses should wait in the service, not in this machine's TCP buffers.
             if !isOfNode { connection.boundReceiving() }
-            if settings.probeIdle > .zero { connection.setProbeIdle(settings.probeIdle) }
+            watchPeer(of: connection)
             uses &+= 1
             guard dial.prefersHTTP2, settings.speaksH2C || connection.tls?.isHTTP2 == true else {
                 return dial.receiver.upstreamDidOpen(OpenedUpstream(connection, isReused: false, pool: self))
@@ -261,10 +264,20 @@ package final class ConnectionPool {
         }
     }
 
+    /// Fails the connection when the service's machine has been silent for `vanishedTimeout`. That takes keep-alive
+    /// probes within this time, so it does not apply if the user wants rarer ones.
+    private func watchPeer(of connection: Connection) {
+        let isWatched: Bool = !isOfNode && settings.probeIdle <= Self.vanishedTimeout
+        if isWatched { connection.watchPeer() }
+        guard settings.probeIdle > .zero, !isWatched || settings.probeIdle < Self.vanishedTimeout else { return }
+        connection.setProbeIdle(settings.probeIdle)
+    }
+
     /// Handles a dial that failed, or a connection that the peer refused after the TLS handshake.
     func didFail(_ error: EngineError, facts: DialFacts = DialFacts(step: .tls)) {
         report(DialFailure(.transport(error), facts: facts))
         onUnreached?()
+        outages?.tls = settings.tls.map { ($0, serverName) }
         outages?.dialDidFail(error, facts: facts)
         if error.isTLS { onTLSFailure?() }
     }

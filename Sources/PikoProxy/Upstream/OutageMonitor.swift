@@ -4,10 +4,11 @@
 import PikoClient
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 /// Only the agent sees why its service fails. This monitor gets the result of each dial and each TCP session. When the
 /// service stops accepting connections, it reports an outage, so that nodes queue requests, and probes it until it
-/// is back; `OutageTracker` decides when. After a dial has timed out, it probes in the same way, and nodes prefer other
+/// is back; `OutageTracker` decides when. After any other failed dial, it probes too, and nodes prefer other
 /// agents meanwhile. Errors go to the list of problems as an `AgentError`, which has no text.
 package final class OutageMonitor {
     private static let probeTimeout: TimeAmount = .seconds(2)
@@ -21,7 +22,7 @@ package final class OutageMonitor {
     private let service: HostPort
     private let loop: EventLoop
     private var tracker = OutageTracker() {
-        didSet { if tracker.dialsTimeOut != oldValue.dialsTimeOut { onDialsTimeOut(tracker.dialsTimeOut) } }
+        didSet { if tracker.dialHealth != oldValue.dialHealth { onDialHealth(tracker.dialHealth) } }
     }
     private var timer: Timer?
     private var probe: Dialer?
@@ -40,8 +41,10 @@ package final class OutageMonitor {
     }
     /// Called when the service ends a connection that it had kept alive, as it does when it stops.
     package var onKeepAliveEnd: () -> Void = {}
-    /// Called when dials begin to time out, and when that ends.
-    package var onDialsTimeOut: (Bool) -> Void = { _ in }
+    /// Called when `OutageTracker.dialHealth` changes.
+    package var onDialHealth: (ServiceHealth) -> Void = { _ in }
+    /// For probes of a service with TLS: a connection alone would not show that its handshake works again.
+    var tls: (identity: TLSIdentity, serverName: String?)?
     package var onError: (AgentError) -> Void = { _ in }
     private var lastError: (error: AgentError, at: Deadline)?
     private var responses = ServiceResponseTracker()
@@ -140,12 +143,14 @@ package final class OutageMonitor {
     /// Call it before the client is refused, so that the node knows of the outage by then.
     package func dialDidFail(_ error: EngineError, facts: DialFacts, isProbe: Bool = false) {
         lastFailure = DialFailure(.transport(error), facts: facts)
-        // The stage of a stalled dial says more than the timeout of a probe.
-        if !isProbe || error != .timeout { record(AgentError(.serviceDial, error: error)) }
-        if error == .timeout { tracker.recordDialTimeout() }
+        // The stage of a stalled dial says more than the timeout of a probe, and a client has met any other error.
+        if !isProbe || error != .timeout && tracker.dialHealth != .unchecked {
+            record(AgentError(.serviceDial, error: error))
+        }
 
         // Lookup and routing errors also count as an outage: a stopped container loses its DNS name and its address.
         let isDown = error != .timeout && [.refused, .name, .unreachable].contains(error.cause)
+        if error == .timeout { tracker.recordDialTimeout() } else if !isDown { tracker.recordDialError() }
         let outage = isDown ? tracker.recordFailedConnect(isProbe: isProbe, at: loop.now) : nil
         if let outage { report?(outage) }
         guard outage != nil || isProbe || timer == nil && probe == nil else { return }
@@ -168,7 +173,11 @@ package final class OutageMonitor {
     private func startProbe() {
         timer = nil
         guard probe == nil else { return }
-        probe = Dialer.dial(host: service.host, port: service.port, timeout: Self.probeTimeout, on: loop) { [self] in
+        let tls = tracker.dialHealth == .healthy || tracker.hasOutage ? nil : tls
+        probe = Dialer.dial(
+            host: service.host, port: service.port, timeout: Self.probeTimeout, tls: tls?.identity.context,
+            serverName: tls?.serverName, on: loop
+        ) { [self] in
             guard let dialer = probe.take() else { return }
             switch $0 {
             case .success(let connection):

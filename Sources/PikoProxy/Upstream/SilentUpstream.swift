@@ -16,9 +16,6 @@ final class SilentUpstream {
 }
 
 extension ClientConnection {
-    /// The interim response that tells the previous node that the upstream is silent.
-    private static let silenceReport: StaticString = "HTTP/1.1 102 Processing\r\nx-piko-silence: 1\r\n\r\n"
-
     func parkSilentUpstream() {
         proxy.log.peer(.debug, "upstream silent, trying another one") {
             $0.add("endpoint_id", request.endpoint)
@@ -38,8 +35,14 @@ extension ClientConnection {
 
     func notifyPeerOfSilentUpstream() {
         guard request.isForwarded, request.traits.hearsSilence else { return }
-        let text = Self.silenceReport
-        downstream.write(UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
+        request.search.didReportSilence()
+        let progress: String = request.search.progress.fieldValue ?? ""
+        downstream.write(head: "HTTP/1.1 102 Processing\r\nx-piko-silence: 1\r\nx-piko-search: \(progress)\r\n\r\n")
+    }
+
+    func peerDidReportSilence() {
+        receiveSearchProgress(includesLoss: true)
+        handle(.upstreamSilent)
     }
 
     /// Handles bytes from the silent upstream. Bytes of any other connection are discarded.

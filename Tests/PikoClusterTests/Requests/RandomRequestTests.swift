@@ -43,6 +43,10 @@ extension RequestSimulation {
             let homes = oneIn(3) ? [index(below: nodes.count)] : nil
             let agent = SimulatedAgent(of: endpoint, speaks: oneIn(30) ? .udp : speaks, at: homes, in: self)
             agent.allowsClients = !oneIn(30)
+            if oneIn(8) {
+                agent.outages = [(0..<number(10_000...60_000), oneIn(2) ? .refuses : .dropsPackets)]
+                after(1) { agent.dial(isProbe: true) { _ in } }
+            }
             return agent.start()
         }
 
@@ -56,8 +60,9 @@ extension RequestSimulation {
         for _ in 0..<6 {
             // Races are close to a fault.
             let start = times[index(below: times.count)] - 100 + number(oneIn(2) ? 0...150 : 0...3_000)
-            SimulatedRequest(
+            let request = SimulatedRequest(
                 kinds[index(below: kinds.count)], to: endpoint, via: index(below: nodes.count), at: start, in: self)
+            request.crashesService = request.kind.isIdempotent && oneIn(5)
         }
     }
 

@@ -129,6 +129,34 @@ import Testing
         }
     }
 
+    @Test func aRequestThatCrashesItsServiceReachesThreeReplicas() {
+        let simulation = RequestSimulation(nodes: 3, loops: 4)
+        for number in 0..<6 { SimulatedAgent(at: [number % 3], in: simulation).start() }
+        let request = SimulatedRequest(.get, at: 8_000, in: simulation)
+        request.crashesService = true
+        #expect(simulation.run() == [] && request.deliveries == 3)
+    }
+
+    @Test func aRequestWaitsForOneOfTheAgentsThatAreKnownToTimeOut() {
+        let simulation = RequestSimulation(nodes: 3, loops: 4)
+        for home in 0..<3 { SimulatedAgent(at: [home], in: simulation).start().outages = [(0..<99_000, .dropsPackets)] }
+        SimulatedRequest(.post, at: 8_000, in: simulation)
+        let request = SimulatedRequest(.post, at: 45_000, in: simulation)
+        #expect(simulation.run() == [])
+        #expect(request.dials == 1 && request.outcome == .failed(.dialTimeout), "\(request)")
+    }
+
+    @Test func streamedBodiesAvoidAnAgentThatHasNeverReachedItsService() {
+        let simulation = RequestSimulation(nodes: 2)
+        let agent = SimulatedAgent(at: [0], in: simulation)
+        agent.outages = [(0..<99_000, .refuses)]
+        agent.start()
+        SimulatedAgent(at: [1], in: simulation).start()
+        SimulatedRequest(.post, at: 8_000, in: simulation)
+        for entry in 0..<2 { SimulatedRequest(.streamed, via: entry, at: 20_000, in: simulation) }
+        expectAllServed(simulation, within: 1_000)
+    }
+
     @Test func refusalsDoNotSendAStreamedRequestAlongEveryPath() {
         let simulation = RequestSimulation(nodes: 10)
         for first in [0, 2, 4, 6, 8] {

@@ -109,18 +109,23 @@ final class RequestSimulation {
     private func violations(of request: SimulatedRequest, agents: [SimulatedAgent]) -> [String] {
         var found: [String] = []
         if request.deliveries > 1, !request.kind.isIdempotent { found.append("1: delivered twice") }
+        if request.deliveries > 3, !request.hasLostPeer { found.append("1: delivered more than three times") }
         if request.usedForbiddenTunnel { found.append("1: sent through a forbidden tunnel") }
 
         guard request.endings.count == 1, let ending = request.endings.first else {
             return found + ["2: ended \(request.endings.count) times"]
         }
-        let maxTime = 2 * Self.queueTimeout + UInt64(agents.count + 1) * Self.dialTimeout + request.stalledFor
+        let dialTime = UInt64(min(request.dials, agents.count + 1)) * Self.dialTimeout
+        let maxTime = 2 * Self.queueTimeout + dialTime + request.stalledFor
+        if request.needlessTimeouts > 0, !request.hasLostPeer { found.append("2: waited for a known timeout") }
         if ending.time - request.start > maxTime { found.append("2: too slow") }
         if request.dials > 3 * agents.count + 3 { found.append("2: too many dials") }
         if request.attempts > 12 * nodes.count + 3 * agents.count { found.append("2: too many attempts") }
 
-        if case .failed = ending.outcome, request.deliveries == 0, !request.mayHaveBeenSeen, !request.hasBodyFlowed,
-            hadHealthyAgent(request, until: ending.time, among: agents)
+        // A body that has flowed has one chance, which must not go to an agent that is known to fail.
+        let others = request.hasBodyFlowed ? agents.filter { request.metKnownFault && $0.outages.isEmpty } : agents
+        if case .failed = ending.outcome, request.deliveries == 0, !request.mayHaveBeenSeen,
+            hadHealthyAgent(request, until: ending.time, among: others)
         {
             found.append("3: failed beside a healthy agent")
         }
@@ -144,6 +149,7 @@ final class RequestSimulation {
         let start = request.start
         if wasReachable(start - Self.settlingTime..<end + 1) { return true }
         // The endpoint has worked a moment ago, and is back well within the queue timeout.
+        guard !request.hasBodyFlowed else { return false }
         let before = start - min(start, Self.settlingTime + 2000)..<start - 2000
         return !request.metFinalReason && request.entryUpSince <= before.lowerBound && wasReachable(before)
             && wasReachable(start + 3000..<max(end, start + Self.queueTimeout))

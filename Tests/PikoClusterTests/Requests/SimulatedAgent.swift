@@ -21,6 +21,8 @@ final class SimulatedAgent {
     private var tracker = OutageTracker()
     private var isServiceDown = false
     private var probeNumber = 0
+    /// The dials since the last success have all failed in this way.
+    private var failing: (fault: ServiceFault, since: UInt64)?
 
     init(
         of endpoint: String = "web", speaks: ServiceProtocol = .http, at homes: [Int]? = nil,
@@ -35,6 +37,13 @@ final class SimulatedAgent {
 
     var openTunnels: [SimulatedTunnel] { tunnels.filter(\.isOpen) }
 
+    /// The fault that all nodes have had time to learn of.
+    var knownFault: ServiceFault? {
+        guard let failing, simulation.now - failing.since > RequestSimulation.settlingTime else { return nil }
+        let lately = simulation.now - RequestSimulation.settlingTime..<simulation.now + 1
+        return openTunnels.allSatisfy { $0.worked(during: lately) } ? failing.fault : nil
+    }
+
     func mayServe(_ request: SimulatedRequest) -> Bool { allowsClients && speaks == request.kind.speaks }
 
     @discardableResult
@@ -43,6 +52,7 @@ final class SimulatedAgent {
         process = AgentDigest(value: UInt32(truncatingIfNeeded: simulation.random.next()))
         tracker = OutageTracker()
         isServiceDown = false
+        failing = nil
         // Other clients have used the service.
         if fault == nil { _ = tracker.recordSuccessfulConnect(at: simulation.deadline) }
         connect()
@@ -65,7 +75,7 @@ final class SimulatedAgent {
 
             let tunnel = SimulatedTunnel(of: self, to: free[simulation.index(below: free.count)])
             tunnels.append(tunnel)
-            tunnel.receive(isServiceDown ? .began(secondsAgo: .max) : nil, dialsTimeOut: tracker.dialsTimeOut)
+            tunnel.receive(isServiceDown ? .began(secondsAgo: .max) : nil, dialHealth: tracker.dialHealth)
         }
     }
 
@@ -77,7 +87,8 @@ final class SimulatedAgent {
         let timeout = isProbe ? 2000 : RequestSimulation.dialTimeout
         simulation.after(fault == .dropsPackets ? timeout : 1) { [self, dialler = process] in
             guard process != nil, process == dialler else { return }
-            let timedOutBefore = tracker.dialsTimeOut
+            if failing?.fault != fault { failing = fault.map { ($0, simulation.now) } }
+            let healthBefore = tracker.dialHealth
             var report: ServiceOutageReport?
             switch fault {
             case nil: report = tracker.recordSuccessfulConnect(at: simulation.deadline)
@@ -86,10 +97,10 @@ final class SimulatedAgent {
             }
             if let report { isServiceDown = report != .ended }
 
-            let timesOut = tracker.dialsTimeOut
-            let hasChanged = report != nil || timesOut != timedOutBefore
+            let health = tracker.dialHealth
+            let hasChanged = report != nil || health != healthBefore
             for tunnel in hasChanged ? openTunnels : [] {
-                tunnel.transmit { [report] in tunnel.receive(report, dialsTimeOut: timesOut) }
+                tunnel.transmit { [report] in tunnel.receive(report, dialHealth: health) }
             }
             if hasChanged || isProbe { scheduleProbe() }
             completion(fault)
@@ -117,7 +128,7 @@ final class SimulatedTunnel {
     private let latency: UInt64
     private var lifetime: Range<UInt64>
     private var stalls: [Range<UInt64>] = []
-    private var dialsTimeOut = false
+    private var dialHealth = ServiceHealth.healthy
     private var hasOutage = false
     private var restartEnd: UInt64 = 0
 
@@ -147,8 +158,8 @@ final class SimulatedTunnel {
         simulation.after(stallLeft + latency) { if self.isOpen { arrival() } }
     }
 
-    func receive(_ outage: ServiceOutageReport?, dialsTimeOut: Bool) {
-        self.dialsTimeOut = dialsTimeOut
+    func receive(_ outage: ServiceOutageReport?, dialHealth: ServiceHealth) {
+        self.dialHealth = dialHealth
         if let outage {
             hasOutage = outage != .ended
             let wait = outage.remainingQueueTime(timeout: .milliseconds(RequestSimulation.queueTimeout))
@@ -191,7 +202,8 @@ final class SimulatedTunnel {
             if node.table.endpoint(of: id) == nil {
                 node.table.add(id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process)
             }
-            _ = node.table.set(id, isUnhealthy: dialsTimeOut || hasOutage, isRestarting: isRestarting)
+            _ = node.table.set(id, isUnhealthy: dialHealth != .healthy || hasOutage, isRestarting: isRestarting)
+            node.table.set(id, dialsTimeOut: dialHealth == .isSilent)
         } else {
             node.table.remove(id)
         }

@@ -23,6 +23,8 @@ final class SimulatedRequest: CustomStringConvertible {
     let endpoint: String
     let entry: Int
     let start: UInt64
+    /// Each service that gets it closes the kept connection, and refuses the next dial.
+    var crashesService = false
     var endings: [(time: UInt64, outcome: Outcome)] = []
     var trace: [(time: UInt64, node: Int, action: UpstreamSearch.Action)] = []
 
@@ -37,6 +39,12 @@ final class SimulatedRequest: CustomStringConvertible {
     /// A connection that carried it has broken or stalled, so no node knows whether a service got it.
     var mayHaveBeenSeen = false
     var hasBodyFlowed = false
+    var metKnownFault = false
+    /// Dials that have timed out: all, and those that were foreseeable after an earlier one.
+    var timeouts = 0
+    var needlessTimeouts = 0
+    /// A peer was lost, and with it what that peer had counted.
+    var hasLostPeer = false
     var metFinalReason = false
     /// A peer's 403 is the response.
     var metRefusalOfPeer = false
@@ -78,6 +86,7 @@ final class SimulatedHop {
         var peer: String?
         weak var next: SimulatedHop?
         var isSent = false
+        var earlierDeliveries: UInt8 = 0
     }
 
     let request: SimulatedRequest
@@ -194,18 +203,25 @@ final class SimulatedHop {
     }
 
     private func open(_ tunnel: SimulatedTunnel?) {
-        guard let tunnel, tunnel.isOpen, !tunnel.isSilent else { return couldNotOpen(.noUpstreams) }
-        guard tunnel.agent.allowsClients else {
-            request.metFinalReason = true
-            return couldNotOpen(.refusedByPolicy)
+        guard let tunnel, tunnel.isOpen else { return couldNotOpen(.noUpstreams) }
+        var admission = StreamAdmission()
+        admission.isSilent = tunnel.isSilent
+        admission.allowsClient = tunnel.agent.allowsClients
+        admission.isRestarting = tunnel.isRestarting
+        if let error = admission.refusal(isResuming: false) {
+            if error.source == .client { request.metFinalReason = true }
+            return couldNotOpen(error)
         }
-        if tunnel.isRestarting { return couldNotOpen(.restarting) }
+
+        if tunnel.agent.knownFault != nil { request.metKnownFault = true }
+        if tunnel.agent.knownFault == .dropsPackets, request.timeouts > 0 { request.needlessTimeouts += 1 }
         if !tunnel.agent.mayServe(request) || tunnel.agent.endpoint != request.endpoint {
             request.usedForbiddenTunnel = true
         }
 
         let leg = Leg()
         leg.tunnel = tunnel
+        leg.earlierDeliveries = search.progress.deliveries
         self.leg = leg
         request.attempts += 1
         didOpen(isPeerSession: false)
@@ -226,13 +242,24 @@ final class SimulatedHop {
             simulation.after(fault == nil ? simulation.number(1...300) : 1) { [self] in
                 request.stalledFor += tunnel.stallLeft
                 tunnel.transmit { [self] in
+                    if fault == nil, request.crashesService { return receiveCrash(on: leg) }
                     guard let fault else { return receive(.served, on: leg) }
+                    if fault == .dropsPackets, leg === self.leg { request.timeouts += 1 }
                     if !tunnel.isRestarting { request.metFinalReason = true }
                     let refused = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .refused)
                     receive(.failed(fault == .refuses ? refused : .dialTimeout), on: leg)
                 }
             }
         }
+    }
+
+    private func receiveCrash(on leg: Leg) {
+        var agent = UpstreamSearch()
+        agent.receiveDeliveries(leg.earlierDeliveries)
+        // An agent's own 502 is a response.
+        guard agent.upstreamDidFail(.lost, replay: .always) == nil else { return receive(.served, on: leg) }
+        if leg === self.leg || leg === silent { search.receiveDeliveries(agent.progress.deliveries) }
+        receive(.failed(ProxyError(.unreachable, source: .upstream, retry: .always, cause: .refused)), on: leg)
     }
 
     // MARK: Peers
@@ -264,7 +291,7 @@ final class SimulatedHop {
             transmit(to: peer) { [self] in
                 guard self.leg === leg else { return }
                 if case .failed(let error) = outcome {
-                    next.sendProgress(to: self)
+                    next.sendProgress(to: self, includesLoss: error == .lost)
                     if next.query.isBound, error.reachedNoService, loops.contains(where: { $0 != next.loop }) {
                         search.connectionWasStale()
                     }
@@ -287,8 +314,9 @@ final class SimulatedHop {
         transmit(to: peer) { next.begin() }
     }
 
-    private func sendProgress(to other: SimulatedHop) {
-        if let value = search.progress.fieldValue { other.search.receive(SearchProgress(fieldValue: value.utf8)) }
+    private func sendProgress(to other: SimulatedHop, includesLoss: Bool = false) {
+        guard let value = search.progress.fieldValue else { return }
+        other.search.receive(SearchProgress(fieldValue: value.utf8), includesLoss: includesLoss)
     }
 
     // MARK: Events of the upstream
@@ -303,6 +331,7 @@ final class SimulatedHop {
             response.status = 200
             handle(.responseHead(response))
         case .disconnected:
+            if leg.peer != nil { request.hasLostPeer = true }
             if request.kind != .session || leg.tunnel == nil { request.mayHaveBeenSeen = true }
             handle(request.kind.speaks == .tcp && leg.tunnel != nil ? .upstreamDeclined(.interrupted) : .upstreamClosed)
         case .failed(let error):
