@@ -77,7 +77,7 @@ package struct AgentExitTracker: Sendable {
         case .lost(let agent): entries[agent]?.reporters.remove(node)
         case .exited(let agent) where isSet && !hasExited(agent.listener):
             if startTracking(for: agent, of: owner) { recordExit(of: agent, now: now) }
-        case .exited, .misses, .has, .ended: break
+        case .exited, .misses, .has, .ended, .vanished, .replaced: break
         }
     }
 

@@ -69,6 +69,24 @@ extension EndpointDirectory {
     /// because the agent may be connected to an unreachable node.
     package func hasExited(_ listener: ClusterListenerID, uptime: Deadline, now: WallTime) -> Bool {
         search.exitTracker.hasExited(listener)
-            || search.isPresumedExited(listener, now: uptime) && !peers.isPartitioned(at: now)
+            || (search.isPresumedExited(listener, now: uptime) || search.replacements.isReplaced(listener))
+                && !peers.isPartitioned(at: now)
+    }
+
+    /// - Parameter hasCluster: false while this node may not know all of its peers.
+    package mutating func pollReplacements(hasCluster: Bool, uptime: Deadline, now: WallTime)
+        -> AgentReplacementTracker.Actions
+    {
+        let isComplete: Bool = hasCluster && !peers.isPartitioned(at: now)
+        var tracker: AgentReplacementTracker = exchange(&search.replacements, with: AgentReplacementTracker())
+        defer { search.replacements = tracker }
+
+        return tracker.poll(now: uptime, wallTime: now) { agent in
+            let endpoint: String = agent.listener.endpoint
+            let isAnnounced = locations[agent.process].contains { $0.endpoint == endpoint && peers.isActive($0.node) }
+            if isAnnounced { return .connected }
+            let hasUnnamedAgents: Bool = announcesAgent(at: endpoint, on: peers.isActive) { _ in false }
+            return isComplete && !hasUnnamedAgents ? .absent : .unknown
+        }
     }
 }

@@ -57,6 +57,7 @@ package struct MissingAgentTracker: Sendable {
     /// The endpoints whose agents peers are to probe: until when, and whether the request is published yet.
     private var lookups: [String: (end: Deadline, isPublished: Bool)] = [:]
     package var exitTracker = AgentExitTracker()
+    package var replacements = AgentReplacementTracker()
 
     package init(localID: String) { self.localID = localID }
 
@@ -124,6 +125,9 @@ package struct MissingAgentTracker: Sendable {
         case .lost, .exited:
             if node != localID { exitTracker.receive(note, isSet: isSet, from: node, owner: owner, now: now) }
             return
+        case .vanished, .replaced:
+            if node != localID { replacements.receive(note, isSet: isSet, owner: owner, now: now) }
+            return
         case .misses, .has, .ended: break
         }
 
@@ -140,7 +144,7 @@ package struct MissingAgentTracker: Sendable {
         case (.has, false): search.holders.remove(node)
         case (.ended, true): search.witnesses.insert(node)
         case (.ended, false): search.witnesses.remove(node)
-        case (.lost, _), (.exited, _): break
+        case (.lost, _), (.exited, _), (.vanished, _), (.replaced, _): break
         }
 
         searches[name] = search
@@ -177,7 +181,7 @@ package struct MissingAgentTracker: Sendable {
 
         for (name, search) in searches {
             // A proven exit is also published as `ended`, because older nodes do not understand `exited`.
-            let hasExited = exitTracker.hasExited(name)
+            let hasExited = exitTracker.hasExited(name) || replacements.isReplaced(name)
             let isHere = !hasExited && (sightings[name] != nil || isHere(name))
             let isMissed = search.missedAt.map { now - $0 < Self.idleTimeout } ?? false
 

@@ -19,6 +19,8 @@ public struct WebSocketRequest: Sendable {
     var isUpgrade = true
     /// Whether to send `HandshakeRequest.dialled`.
     var statesAddress = false
+    /// For `HandshakeRequest.uptime`, which must not omit the time for connecting.
+    var processStart: ContinuousClock.Instant?
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
     /// Time for the whole attempt.
@@ -185,6 +187,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         head += EscapedHeadText(fields: request.fields)
         var handshake = request.handshake
         if isLoopback { handshake.lanes = 0 }
+        handshake.uptime = request.processStart.map { TimeAmount($0.duration(to: .now)) }
         if request.statesAddress, carrier == .socket {
             handshake.dialled = answer.peerAddress?.description ?? "proxy"
         }

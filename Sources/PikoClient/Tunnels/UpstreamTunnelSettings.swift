@@ -50,6 +50,8 @@ public struct UpstreamTunnelSettings: Sendable {
     public var machineID = ""
     /// Identifies this process, so that it does not compete with itself when it reconnects.
     private static let agent = String(UInt64.random(in: .min ... .max), radix: 16)
+    /// The first dial of this process, by a clock that also runs while the machine sleeps.
+    private static let processStart: ContinuousClock.Instant = .now
 
     public init(endpointID: String, _ server: ServerDialSettings) {
         self.endpointID = endpointID
@@ -158,6 +160,7 @@ public struct UpstreamTunnelSettings: Sendable {
         // A channel has lanes of its own kind.
         if service == .udp { handshake.offersChannel = true } else { handshake.lanes = lanes }
         request.handshake = handshake
+        request.processStart = Self.processStart
         return request
     }
 }

@@ -12,6 +12,8 @@ extension AgentSearchMessage {
         case .ended(let name): GossipKey.endedPrefix + name.text
         case .lost(let agent): GossipKey.lostPrefix + agent.joinedName.text
         case .exited(let agent): GossipKey.exitedPrefix + agent.joinedName.text
+        case .vanished(let agent): GossipKey.vanishedPrefix + agent.joinedName.text
+        case .replaced(let agent): GossipKey.replacedPrefix + agent.joinedName.text
         }
     }
 
@@ -34,6 +36,10 @@ extension AgentSearchMessage {
             self = .lost(agent)
         } else if let agent = name(after: GossipKey.exitedPrefix).flatMap(LostAgent.init(joinedName:)) {
             self = .exited(agent)
+        } else if let agent = name(after: GossipKey.vanishedPrefix).flatMap(VanishedAgent.init(joinedName:)) {
+            self = .vanished(agent)
+        } else if let agent = name(after: GossipKey.replacedPrefix).flatMap(VanishedAgent.init(joinedName:)) {
+            self = .replaced(agent)
         } else {
             return nil
         }

@@ -47,6 +47,8 @@ enum GossipKey {
     static let endedPrefix = "_internal:ended:"
     static let lostPrefix = "_internal:lost:"
     static let exitedPrefix = "_internal:exited:"
+    static let vanishedPrefix = "_internal:vanished:"
+    static let replacedPrefix = "_internal:replaced:"
     static let left = "_internal:left"
     static let compact = "_internal:compact"
     /// Higher versions are an error of the sender: a node could not write any newer ones.

@@ -65,6 +65,10 @@ package final class LockedEndpointDirectory: Sendable {
         state.withLock { step(&$0.search) }
     }
 
+    func pollReplacements(hasCluster: Bool, now: Deadline) -> AgentReplacementTracker.Actions {
+        state.withLock { $0.pollReplacements(hasCluster: hasCluster, uptime: now, now: WallTime.now) }
+    }
+
     /// Passes a change of the cluster to the directory. Call it after `cluster` has applied the change.
     func apply(_ change: ClusterChange, in cluster: Cluster) {
         switch change {
@@ -106,7 +110,7 @@ extension ServerNode {
         let notes = directory.withMissingAgentTracker { search in
             search.pollGossipUpdates(now: now) { agents.tunnel(ofPublicListenerName: $0) != nil }
         }
-        return notes + runAgentExitChecks(now: now)
+        return notes + runAgentExitChecks(now: now) + runReplacementChecks(now: now)
     }
 
     /// The endpoint attributes that this node gossips to its peers.

@@ -23,6 +23,9 @@ package struct AgentHandshake: Sendable {
     var isNested = false
     /// The agent's file lock, scoped to its machine, tenant and subject; nil if it holds none.
     var lock: AgentLivenessLock?
+    /// When its process started; nil for older agents.
+    var startedAt: Deadline?
+    var connectedAt: Deadline = .distantPast
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
     /// What the agent's token or login permits; nil if the port requires no authentication.
@@ -80,6 +83,8 @@ package struct AgentHandshake: Sendable {
         machineID = request.machineID ?? request.process
         device = bearer?.isDevice == true ? bearer?.subject : nil
         visited = request.visited
+        connectedAt = .now
+        if let uptime = request.uptime { startedAt = connectedAt - uptime }
         lock = request.lock.flatMap { AgentLivenessLock($0, of: self) }
     }
 

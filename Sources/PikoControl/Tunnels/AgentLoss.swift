@@ -1,16 +1,30 @@
 // SPDX-License-Identifier: MIT
-// Reports closed and silent tunnels to the search for lost agents (`MissingAgentTracker`, `AgentExitTracker`).
+// Reports closed and silent tunnels to the search for lost agents (`MissingAgentTracker`, `AgentExitTracker`,
+// `AgentReplacementTracker`).
 
 import PikoCore
 import PikoDirectory
 import PikoEngine
 import PikoRuntime
 
+extension AgentHandshake {
+    fileprivate var tenantAndSubject: String {
+        let subject = bearer?.subject.map { "\(grant?.identity == nil ? "token" : "login") \($0)" }
+        return "\(tenant)\n\(subject ?? "")"
+    }
+
+    /// What an agent has in common with its replacement.
+    fileprivate var identity: String {
+        WebSocketHandshake.accept(for: "piko identity \(isUDP)\n\(tenantAndSubject)") ?? ""
+    }
+
+    fileprivate var fingerprint: AgentFingerprint? { processID.map { AgentFingerprint(id: $0) } }
+}
+
 extension AgentLivenessLock {
     /// Scopes the file lock that an agent reports to its tenant and subject, so that other agents cannot refer to it.
     init?(_ stated: AgentLivenessLock, of agent: AgentHandshake) {
-        let subject = agent.bearer?.subject.map { "\(agent.grant?.identity == nil ? "token" : "login") \($0)" }
-        let text = "piko scope \(stated.scope)\n\(agent.tenant)\n\(subject ?? "")"
+        let text = "piko scope \(stated.scope)\n\(agent.tenantAndSubject)"
         guard let scope = WebSocketHandshake.accept(for: text) else { return nil }
         self.init(scope: scope, number: stated.number)
     }
@@ -40,12 +54,16 @@ extension ServerLoop {
         }
     }
 
-    /// Looks for proof that the agent has exited, if streams or interrupted sessions may wait for it.
+    /// Looks for proof that the agent has exited, and for its replacement, if streams or interrupted sessions may wait.
     func startProcessExitCheck(forAgentOf tunnel: ServerTunnel) {
-        guard tunnel.streamCount > 0 || tunnel.resumes != nil && tunnel.requests > 0, let lost = LostAgent(tunnel)
-        else { return }
-        let isSought = node.directory.withMissingAgentTracker {
-            $0.exitTracker.recordLoss(of: lost, owner: tunnel.owner, now: loop.now)
+        guard tunnel.streamCount > 0 || tunnel.resumes != nil && tunnel.requests > 0 else { return }
+        let lost = LostAgent(tunnel)
+        let vanished = VanishedAgent(tunnel)
+
+        let isSought = node.directory.withMissingAgentTracker { search in
+            let seeksExit = lost.map { search.exitTracker.recordLoss(of: $0, owner: tunnel.owner, now: loop.now) }
+            let seeksNew = vanished.map { search.replacements.recordLoss(of: $0, owner: tunnel.owner, now: loop.now) }
+            return seeksExit != false && seeksNew != false
         }
         if !isSought { node.log.recordLimitReached(.agentSearches) }
     }
@@ -67,7 +85,41 @@ extension LostAgent {
     }
 }
 
+extension VanishedAgent {
+    /// From the last byte of a tunnel with streams until it counts as silent.
+    private static let silenceDelay: TimeAmount = .milliseconds(4500)
+
+    /// Returns nil for Piko 0.9, and at the end of a silent tunnel, whose loss is recorded already.
+    fileprivate init?(_ tunnel: ServerTunnel) {
+        guard let process = tunnel.agent.fingerprint, tunnel.session != nil || !tunnel.isSilent else { return nil }
+        let delay: TimeAmount = tunnel.isSilent && !tunnel.wasCutWhileHeard ? Self.silenceDelay : .zero
+        self.init(
+            tunnel.resumes ?? ClusterListenerID(endpoint: tunnel.endpoint), process: process,
+            identity: tunnel.agent.identity, lostAt: WallTime.now - delay)
+    }
+}
+
 extension ServerNode {
+    /// Carries out the actions of `AgentReplacementTracker`. Returns the messages to gossip.
+    func runReplacementChecks(now: Deadline) -> [(note: AgentSearchMessage, isSet: Bool)] {
+        func tunnels(of agent: VanishedAgent) -> [TunnelID] {
+            agents.tunnels(of: agent.listener.endpoint) { $0.fingerprint == agent.process }
+        }
+
+        let actions = directory.pollReplacements(hasCluster: readiness.hasCluster.load(ordering: .acquiring), now: now)
+        for id in actions.pings.flatMap(tunnels) { post(to: id) { $0.session?.checkPeer() } }
+        for id in actions.aborts.flatMap(tunnels) { post(to: id) { if $0.isSilent { $0.abort() } } }
+
+        for vacancy in actions.vacancies {
+            let successors = agents.tunnels(of: vacancy.agent.listener.endpoint) {
+                vacancy.isFilled(byIdentity: $0.identity, startedAt: $0.startedAt, since: $0.connectedAt)
+            }
+            guard successors.contains(where: registry.isListed) else { continue }
+            directory.withMissingAgentTracker { $0.replacements.recordReplacement(of: vacancy.agent, now: now) }
+        }
+        return actions.notes
+    }
+
     /// Asks agents on the same machine whether a lost agent has released its lock, and aborts the tunnels of agents
     /// that have exited. Returns the messages to gossip.
     func runAgentExitChecks(now: Deadline) -> [(note: AgentSearchMessage, isSet: Bool)] {

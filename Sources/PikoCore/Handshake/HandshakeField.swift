@@ -56,6 +56,7 @@ struct HandshakeField {
     static let streams = Self("x-piko-streams")
     static let tenant = Self("x-piko-tenant-id")
     static let unchecked = Self("x-piko-unchecked")
+    static let uptime = Self("x-piko-uptime")
     static let via = Self("x-piko-via")
     static let visited = Self("x-piko-visited")
 }

@@ -21,6 +21,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var process: String?
     /// The kernel lock that the agent's process holds until it exits; nil if it has none.
     public var lock: AgentLivenessLock?
+    /// How long the agent's process has been running. Only a new process can replace a lost agent.
+    public var uptime: TimeAmount?
     /// The address that the agent's socket is connected to. If it is not the node's, a proxy is in between.
     public var dialled: String?
     /// Whether the agent understands `GoAwayCode.shared`, and the codes about certificates.
@@ -87,6 +89,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         listener = fields.text(.listener)
         process = fields.text(.agent)
         lock = fields.printableText(.lock).flatMap { AgentLivenessLock($0) }
+        uptime = fields.text(.uptime, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         dialled = fields.text(.dialled, limit: 128)
         takesNotes = fields.text(.notes) == "1"
         takesCertificateNotes = fields.text(.certificateNotes) == "1"
@@ -134,6 +137,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.listener, value: listener)
         writer.add(.agent, value: process)
         writer.add(.lock, value: lock)
+        writer.add(.uptime, value: uptime?.milliseconds)
         writer.add(.dialled, value: dialled)
         writer.add(.notes, if: takesNotes)
         writer.add(.certificateNotes, if: takesCertificateNotes)
