@@ -50,6 +50,24 @@ import Testing
         #expect(script.plan.servingCount == 1)
     }
 
+    @Test("plan: an agent in use redials within 2 s for half a minute", arguments: [true, false])
+    func inUse(isInUse: Bool) {
+        var script = Script(wanted: 1)
+        script.plan.isInUse = isInUse
+        script.start()
+        _ = script.connect(1, "a", of: 1)
+
+        var next = script.take(.ended(1), after: 600_000)
+        let lostAt = script.now
+        var longest: TimeAmount = 0
+        while script.now - lostAt < 30_000, case .wait(let delay)? = next.last {
+            longest = max(longest, delay)
+            #expect(script.take(.due, after: delay) == [.dial])
+            next = script.take(.failed)
+        }
+        #expect(longest == (isInUse ? 2_000 : 15_000) && next == [.wait(15_000)])
+    }
+
     @Test("plan: a second tunnel is opened if the cluster has a second node")
     func second() {
         let script = settled()

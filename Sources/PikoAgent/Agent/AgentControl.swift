@@ -11,6 +11,7 @@ final class AgentControl: EndingControl {
     private let signals: ProcessSignals
     let statusServer: StatusServer
     let port: MetricsPort
+    let paths: AgentPathMonitor
     /// nil if the agent has no configuration file.
     var switchWatcher: SwitchFileWatcher?
     var features: [any AgentFeature] = []
@@ -32,6 +33,7 @@ final class AgentControl: EndingControl {
             let listeners = parts.flatMap(\.listeners).sorted { $0.lexicographicallyPrecedes($1) }.joined()
             return parts.prefix(1).flatMap(\.connect.statusLines) + listeners
         }
+        paths = AgentPathMonitor(loops: loops, on: loop)
         let pages = AgentPages(loops: loops, loop: loop)
         port = MetricsPort(pages: pages, log: log, on: loop)
         pages.control = self
@@ -45,6 +47,7 @@ final class AgentControl: EndingControl {
     /// Stops handling signals and closes the ports.
     func end() {
         switchWatcher = nil
+        paths.stop()
         listeners?.stop()
         credentials?.stop()
         statusServer.stop()

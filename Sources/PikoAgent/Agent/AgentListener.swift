@@ -21,7 +21,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var expiry: (timer: Timer, at: Deadline)?
     private let log: Log
     private unowned let owner: AgentLoop
-    private var tunnels: UpstreamTunnels?
+    private(set) var tunnels: UpstreamTunnels?
     private let service: AgentService
     private var health: HealthCheck?
     /// Why the last dial to the server failed; nil once a tunnel has opened.
@@ -87,6 +87,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     func start() {
         tunnels = UpstreamTunnels(
             settings, in: owner.sharedConnections, after: owner.dials, on: owner.loop, handler: self)
+        tunnels?.isInUse = owner.isInUse
         service.outages = configuration.service.map {
             OutageMonitor($0.hostPort, on: owner.loop) { [weak self] outage in
                 if outage != .ended { self?.health?.serviceDidStop() }
@@ -289,14 +290,19 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Aborts the tunnels that have not closed yet.
     func cut() { tunnels?.abort() }
 
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) { service.serve(stream, header: nil) }
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) {
+        owner.recordUse()
+        service.serve(stream, header: nil)
+    }
 
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader) {
+        owner.recordUse()
         service.serve(stream, header: header)
     }
 
     func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest) {
         guard let service = service as? NetworkListenerService else { return request.refuse(.declined) }
+        owner.recordUse()
         service.serve(request)
     }
 
@@ -304,6 +310,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
         namesCallers: Bool
     ) {
+        owner.recordUse()
         (service as? UDPService)?.serve(channel: stream, from: node, namesCallers: namesCallers) { [weak tunnels] in
             tunnels?.request(forLaneOf: $0, on: nodeID)
         }
@@ -507,6 +514,10 @@ final class AgentListener: UpstreamTunnelsHandler {
             $0.addFacts(of: failure)
         }
         owner.fail()
+    }
+
+    func tunnels(_ tunnels: UpstreamTunnels, pathDidFail failure: PathCheckSchedule.Failure) {
+        owner.pathDidFail(failure)
     }
 
     func tunnelsDidServe(_ tunnels: UpstreamTunnels) { owner.streamDidEnd() }

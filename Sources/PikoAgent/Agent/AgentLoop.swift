@@ -38,6 +38,12 @@ final class AgentLoop: EndingLoop {
     let dials: DialQueue
     private var listeners: [AgentListener] = []
     private var openListeners = 0
+    var control: LoopBound<AgentControl>?
+    /// See `PathCheckSchedule`. It is the same on all loops.
+    var isInUse: Bool = false {
+        didSet { for listener in listeners { listener.tunnels?.isInUse = isInUse } }
+    }
+    private var wasUsed: Bool = false
     private var isStopping = false
     private var isDraining = false
     /// The first listeners were started. Only they can end the process (`connect.once`).
@@ -171,6 +177,36 @@ final class AgentLoop: EndingLoop {
 
     /// Whether an endpoint has a tunnel.
     var isConnected: Bool { listeners.contains { $0.isConnected && !$0.isLeaving } }
+
+    /// Whether the agent may be on a metered link, where it sends no further pings.
+    private var savesData: Bool {
+        credential != nil || configuration.connect.share || configuration.connect.lostTimeout != .seconds(60)
+    }
+
+    /// A request or a session has arrived.
+    func recordUse() {
+        guard !wasUsed, !savesData else { return }
+        wasUsed = true
+        control?.post { $0.paths.recordUse() }
+    }
+
+    private var servingTunnels: [TunnelSession] { listeners.flatMap { $0.tunnels?.servingSessions ?? [] } }
+
+    func takeActivity() -> PathCheckSchedule.LoopActivity {
+        let isUsed: Bool = exchange(&wasUsed, with: false) || busyCount > 0
+        guard !savesData else { return PathCheckSchedule.LoopActivity(tunnels: 0, wasUsed: false) }
+        return PathCheckSchedule.LoopActivity(tunnels: servingTunnels.count, wasUsed: isUsed)
+    }
+
+    func ping(tunnel index: Int) { servingTunnels.dropFirst(index).first?.checkPeer() }
+
+    func pingAllTunnels() { for session in servingTunnels { session.checkPeer() } }
+
+    func pathDidFail(_ failure: PathCheckSchedule.Failure) {
+        // Tunnels in one connection fail together.
+        guard sharedConnections == nil else { return }
+        control?.post { [count = listeners.count] in $0.paths.pathDidFail(failure, listeners: count) }
+    }
 
     /// Asks the nodes to prefer other agents.
     func announceStop() {

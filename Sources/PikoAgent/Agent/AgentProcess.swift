@@ -58,6 +58,7 @@ package final class AgentProcess {
                 try addFeatures(on: newHost, control)
                 // The port must open after this, because a request for metrics queries all loops.
                 occupy(loops, tls)
+                loops.post { $0.control = control }
                 watchSwitch(control, loops)
                 _ = control.sync { $0.statusServer.listen(log: log) }
                 MetricsPort.listen(configuration.server, on: control, log: log) { $0.port }

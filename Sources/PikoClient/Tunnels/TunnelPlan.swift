@@ -69,6 +69,8 @@ struct TunnelPlan: Sendable {
     /// Maximum retry delay while no tunnel is serving and TCP connections wait for their forwards. If a direct
     /// connection has closed and no dial follows, the nodes conclude that the agent has exited (MissingAgentTracker).
     static let missedCeiling: TimeAmount = .seconds(2)
+    /// For this long without a tunnel, that delay also applies to an agent that is in use.
+    static let inUseHurry: TimeAmount = .seconds(30)
     /// While another tunnel is serving, the maximum retry delay is at least this long: there is no hurry, and thousands
     /// of agents may have lost a tunnel at the same moment.
     static let calmCeiling: TimeAmount = .seconds(1)
@@ -94,6 +96,8 @@ struct TunnelPlan: Sendable {
 
     /// Whether TCP connections of this listener wait for their forwards.
     var isMissed = false
+    var isInUse = false
+    private var lastServed: Deadline = .distantPast
     private let wanted: Int
     private var tunnels: [Tunnel] = []
     /// The size of the cluster, as reported by the last node that answered.
@@ -115,6 +119,7 @@ struct TunnelPlan: Sendable {
     /// Returns the directives that follow from an event.
     /// - Parameter random: 0 to 1.
     mutating func handle(_ event: Event, now: Deadline, random: Double) -> [Directive] {
+        if servingCount > 0 { lastServed = now }
         switch event {
         case .started: dialAt = now
         case .due: armedAt = nil
@@ -147,6 +152,8 @@ struct TunnelPlan: Sendable {
 
     /// The number of tunnels that serve and are not about to be closed.
     var servingCount: Int { count(.serving) }
+
+    func isServing(_ number: UInt32) -> Bool { tunnels.contains { $0.number == number && $0.state == .serving } }
 
     /// Whether the listener depends on one node, although it wants more and the cluster has more.
     var reach: SecondNodeStatus {
@@ -287,7 +294,7 @@ struct TunnelPlan: Sendable {
         let isUrgent = servingCount == 0
         if case .alreadyConnected = event, !isUrgent { return rotate(random) }
         var most = isUrgent && now < hurriesUntil ? hurryCeiling : Backoff.ceiling
-        if isUrgent, isMissed { most = min(most, Self.missedCeiling) }
+        if isUrgent, isMissed || isInUse && now - lastServed < Self.inUseHurry { most = min(most, Self.missedCeiling) }
         return backoff.next(random, atLeast: isUrgent ? Backoff.floor : Self.calmCeiling, atMost: most)
     }
 

@@ -222,6 +222,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels)
     /// The path seems to drop large packets, so the process uses small TCP segments from now on.
     func tunnelsDidClampSegments(_ tunnels: UpstreamTunnels)
+    /// A tunnel has fallen silent, or its connection has broken. Other listeners may use the same path.
+    func tunnels(_ tunnels: UpstreamTunnels, pathDidFail failure: PathCheckSchedule.Failure)
     /// The first dial failed permanently; there are no retries.
     func tunnels(_ tunnels: UpstreamTunnels, didFail failure: DialFailure)
     /// The first tunnel serves, or the last one no longer does.
@@ -248,6 +250,7 @@ extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?) {}
     public func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels) {}
     public func tunnelsDidClampSegments(_ tunnels: UpstreamTunnels) {}
+    public func tunnels(_ tunnels: UpstreamTunnels, pathDidFail failure: PathCheckSchedule.Failure) {}
     public func tunnelsDidServe(_ tunnels: UpstreamTunnels) {}
     public func tunnelsDidChange(_ tunnels: UpstreamTunnels) {}
 }

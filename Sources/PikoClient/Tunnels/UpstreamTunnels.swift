@@ -262,6 +262,14 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// The number of tunnels that are serving now.
     public var servingCount: Int { plan.servingCount }
 
+    package var servingSessions: [TunnelSession] { tunnels.filter { plan.isServing($0.number) }.map(\.session) }
+
+    /// See `PathCheckSchedule`.
+    package var isInUse: Bool {
+        get { plan.isInUse }
+        set { plan.isInUse = newValue }
+    }
+
     /// Time until the timeout of the first dial.
     private var firstTimeLeft: TimeAmount {
         guard settings.once else { return .max }
@@ -578,6 +586,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         // The cause may be on this side, such as a new address. An idle tunnel would notice that only at its next ping,
         // and count as serving until then.
         for tunnel in tunnels { tunnel.session.checkPeer() }
+        handler.tunnels(self, pathDidFail: .silent)
         settings.server.segmentClamp.didStall(stuckBytes: session.stuckBytes)
         tunnels[index].wasSilent = true
         recordFailure("no response from the server", .fellSilent(number))
@@ -591,6 +600,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if tunnel.saidGoAway || tunnel.wasSilent {
             take(.ended(tunnel.number))
         } else {
+            handler.tunnels(self, pathDidFail: .broken)
             recordFailure(error?.description ?? "closed by the server", .ended(tunnel.number))
         }
         endIfDone()
@@ -604,6 +614,7 @@ extension UpstreamTunnels {
         guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
         if stage == .stopping, session.streamCount == 0 { return session.abort() }
 
+        handler.tunnels(self, pathDidFail: .broken)
         tunnels[index].delaysReplacement = true
         prepareResumer(index)
         tunnels[index].resumer?.connectionWasLost()
