@@ -82,6 +82,28 @@ def test_a_later_request_does_not_prolong_the_wait(piko, held, who):
         assert process.wait() == 0
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("has_endless_request", [False, True])
+def test_the_only_agent_restarts_without_losing_a_slow_post(piko, has_endless_request):
+    def slow(conn, head):
+        conn.service.requests.put(conn.read_body(head))
+        time.sleep(60 if head.target == b"/endless" else 3)
+        conn.reply()
+
+    server, responses = piko.server(), []
+    with Service(slow) as service, Client(server.proxy) as endless:
+        agent = piko.agent("http", server, "web", service.addr, "--grace-period", "12s")
+        endless.request("web", "/endless" if has_endless_request else "/", "POST", body=b"")
+        service.request()
+        stop(agent)
+        while agent.running:
+            responses.append(in_background(lambda: fetch(server.proxy, "web", "/", "POST", body=b"", timeout=30)))
+            time.sleep(0.25)
+        piko.agent("http", server, "web", service.addr)
+        assert {response().status for response in responses} == {200}
+        assert service.requests.qsize() == len(responses)
+
+
 def test_a_silent_later_session_ends_when_the_waiting_agent_is_killed(piko):
     """As `docker stop` does after 10 s. Behind an ingress no node notices that, so here the node goes first."""
     with Service(raw=True, handler=echo) as database:

@@ -82,7 +82,7 @@ package final class AgentProcess {
                     control.post { $0.listeners?.setConfiguredEndpoints(taken) }
                 }
             } drain: { _ in
-                frame.finish(loops, interrupted: .milliseconds(500))
+                frame.finish(loops, interrupted: .milliseconds(500), finishing: .seconds(5))
             }
         }
     }

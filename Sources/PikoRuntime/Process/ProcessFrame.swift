@@ -182,8 +182,10 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     /// - Parameters:
     ///   - interrupted: the grace period after SIGINT; nil: the usual one.
     ///   - closing: time from the last accepted client to the end. Later work has this long to finish.
+    ///   - finishing: the end also waits for work that is younger than this.
     package func finish(
-        _ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: TimeAmount = DrainPlan.closing
+        _ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: TimeAmount = DrainPlan.closing,
+        finishing: TimeAmount = .zero
     ) {
         let began = Deadline.now
         var gracePeriod = gracePeriod()
@@ -199,10 +201,21 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
         let earlier = { loops.sync { $0.openCount(begunBy: began) }.reduce(0, +) }
         let remaining = { loops.sync { $0.openCount }.reduce(0, +) }
         let isIdle = { loops.sync { $0.busyCount }.allSatisfy { $0 == 0 } }
+        func hasLaterWork(begunBy end: Deadline) -> Bool {
+            let start = max(began, Deadline.now - finishing)
+            guard finishing > .zero, start < end else { return false }
+            return loops.sync { $0.openCount(begunBy: end) > $0.openCount(begunBy: start) }.contains(true)
+        }
+
         loops.post { $0.announceStop() }
-        poll(until: began + grace - min(closing, grace)) { earlier() == 0 }
+        poll(until: began + grace - min(closing, grace)) {
+            // If work takes longer than `closing`, the end of the grace period would abort what is accepted next.
+            let isLate = Deadline.now >= began + grace - min(finishing, grace / 2)
+            return earlier() == 0 || isLate && hasLaterWork(begunBy: Deadline.now - closing)
+        }
         loops.post { $0.drain() }
         poll(until: min(Deadline.now + closing, began + grace), unless: isIdle)
+        poll(until: began + grace) { !hasLaterWork(begunBy: .distantFuture) }
         // Tunnels may still deliver the last bytes of finished work.
         poll(until: began + grace) { isIdle() || remaining() > 0 && earlier() == 0 }
         if !isIdle() {
