@@ -20,6 +20,7 @@ from harness.customer import Customer, is_served, mirror, session, unique
 from harness.process import PikoProcess, Process
 from harness.usage import eventually
 from peer.client import fetch
+from peer.link import Link
 from peer.service import Service
 from peer.wire import connect
 
@@ -198,6 +199,16 @@ def test_root_switches_an_agent_in_another_network_namespace(piko, customer):
     lost = f"agent with process id {agent.pid}: not connected: {customer.name}"
     eventually(lambda: lost in run(piko, "agent", "status", user=None)[1], what=lost)
     assert f"applied by process {agent.pid}" in customer.set("disable", customer.name)
+
+
+def test_the_status_of_a_forward_recovers_without_another_client(piko, node, database):
+    piko.agent("tcp", node, "db", database.addr)
+    with Link(node.proxy) as link:
+        forward = piko.forward(f"http://{link.addr}", "db", user=OWNER)
+        eventually(lambda: run(piko, "forward", "status")[0] == 0)
+        with link.outage(), connect(forward.addr):
+            eventually(lambda: run(piko, "forward", "status")[0] == 1)
+        eventually(lambda: run(piko, "forward", "status")[0] == 0)
 
 
 def test_a_forward_without_file_descriptors_for_clients_still_answers(piko, node, database):

@@ -2,6 +2,7 @@
 // A second shell around a forward's two state machines, with a network, three nodes and their agents in virtual time.
 
 import PikoCore
+import PikoEngine
 import Testing
 
 @testable import PikoClient
@@ -12,6 +13,8 @@ final class SimulatedForward {
     enum Fault: CaseIterable {
         /// All connections are reset. Then dials are refused, or get a 503 of the ingress.
         case cut, noBackend
+        /// The same, but a gateway responds with a 410 page or a JSON 403 of its own.
+        case gatewayGone, gatewayForbids
         /// Nothing arrives. Afterwards the old connections work again, or stay dead.
         case stall, blackHole
         /// The sessions lose their transports, and the nodes refuse them. The shared connection stays.
@@ -133,7 +136,7 @@ final class SimulatedForward {
     func suffer(_ fault: Fault, for time: TimeAmount) {
         self.fault = fault
         switch fault {
-        case .cut, .noBackend:
+        case .cut, .noBackend, .gatewayGone, .gatewayForbids:
             epoch += 1
             let running = sessions.filter { $0.attempt != nil }.map { ($0, $0.attempt?.serial) }
             for id in shared.keys.sorted() { machine.connectionEnded(id, now: now) }
@@ -295,12 +298,23 @@ final class SimulatedForward {
     }
 
     private func refusal(of upgrade: Machine.Upgrade, at link: Link) -> AttemptFailure? {
-        if fault == .cut { return .unreachable }
-        if fault == .noBackend { return .nodeLost }
-        if fault == .tokenExpired { return .refused }
-        if case .move = upgrade, !allowsMoves { return .nodeLost }
+        let context = AttemptContext(isStream: link.shared != nil, hasServed: true, mayRenewToken: true)
+        return error(of: upgrade, at: link).map(context.classify)
+    }
+
+    private func error(of upgrade: Machine.Upgrade, at link: Link) -> DialFailure? {
+        func response(_ status: Int, _ body: String = "") -> DialFailure {
+            .refused(Refusal(status: status, body: Array(body.utf8), mayHaveGateway: true))
+        }
+
+        if fault == .cut { return .transport(.closed) }
+        if fault == .noBackend { return response(503) }
+        if fault == .gatewayGone { return response(410, "<h1>Gone</h1>") }
+        if fault == .gatewayForbids { return response(403, #"{"error":"Forbidden"}"#) }
+        if fault == .tokenExpired { return response(401, #"{"error":"expired token"}"#) }
+        if case .move = upgrade, !allowsMoves { return response(503) }
         guard onlineAgents.isEmpty || link.node == partitioned else { return nil }
-        return upgrade == .open ? .offline : .unavailable
+        return response(502, #"{"error":"\#(upgrade == .open ? "no available upstreams" : "upstream unreachable")"}"#)
     }
 
     private func serve(_ upgrade: Machine.Upgrade, ticket: Int, earlyBytesAgent: String?, for session: Session)

@@ -27,8 +27,15 @@ final class ForwardControl: EndingControl {
         self.shared = shared
         reminder = TokenExpiryReminder(
             UnverifiedToken(of: configuration.connect), loops: loops, log: shared.log.named("forward"), on: loop)
-        statusServer = StatusServer(
-            shared.status, from: loops, on: loop, ask: { $0.status }, details: ForwardStatusSnapshot.statusLines)
+        statusServer = StatusServer(shared.status, from: loops, on: loop) {
+            $0.status
+        } details: { parts in
+            // Otherwise only the next client would find out that the server is back.
+            if shared.status.text != ProcessStatus.ready {
+                loops.members[0].post { (state: ForwardLoop) in state.probeAgain() }
+            }
+            return ForwardStatusSnapshot.statusLines(merging: parts)
+        }
         port = MetricsPort(pages: ForwardPages(loops: loops, loop: loop, shared: shared), log: shared.log, on: loop)
         signals = try ProcessSignals(watchedSignals, on: loop) { [unowned self] in handleSignal($0) }
     }

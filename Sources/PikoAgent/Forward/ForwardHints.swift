@@ -18,6 +18,7 @@ struct ForwardHints {
         let hasToken = !connect.token.isEmpty || !connect.tokenFile.isEmpty
 
         switch failure.reason {
+        case _ where failure.wasNodeSearching: return "run 'piko agent status' next to the service"
         case .refused(let refusal) where refusal.receivedPath != nil: break
         case .transport(let error) where error.cause == .refused:
             if wasReached { return "the server is down or restarting: try again" }

@@ -353,7 +353,7 @@ final class ForwardLoop: EndingLoop {
 
     /// Whether the server was reached, but not the endpoint.
     private func isOfEndpoint(_ failure: DialFailure) -> Bool {
-        failure.refusal?.concernsOneEndpoint(of: configuration) ?? false
+        failure.refusal?.concernsOneEndpoint(of: configuration) ?? failure.wasNodeSearching
     }
 
     private func report(

@@ -18,7 +18,7 @@ final class ForwardSharedState: Sendable {
     private let hasAccepted = Atomic(false)
     /// Whether the command was started.
     private let hasRunCommand = Atomic(false)
-    private let lostUploadCount = Atomic(0)
+    private let uploadLosses = Mutex(UploadLosses())
     private let reached = Mutex<Set<String>>([])
     private let reportedPublic = Mutex<Set<String>>([])
     private let exitStatus = Mutex<Int32?>(nil)
@@ -60,11 +60,11 @@ final class ForwardSharedState: Sendable {
     func trackUpload(seesEarlyBytes: Bool) -> UploadTracker {
         UploadTracker(
             seesEarlyBytes: seesEarlyBytes, hasClientExited: { self.commandStatus != nil },
-            onLoss: { self.lostUploadCount.add(1, ordering: .relaxed) })
+            onEvent: { event in self.uploadLosses.withLock { $0.record(event) } })
     }
 
     /// The number of the command's connections whose last bytes did not reach the agent.
-    var lostUploads: Int { lostUploadCount.load(ordering: .relaxed) }
+    var lostUploads: Int { uploadLosses.withLock { $0.count } }
 
     /// Sets the exit status of a forward with a command. Only the first call has an effect.
     func setExitStatus(_ status: Int32) { exitStatus.withLock { $0 = $0 ?? status } }

@@ -25,6 +25,8 @@ public struct DialFailure: Error, Equatable, Sendable, CustomStringConvertible {
 
     public let reason: Reason
     public var facts: DialFacts
+    /// The dial timed out while the node sent heartbeats, so the server is not at fault.
+    package var wasNodeSearching: Bool = false
 
     public init(_ reason: Reason, facts: DialFacts = DialFacts()) {
         self.reason = reason
@@ -88,6 +90,7 @@ public struct DialFailure: Error, Equatable, Sendable, CustomStringConvertible {
     /// The reason alone, for the `error` field of a log line.
     public var description: String {
         switch reason {
+        case _ where wasNodeSearching: "timed out: the server responds, but no agent has connected to the service"
         case .transport(let error): error.description
         case .proxy(let address, let failure): "proxy \(address): \(failure.text)"
         case .refused(let refusal): refusal.description

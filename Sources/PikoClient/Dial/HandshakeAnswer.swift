@@ -103,7 +103,7 @@ struct HandshakeAnswer {
             isComplete = fields.value(named: "content-type") == nil
         }
 
-        let refusal = Refusal(status: Int(head.traits.status), body: body) { name in
+        let refusal = Refusal(status: Int(head.traits.status), body: body, mayHaveGateway: true) { name in
             fields.value(named: name).map { String(decoding: $0, as: UTF8.self) }
         }
         let failure = DialFailure.refused(refusal)

@@ -73,7 +73,7 @@ struct EndpointSessionStateMachine {
         var retries: Int = 0
         /// A load balancer may have chosen a node that has just died, so the request is repeated after this time
         /// without a response or a heartbeat. It doubles each time, for slow links and for nodes without heartbeats.
-        var silenceTimeout: TimeAmount = .seconds(4)
+        var silenceTimeout: TimeAmount = EndpointSessionStateMachine.heartbeatTimeout
     }
 
     private struct Open {
@@ -107,6 +107,8 @@ struct EndpointSessionStateMachine {
         case farewell(until: Deadline, retries: Int)
     }
 
+    /// Twice the interval of a node's heartbeats.
+    static let heartbeatTimeout: TimeAmount = .seconds(4)
     /// How often a first request or a farewell is repeated after an error that is not a node's own response.
     private static let maxRetries: Int = 5
     /// The longest time for one attempt to resume.

@@ -18,6 +18,7 @@ public final class EndpointSession: ConnectionHandler {
         let listener: String?
         let earlyBytesAgent: String?
         var earlyBytesSent: Int = 0
+        var heartbeatExpiry: Deadline = .distantPast
     }
 
     /// Called when the session was interrupted and could not resume within a second, with the reason if known.
@@ -240,6 +241,8 @@ public final class EndpointSession: ConnectionHandler {
     }
 
     private func heartbeatDidArrive() {
+        let expiry: Deadline = now + Machine.heartbeatTimeout
+        attempt?.heartbeatExpiry = expiry
         if let shared = attempt?.shared { shared.lastResponse = now }
         connection.machine.heartbeatReceived(for: id, now: now)
         handle { machine, now in
@@ -254,7 +257,9 @@ public final class EndpointSession: ConnectionHandler {
         if attempt.listener == nil, attempt.dial.node.exposure != nil { settings.onPublicEndpoint?(endpoint) }
 
         switch result {
-        case .failure(let cause): attemptDidFail(classify(cause, of: attempt), cause: cause)
+        case .failure(var cause):
+            cause.wasNodeSearching = cause.isTimeout && now < attempt.heartbeatExpiry
+            attemptDidFail(context(of: attempt).classify(cause), cause: cause)
         case .success(let socket) where attempt.listener != nil && attempt.listener != listener:
             socket.abort()
             attemptDidFail(.refused, cause: .unsupported("the node has not reached the agent of this session"))
@@ -280,28 +285,11 @@ public final class EndpointSession: ConnectionHandler {
         handle { $0.attemptFailed(failure, earlyBytesAgent: earlyBytesAgent, now: $1) }
     }
 
-    private func classify(_ cause: DialFailure, of attempt: Attempt) -> AttemptFailure {
-        let isStream: Bool = attempt.shared != nil
-        switch cause.reason {
-        case _ where cause.isTimeout: return .silent
-        case .transport(let error):
-            if isStream, error == .refused || error == .goingAway { return .unread }
-            return isStream || attempt.dial.hasHeartbeat ? .nodeLost : .unreachable
-        case .proxy: return .unreachable
-        case .refused(let refusal):
-            if attempt.dial.node.isLost { return .agentLost }
-            if refusal.status == 401, attempt.shared?.hasServed == false { return .tokenFromIngress }
-            if refusal.status == 410 { return .agentGone }
-            // A file may get a newer token.
-            if refusal.isFinal || refusal.retry == .withNewToken && settings.server.tokenFile.isEmpty { return .denied }
-            // No ingress responds in a stream, or after a heartbeat.
-            if refusal.isForeign, !isStream, !attempt.dial.hasHeartbeat {
-                return (502...504).contains(refusal.status) ? .nodeLost : .refused
-            }
-            if refusal.reason == .proxy(.noUpstreams) { return .offline }
-            return refusal.status == 502 || refusal.status == 503 ? .unavailable : .refused
-        case .malformed, .invalidUpgrade, .unsupported, .token: return .refused
-        }
+    private func context(of attempt: Attempt) -> AttemptContext {
+        AttemptContext(
+            isStream: attempt.shared != nil, hasServed: attempt.shared?.hasServed == true,
+            hasHeartbeat: attempt.dial.hasHeartbeat, isAgentLost: attempt.dial.node.isLost,
+            mayRenewToken: !settings.server.tokenFile.isEmpty)
     }
 
     // MARK: The agent's first frame, which stays unread

@@ -113,7 +113,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     private func fail(_ failure: DialFailure) {
-        upload?.sessionDidFail()
+        upload?.sessionDidFail(hasClientEnded: client.hasEnded)
         if let reply {
             reply(failure).withUnsafeBytes { _ = client.write($0) }
             client.close()

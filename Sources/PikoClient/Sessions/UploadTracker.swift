@@ -24,6 +24,36 @@ package struct UploadProgress: Equatable, Sendable {
     }
 }
 
+/// Counts the connections of a command whose bytes are lost.
+package struct UploadLosses: Sendable {
+    package enum Event: Sendable {
+        case opened
+        /// A session with bytes has not opened, while the command was running.
+        case notOpened(hasClientEnded: Bool)
+        case lost
+    }
+
+    private var lost: Int = 0
+    /// Since the last session that has opened. The next one counts as their retry.
+    private var notOpened: Int = 0
+    private var hasOpened: Bool = false
+
+    package init() {}
+
+    package var count: Int { lost + notOpened }
+
+    package mutating func record(_ event: Event) {
+        switch event {
+        case .opened:
+            hasOpened = true
+            notOpened = 0
+        // A client that gets the reset can retry on a session that is open already.
+        case .notOpened(let hasClientEnded): if hasClientEnded || !hasOpened { notOpened += 1 }
+        case .lost: lost += 1
+        }
+    }
+}
+
 /// Detects the loss of bytes that their sender cannot notice.
 ///
 /// A client that sends one way closes its socket as soon as its bytes are in the loopback buffers. If the session fails
@@ -37,13 +67,15 @@ package final class UploadTracker {
 
     fileprivate var state: State
     private let hasClientExited: () -> Bool
-    private let onLoss: () -> Void
+    private let onEvent: (UploadLosses.Event) -> Void
 
     /// - Parameter seesEarlyBytes: whether `clientDidSend` is called during the dial.
-    package init(seesEarlyBytes: Bool, hasClientExited: @escaping () -> Bool, onLoss: @escaping () -> Void) {
+    package init(
+        seesEarlyBytes: Bool, hasClientExited: @escaping () -> Bool, onEvent: @escaping (UploadLosses.Event) -> Void
+    ) {
         state = .dialing(hasBytes: !seesEarlyBytes)
         self.hasClientExited = hasClientExited
-        self.onLoss = onLoss
+        self.onEvent = onEvent
     }
 
     func clientDidSend() {
@@ -52,6 +84,7 @@ package final class UploadTracker {
 
     func relayDidStart(_ relay: Relay) {
         state = .relaying(relay)
+        onEvent(.opened)
         let isEndToEnd = relay.second.unacknowledged?.isEndToEnd == true
         relay.onFailure = { [weak self, unowned relay] error in
             // A resumable session survives resets on its path, so a reset comes from the service or from the client.
@@ -61,12 +94,12 @@ package final class UploadTracker {
     }
 
     /// Call it before the client's connection is reset.
-    func sessionDidFail() {
+    func sessionDidFail(hasClientEnded: Bool = false) {
         switch state {
         case .dialing(let hasBytes):
-            if hasBytes, hasClientExited() { onLoss() }
+            if hasBytes { onEvent(hasClientExited() ? .lost : .notOpened(hasClientEnded: hasClientEnded)) }
         case .relaying(let relay):
-            if relay.second.unacknowledged?.count != 0, relay.hasFirstEnded || hasClientExited() { onLoss() }
+            if relay.second.unacknowledged?.count != 0, relay.hasFirstEnded || hasClientExited() { onEvent(.lost) }
         case .finished: break
         }
         state = .finished

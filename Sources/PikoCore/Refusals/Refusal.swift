@@ -46,6 +46,8 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
     public var receivedPath: String?
     /// The node's error, or the summary of a foreign response. Shortened and escaped; may be empty.
     public var text: String
+    /// The JSON error of a 403 is none of piko's, and has come through whatever gateway is in front of the node.
+    public internal(set) var mayBeOfGateway: Bool = false
 
     public init(status: Int, reason: Reason, text: String = "") {
         self.status = status
@@ -60,7 +62,7 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
         case .tunnelEnded, .proxy(.agentGone): .never
         case .networkNotAllowed: .afterChange
         // A captive portal sends 403 too, and a temporary fault must not end a session.
-        case _ where status == 403 && !isForeign: .never
+        case _ where status == 403 && !isForeign && !mayBeOfGateway: .never
         default: [408, 409, 410, 429, 500, 502, 503, 504].contains(status) ? .afterBackoff : .afterChange
         }
     }

@@ -14,7 +14,9 @@ extension Refusal {
 
     /// Parses an error response. A node's body is `{"error": "...", "cause": "..."}`.
     /// - Parameter field: returns the value of a header field, given its name in lower case.
-    public init(status: Int, body: [UInt8], field: (StaticString) -> String? = { _ in nil }) {
+    public init(
+        status: Int, body: [UInt8], mayHaveGateway: Bool = false, field: (StaticString) -> String? = { _ in nil }
+    ) {
         let json: JSONValue? = JSONValue(parsing: Array(body.prefix(IntermediaryResponse.maxBodyLength)))
         guard case .text(let error)? = json?["error"], !error.isEmpty else {
             let response = IntermediaryResponse(status: status, body: body, field: field)
@@ -23,6 +25,7 @@ extension Refusal {
         }
 
         self.init(status: status, reason: Reason(parsing: error), text: error)
+        mayBeOfGateway = mayHaveGateway && status == 403 && !Self.isDenialOfNode(error, reason: reason)
         if case .text(let detail)? = json?["cause"] {
             cause = ProxyError.Cause(parsing: detail)
             acceptsTokens = detail != Self.loginOnly && detail != "\(AccessRefusal.peopleOnly)"
@@ -31,6 +34,22 @@ extension Refusal {
 
         text = IntermediaryResponse.sanitized(text, maxLength: Self.maxTextLength)
         receivedPath = field(Self.pathField).map { IntermediaryResponse.sanitized($0) }
+    }
+
+    /// The texts of a node's 403 that have no `Reason` of their own.
+    private static let otherDenials: Set<String> = [
+        "locked out", "no access rule for this endpoint", "no access rule asks who opens this endpoint",
+        "the tunnel has another subject or tenant", "the token does not permit the tunnel's endpoint",
+        "the tunnel is no longer permitted",
+    ]
+
+    private static func isDenialOfNode(_ text: String, reason: Reason) -> Bool {
+        switch reason {
+        case .proxy(let kind): ProxyError(kind, source: .node).status == 403
+        case .networkNotAllowed: true
+        // The denials of an SSO login name its account and the endpoint.
+        default: otherDenials.contains(text) || text.contains(" cannot open ") || text.contains(" cannot serve ")
+        }
     }
 }
 
