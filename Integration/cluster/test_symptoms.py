@@ -328,7 +328,7 @@ def test_a_broken_ingress_is_one_critical_entry_and_the_agents_report_why_afterw
 
 @pytest.mark.slow
 def test_an_agent_that_is_missing_after_a_restart_is_listed_once_a_known_caller_fails(piko):
-    server = Server(piko, "one", proxy=signed_with(OLD))
+    server = Server(piko, "one", proxy={**signed_with(OLD), "queue_timeout": "100ms"})
     assert server.dial(token({"sub": "shop"}, OLD)) == 101
     server.node.stop()
     server.start()

@@ -82,8 +82,10 @@ final class AdminAuthorizer {
     /// A starting node cannot tell whether an operator is revoked. So it changes nothing and asks no peer, and serves
     /// only the pages about itself, which monitoring and its peers need.
     private func mustAwaitRevocations(_ request: AdminRequest) -> Bool {
+        guard request.method == .get || request.method == .head else {
+            return !node.readiness.hasCluster.load(ordering: .acquiring) && !node.configuration.cluster.join.isEmpty
+        }
         guard !node.readiness.admitsAgents(node.configuration) else { return false }
-        guard request.method == .get || request.method == .head else { return true }
 
         let path = request.path.joined(separator: "/")
         let pages = ["cluster", "gossip", "upstream", "visitors", "secrets/local"].map { "status/\($0)" } + ["metrics"]

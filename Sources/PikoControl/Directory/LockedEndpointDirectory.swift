@@ -2,6 +2,7 @@
 // Shares a node's `EndpointDirectory` between its loops. Any thread; the lock is held for one event or lookup. Requests
 // that find a tunnel never take the lock.
 
+import PikoClient
 import PikoCluster
 import PikoCore
 import PikoDirectory
@@ -88,10 +89,18 @@ extension ServerNode {
     /// For how much longer a request should wait for the endpoint's agent.
     func reconnectWindow(of endpoint: String, timeout: TimeAmount) -> TimeAmount {
         guard !storedAgents.isPermanentlyGone(ClusterListenerID(endpoint: endpoint)) else { return .zero }
-        let joinWindow = readiness.joinWindow
+        let joinWindow = max(readiness.joinWindow, restartWindow(of: endpoint, timeout: timeout))
         // The cluster view gets a change a moment before the directory, so both are checked.
         if cluster.isServed(endpoint) { return timeout }
         return max(joinWindow, directory.read { $0.reconnectWindow(of: endpoint, timeout: timeout, now: WallTime.now) })
+    }
+
+    /// After all nodes were down, only the stored rows show which agents will reconnect.
+    private func restartWindow(of endpoint: String, timeout: TimeAmount) -> TimeAmount {
+        let window = readiness.startedAt + Backoff.ceiling + timeout - Deadline.now
+        guard window > .zero, !agents.stored.entryNames(ofEndpoint: endpoint).isEmpty else { return .zero }
+        let hasSeenItLeave = directory.read { ($0.outage(of: endpoint)?.cause ?? .unknown) != .unknown }
+        return hasSeenItLeave ? .zero : window
     }
 
     /// Starts a cluster-wide search for a listener that a forward wants and that has no tunnel here. Returns whether

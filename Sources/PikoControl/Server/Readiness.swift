@@ -21,7 +21,7 @@ final class Readiness: Sendable {
     let hasLeft = Atomic<Bool>(false)
     /// A larger part of the cluster is ready, and this node cannot reach it.
     let isInMinority = Atomic<Bool>(false)
-    private let startedAt = Deadline.now
+    let startedAt = Deadline.now
 
     /// Time after which agents and requests no longer wait for a first peer: all may be offline.
     private static let joinTimeout: TimeAmount = .seconds(10)
