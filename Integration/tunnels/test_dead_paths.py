@@ -37,7 +37,7 @@ def test_all_listeners_return_while_requests_are_queued(piko, service, tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("is_used", "flags", "expected"), [(True, [], 2), (False, [], 0), (True, ["--connect.lost-timeout", "2m"], 0)]
+    ("is_used", "flags", "expected"), [(True, [], 2), (False, [], 0), (True, ["--connect.lost-timeout", "1m"], 0)]
 )
 def test_only_an_agent_in_use_with_the_default_timeout_pings_every_7_s(piko, service, is_used, flags, expected):
     with FakeServer() as node:

@@ -212,7 +212,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
         settings.service = configuration.protocol
         if configuration.protocol != .http { settings.proxyProtocol = configuration.proxyProtocol }
-        settings.lostTimeout = TimeAmount(connect.lostTimeout)
+        if let timeout = connect.lostTimeout { settings.lostTimeout = TimeAmount(timeout) }
         settings.resumeTimeout = TimeAmount(connect.resume)
         settings.resumeLimit = connect.resumeLimit
         settings.once = connect.once && mayFail

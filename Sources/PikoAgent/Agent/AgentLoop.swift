@@ -180,7 +180,7 @@ final class AgentLoop: EndingLoop {
 
     /// Whether the agent may be on a metered link, where it sends no further pings.
     private var savesData: Bool {
-        credential != nil || configuration.connect.share || configuration.connect.lostTimeout != .seconds(60)
+        credential != nil || configuration.connect.share || configuration.connect.lostTimeout != nil
     }
 
     /// A request or a session has arrived.

@@ -54,10 +54,10 @@ extension AgentConfiguration {
     private static var tunnelsKeys: [ConfigurationKey<AgentConnectConfiguration>] {
         [
             ConfigurationKey(
-                "lost_timeout", \.lostTimeout, .positiveDuration,
+                "lost_timeout", \.lostTimeout, .optionalDuration,
                 """
                 How long an unresponsive tunnel stays open, with its requests and connections. After 5s without a \
-                response, new requests avoid it.
+                response, new requests avoid it. If unset, it is 1m, and an agent that is in use pings every 7s.
                 """
             ).live(),
             ConfigurationKey(

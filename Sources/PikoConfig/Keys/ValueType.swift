@@ -412,6 +412,15 @@ extension ValueType<Duration> {
     }
 }
 
+extension ValueType<Duration?> {
+    static var optionalDuration: Self {
+        let type: ValueType<Duration> = .positiveDuration
+        return Self(
+            type.placeholder, type.expected, read: { type.read([$0]).map(Optional.some) },
+            write: { $0?.configured ?? "" })
+    }
+}
+
 extension ValueType<LogLevel> {
     static var level: Self {
         Self("LEVEL", "debug, info, warn or error", read: { LogLevel(name: $0.lowercased()) }, write: \.name)

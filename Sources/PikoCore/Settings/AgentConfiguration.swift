@@ -171,7 +171,8 @@ public struct AgentConnectConfiguration: ServerConnectionSettings, Equatable, Se
     /// Exit if the first connection fails. Otherwise the agent retries forever.
     public var once = false
     /// How long the server may be silent before the agent closes the tunnel and the connections in it.
-    public var lostTimeout: Duration = .seconds(60)
+    /// nil: one minute, and an agent that is in use pings more often.
+    public var lostTimeout: Duration?
     /// How long a TCP connection waits for its forward after the network or a node failed. 0: it ends.
     public var resume: Duration = .seconds(120)
     /// How many TCP connections of a listener may wait for their forwards for longer than 10 s.
