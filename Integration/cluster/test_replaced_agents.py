@@ -78,6 +78,22 @@ def test_a_post_ends_and_is_not_sent_to_the_replacement(piko, held, service, fla
         assert response.result().status == 502 and service.requests.empty()
 
 
+def test_a_replacement_may_start_before_the_old_connection_is_reset(piko):
+    node = piko.server(*QUICK_STOP)
+    with Service(echo, raw=True) as service, Link(node.upstream) as link:
+        start_agent(piko, link, service)
+        with session(piko.forward(node, "db")) as client:
+            link.refuse()
+            link.forget()
+            time.sleep(0.2)
+            client.send(b"query")
+            piko.agent("tcp", node, "db", service.addr)
+            time.sleep(0.5)
+            link.drop()
+            assert client.ends() == "reset"
+        piko.stop()
+
+
 def test_an_agent_that_was_running_is_no_replacement_even_at_a_new_node(piko):
     node = piko.server(*QUICK_STOP)
     with Service(echo, raw=True) as service, Link(node.upstream) as late, Link(node.upstream) as early:

@@ -164,6 +164,9 @@ public final class TunnelSession {
     /// The last measured round trip in nanoseconds; 0 before the first measurement.
     public var roundTrip: UInt64 { raw.map { cuv_yamux_round_trip($0) } ?? 0 }
 
+    /// The time since the peer was last heard, if something was sent since; otherwise zero.
+    public var unansweredTime: TimeAmount { .milliseconds(raw.map { cuv_yamux_unanswered_ms($0) } ?? 0) }
+
     /// The bytes that TCP retransmits in vain, on the connection below all sessions.
     public var stuckBytes: Int { raw.map { cuv_yamux_stuck_bytes($0) } ?? 0 }
 

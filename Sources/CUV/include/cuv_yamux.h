@@ -153,6 +153,8 @@ void cuv_yamux_check_peer(cuv_yamux *session);
 cuv_stream *cuv_yamux_carrier(const cuv_yamux *session);
 /// Returns cuv_tcp_stuck_bytes of the connection below all sessions. Loop thread only.
 size_t cuv_yamux_stuck_bytes(const cuv_yamux *session);
+/// Returns the time since the peer was last heard if something was sent since, and otherwise 0. Loop thread only.
+uint64_t cuv_yamux_unanswered_ms(const cuv_yamux *session);
 
 /// Sets the maximum number of bytes by which the receive windows of all sessions of the process can grow together.
 /// Default: 512 MiB. Call it before the first session is created. Any thread.

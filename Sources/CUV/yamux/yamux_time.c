@@ -170,6 +170,12 @@ static uint64_t heard_at(const cuv_yamux *session) {
     return below && below->heard_ms > session->heard_ms ? below->heard_ms : session->heard_ms;
 }
 
+uint64_t cuv_yamux_unanswered_ms(const cuv_yamux *session) {
+    uint64_t now = cuv_loop_now_ms(session->loop);
+    uint64_t unheard_ms = now - heard_at(session);
+    return (uint32_t)now - session->wrote_ms < unheard_ms ? unheard_ms : 0;
+}
+
 // Returns whether nothing was received since the last ping. Every byte shows that the peer is alive, even its own ping,
 // so the answer to our ping is not required.
 static bool is_in_doubt(const cuv_yamux *session) { return session->pinging && heard_at(session) <= session->asked_ms; }

@@ -86,13 +86,14 @@ extension LostAgent {
 }
 
 extension VanishedAgent {
-    /// From the last byte of a tunnel with streams until it counts as silent.
-    private static let silenceDelay: TimeAmount = .milliseconds(4500)
+    /// A tunnel with streams falls silent within this time. An idle one may have worked for long after its last byte.
+    private static let maxDelay: TimeAmount = .seconds(5)
 
     /// Returns nil for Piko 0.9, and at the end of a silent tunnel, whose loss is recorded already.
     fileprivate init?(_ tunnel: ServerTunnel) {
         guard let process = tunnel.agent.fingerprint, tunnel.session != nil || !tunnel.isSilent else { return nil }
-        let delay: TimeAmount = tunnel.isSilent && !tunnel.wasCutWhileHeard ? Self.silenceDelay : .zero
+        // A reset can be late too: a restarted machine sends it in response to the next packet.
+        let delay: TimeAmount = min(tunnel.session?.unansweredTime ?? .zero, Self.maxDelay)
         self.init(
             tunnel.resumes ?? ClusterListenerID(endpoint: tunnel.endpoint), process: process,
             identity: tunnel.agent.identity, lostAt: WallTime.now - delay)

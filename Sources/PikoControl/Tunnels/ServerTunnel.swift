@@ -215,7 +215,11 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     /// Tells the agent that another one serves the endpoint, too.
-    func noteSharing() { session?.note(code: GoAwayCode.shared.rawValue) }
+    func noteSharing() {
+        session?.note(code: GoAwayCode.shared.rawValue)
+        // The answer shows that this agent has outlived the other one's start, which is then no replacement.
+        if streamCount > 0 { session?.checkPeer() }
+    }
 
     /// The agent has resumed the tunnel, perhaps from another network.
     func move(to path: AgentHandshake) {
