@@ -2,12 +2,16 @@
 # IPv6 wherever an address is accepted: server, agent, service, forward.
 # Real processes on ::1.
 
+import pathlib
+
 import pytest
 
 from harness.ports import free_port
 from peer.client import Client, fetch
 from peer.service import Service
 from peer.wire import Wire, connect
+
+pytestmark = pytest.mark.require("ipv6")
 
 
 @pytest.fixture
@@ -76,3 +80,12 @@ def test_a_host_in_brackets_is_an_address(piko):
     with Client(node.proxy) as client:
         client.send(f"GET / HTTP/1.1\r\nHost: {node.proxy}\r\n\r\n".encode())
         assert client.response().status == 400
+
+
+def test_without_ipv6_a_closed_port_of_localhost_counts_as_refused(place, piko):
+    pathlib.Path("/proc/sys/net/ipv6/conf/lo/disable_ipv6").write_text("1")  # in the test's own network namespace
+    node = piko.server()
+    agent = piko.agent("http", node, "web", f"localhost:{free_port()}")
+    assert fetch(node.proxy, "web").status == 502
+    line = agent.wait_line(lambda line: line.get("step") == "tcp")
+    assert line["error"] == "connection refused" and line["remote_addr"].startswith("127.0.0.1:")

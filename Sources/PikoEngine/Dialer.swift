@@ -75,6 +75,8 @@ public final class Dialer: ConnectionHandler {
     private var step = DialFacts.Step.tcp
     private var rejection: RejectedHandshake?
     private var handshakeError: EngineError?
+    /// The last failure at an address that this machine can dial.
+    private var lastFailure: (error: EngineError, address: SocketAddress)?
 
     private init(
         loop: EventLoop, timeout: TimeAmount, tls: (TLSContext, String)?, acceptsHTTP2: Bool = false,
@@ -207,9 +209,12 @@ public final class Dialer: ConnectionHandler {
     /// `error`: the error to report if no address is left.
     private func dialNext(after error: EngineError) {
         timer = nil
+        // Without IPv6, the error for ::1 must not hide that 127.0.0.1 has refused.
+        if error != .addressNotAvailable, error != .familyNotSupported, let address { lastFailure = (error, address) }
         guard let address = remaining.popLast() else {
-            if attempts.isEmpty { finish(.failure(handshakeError ?? error)) }
-            return
+            guard attempts.isEmpty else { return }
+            self.address = lastFailure?.address ?? self.address
+            return finish(.failure(handshakeError ?? lastFailure?.error ?? error))
         }
         record(address)
         do throws(EngineError) {
