@@ -11,16 +11,14 @@
 #include "cuv_yamux.h"
 #include "cw_resume.h"
 #include "net/path_monitor.h"
+#include "resume_closing.h"
 #include "resume_frames.h"
-#include "ws/ws_stream.h"
 #include "yamux/yamux_window.h"
 
 enum {
     ACK_MS = 100,              // an ACK is sent after this time, unless data or a larger window was sent meanwhile
     IDLE_MS = 300000,          // how long a closed stream waits for progress, like a half-closed stream of a tunnel
-    LINGER_MS = 30000,         // how long it waits for the peer's end after that; the same for a carrier
-    REPLACED_MS = 2000,        // the same for a carrier that was replaced, because it may have stalled
-    STOPPING_MS = 1000,        // the same for a carrier, if the loop is stopping
+    LINGER_MS = 30000,         // how long it waits for the peer's end after that
     MEASURE_NS = 1000000000,   // minimum time between two measurements of the round trip
     LARGEST_WINDOW = 16 << 20,
     MOVING_WINDOW = 16 * 1024, // unacknowledged bytes of a large transfer, while others share its carrier's connection
@@ -64,88 +62,6 @@ typedef struct resumable {
 static _Atomic uint32_t open_count;
 
 static resumable *resumable_of(const cuv_stream *stream) { return (resumable *)(uintptr_t)stream; }
-
-// Closing the carriers that are no longer needed.
-
-typedef struct closing_carrier {
-    cuv_stream *carrier;
-    cuv_timer *timer;
-    cuv_hook stop;             // runs when the loop is asked to stop
-    bool is_spent;             // a WebSocket whose bytes the peer has acknowledged, so a stopping loop need not wait
-    bool is_replaced;          // the stream continues on another carrier
-} closing_carrier;
-
-static size_t discard_bytes(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_t count) {
-    (void)ctx;
-    (void)carrier;
-    (void)bytes;
-    return count;
-}
-
-static void on_closing_carrier_closed(void *ctx, cuv_stream *carrier, int status) {
-    (void)status;
-    closing_carrier *e = ctx;
-    if (!e) return;
-    cuv_timer_free(e->timer);
-    cuv_hook_cancel(&e->stop);
-    cuv_object_give(carrier->loop, e, sizeof *e);
-}
-
-static const cuv_reader closing_reader = {.on_read = discard_bytes};
-static const cuv_owner closing_owner = {.on_closed = on_closing_carrier_closed};
-
-static void on_closing_timeout(void *ctx) {
-    closing_carrier *e = ctx;
-    if (e->is_replaced) return cuv_stream_abort(e->carrier);
-    if (e->is_spent && cuv_loop_is_stopping(e->carrier->loop)) ws_omit_close_frame(e->carrier);
-    cuv_stream_close(e->carrier);
-}
-
-static void on_loop_stop(cuv_hook *hook) {
-    closing_carrier *e = CUV_CONTAINER(hook, closing_carrier, stop);
-    cuv_timer_arm(e->timer, e->is_spent ? 0 : STOPPING_MS);
-}
-
-// Returns NULL when out of memory.
-static closing_carrier *closing_carrier_new(cuv_stream *carrier, bool is_delivered) {
-    cuv_loop *loop = carrier->loop;
-    closing_carrier *e = cuv_object_take(loop, sizeof *e);
-    if (!e) return NULL;
-    e->timer = cuv_timer_new(loop, on_closing_timeout, e);
-    if (!e->timer) {
-        cuv_object_give(loop, e, sizeof *e);
-        return NULL;
-    }
-    e->carrier = carrier;
-    e->is_spent = is_delivered && ws_is_websocket(carrier);
-    e->stop.run = on_loop_stop;
-    cuv_list_add(&loop->at_stop, &e->stop.link);
-    if (cuv_loop_is_stopping(loop)) on_loop_stop(&e->stop);
-    else cuv_timer_arm(e->timer, LINGER_MS);
-    return e;
-}
-
-// Half-closes the carrier after its last bytes, and closes it when the peer has ended it too, or after LINGER_MS. If a
-// client closed its WebSocket at once, the node would reset the tunnel's stream, perhaps before it has passed on
-// everything.
-static void start_closing_carrier(cuv_stream *carrier, closing_carrier *e) {
-    cuv_stream_take_over(carrier, &closing_owner, NULL, &closing_reader, e);
-    cuv_stream_read_start(carrier);
-    if (!e || cuv_stream_shut(carrier) < 0) cuv_stream_close(carrier);
-}
-
-static void end_carrier(cuv_stream *carrier, bool is_delivered) {
-    start_closing_carrier(carrier, closing_carrier_new(carrier, is_delivered));
-}
-
-// Closes the carrier gracefully, because nodes would log a reset as a failure.
-static void end_replaced_carrier(cuv_stream *carrier) {
-    closing_carrier *e = closing_carrier_new(carrier, false);
-    if (!e) return resume_abort_carrier(carrier);
-    e->is_replaced = true;
-    if (!cuv_loop_is_stopping(carrier->loop)) cuv_timer_arm(e->timer, REPLACED_MS);
-    start_closing_carrier(carrier, e);
-}
 
 static void report_large_transfer(resumable *r) {
     void (*on_large)(void *) = r->on_large;
@@ -287,7 +203,7 @@ static void end_exchange(resumable *r, int reason) {
     if (is_accepted && r->end.told != r->end.received) send_ack(r);
     r->base.carrier = NULL;
     path_monitor_set_carrier(r->watch, NULL);
-    if (is_accepted) end_carrier(carrier, is_delivered(r));
+    if (is_accepted) resume_end_carrier(carrier, is_delivered(r));
     else if (carrier) resume_abort_carrier(carrier);
     drop_timer(r);
     cuv_queue_clear(r->base.loop, &r->kept);
@@ -455,7 +371,7 @@ static void handle_carrier_loss(resumable *r, int error, bool was_accepted) {
 static void carrier_ended(void *ctx, cuv_stream *carrier) {
     resumable *r = ctx;
     if (!r->moves) return cuv_stream_abort(carrier);
-    end_replaced_carrier(carrier);
+    resume_end_replaced_carrier(carrier);
     handle_carrier_loss(r, 0, true);
 }
 
@@ -505,7 +421,7 @@ static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     if (old) r->has_backlog = was_busy(r);
     // Only the end that dials knows whether the old carrier has stalled.
     bool may_work = old && (r->watch ? r->moves : !cuv_yamux_holds_ack(old));
-    if (may_work) end_replaced_carrier(old);
+    if (may_work) resume_end_replaced_carrier(old);
     else if (old) resume_abort_carrier(old);
     r->moves = false;
     r->is_large = false;
@@ -587,7 +503,7 @@ bool cuv_resume_has_unconfirmed_early(const cuv_stream *stream) { return has_unc
 
 void cuv_resume_refuse(cuv_stream *carrier, int reason) {
     resume_send_control_frame(carrier, CW_RESUME_RESET, (uint64_t)reason);
-    end_carrier(carrier, false);
+    resume_end_carrier(carrier, false);
 }
 
 // The operations of the stream.
