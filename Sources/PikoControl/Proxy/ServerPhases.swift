@@ -80,7 +80,11 @@ final class ServerPhases: RequestPhases {
     private func isServed(_ endpoint: String) -> Bool { server?.isServed(endpoint) ?? false }
 
     private func site(of names: RequestRoutingHeaders, last: Site) -> Site {
-        guard let sites = node?.sites else { return SiteTable().resolveSite(of: names).exact }
+        guard let sites = node?.sites else {
+            var defaults = SiteTable()
+            defaults.configure(ServerConfiguration())
+            return defaults.resolveSite(of: names).exact
+        }
         if sites.isCurrent(last, for: names) { return last }
         if let known = recent.first(where: { sites.isCurrent($0, for: names) }) { return known }
         let site = sites.site(of: names, isServed: isServed)
