@@ -138,7 +138,7 @@ programs:
 processes:
 	$(call section,whole processes)
 	@swiftc -static-stdlib -use-ld=lld -o .build/tests/piko @.build/tests/debug/piko.product/Objects.LinkFileList \
-		-Xlinker --defsym=main=PikoApp_main -luv -lssl -lcrypto -lnghttp2 -lyaml \
+		-Xlinker --defsym=main=PikoApp_main -luv -lssl -lcrypto -lnghttp2 -lyaml -lzstd \
 		-l_FoundationCShims -l_FoundationCollections -lswiftSynchronization
 	PIKO_BIN=$(CURDIR)/.build/tests/piko $(PYTEST) --loops 2 -m "not alone and not slow" $(PARALLEL)
 

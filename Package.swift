@@ -27,6 +27,7 @@ let package = Package(
         .systemLibrary(name: "CLibUV", pkgConfig: "libuv", providers: [.apt(["libuv1-dev"]), .brew(["libuv"])]),
         .systemLibrary(name: "COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"]), .brew(["openssl@3"])]),
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1", providers: [.apt(["libyaml-dev"]), .brew(["libyaml"])]),
+        .systemLibrary(name: "CZstd", pkgConfig: "libzstd", providers: [.apt(["libzstd-dev"]), .brew(["zstd"])]),
         .target(name: "CWire"),
         .target(name: "CPages", cSettings: [.headerSearchPath("..")]),
         .systemLibrary(
@@ -118,7 +119,7 @@ let package = Package(
             dependencies: [
                 "PikoCore", "PikoConfig", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoAgent", "PikoControl",
                 "PikoACME", "PikoLogin", "PikoDiagnostics", "PikoTenants", "PikoInspector", "PikoKubernetes",
-                "PikoDevices", "PikoTools", "CYAML",
+                "PikoDevices", "PikoTools", "CYAML", "CZstd",
             ]
         ),
         .executableTarget(name: "HeadDump", dependencies: ["PikoCore", "CWire"], path: "Fuzz/HeadDump"),

@@ -14,6 +14,7 @@ let package = Package(
         .systemLibrary(name: "COpenSSL", pkgConfig: "openssl"),
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1"),
         .systemLibrary(name: "CNGHTTP2", pkgConfig: "libnghttp2"),
+        .systemLibrary(name: "CZstd", pkgConfig: "libzstd"),
         .target(name: "CWire"),
         .target(name: "CPages", cSettings: [.headerSearchPath("..")]),
         .target(
@@ -91,7 +92,7 @@ let package = Package(
             dependencies: [
                 "PikoCore", "PikoConfig", "PikoEngine", "PikoRuntime", "PikoTokens", "PikoAgent", "PikoControl",
                 "PikoACME", "PikoLogin", "PikoDiagnostics", "PikoTenants", "PikoInspector", "PikoKubernetes",
-                "PikoDevices", "PikoTools", "CYAML",
+                "PikoDevices", "PikoTools", "CYAML", "CZstd",
             ]),
     ],
     // In Swift 6 mode, this older compiler reports races where there are none.

@@ -10,6 +10,7 @@ import json
 import os
 import shutil
 import ssl
+import statistics
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -19,6 +20,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
+from .figure import Figure
 from .process import BenchError, Stage, free_ports
 from .shielded import identity
 from .subjects import Chain, piko, signed
@@ -40,6 +42,16 @@ def until(stage: Stage, what: str, attempt: Callable[[], T], seconds: float = 60
             pass
         time.sleep(0.1)
     raise BenchError(f"{what}: not within {seconds} s")
+
+
+def alternated(figures: dict[str, Figure], plan: Any, direct: Callable[[], dict[str, float]],
+               ours: Callable[[], dict[str, float]]) -> list[Figure]:
+    """Measures both sides in turn. Each returns a value for every key of `figures`."""
+    rounds = [(direct(), ours()) for _ in range(plan.rounds)]
+    for key, figure in figures.items():
+        figure.yardstick = statistics.median(one[key] for one, _ in rounds)
+        figure.set_rounds(one[key] for _, one in rounds)
+    return list(figures.values())
 
 
 def wait_listener(stage: Stage, port: int, prefix: Sequence[str] = ()) -> None:
@@ -122,9 +134,9 @@ class Production:
         return ["--connect.url", f"https://{self.host}:{port}", "--connect.tls.root-cas", self.cert,
                 "--connect.token", token, *self.flags]
 
-    def agent(self, kind: str, endpoint: str, service: int, prefix: Sequence[str] = ()) -> Any:
+    def agent(self, kind: str, endpoint: str, service: int, prefix: Sequence[str] = (), flags: Sequence[str] = ()) -> Any:
         """Returns when the entry node knows the endpoint."""
-        process = piko(self.stage, f"agent-{endpoint}", "agent", kind, endpoint, f"{HOME}:{service}",
+        process = piko(self.stage, f"agent-{endpoint}", "agent", kind, endpoint, f"{HOME}:{service}", *flags,
                        "--connect.tunnels", "1", *self._connect(self.holder.upstream, self.agent_token),
                        prefix=prefix, level="info")
         path, expected = ("/", 200) if kind == "http" else (f"/_piko/v1/tcp/{endpoint}", 426)
@@ -150,19 +162,21 @@ class Production:
         wait_listener(self.stage, port, prefix)
         return process, port
 
-    def tcp_chain(self, endpoint: str, service: int, site: Sequence[str] = (), laptop: Sequence[str] = ()) -> Chain:
+    def tcp_chain(self, endpoint: str, service: int, site: Sequence[str] = (), laptop: Sequence[str] = (),
+                  flags: Sequence[str] = ()) -> Chain:
         """forward → entry node → node with the tunnel ← agent. `site` and `laptop` enter their namespaces."""
-        agent = self.agent("tcp", endpoint, service, site)
+        agent = self.agent("tcp", endpoint, service, site, flags)
         forward, port = self.forward(endpoint, self.entry.proxy, laptop)
         return Chain("piko", port, [forward, self.entry.process, self.holder.process, agent])
 
 
 class Postgres:
-    """A server with TLS, whose user logs in with SCRAM. It uses the certificate of the stage."""
+    """A server whose user logs in with SCRAM. For TLS, it uses the certificate of the stage."""
 
     PORT = 5432
 
-    def __init__(self, stage: Stage, prefix: Sequence[str] = (), host: str = "*", port: int = PORT) -> None:
+    def __init__(self, stage: Stage, prefix: Sequence[str] = (), host: str = "*", port: int = PORT,
+                 has_tls: bool = True) -> None:
         programs = max(glob.glob("/usr/lib/postgresql/*/bin"), default="")
         if not programs:
             raise BenchError("PostgreSQL is missing: scripts/install-deps bench")
@@ -175,10 +189,10 @@ class Postgres:
                         stage.write("password", password), data], check=True, capture_output=True, cwd=data)
         for source, name in (("cert.pem", "server.crt"), ("key.pem", "server.key")):
             shutil.chown(shutil.copy(stage.path(source), f"{data}/{name}"), "postgres")
-        Path(data, "pg_hba.conf").write_text("hostssl all all all scram-sha-256\n")
+        Path(data, "pg_hba.conf").write_text(f"{'hostssl' if has_tls else 'host'} all all all scram-sha-256\n")
 
         stage.start("postgres", *prefix, *as_user, f"{programs}/postgres", "-D", data, "-p", str(port),
-                    "-h", host, "-k", "", "-c", "ssl=on", "-c", "autovacuum=off")
+                    "-h", host, "-k", "", "-c", f"ssl={has_tls}", "-c", "autovacuum=off")
         until(stage, "PostgreSQL", lambda: "ready to accept" in Path(stage.path("postgres.log")).read_text())
         self.query = [f"{programs}/psql", "-X", "-U", "postgres", "-Atc", "select 1"]
         self.environment = {**os.environ, "PGPASSWORD": password, "PGGSSENCMODE": "disable"}
@@ -199,23 +213,25 @@ def descendants(pid: int) -> list[int]:
     return children + [further for child in children for further in descendants(child)]
 
 
-def ssh_chain(stage: Stage, service: int) -> Chain:
+def ssh_chain(stage: Stage, service: int, host: str = HOME, site: Sequence[str] = (), laptop: Sequence[str] = (),
+              flags: Sequence[str] = ()) -> Chain:
     """`ssh -L` → jump host ← `ssh -R` → service."""
     jump, middle, port = free_ports(3)
     key = stage.path("ssh-key")
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     os.makedirs("/run/sshd", exist_ok=True)
-    settings = [f"ListenAddress {HOME}:{jump}", f"HostKey {key}", f"AuthorizedKeysFile {key}.pub", "StrictModes no",
+    settings = [f"ListenAddress {host}:{jump}", f"HostKey {key}", f"AuthorizedKeysFile {key}.pub", "StrictModes no",
                 "PasswordAuthentication no", "PidFile none"]
     server = stage.start("sshd", "/usr/sbin/sshd", "-D", "-e", "-f", stage.write("sshd.conf", "\n".join(settings)))
     wait_listener(stage, jump)
 
-    known = stage.write("known-hosts", f"[{HOME}]:{jump} {Path(key + '.pub').read_text()}")
+    known = stage.write("known-hosts", f"[{host}]:{jump} {Path(key + '.pub').read_text()}")
     options = ["IdentitiesOnly=yes", "IdentityAgent=none", "BatchMode=yes", f"UserKnownHostsFile={known}"]
-    ssh = ["ssh", "-N", "-F", "none", "-i", key, "-c", "aes128-gcm@openssh.com", "-p", str(jump),
+    ssh = ["ssh", "-N", "-F", "none", "-i", key, "-c", "aes128-gcm@openssh.com", "-p", str(jump), *flags,
            *(f"-o{option}" for option in options)]
     clients = []
-    for flag, near, far in (("-R", middle, service), ("-L", port, middle)):
-        clients.append(stage.start(f"ssh{flag}", *ssh, flag, f"{HOME}:{near}:{HOME}:{far}", HOME))
-        wait_listener(stage, near)
+    for flag, prefix, near, far in (("-R", site, middle, service), ("-L", laptop, port, middle)):
+        clients.append(stage.start(f"ssh{flag}", *prefix, *ssh, flag, f"{HOME}:{near}:{HOME}:{far}", host))
+    wait_listener(stage, middle)
+    wait_listener(stage, port, laptop)
     return Chain("ssh", port, [*clients, *(SimpleNamespace(pid=pid) for pid in descendants(server.pid))])

@@ -19,11 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from . import load
+from . import compression_rows, load
 from .figure import Figure
 from .link import NODE, SITE, Link, Network, network, together, within
 from .process import BenchError, Stage, cpu_seconds, free_ports, status_kib
-from .production import HOME, TENANT, Postgres, Production, ssh_chain, until
+from .production import HOME, TENANT, Postgres, Production, alternated, ssh_chain, until
 from .shielded import nginx_hop
 from .subjects import HAPROXY, MEBIBYTE, PIKO, Chain, http_service
 from .wan_load import Service, Target, busy
@@ -40,16 +40,6 @@ PGBENCH_LIMITS = {
     "-S -c 16": {"direct": 0.4, "ssh": 1},
     "-S -C": {"direct": 0.7, "ssh": 2},
 }
-
-
-def alternated(figures: dict[str, Figure], plan: Any, direct: Callable[[], dict[str, float]],
-               ours: Callable[[], dict[str, float]]) -> list[Figure]:
-    """Measures both sides in turn. Each returns a value for every key of `figures`."""
-    rounds = [(direct(), ours()) for _ in range(plan.rounds)]
-    for key, figure in figures.items():
-        figure.yardstick = statistics.median(one[key] for one, _ in rounds)
-        figure.set_rounds(one[key] for _, one in rounds)
-    return list(figures.values())
 
 
 # Round trips
@@ -387,6 +377,8 @@ def rows(alternate: Any, fill: Any) -> dict[str, Callable[[Any], list[Figure]]]:
         "connect": partial(new_connections, alternate, fill),
         "http": partial(small_requests, alternate, fill),
         "pgbench": pgbench,
+        "compress": compression_rows.dumps,
+        "compress-cost": compression_rows.overhead,
         "sessions": session_memory,
         "recovery": recovery,
         "idle": at_rest,

@@ -3,7 +3,6 @@
 """Workloads across an emulated link."""
 
 import http.client
-import json
 import random
 import socket
 import statistics
@@ -13,7 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from .link import together
@@ -27,18 +26,8 @@ TIMEOUT = 30
 Results = dict[str, float]
 
 
-@cache
-def json_rows() -> bytes:
-    """About 5 MB, as a database would export them."""
-    dice = random.Random(1)
-    rows = ({"id": number, "state": dice.choice(["paid", "open", "void"]), "total": dice.randrange(100_000),
-             "customer": f"customer-{dice.randrange(900)}", "at": f"2026-11-{dice.randrange(10, 30)}T12:00:00Z"}
-            for number in range(50_000))
-    return "".join(json.dumps(row) + "\n" for row in rows).encode()
-
-
 class Service:
-    """GET /N returns N bytes, GET /rows returns JSON, and a POST is counted in `uploaded`."""
+    """GET /N returns N bytes, and a POST is counted in `uploaded`."""
 
     def __init__(self, listener: socket.socket) -> None:
         self.uploaded = 0
@@ -57,11 +46,10 @@ class Service:
                     pass
                 while method == "POST" and (data := reader.read1(1 << 18)):
                     self.uploaded += len(data)
-                body = json_rows() if path == "/rows" else BLOCK
-                size = len(body) if path == "/rows" else int(path[1:])
-                client.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % size + body[:size])
-                for _ in range(1, size // len(body)):
-                    client.sendall(body)
+                size = int(path[1:])
+                client.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % size + BLOCK[:size])
+                for _ in range(1, size // len(BLOCK)):
+                    client.sendall(BLOCK)
 
 
 @dataclass

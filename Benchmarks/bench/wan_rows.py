@@ -26,7 +26,6 @@ from .wan_load import (
     alone,
     busy,
     crowd,
-    json_rows,
     new_connections,
 )
 
@@ -118,7 +117,6 @@ GROUPS = {
     "wan-single": [
         Row("200 kB on an idle link", FAST, partial(alone, path="/200000"), [TIME]),
         Row("1 download", FAST, partial(busy, count=1), [small(), SPEED]),
-        Row("5 MB of JSON, 10 Mbit/s link", Link(10, queue_ms=35), partial(alone, path="/rows"), [TIME]),
     ],
     "wan-dial": [
         Row("new connection through a forward", FAST, new_connections, [FIRST], has_forward=True),
@@ -183,7 +181,6 @@ def start_piko(net: Network, row: Row) -> int:
 
 
 def measure(row: Row, through_piko: bool) -> Results:
-    json_rows()
     with network(row.link) as net:
         clients, services, address = (net.site, net.node, NODE) if row.has_forward else (net.node, net.site, SITE)
         (listener,) = together(services, partial(socket.create_server, ("", SERVICE), backlog=256))

@@ -31,7 +31,7 @@ def start_agent(deployment, history, name):
         deployment.cleanup.enter_context(service)
     listeners = [
         {"endpoint_id": f"{name}-web", "addr": web.addr},
-        {"endpoint_id": f"{name}-tcp", "addr": tcp.addr, "protocol": "tcp"},
+        {"endpoint_id": f"{name}-tcp", "addr": tcp.addr, "protocol": "tcp", "compress": True},
     ]
     connect = {"token": deployment.issue("agent", f"{name}-*"), "share": name == "plant"}
     deployment.endpoints += [listener["endpoint_id"] for listener in listeners]
@@ -78,6 +78,8 @@ def test_every_byte_arrives_once_under_overlapping_faults(deployment, result, se
     assert not history.violations
     assert not [stream for stream in failed if not any(fault.excuses(stream) for fault in faults)]
     assert complete.keys() == KINDS.keys()
+    ended = [line for process in deployment.piko.processes for line in process.lines() if "compressed_sent" in line]
+    assert any(line["compressed_sent"] < line["sent"] / 2 for line in ended)
     assert any("upstream resumed" in process.log for process in deployment.piko.processes)
 
     def leaks():

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Builds other debug programs than the one under test, each in a folder of its own below .build.
 
+import functools
 import os
 import shutil
 import subprocess
@@ -53,6 +54,12 @@ def without_diagnostics() -> str:
     folder = export("HEAD", "without-diagnostics")
     remove_diagnostics(folder)
     return build(folder)
+
+
+@functools.cache
+def release_0_4_0() -> str:
+    """PIKO_0_4_0 names a program that is built already."""
+    return os.environ.get("PIKO_0_4_0") or build(export(RELEASE_0_4_0, "0.4.0"))
 
 
 def release_0_3_0() -> str:

@@ -80,6 +80,9 @@ static int take_value(cw_resume *end, cw_resume_event *event) {
         end->peer_has_ended = true;
         end->received += 1;
         return 0;
+    case CW_RESUME_CODECS:
+        end->peer_decompresses = read_number(end->head + CW_RESUME_HEAD) & CW_RESUME_ZSTD;
+        return 0;
     case CW_RESUME_LEAVE: end->peer_leaves = true; return 0;
     case CW_RESUME_RESET:
     case CW_RESUME_DISCARD:
@@ -99,20 +102,28 @@ static uint32_t length_of(uint8_t kind) {
     case CW_RESUME_RESET:
     case CW_RESUME_DISCARD:
     case CW_RESUME_BACKLOG:
+    case CW_RESUME_CODECS:
     case CW_RESUME_PING:
     case CW_RESUME_PONG: return 8;
     default: return UINT32_MAX;
     }
 }
 
+static bool may_receive(const cw_resume *end, uint32_t count) {
+    uint64_t allowed = end->allowed > CW_RESUME_WINDOW ? end->allowed : CW_RESUME_WINDOW;
+    return count > 0 && !end->peer_has_ended && count <= allowed && end->received <= allowed - count;
+}
+
 static int begin_frame(cw_resume *end) {
     uint32_t length = (uint32_t)end->head[1] << 16 | (uint32_t)end->head[2] << 8 | end->head[3];
     uint32_t expected = length_of(end->head[0]);
     if (end->head[0] == 0 || (expected != UINT32_MAX && length != expected)) return CW_E_RESUME;
-    if (end->head[0] == CW_RESUME_DATA) {
-        uint64_t allowed = end->allowed > CW_RESUME_WINDOW ? end->allowed : CW_RESUME_WINDOW;
-        bool fits = length <= allowed && end->received <= allowed - length;
-        if (length == 0 || end->peer_has_ended || !fits) return CW_E_RESUME;
+    if (end->head[0] == CW_RESUME_DATA && !may_receive(end, length)) return CW_E_RESUME;
+    if (end->head[0] == CW_RESUME_COMPRESSED) {
+        end->plain = (uint16_t)(end->head[4] << 8 | end->head[5]);
+        bool is_valid = length > 2 && length - 2 <= end->plain && end->plain <= CW_RESUME_PLAIN_MAX;
+        if (!end->decompresses || !is_valid || !may_receive(end, end->plain)) return CW_E_RESUME;
+        length -= 2;
     }
     bool is_early = end->head[0] == CW_RESUME_EARLY;
     if (is_early && (end->received > 0 || length > CW_RESUME_EARLY_MAX - end->early)) return CW_E_RESUME;
@@ -137,14 +148,20 @@ static int end_frame(cw_resume *end, int used, cw_resume_event *event) {
     return error ? error : used;
 }
 
+cw_resume_event cw_resume_take_plain(cw_resume *end, const uint8_t *bytes, size_t count) {
+    size_t repeated = end->early > end->received ? (size_t)(end->early - end->received) : 0;
+    if (repeated > count) repeated = count;
+    end->received += count;
+    return (cw_resume_event){.kind = CW_RESUME_DATA, .bytes = bytes + repeated, .count = count - repeated};
+}
+
 static int read_data(cw_resume *end, const uint8_t *bytes, size_t count, cw_resume_event *event) {
     size_t part = count < end->left ? count : end->left;
     end->left -= (uint32_t)part;
     if (end->kind == CW_RESUME_DATA) {
-        size_t repeated = end->early > end->received ? (size_t)(end->early - end->received) : 0;
-        if (repeated > part) repeated = part;
-        end->received += part;
-        *event = (cw_resume_event){.kind = CW_RESUME_DATA, .bytes = bytes + repeated, .count = part - repeated};
+        *event = cw_resume_take_plain(end, bytes, part);
+    } else if (end->kind == CW_RESUME_COMPRESSED) {
+        *event = (cw_resume_event){.kind = CW_RESUME_COMPRESSED, .bytes = bytes, .count = part};
     } else if (end->kind == CW_RESUME_EARLY) {
         end->early += (uint32_t)part;
         *event = (cw_resume_event){.kind = CW_RESUME_EARLY, .bytes = bytes, .count = part};
@@ -157,8 +174,11 @@ int cw_resume_read(cw_resume *end, const uint8_t *bytes, size_t count, cw_resume
     if (count > INT32_MAX) count = INT32_MAX;
     int used = 0;
     if (end->kind == 0) {
-        used = collect(end, bytes, count, CW_RESUME_HEAD);
-        if (end->head_count < CW_RESUME_HEAD) return used;
+        if (count == 0) return 0;
+        uint8_t kind = end->head_count > 0 ? end->head[0] : bytes[0];
+        size_t head_size = kind == CW_RESUME_COMPRESSED ? CW_RESUME_COMPRESSED_HEAD : CW_RESUME_HEAD;
+        used = collect(end, bytes, count, head_size);
+        if (end->head_count < head_size) return used;
         int error = begin_frame(end);
         if (error) return error;
         bytes += used;
@@ -178,6 +198,14 @@ int cw_resume_read(cw_resume *end, const uint8_t *bytes, size_t count, cw_resume
 size_t cw_resume_put_data(cw_resume *end, uint8_t out[CW_RESUME_HEAD], uint32_t count) {
     end->sent += count;
     return put_head(out, CW_RESUME_DATA, count);
+}
+
+size_t cw_resume_put_compressed(cw_resume *end, uint8_t out[CW_RESUME_COMPRESSED_HEAD], uint32_t plain, uint32_t size) {
+    end->sent += plain;
+    put_head(out, CW_RESUME_COMPRESSED, 2 + size);
+    out[4] = (uint8_t)(plain >> 8);
+    out[5] = (uint8_t)plain;
+    return CW_RESUME_COMPRESSED_HEAD;
 }
 
 size_t cw_resume_put_end(cw_resume *end, uint8_t out[CW_RESUME_HEAD]) {

@@ -2,6 +2,7 @@
 // The root of the command line: the list of commands and the end of a run. Main thread. Exit codes: 0 for success, 1
 // for any error, with one line on standard error.
 
+import CZstd
 import PikoControl
 import PikoCore
 import PikoEngine
@@ -46,6 +47,8 @@ struct Piko: CommandGroup {
     static func main() {
         StandardDescriptors.open()
         OwnProcess.prepare()
+        CompressionCodec.install(
+            create: czstd_create, destroy: czstd_destroy, compress: czstd_compress, decompress: czstd_decompress)
         ThisProcess.exit(run(OwnProcess.arguments))
     }
 

@@ -3,6 +3,7 @@
 // reads.
 #include "cuv_resume.h"
 
+#include "../../Sources/CZstd/shim.h"
 #include "cw_resume.h"
 #include "tunnel_support.h"
 
@@ -17,6 +18,7 @@ typedef struct end {
     size_t take;                 // maximum number of bytes consumed per call
     int ended, losses, status;
     bool closed, released;
+    cuv_compressed_sizes sizes;
 } end;
 
 struct world {
@@ -29,12 +31,23 @@ struct world {
     bool stay_lost;
 };
 
+// What the ends write. MIXED changes between the other three.
+static enum { RANDOM, TEXT, ZEROS, MIXED } content;
+static bool compresses[2];
+
+static void fill(uint8_t *bytes, size_t count, uint64_t seed, uint64_t position) {
+    static const uint8_t masks[] = {[RANDOM] = 0xff, [TEXT] = 0x03, [ZEROS] = 0};
+    pattern_fill(bytes, count, seed, position);
+    if (content == RANDOM) return;
+    for (size_t i = 0; i < count; i++) bytes[i] &= masks[content == MIXED ? (position + i) / 150001 % 3 : content];
+}
+
 static void write_on(end *e) {
     static uint8_t bytes[100000];
     while (e->stream && e->written < e->target && cuv_stream_queued(e->stream) < CUV_QUEUE_HIGH) {
         size_t count = 1 + next_random(&e->w->random) % sizeof bytes;
         if (count > e->target - e->written) count = e->target - e->written;
-        pattern_fill(bytes, count, e->seed, e->written);
+        fill(bytes, count, e->seed, e->written);
         CHECK_EQUAL(cuv_stream_write(e->stream, bytes, count, false), 0);
         e->written += count;
         if (e->written == e->target) cuv_stream_shut(e->stream);
@@ -45,7 +58,10 @@ static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_
     (void)stream;
     end *e = ctx;
     if (count > e->take) count = e->take;
-    CHECK(pattern_holds(bytes, count, e->peer_seed, e->read));
+    uint8_t *expected = malloc(count + 1);
+    fill(expected, count, e->peer_seed, e->read);
+    CHECK(memcmp(bytes, expected, count) == 0);
+    free(expected);
     e->read += count;
     return count;
 }
@@ -107,6 +123,7 @@ static world *begin(uint64_t seed, uint64_t target, uint32_t delay_ms) {
         cuv_stream_set_reader(e->stream, &reader, e);
         cuv_stream_set_writer(e->stream, &writer, e);
         cuv_stream_read_start(e->stream);
+        if (compresses[i]) CHECK(cuv_resume_compress(e->stream, &e->sizes));
     }
     return w;
 }
@@ -342,6 +359,90 @@ static void an_answer_takes_the_ack_with_it(void) {
     stop(loop, &e);
 }
 
+// Compression.
+
+static int attempts;
+
+static size_t count_attempt(void *context, const void *bytes, size_t count, void *out, size_t room) {
+    attempts += 1;
+    return czstd_compress(context, bytes, count, out, room);
+}
+
+// Returns the compressed size of what the first end sends.
+static uint64_t transfer(uint64_t count) {
+    attempts = 0;
+    world *w = begin(1, count, 0);
+    for (int i = 0; i < 5; i++) turn(w->loop);
+    for (int i = 0; i < 2; i++) write_on(&w->ends[i]);
+    turn_until(w->loop, is_over, w, 20);
+    check_complete(w);
+    uint64_t sent = w->ends[0].sizes.sent;
+    if (compresses[1]) CHECK_EQUAL(w->ends[1].sizes.received, sent);
+    finish(w);
+    return sent;
+}
+
+static void only_large_writes_that_shrink_are_compressed_and_only_for_a_peer_that_announced_it(void) {
+    content = TEXT;
+    compresses[0] = true;
+    CHECK(transfer(1000000) == 1000000 && attempts == 0);
+    compresses[1] = true;
+    CHECK(transfer(1000000) < 400000);
+    CHECK(transfer(500) == 500 && attempts == 0);
+    content = RANDOM;
+    CHECK(transfer(8000000) == 8000000 && attempts < 40);
+    content = MIXED;
+    CHECK(transfer(8000000) < 6400000);
+}
+
+// Feeds frames of `plain` zeros that claim `claimed` bytes to an end that does not read yet, in pieces of 5 bytes.
+// Returns the bytes that it then reads, or its error.
+static int64_t receive_zeros(bool is_announced, int frames, uint32_t plain, uint32_t claimed) {
+    static const uint8_t zeros[2 * CW_RESUME_PLAIN_MAX];
+    uint8_t frame[100];
+    void *context = czstd_create();
+    size_t size = czstd_compress(context, zeros, plain, frame + CW_RESUME_COMPRESSED_HEAD, 90);
+    czstd_destroy(context);
+    size += cw_resume_put_compressed(&(cw_resume){0}, frame, claimed, (uint32_t)size);
+
+    content = ZEROS;
+    cuv_loop *loop = cuv_loop_new();
+    tap *t = tap_new(loop);
+    end e = {.take = SIZE_MAX};
+    e.stream = cuv_resume_new(&t->base, &events, &e, &owner, &e);
+    cuv_stream_set_reader(e.stream, &reader, &e);
+    if (is_announced) cuv_resume_greet(e.stream);
+    for (int i = 0; i < frames; i++) tap_feed(t, frame, size, 5);
+    if (e.stream) tap_feed(t, frame, size - 1, 0);   // a partial frame must not leak
+    if (e.stream) cuv_stream_read_start(e.stream);
+    for (int i = 0; i < 5; i++) turn(loop);
+
+    int64_t result = e.closed ? e.status : (int64_t)e.read;
+    if (e.stream) stop(loop, &e);
+    else end_loop(loop);
+    return result;
+}
+
+static void a_wrong_compressed_frame_resets_the_stream(void) {
+    enum { MAX = CW_RESUME_PLAIN_MAX, WINDOW_FRAMES = CW_RESUME_WINDOW / MAX };
+    CHECK_EQUAL(receive_zeros(true, WINDOW_FRAMES - 1, MAX, MAX), CW_RESUME_WINDOW - MAX);
+    CHECK_EQUAL(receive_zeros(true, WINDOW_FRAMES, MAX, MAX), CUV_E_PROTOCOL);
+    CHECK_EQUAL(receive_zeros(false, 1, 1000, 1000), CUV_E_PROTOCOL);
+    CHECK_EQUAL(receive_zeros(true, 1, 1000, 999), CUV_E_PROTOCOL);
+    CHECK_EQUAL(receive_zeros(true, 1, 1000, 1001), CUV_E_PROTOCOL);
+    CHECK_EQUAL(receive_zeros(true, 1, MAX + 1, MAX + 1), CUV_E_PROTOCOL);
+}
+
+static void compressed_bytes_arrive_despite_breaks_and_slow_readers(void) {
+    for (content = TEXT; content <= MIXED; content++) {
+        int losses = 0;
+        for (uint64_t seed = 1; seed <= 12; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
+        CHECK(losses > 20);
+        the_writer_continues_while_nobody_reads();
+        a_closed_stream_waits_for_a_slow_reader();
+    }
+}
+
 int main(void) {
     int losses = 0;
     for (uint64_t seed = 1; seed <= 40; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
@@ -357,5 +458,10 @@ int main(void) {
     a_peer_that_acknowledges_nothing_gets_a_limited_number_of_bytes();
     a_peer_that_only_sends_pings_gets_a_limited_number_of_answers();
     an_answer_takes_the_ack_with_it();
+
+    cuv_resume_set_codec((cuv_codec){czstd_create, czstd_destroy, count_attempt, czstd_decompress});
+    only_large_writes_that_shrink_are_compressed_and_only_for_a_peer_that_announced_it();
+    a_wrong_compressed_frame_resets_the_stream();
+    compressed_bytes_arrive_despite_breaks_and_slow_readers();
     return 0;
 }

@@ -45,7 +45,14 @@ class Stream:
     failure: str = ""
 
     def data(self, direction: str) -> bytes:
-        return random.Random(f"{self.number} {direction}").randbytes(self.sizes[direction])
+        """A third of the TCP streams each has random bytes, text, and text between long runs of zeros."""
+        size = self.sizes[direction]
+        data = random.Random(f"{self.number} {direction}").randbytes(size)
+        if self.kind != "TCP" or self.number % 3 == 0:
+            return data
+        text = data.hex().encode()[:size]
+        return text if self.number % 3 == 1 else b"".join(
+            text[start:start + 16].ljust(50_000, b"\0") for start in range(0, size, 50_000))[:size]
 
     def send(self, direction: str, write: Callable[[bytes], object]) -> None:
         data, steps = self.data(direction), 1 + int(self.seconds * 4)

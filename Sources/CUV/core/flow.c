@@ -189,7 +189,9 @@ static size_t count_envelope_bytes(cuv_flow *flow, const uint8_t *bytes, size_t 
     for (size_t at = 0; at < count;) {
         if (flow->remaining > 0) {
             size_t part = count - at < flow->remaining ? count - at : (size_t)flow->remaining;
-            if (!is_resume || flow->head >> 24 == CW_RESUME_DATA) payload += part;
+            // A compressed frame counts as it is: its plain size is a claim that a node cannot check.
+            uint32_t kind = flow->head >> 24;
+            if (!is_resume || kind == CW_RESUME_DATA || kind == CW_RESUME_COMPRESSED) payload += part;
             flow->remaining -= part;
             at += part;
             continue;

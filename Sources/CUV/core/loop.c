@@ -158,6 +158,8 @@ static void free_buffers(cuv_loop *loop) {
     cuv_pool_clear(&loop->pool);
     free(loop->scratch);
     free(loop->udp);
+    if (loop->codec) loop->free_codec(loop->codec);
+    loop->codec = NULL;
     loop->scratch = NULL;
     loop->udp = NULL;
 }

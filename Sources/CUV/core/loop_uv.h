@@ -76,6 +76,8 @@ struct cuv_loop {
     cuv_buf *scratch;           // the buffer that all TCP streams read into; `end` is the size of the last read
     struct cuv_udp_batch *udp;  // UDP packets that were received or wait to be sent; NULL until the first socket
     struct cuv_sealed_port *sealed[2];  // the sockets for sealed packets of sealed.c, or NULL
+    void *codec;                // the context of resume_compression.c; NULL until the first compressed frame
+    void (*free_codec)(void *codec);
 };
 
 /// Runs the functions of cuv_loop_before_write.

@@ -79,8 +79,30 @@ void cuv_resume_cancel_move(cuv_stream *stream);
 void cuv_resume_preface(cuv_stream *stream, const uint8_t *bytes, size_t count);
 
 /// Tells the peer that the connection is in use, before there is data to send. The end that dialled calls it at the
-/// start. Loop thread only.
+/// start. It also announces the codec, so the other end decides about compression. Loop thread only.
 void cuv_resume_greet(cuv_stream *stream);
+
+/// Zstandard, which the program provides. `create` returns a context for one loop, or NULL. The last two functions
+/// return the number of bytes in `out`, or 0 if the input is invalid or the result exceeds `room`.
+typedef struct cuv_codec {
+    void *(*create)(void);
+    void (*destroy)(void *context);
+    size_t (*compress)(void *context, const void *bytes, size_t count, void *out, size_t room);
+    size_t (*decompress)(void *context, const void *bytes, size_t count, void *out, size_t room);
+} cuv_codec;
+
+/// Call it before any loop starts.
+void cuv_resume_set_codec(cuv_codec functions);
+
+/// The bytes of a stream after compression, including those that were resent.
+typedef struct cuv_compressed_sizes {
+    uint64_t sent;
+    uint64_t received;
+} cuv_compressed_sizes;
+
+/// Announces the codec on an accepted stream. Once both ends have done that, they compress. `sizes` must stay valid
+/// until on_closed. Returns false without a codec, or if the stream is not resumable. Loop thread only.
+bool cuv_resume_compress(cuv_stream *stream, cuv_compressed_sizes *sizes);
 
 /// Returns how many written bytes the peer has not acknowledged, also after a failure; -1 if the stream is not
 /// resumable. Loop thread only.

@@ -12,6 +12,7 @@
 #include "cw_resume.h"
 #include "net/path_monitor.h"
 #include "resume_closing.h"
+#include "resume_compression.h"
 #include "resume_frames.h"
 #include "yamux/yamux_window.h"
 
@@ -43,6 +44,9 @@ typedef struct resumable {
     uint64_t burst_ms;         // when it was last filled
     const cuv_resume_events *events;
     void *events_ctx;
+    resume_compression compression;
+    cuv_compressed_sizes *sizes;   // may be NULL
+    bool is_codec_due;         // the codec was not announced on this carrier yet
     bool was_heard;            // the peer has sent something besides early bytes
     bool was_refused;          // it ended before its tunnel stream was accepted, so nothing has read its bytes
     bool is_large;             // on_large has run, and the stream has not left its carrier yet
@@ -105,12 +109,7 @@ static size_t sendable_bytes(const resumable *r) {
     uint64_t count = cw_resume_sendable(&r->end), unacked = r->end.sent - r->end.acked;
     uint64_t max_unacked = cuv_smaller(r->room, unacked_limit(r));
     uint64_t room = max_unacked > unacked ? max_unacked - unacked : 0;
-    if (count > room) count = room;
-    // The bytes stay in `kept` anyway, so the tunnel gets only what it can send now. One more byte is written, because
-    // the tunnel calls on_drain only after it has queued something.
-    size_t fits = cuv_yamux_room(r->base.carrier);
-    if (count > fits) count = cuv_stream_queued(r->base.carrier) > 0 ? 0 : fits + 1;
-    return count < CUV_QUEUE_HIGH ? (size_t)count : CUV_QUEUE_HIGH;
+    return (size_t)cuv_smaller(cuv_smaller(count, room), CUV_QUEUE_HIGH);
 }
 
 // The peer's window says how much may be unacknowledged, but this end must keep those bytes in memory. So `room`
@@ -123,10 +122,20 @@ static void grow_send_room(resumable *r) {
 
 // Sends one batch: an ACK if one is due, data, and the end. Returns false if there was no data.
 static bool send_batch(resumable *r, bool more) {
+    cuv_stream *carrier = r->base.carrier;
     size_t count = sendable_bytes(r);
+    // The bytes stay in `kept` anyway, so the tunnel gets only what it can send now. One more byte is written, because
+    // the tunnel calls on_drain only after it has queued something.
+    size_t fits = cuv_yamux_room(carrier);
+    if (count > fits && cuv_stream_queued(carrier) > 0) count = 0;
     if (count == 0 && !cw_resume_is_end_due(&r->end)) return false;
     path_monitor_record_sent(r->watch);
-    resume_send_buffered_data(r->base.carrier, &r->end, &r->kept, count, more);
+
+    // A compressed frame may exceed that room. Otherwise backpressure would make frames too small to shrink.
+    size_t plain = resume_compressible_bytes(&r->compression, &r->end, count);
+    size_t size = plain ? resume_send_compressed(&r->compression, carrier, &r->end, &r->kept, plain, more) : 0;
+    if (size == 0) size = resume_send_buffered_data(carrier, &r->end, &r->kept, count > fits ? fits + 1 : count, more);
+    if (r->sizes) r->sizes->sent += size;
     return count > 0;
 }
 
@@ -140,7 +149,12 @@ static void send_leave_frame(resumable *r) {
 }
 
 static void send_ack(resumable *r) {
-    if (!r->is_held) resume_send_ack(r->base.carrier, &r->end);
+    if (r->is_held || !r->base.carrier) return;
+    uint8_t out[CW_RESUME_ACK_SIZE + CW_RESUME_NUMBER_SIZE];
+    size_t count = cw_resume_put_ack(&r->end, out);
+    if (r->is_codec_due) count += cw_resume_put_number(out + count, CW_RESUME_CODECS, CW_RESUME_ZSTD);
+    r->is_codec_due = false;
+    cuv_stream_write(r->base.carrier, out, count, false);
 }
 
 static void release_hold(resumable *r) {
@@ -157,12 +171,19 @@ static void ask_for_ack(resumable *r) {
     resume_send_control_frame(r->base.carrier, CW_RESUME_PING, cuv_now_ns());
 }
 
+// A partial compressed frame counts with its buffer, and with the plain bytes that it will bring.
+static void charge_budget(resumable *r) {
+    size_t unacked = r->end.is_ready ? (size_t)(r->end.sent - r->end.acked) : 0;
+    const cuv_buf *partial = r->compression.partial;
+    cuv_memory_set_extra_bytes(&r->base, unacked + (partial ? partial->capacity + r->end.plain : 0));
+}
+
 static void send_pending(resumable *r, bool more) {
     if (r->leaves && !r->has_told) send_leave_frame(r);
     if (r->is_held) return;
     while (r->base.carrier && cuv_stream_queued(r->base.carrier) < CUV_QUEUE_LOW && send_batch(r, more)) {}
     ask_for_ack(r);
-    cuv_memory_set_extra_bytes(&r->base, r->end.is_ready ? (size_t)(r->end.sent - r->end.acked) : 0);
+    charge_budget(r);
 }
 
 // The timer. Until the user closes the stream, it sends a late ACK; then it limits the wait for the peer.
@@ -207,6 +228,7 @@ static void end_exchange(resumable *r, int reason) {
     else if (carrier) resume_abort_carrier(carrier);
     drop_timer(r);
     cuv_queue_clear(r->base.loop, &r->kept);
+    resume_drop_partial_frame(&r->compression, r->base.loop);
 }
 
 static void fail(resumable *r, int error, int reason);
@@ -254,11 +276,26 @@ static void count_received(resumable *r, uint32_t count) {
     yamux_window_receive(&r->window, count);
 }
 
-static void handle_data(resumable *r, const cw_resume_event *event) {
-    path_monitor_record_received(r->watch, event->count);
+static void deliver(resumable *r, const cw_resume_event *event) {
     detect_large_transfer(r, event->count);
     count_received(r, (uint32_t)event->count);
     if (cuv_stream_deliver(&r->base, event->bytes, event->count)) fail(r, CUV_E_NO_MEMORY, CW_RESUME_ABORTED);
+}
+
+static void handle_data(resumable *r, const cw_resume_event *event) {
+    path_monitor_record_received(r->watch, event->count);
+    if (r->sizes) r->sizes->received += event->count;
+    if (event->kind != CW_RESUME_COMPRESSED) return deliver(r, event);
+
+    cuv_buf *plain;
+    int error = resume_decompress(&r->compression, r->base.loop, &r->end, event, &plain);
+    if (error) return fail(r, error, CW_RESUME_ABORTED);
+    charge_budget(r);
+    if (!plain) return;
+
+    cw_resume_event data = cw_resume_take_plain(&r->end, plain->bytes, r->end.plain);
+    deliver(r, &data);
+    cuv_buf_give(r->base.loop, plain);
 }
 
 // If the peer's END has arrived but the reader has not got it yet, the received data is complete. Then only writing
@@ -311,6 +348,7 @@ static void handle_pong(resumable *r, uint64_t sent_ns) {
 static void handle_frame(resumable *r, const cw_resume_event *event) {
     switch (event->kind) {
     case CW_RESUME_EARLY:
+    case CW_RESUME_COMPRESSED:
     case CW_RESUME_DATA: handle_data(r, event); break;
     case CW_RESUME_ACK: handle_ack(r, event->count); break;
     case CW_RESUME_END: cuv_stream_deliver_end(&r->base); break;
@@ -357,6 +395,7 @@ static void handle_carrier_loss(resumable *r, int error, bool was_accepted) {
     path_monitor_set_carrier(r->watch, NULL);
     drop_timer(r);
     cw_resume_restart(&r->end);
+    resume_drop_partial_frame(&r->compression, r->base.loop);
     r->base.queued = unsent_bytes(r);
     cuv_memory_set_extra_bytes(&r->base, 0);
     error = error ? error : CUV_E_CLOSED;
@@ -426,8 +465,10 @@ static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     r->moves = false;
     r->is_large = false;
     r->is_held = is_shared;
+    r->is_codec_due = r->end.decompresses;   // the old carrier may have lost the announcement
     r->on_large = NULL;
     cw_resume_restart(&r->end);
+    resume_drop_partial_frame(&r->compression, r->base.loop);
     yamux_growth_move(&r->growth);
     attach_carrier(r, carrier);
     path_monitor_set_carrier(r->watch, carrier);
@@ -495,7 +536,12 @@ void cuv_resume_preface(cuv_stream *stream, const uint8_t *bytes, size_t count) 
     if (cuv_stream_deliver(stream, bytes, count)) fail(resumable_of(stream), CUV_E_NO_MEMORY, CW_RESUME_ABORTED);
 }
 
-void cuv_resume_greet(cuv_stream *stream) { send_ack(resumable_of(stream)); }
+void cuv_resume_greet(cuv_stream *stream) {
+    resumable *r = resumable_of(stream);
+    r->end.decompresses = resume_has_codec();
+    r->is_codec_due = r->end.decompresses;
+    send_ack(r);
+}
 
 bool cuv_resume_has_carrier(const cuv_stream *stream) { return stream->carrier != NULL; }
 bool cuv_resume_was_heard(const cuv_stream *stream) { return resumable_of(stream)->was_heard; }
@@ -612,6 +658,15 @@ int64_t cuv_resume_unacknowledged(const cuv_stream *stream) {
     const cw_resume *end = &resumable_of(stream)->end;
     uint64_t data = end->written - end->has_ended;   // END counts as a byte
     return data > end->acked ? (int64_t)(data - end->acked) : 0;
+}
+
+bool cuv_resume_compress(cuv_stream *stream, cuv_compressed_sizes *sizes) {
+    if (stream->ops != &resume_ops || !resume_has_codec()) return false;
+    resumable *r = resumable_of(stream);
+    r->sizes = sizes;
+    sizes->received = r->end.received > r->end.early ? r->end.received : r->end.early;
+    cuv_resume_greet(stream);
+    return true;
 }
 
 void cuv_resume_accepted(cuv_stream *stream) {

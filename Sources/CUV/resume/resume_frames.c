@@ -2,7 +2,7 @@
 // Implements resume_frames.h. Loop thread only.
 #include "resume_frames.h"
 
-void resume_send_buffered_data(cuv_stream *carrier, cw_resume *end, const cuv_queue *kept, size_t count, bool more) {
+size_t resume_send_buffered_data(cuv_stream *carrier, cw_resume *end, const cuv_queue *kept, size_t count, bool more) {
     uint8_t ack[CW_RESUME_ACK_SIZE], head[CW_RESUME_HEAD], last[CW_RESUME_HEAD];
     cuv_span spans[RESUME_SPANS + 3];
     int used = 0;
@@ -17,6 +17,7 @@ void resume_send_buffered_data(cuv_stream *carrier, cw_resume *end, const cuv_qu
 
     if (cw_resume_is_end_due(end)) spans[used++] = (cuv_span){last, cw_resume_put_end(end, last)};
     cuv_stream_write_spans(carrier, spans, used, more);
+    return count;
 }
 
 void resume_send_ack(cuv_stream *carrier, cw_resume *end) {

@@ -25,7 +25,11 @@ enum {
     CW_RESUME_DISCARD = 8,  ///< value: a stream of the yamux session in these bytes, to be reset before they are read
     CW_RESUME_EARLY = 9,    ///< value: a copy of the stream's first bytes; DATA repeats them, and they are read once
     CW_RESUME_BACKLOG = 10, ///< value: the number of bytes that wait for the peer's first ACK on this carrier
+    CW_RESUME_CODECS = 11,  ///< value: a bit for each codec that the sender decompresses from now on
+    CW_RESUME_COMPRESSED = 12, ///< value: a count (2 bytes), and so many bytes of the stream as one Zstandard frame
 };
+
+enum { CW_RESUME_ZSTD = 1 };   ///< the only bit of CW_RESUME_CODECS
 
 /// Reasons of a reset.
 enum {
@@ -39,6 +43,8 @@ enum {
     CW_RESUME_HEAD = 4,                  ///< bytes of a frame before its value
     CW_RESUME_ACK_SIZE = CW_RESUME_HEAD + 16,
     CW_RESUME_NUMBER_SIZE = CW_RESUME_HEAD + 8,
+    CW_RESUME_COMPRESSED_HEAD = CW_RESUME_HEAD + 2,
+    CW_RESUME_PLAIN_MAX = 32 * 1024,     ///< maximum bytes of the stream in one COMPRESSED frame
     CW_RESUME_WINDOW = 256 * 1024,       ///< bytes that each end can send before the first ACK
     CW_RESUME_EARLY_MAX = 16 * 1024,     ///< maximum bytes of all EARLY frames
     CW_RESUME_LONGEST = (1 << 24) - 1,   ///< maximum length of a value
@@ -58,6 +64,7 @@ typedef struct cw_resume {
     uint32_t early;        ///< the bytes that EARLY frames have brought; they do not count as received
     // The frame that is being received.
     uint32_t left;         ///< bytes of its value that are still to come
+    uint16_t plain;        ///< COMPRESSED: the bytes of the stream in it
     uint8_t kind;          ///< 0: its head is not complete
     uint8_t head_count;
     uint8_t head[CW_RESUME_ACK_SIZE];
@@ -65,6 +72,8 @@ typedef struct cw_resume {
     bool has_ended;        ///< the user has finished this end's direction
     bool peer_has_ended;   ///< the peer's END was received
     bool peer_leaves;      ///< the peer will not continue on another carrier
+    bool decompresses;     ///< this end announces CW_RESUME_ZSTD; otherwise a COMPRESSED frame is an error
+    bool peer_decompresses;
 } cw_resume;
 
 /// A received frame, or a part of it.
@@ -84,6 +93,9 @@ void cw_resume_restart(cw_resume *end);
 /// Reads the next frame, or the next bytes of a DATA frame. Returns how many bytes were consumed (0: needs more), or
 /// CW_E_RESUME. The connection cannot continue after an error.
 int cw_resume_read(cw_resume *end, const uint8_t *bytes, size_t count, cw_resume_event *event);
+/// A COMPRESSED frame arrives in parts, as events with `bytes` and `count`; `left` is 0 after the last one. The caller
+/// then passes the `plain` decompressed bytes to this function, which advances the position and returns a DATA event.
+cw_resume_event cw_resume_take_plain(cw_resume *end, const uint8_t *bytes, size_t count);
 
 /// Returns how many of the written bytes can be sent now. The first one has the offset `sent - acked` in the bytes that
 /// the caller keeps.
@@ -93,12 +105,13 @@ bool cw_resume_is_end_due(const cw_resume *end);
 /// Returns whether everything has been exchanged: both directions have ended and the peer has received all of ours.
 bool cw_resume_is_over(const cw_resume *end);
 
-/// Write a frame, or for DATA its head, to `out`. They return its length, and assume that it is sent.
+/// Write a frame, or for DATA and COMPRESSED its head, to `out`. They return its length, and assume that it is sent.
 size_t cw_resume_put_data(cw_resume *end, uint8_t out[CW_RESUME_HEAD], uint32_t count);
+size_t cw_resume_put_compressed(cw_resume *end, uint8_t out[CW_RESUME_COMPRESSED_HEAD], uint32_t plain, uint32_t size);
 size_t cw_resume_put_end(cw_resume *end, uint8_t out[CW_RESUME_HEAD]);
 size_t cw_resume_put_ack(cw_resume *end, uint8_t out[CW_RESUME_ACK_SIZE]);
 size_t cw_resume_put_leave(uint8_t out[CW_RESUME_HEAD]);
-/// For PING, PONG, RESET and DISCARD.
+/// For PING, PONG, RESET, DISCARD, BACKLOG and CODECS.
 size_t cw_resume_put_number(uint8_t out[CW_RESUME_NUMBER_SIZE], int kind, uint64_t number);
 
 #endif

@@ -85,9 +85,16 @@ final class ListenerAuditLog {
     }
 
     /// Logs the end of a relayed session. The relay's first connection must be the client's.
-    func endSession(_ session: AuditSession, relay: RelayEnd, extraFields more: (inout LogLine) -> Void = { _ in }) {
-        endSession(
-            session, received: relay.sent, sent: relay.received, error: relay.error?.description, extraFields: more)
+    func endSession(
+        _ session: AuditSession, relay: RelayEnd, compressed: CompressedSizes? = nil,
+        extraFields more: (inout LogLine) -> Void = { _ in }
+    ) {
+        endSession(session, received: relay.sent, sent: relay.received, error: relay.error?.description) {
+            more(&$0)
+            guard let compressed else { return }
+            $0.add("compressed_received", compressed.received)
+            $0.add("compressed_sent", compressed.sent)
+        }
     }
 
     func recordRefusal(_ header: StreamAuditHeader, reason: StaticString, cause: StaticString? = nil) {

@@ -181,11 +181,14 @@ private final class NetworkSession: ConnectionHandler {
 
         // Accepting the connection flushes the bytes that a resumable connection has buffered so far.
         client.accept()
+        let compressed = service.configuration.compress ? client.enableCompression() : nil
         connection.boundReceiving()
         connection.watchPeer()
         relay = Relay.join(client, connection) { [self] end in
             relay = nil
-            service.sessions.endSession(audited, relay: end) { if let peer { $0.add("addr", peer.description) } }
+            service.sessions.endSession(audited, relay: end, compressed: compressed) {
+                if let peer { $0.add("addr", peer.description) }
+            }
             service.remove(self)
         }
     }

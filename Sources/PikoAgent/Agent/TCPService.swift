@@ -14,6 +14,7 @@ final class TCPService: AgentService {
     private let endpoint: String
     private var policies: [any Policy]
     private var timeout: TimeAmount
+    fileprivate private(set) var compresses: Bool
     private let log: Log
     private let accessLog: Log
     /// nil if connections are not logged.
@@ -33,6 +34,7 @@ final class TCPService: AgentService {
         endpoint = configuration.endpointID
         policies = configuration.policies
         timeout = configuration.dialTimeout
+        compresses = configuration.compress
         accessLevel = configuration.accessLevel
         log = owner.log.named("agent.tcp")
         accessLog = owner.log.named("agent.tcp.access")
@@ -41,6 +43,7 @@ final class TCPService: AgentService {
     func configure(_ configuration: ListenerConfiguration) {
         policies = configuration.policies
         timeout = configuration.dialTimeout
+        compresses = configuration.compress
         accessLevel = configuration.accessLevel
     }
 
@@ -76,13 +79,13 @@ final class TCPService: AgentService {
         log.serviceNotReached(endpoint, at: url.hostPort.description, error, facts: facts)
     }
 
-    fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd) {
+    fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd, compressed: CompressedSizes?) {
         owner.openConnections.remove(served)
         streams[ObjectIdentifier(served)] = nil
         if !served.hasStalled {
             outages?.sessionDidEnd(end) { streams.values.reduce(0) { $0 + $1.bytesFromService } }
         }
-        sessions.endSession(served.session, relay: end)
+        sessions.endSession(served.session, relay: end, compressed: compressed)
         // In a terminal, the audit line has the same text.
         accessLog.connection(accessLog.isForPeople ? nil : accessLevel, to: endpoint, on: owner.loop, end)
     }
@@ -139,12 +142,13 @@ private final class ServedStream: ConnectionHandler {
             return service.didFail(self, .closed)
         }
         stream.accept()
+        let compressed = service.compresses ? stream.enableCompression() : nil
         connection.boundReceiving()
         connection.watchPeer()
         relay = Relay.join(stream, connection) { [self] end in
             relay = nil
             stallTimer = nil
-            service.didEnd(self, end)
+            service.didEnd(self, end, compressed: compressed)
         }
         relay?.onUnansweredEnd = { [unowned self] in watchForStall(bytes: $0, age: $1) }
     }

@@ -155,5 +155,5 @@ private enum TLSCommandDescription: ProtocolSubcommandDescription {
             .init("the same through a remote server", "agent tls vault 8443 --connect.url http://YOUR-SERVER:8001"),
         ]
     }
-    static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.tcpFlags }
+    static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.tlsFlags }
 }

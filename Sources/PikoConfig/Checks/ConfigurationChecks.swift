@@ -227,6 +227,9 @@ extension ListenerConfiguration {
         if endpointID.isEmpty { throw ConfigurationError("\(name).endpoint_id: expected an endpoint id") }
         try checkPart("\(name).endpoint_id", "\(name).strip_path")
         try checkHTTP { "\(name).\($0)" }
+        if compress, `protocol` != .tcp, `protocol` != .network {
+            throw .expected("false: only tcp and network listeners compress", at: "\(name).compress", got: "true")
+        }
         try checkService("\(name).addr")
         try accessLog.check("\(name).access_log")
         try tls.check("\(name).tls")

@@ -138,7 +138,7 @@ extension ListenerConfiguration {
             If false, the listener closes its client connections and refuses new ones. 'piko agent enable' and 'piko \
             agent disable' override this key.
             """)
-        return address + [enabled.live()] + httpFlags + [proxyProtocolKey]
+        return address + [enabled.live()] + httpFlags + [proxyProtocolKey, compressKey]
     }
 
     /// The flags of `piko agent http`.
@@ -232,8 +232,18 @@ extension ListenerConfiguration {
             "Send the client's address to a TCP or UDP service in a PROXY protocol header, v1 or v2 (UDP: v2).")
     }
 
+    private static var compressKey: ConfigurationKey<Self> {
+        ConfigurationKey(
+            "compress", \.compress, .boolean,
+            "Compress TCP sessions between the forward and the agent with zstd. Sessions with TLS do not shrink."
+        ).live()
+    }
+
     /// The flags of `piko agent tcp`.
-    public static var tcpFlags: [ConfigurationKey<Self>] {
+    public static var tcpFlags: [ConfigurationKey<Self>] { tlsFlags + [compressKey] }
+
+    /// The flags of `piko agent tls`.
+    public static var tlsFlags: [ConfigurationKey<Self>] {
         [
             ConfigurationKey("level", \.level, .level, "Level at which connections are logged."),
             ConfigurationKey("disable", \.disable, .boolean, "Disable the access log."),
@@ -249,12 +259,12 @@ extension ListenerConfiguration {
 
     /// The flags of `piko agent network`.
     public static var networkFlags: [ConfigurationKey<Self>] {
-        tcpFlags.filter { ["timeout", "exclusive", "allow"].contains($0.path) }
+        tcpFlags.filter { ["timeout", "exclusive", "allow", "compress"].contains($0.path) }
     }
 
     /// The flags of `piko agent udp`.
     public static var udpFlags: [ConfigurationKey<Self>] {
-        tcpFlags.filter { !["timeout", "health", "sticky"].contains($0.path) }
+        tcpFlags.filter { !["timeout", "health", "sticky", "compress"].contains($0.path) }
     }
 
     private static var httpClientKeys: [ConfigurationKey<HTTPClientConfiguration>] {
@@ -276,7 +286,7 @@ extension ListenerConfiguration {
             ).unset(by: "0"),
             ConfigurationKey(
                 "disable_compression", \.disableCompression, .boolean,
-                "No effect. Piko never compresses or decompresses anything."
+                "No effect. Piko never compresses or decompresses HTTP bodies."
             )
             .with(.noEffect),
         ]

@@ -71,6 +71,8 @@ public struct ListenerConfiguration: Equatable, Sendable {
     public var health = ""
     /// http: the next requests of a browser go to the service that has answered first.
     public var sticky = false
+    /// Whether new TCP sessions are compressed between the forward and the agent.
+    public var compress = false
     /// http: changes to the headers of requests and responses.
     public var setRequestHeaders: [String] = []
     public var removeRequestHeaders: [String] = []
@@ -147,7 +149,7 @@ public struct HTTPClientConfiguration: Equatable, Sendable {
     public var idleConnTimeout: Duration = .seconds(90)
     /// Maximum number of idle connections in the pool. -1: no limit.
     public var maxIdleConns = 100
-    /// Accepted but has no effect: Piko never compresses or decompresses.
+    /// Accepted but has no effect: Piko never compresses or decompresses HTTP bodies.
     public var disableCompression = false
 
     public init() {}
