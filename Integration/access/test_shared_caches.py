@@ -199,14 +199,14 @@ def test_a_response_varies_by_the_header_that_chose_its_endpoint(cluster, node):
     for lines, expected in [([], "x-piko-endpoint"), (["Cookie", "X-Piko-Endpoint, Origin"], "Cookie, Origin, x-piko-endpoint"),
                             (["Cookie", "*"], "*")]:
         cluster.service.fresh(reply(headers=[("Vary", line) for line in lines]))
-        response = cluster.get(node, "", "/", named)
+        response = cluster.get(node, "127.0.0.1", "/", named)
         assert (response.get("vary"), response.get("cache-control")) == (expected.encode(), None)
 
     cluster.service.fresh(reply())
     for host in ("OPEN", "www.shop.test"):
         response = cluster.get(node, host, "/", named)
         assert (response.status, response.get("vary"), response.get("cache-control")) == (200, None, None), host
-    for host in ("other", "offline"):
+    for host in ("other", "offline", ""):  # the last one has the login pages
         response = cluster.get(node, host, "/", named)
         assert (response.get("vary"), response.get("cache-control")) == (b"x-piko-endpoint", b"private"), host
 
@@ -244,7 +244,7 @@ def test_a_service_cannot_redirect_an_ingress_to_the_routes_of_piko(piko):
 
         for target in ("/_piko/v1/tcp/db", "_piko", "//_piko/x", "/./%5Fpiko", "/%255fPIKO/x", "/a%2Fb/../_piko", "/\\_piko;a/x",
                        "/piko/v1/token", "/piko/a/%2e%2e/v1/upstream/db", "https://host/_piko/x", "//host/_piko/x",
-                       "/a%3F/../_piko"):
+                       "/a%3F/../_piko", "/prefix/_piko/v1/tcp/db"):
             assert passed(target) == [None] * 2, target
         for target in ("/files/100%25.pdf", "@download", "/piko/logo.png", "/files/_piko/a", "/_pikos", "/a?b=/../_piko"):
             assert passed(target) == [target.encode()] * 2

@@ -33,6 +33,9 @@ enum InternalRedirect {
         // Proxies disagree about what `..` removes, so any segment may become the first.
         if hasParentSegment { return names.contains("_piko") || names.contains("piko") && names.contains("v1") }
 
+        // An ingress may serve piko below a path prefix.
+        if zip(names, names.dropFirst()).contains(where: { $0 == "_piko" && $1 == "v1" }) { return true }
+
         // The path of a URL follows its scheme and host.
         let pathStart = names.first?.last == ":" ? 2 : path.starts(with: "//".utf8) ? 1 : 0
         return [names[...], names.dropFirst(pathStart)].contains {

@@ -27,6 +27,7 @@ public struct SiteTable: Sendable {
     private var domains: ServedHosts?
     /// The domains at which users log in, and below which endpoints have their host names.
     private var homes: [LoginHostClassifier] = []
+    private var hasLogin = false
     /// `domain` in lower case.
     private var domain = ""
     /// Incremented whenever a name may resolve differently.
@@ -82,6 +83,7 @@ public struct SiteTable: Sendable {
         parts.setRestrictedRoutes(from: configuration.access)
         access = AccessRules(forClientsOf: configuration)
 
+        hasLogin = configuration.login.isEnabled
         domain = configuration.domain.lowercased()
         let home = configuration.domain.isEmpty ? nil : LoginHostClassifier(domain: configuration.domain)
         homes = [home, configuration.proxy.publicURL.map(LoginHostClassifier.init)].compactMap(\.self)
@@ -119,6 +121,8 @@ public struct SiteTable: Sendable {
                 place != .home && !isBareDomain && hosts?.firstLabelMayNameEndpoint(in: value.whole) != false
             let owner = configured.map { Array($0.utf8) } ?? (labelSelects ? value.endpoint?.map(TokenList.lower) : nil)
             if let owner { caching = named.elementsEqual(owner) ? [] : [.perEndpoint, .forbidden] }
+            // A tenant's page must not be cached under the origin of the login pages either.
+            if owner == nil, place == .home, hasLogin { caching.insert(.forbidden) }
         }
 
         if let hosts, let value = names.host, names.endpoint == nil || !names.isForwarded {
