@@ -83,7 +83,9 @@ def pytest_runtest_setup(item):
         needs.require(*mark.args)
 
 
-def pytest_terminal_summary(terminalreporter):
+def pytest_terminal_summary(terminalreporter, config):
+    if hasattr(config, "workerinput"):
+        return  # the controller has the reports of all workers
     reasons = [report.longrepr[2].removeprefix("Skipped: ") for report in terminalreporter.stats.get("skipped", [])]
     skips.report([f"process tests: {reason}" for reason in reasons])
 

@@ -6,6 +6,7 @@ import pathlib
 import shutil
 import signal
 
+from .needs import require
 from .piko import ROOT, listening
 from .ports import free_port
 from .process import Process
@@ -39,6 +40,7 @@ http {{
 def haproxy3():
     """The command for Debian 13's HAProxy, which `scripts/install-deps apps` unpacks with its libraries."""
     root = ROOT / ".venv/haproxy"
+    require(str(root / "usr/sbin/haproxy"))
     [loader] = root.glob("usr/lib/*-linux-gnu/ld-linux-*")
     return [loader, "--library-path", loader.parent, root / "usr/sbin/haproxy"]
 
