@@ -182,6 +182,11 @@ def shared_connection(node, *fields):
     return contextlib.closing(Session(socket, 1))
 
 
+def names_its_agent(node):
+    with shared_connection(node) as connection:
+        return connection.ws.head.get("x-piko-listener")
+
+
 def ask(connection, path=PATH, fields=UPGRADE, behind=b""):
     wire = Connection(connection.open())
     wire.dresses = True
@@ -327,6 +332,7 @@ def test_a_node_does_not_give_early_bytes_to_a_second_agent(piko, database, node
     with Link(last.upstream) as link:
         agent = piko.agent("tcp", f"http://{link.addr}", "db", database.addr, "--connect.tunnels", "1", *QUICK_STOP)
         eventually(lambda: any(node["endpoints"] for node in first.nodes))
+        eventually(lambda: names_its_agent(first))  # a gossip entry of its own, which can follow that of the endpoint
         with shared_connection(first) as connection:
             assert http1.read_response(ask(connection)).status == 101  # an idle tunnel would get a ping first
             link.forget(downstream=False)
