@@ -39,7 +39,7 @@ pytestmark = [
 ]
 EXAMPLES = ROOT / "Examples/Backend"
 PAGE = "use-cases/connect-your-backend"
-POD, COMPOSE = map(yaml.safe_load, blocks(PAGE, "Run the forward as a sidecar"))
+POD, COMPOSE = map(yaml.safe_load, blocks(PAGE, "2. Run the forward as a sidecar"))
 AGENT = yaml.safe_load(blocks("use-cases/customer-networks", "3. Install the agent at the customer")[0])
 PASSWORD = "the-password-of-the-forward"
 

@@ -12,7 +12,7 @@ TOOLS = "localhost/piko-backend:test"
 
 
 def test_the_backend_keeps_its_ports_when_either_container_restarts(containers, image, tmp_path):
-    text = blocks("use-cases/connect-your-backend", "Run the forward as a sidecar")[1]
+    text = blocks("use-cases/connect-your-backend", "2. Run the forward as a sidecar")[1]
     lines = [f"    image: {image if '/piko:' in line else TOOLS}" if "image:" in line else line for line in text.split("\n")]
     (tmp_path / "compose.yaml").write_text("\n".join(lines))
     (tmp_path / "backend.env").write_text("PROXY_URL=http://127.0.0.1:1\nPROXY_TOKEN=token\nFORWARD_PASSWORD=sesame\n")
