@@ -86,7 +86,6 @@ def test_a_blocked_agent_goes_last_although_its_clients_give_up_first(piko):
             post(node.proxy, timeout=5)
 
 
-@pytest.mark.slow
 def test_the_only_agent_keeps_getting_requests_and_dials_once_for_each(piko):
     nodes = piko.servers(2, QUICK_STOP)
     with Service(closing_echo) as service, FakeBalancer(*(node.upstream for node in nodes)) as balancer:
@@ -105,7 +104,6 @@ def test_the_only_agent_keeps_getting_requests_and_dials_once_for_each(piko):
     assert failed_dials(agent) == 2
 
 
-@pytest.mark.slow
 @KINDS
 def test_a_request_waits_for_a_restart_behind_five_agents(piko, kind):
     node, port = piko.server(*QUICK_STOP, "--proxy.queue-timeout", "5m"), free_port()
