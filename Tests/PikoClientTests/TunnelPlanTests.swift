@@ -7,7 +7,7 @@ import Testing
 
 @testable import PikoClient
 
-@Suite struct TunnelPlanTests {
+@Suite(.blocking) struct TunnelPlanTests {
     /// A plan with a clock. `random` is 1, so every wait has its maximum length.
     private struct Script {
         var plan: TunnelPlan
@@ -429,7 +429,7 @@ import Testing
     }
 }
 
-struct NodeReachTests {
+@Suite(.blocking) struct NodeReachTests {
     @Test func reportsOneNodeOnlyUntilASecondIsReached() {
         var plan = TunnelPlan(wanted: 2)
         let node = AnsweringNode(id: "a", nodes: 3)

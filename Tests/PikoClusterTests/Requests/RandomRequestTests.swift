@@ -4,6 +4,7 @@
 // PIKO_SCENARIOS=100000 runs more of them, and PIKO_SEED=7 repeats one seed.
 
 import Foundation
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -85,7 +86,7 @@ extension RequestSimulation {
     }
 }
 
-@Suite struct RandomRequestTests {
+@Suite(.blocking) struct RandomRequestTests {
     @Test func theThreeAssertionsHold() {
         let environment = ProcessInfo.processInfo.environment
         let first = environment["PIKO_SEED"].flatMap { UInt64($0) }

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT
 // Named scenarios for `RequestSimulation`. Each also checks its three assertions. Faults begin at 8 s.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
 
-@Suite struct RequestScenarioTests {
+@Suite(.blocking) struct RequestScenarioTests {
     private func expectAllServed(_ simulation: RequestSimulation, within limit: UInt64) {
         #expect(simulation.run() == [])
         for request in simulation.requests {
