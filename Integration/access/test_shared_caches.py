@@ -211,6 +211,15 @@ def test_a_response_varies_by_the_header_that_chose_its_endpoint(cluster, node):
         assert (response.get("vary"), response.get("cache-control")) == (b"x-piko-endpoint", b"private"), host
 
 
+def test_the_bare_domain_varies_also_for_requests_without_the_header(piko, service):
+    node = piko.server("--proxy.domains", "piko.example.com")
+    piko.agent("http", node, "piko", service.addr)
+    with Client(node.proxy) as client:
+        client.send(http1.head_bytes("GET / HTTP/1.1", [("Host", "piko.example.com")]))
+        response = client.response()
+    assert (response.body, response.get("vary")) == (b"hello", b"x-piko-endpoint")
+
+
 def test_client_certificates_make_responses_private(piko, authority, service):
     identity = authority.identity()
     node = piko.server(*identity.flags("proxy.tls"), "--proxy.tls.client-cas", authority.roots)

@@ -104,7 +104,8 @@ public struct SiteTable: Sendable {
         let isBareDomain = configured == nil && domains?.isBareName(host) == true
 
         var label: String?
-        var caching = names.endpoint == nil || names.isForwarded ? SharedCaching() : .perEndpoint
+        // Endpoints share the bare domain, so there, a response to a request without the header varies by it too.
+        var caching: SharedCaching = (names.endpoint != nil || isBareDomain) && !names.isForwarded ? .perEndpoint : []
         func site(_ endpoint: String?, isConfigured: Bool = false, isSettled: Bool = true) -> Site {
             Site(
                 endpoint: endpoint, host: host, place: place, hasField: names.endpoint != nil, isForeign: isForeign,
