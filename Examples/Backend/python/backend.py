@@ -59,7 +59,9 @@ def pool(customer: str) -> ConnectionPool:
         "sslmode": "verify-full", "sslrootcert": str(files / "ca.pem"),
         "dbname": "orders", "user": "vendor", "password": (files / "password").read_text().strip(),
     }
-    return ConnectionPool(kwargs=settings, min_size=1, max_size=4, timeout=15, open=True)
+    # The check replaces connections that a restart of the agent has closed.
+    return ConnectionPool(
+        kwargs=settings, check=ConnectionPool.check_connection, min_size=1, max_size=4, timeout=15, open=True)
 
 
 def run(line: str) -> str:
