@@ -365,7 +365,7 @@ def test_a_busy_tunnel_is_not_pinged(piko):
             time.sleep(0.2)
 
     with Service(stream) as service, FakeCluster(None) as cluster:
-        piko.agent("http", cluster.url, "web", service.addr)
+        piko.agent("http", cluster.url, "web", service.addr, "--connect.lost-timeout", "1m")  # no ping every 7 s
         session = cluster.tunnel(None)
         session.open().sendall(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
         for _ in range(25):

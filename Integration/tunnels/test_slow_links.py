@@ -28,7 +28,8 @@ def test_requests_wait_for_an_idle_tunnel_whose_link_stalls(piko, rounds):
     node, other = piko.servers(2, FLAGS)
     with Service(echo) as service, Link(node.upstream) as link, concurrent.futures.ThreadPoolExecutor(8) as clients:
         for kind, endpoint in (("http", "web"), ("tcp", "db")):
-            piko.agent(kind, f"http://{link.addr}", endpoint, service.addr, "--grace-period", "1s")
+            flags = "--grace-period", "1s", "--connect.lost-timeout", "1m"  # a ping every 7 s would end the idle time
+            piko.agent(kind, f"http://{link.addr}", endpoint, service.addr, *flags)
         piko.until(other, lambda: any(peer["upstreams"] == 2 for peer in other.nodes))
         forward = piko.forward(node, "db", "--grace-period", "1s")
         requests = [
