@@ -277,8 +277,8 @@ public final class Connection {
     }
 
     /// Closes the connection with a timeout when the peer's machine has not responded for 30 s. Only for TCP.
-    public func watchPeer() {
-        if let stream { cuv_tcp_watch_peer(stream) }
+    public func watchPeer(keepsProbeIdle: Bool = false) {
+        if let stream { cuv_tcp_watch_peer(stream, keepsProbeIdle) }
     }
 
     /// Lets the peer send the rest of its message at once. Many programs write head and body separately, and their

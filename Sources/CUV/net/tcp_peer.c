@@ -50,24 +50,28 @@ size_t cuv_tcp_stuck_bytes(const cuv_stream *stream) {
 // for a lock and does not read. The timer also requires unanswered retries, because zero window probes can be minutes
 // apart.
 enum { VANISHED_MS = 30000, RECHECK_MS = 1000, PROBE_IDLE_S = 15, PROBE_INTERVAL_S = 3, MIN_RETRIES = 2 };
+// If probes begin later, a healthy peer is silent for nearly VANISHED_MS, so two lost packets must not be enough.
+enum { MIN_RETRIES_OF_QUIET_PEER = 5 };
 
-static void fail_if_peer_vanished(void *ctx) {
-    cuv_tcp *tcp = ctx;
+static void fail_if_peer_vanished(cuv_tcp *tcp, uint8_t min_retries) {
     if (tcp->close_due) return;   // a graceful close has its own timeouts
 
     cuv_peer_silence silence = cuv_tcp_fd_read_peer_silence(cuv_tcp_fd(tcp));
     uint32_t elapsed_ms = silent_ms(silence, true);
     if (elapsed_ms < VANISHED_MS) return cuv_timer_arm(tcp->timer, VANISHED_MS - elapsed_ms);
-    if (silence.retries < MIN_RETRIES) return cuv_timer_arm(tcp->timer, RECHECK_MS);
+    if (silence.retries < min_retries) return cuv_timer_arm(tcp->timer, RECHECK_MS);
     cuv_tcp_fail(tcp, CUV_E_TIMEOUT);
 }
 
-void cuv_tcp_watch_peer(cuv_stream *stream) {
+static void check_peer(void *tcp) { fail_if_peer_vanished(tcp, MIN_RETRIES); }
+static void check_quiet_peer(void *tcp) { fail_if_peer_vanished(tcp, MIN_RETRIES_OF_QUIET_PEER); }
+
+void cuv_tcp_watch_peer(cuv_stream *stream, bool keeps_probe_idle) {
     cuv_tcp *tcp = open_tcp_below(stream);
     if (!tcp || tcp->timer) return;
 
-    cuv_tcp_set_probe_idle(stream, PROBE_IDLE_S);
+    if (!keeps_probe_idle) cuv_tcp_set_probe_idle(stream, PROBE_IDLE_S);
     setsockopt(cuv_tcp_fd(tcp), IPPROTO_TCP, TCP_KEEPINTVL, &(int){PROBE_INTERVAL_S}, sizeof(int));
-    tcp->timer = cuv_timer_new(stream->loop, fail_if_peer_vanished, tcp);
+    tcp->timer = cuv_timer_new(stream->loop, keeps_probe_idle ? check_quiet_peer : check_peer, tcp);
     if (tcp->timer) cuv_timer_arm(tcp->timer, VANISHED_MS);
 }

@@ -267,10 +267,8 @@ package final class ConnectionPool {
     /// Fails the connection when the service's machine has been silent for `vanishedTimeout`. That takes keep-alive
     /// probes within this time, so it does not apply if the user wants rarer ones.
     private func watchPeer(of connection: Connection) {
-        let isWatched: Bool = !isOfNode && settings.probeIdle <= Self.vanishedTimeout
-        if isWatched { connection.watchPeer() }
-        guard settings.probeIdle > .zero, !isWatched || settings.probeIdle < Self.vanishedTimeout else { return }
-        connection.setProbeIdle(settings.probeIdle)
+        if settings.probeIdle > .zero { connection.setProbeIdle(settings.probeIdle) }
+        if !isOfNode, settings.probeIdle <= Self.vanishedTimeout { connection.watchPeer(keepsProbeIdle: true) }
     }
 
     /// Handles a dial that failed, or a connection that the peer refused after the TLS handshake.
