@@ -21,7 +21,7 @@ def test_all_listeners_return_while_requests_are_queued(piko, service, tmp_path)
     file = tmp_path / "agent.yaml"
     file.write_text(json.dumps({"listeners": [{"endpoint_id": name, "addr": service.addr} for name in endpoints]}))
     with Link(node.upstream) as nat:
-        flags = ["--config.path", file, "--connect.url", f"{piko.scheme}://{nat.addr}", "--grace-period", "1s"]
+        flags = ["--config.path", file, "--connect.url", f"http://{nat.addr}", "--grace-period", "1s"]
         piko.start(PikoProcess, "agent", piko.looped("agent", "start", *flags, *piko.dialling))
         eventually(lambda: all(map(node.listeners, endpoints)))
         assert fetch(node.proxy, "a").status == 200
