@@ -377,11 +377,11 @@ def rows(alternate: Any, fill: Any) -> dict[str, Callable[[Any], list[Figure]]]:
         "connect": partial(new_connections, alternate, fill),
         "http": partial(small_requests, alternate, fill),
         "pgbench": pgbench,
-        "compress": compression_rows.dumps,
-        "compress-cost": compression_rows.overhead,
         "sessions": session_memory,
         "recovery": recovery,
         "idle": at_rest,
         "tenants": tenants,
+        "compress": compression_rows.dumps,
+        "compress-cost": compression_rows.overhead,
     }
     return {f"production-{name}": partial(unless_yardsticks, row) for name, row in named.items()}

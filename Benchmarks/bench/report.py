@@ -12,6 +12,7 @@ HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", "", "Piko 0.9"]
 PAGE_HEADINGS = ["workload", "baseline", "piko", "piko ÷ baseline", "Piko 0.9"]
 MEASURED = "Measured {date} on {machine}, {plan}.\nCommit {commit}. {noise}"
 NETWORK = "Over an emulated WAN link"
+COMPRESSION = "Compression"
 PRODUCTION = "On the production path"
 DEFAULTS = "With the default settings"
 OTHERS = "CPU, memory and UDP"
@@ -19,6 +20,8 @@ OTHERS = "CPU, memory and UDP"
 
 def section_of(row):
     """None for a row that is printed, but not on the page."""
+    if row.startswith("production-compress"):
+        return COMPRESSION
     if row.startswith("production-"):
         return PRODUCTION
     if row.startswith("scale"):
