@@ -40,14 +40,8 @@ extension ResponseHead {
         writer.append(byte: ByteClass.space)
         writer.append(value: reason)
         writer.endLine()
-        var hasNoLength = false
         let hasIngressFields = hasIngressFields(rewrite.caching)
-        memory.writeFields(changes, to: writer, checksAll: hasIngressFields) { field in
-            guard stays(field, rewrite) else { return false }
-            if hasIngressFields, misleadsIngress(field, rewrite) { return false }
-            if field.known == .xPikoNoLength { hasNoLength = true }
-            return true
-        }
+        let hasNoLength = writeFields(rewrite, changes: changes, hasIngressFields: hasIngressFields, to: writer)
         if !rewrite.caching.isEmpty, hasIngressFields || traits.status >= 200 {
             rewrite.caching.writeFields(merging: hasIngressFields ? memory : nil, to: writer)
         }
@@ -59,6 +53,21 @@ extension ResponseHead {
         if hasNoLength { line.name("x-piko-no-length") }
         line.finish(rewrite.connection)
         writer.endLine()
+    }
+
+    /// Returns whether `x-piko-no-length` was written. The compiler inlines this loop only into a small function.
+    @inline(never)
+    private func writeFields(
+        _ rewrite: ResponseRewrite, changes: HeaderChanges?, hasIngressFields: Bool, to writer: HeadWriter
+    ) -> Bool {
+        var hasNoLength = false
+        memory.writeFields(changes, to: writer, checksAll: hasIngressFields) { field in
+            guard stays(field, rewrite) else { return false }
+            if hasIngressFields, misleadsIngress(field, rewrite) { return false }
+            if field.known == .xPikoNoLength { hasNoLength = true }
+            return true
+        }
+        return hasNoLength
     }
 
     private var keepsUpgrade: Bool { traits.status == 101 || traits.status == 426 }
@@ -73,6 +82,7 @@ extension ResponseHead {
         return false
     }
 
+    @inline(never)
     private func misleadsIngress(_ field: HeadField, _ rewrite: ResponseRewrite) -> Bool {
         let name = memory.name(of: field)
         guard TokenList.element(name, is: "x-accel-redirect") else { return rewrite.caching.replaces(name) }
