@@ -328,10 +328,10 @@ def test_a_tenant_loses_no_request_to_another_tenant_or_a_stranger(world):
     open_stream = start_grpc(world) if world.has_grpc else None
     world.settle()
 
-    for trouble in (cacheable_responses, long_response_heads, revocation, malformed_grpc, long_urls, internal_redirects,
-                    cancellations, tenant_revocation):
-        with world.losing_nothing(trouble.__name__), surviving_stream(open_stream) if open_stream else contextlib.nullcontext():
-            trouble(world)
+    for disturbance in (cacheable_responses, long_response_heads, revocation, malformed_grpc, long_urls, internal_redirects,
+                        cancellations, tenant_revocation):
+        with world.losing_nothing(disturbance.__name__), surviving_stream(open_stream) if open_stream else contextlib.nullcontext():
+            disturbance(world)
 
 
 def measure(world, name, fault, seconds):
