@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
-# The job `publish` of .github/workflows/release.yml, step by step. Scripts in place of skopeo and gh record what it
-# would upload.
+# The jobs `publish` and `pull` of .github/workflows/release.yml, step by step. Scripts in place of skopeo and gh record
+# what they would transfer.
 
 import os
 import pathlib
@@ -11,36 +11,51 @@ import yaml
 from harness.helm import Helm
 from harness.piko import ROOT
 
-pytestmark = [pytest.mark.plain("no program runs"), pytest.mark.tokenless("no program runs")]
+pytestmark = [pytest.mark.plain("no program runs"), pytest.mark.tokenless("no program runs"), pytest.mark.require("helm")]
 
 VERSION = "7.8.9"
 FILES = [f"piko_{VERSION}_{end}" for end in ("linux_amd64.deb", "relink_amd64.tar.gz", "image.tar")] + ["install.sh"]
-RECORDER = '#!/bin/sh\ncat >/dev/null\nprintf "%s\\n" "$@" >>"$0.words"\n'
+RECORDER = '#!/bin/sh\ncat >/dev/null\necho "$@" >>"$0.words"\ncase $* in *--src-no-creds*) [ ! -e private ] ;; esac\n'
+JOBS = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]
 
 
-def publish(checkout: pathlib.Path) -> None:
+def publish(checkout: pathlib.Path, event: str = "push", ref: str = f"v{VERSION}", has_key: bool = True) -> None:
     for name in ("scripts", "charts", "CHANGELOG.md", "LICENSE"):
         (checkout / name).symlink_to(ROOT / name)
-    files = {f"dist/{name}": "" for name in FILES} | {"bin/skopeo": RECORDER, "bin/gh": RECORDER, "env": ""}
+    files = {f"dist/{name}": "" for name in FILES} | {"bin/skopeo": RECORDER, "bin/gh": RECORDER, "output": ""}
     for name, text in files.items():
         (checkout / name).parent.mkdir(exist_ok=True)
         (checkout / name).write_text(text)
         (checkout / name).chmod(0o755)
     env = os.environ | {
         "PATH": f"{checkout}/bin:{os.environ['PATH']}",
-        "GITHUB_REF_NAME": f"v{VERSION}", "GITHUB_REPOSITORY": "Vendor/Piko", "GITHUB_ACTOR": "ann", "TOKEN": "token",
-        "GITHUB_ENV": str(checkout / "env"), "RELEASE_URL": "https://example.com/release",
-        "SIGNING_KEY": subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey"], text=True),
+        "GITHUB_EVENT_NAME": event, "GITHUB_REF_NAME": ref, "GITHUB_REPOSITORY": "Vendor/Piko", "GITHUB_ACTOR": "ann",
+        "GITHUB_OUTPUT": str(checkout / "output"), "RELEASE_URL": "https://example.com/release",
     }
-    for step in yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]["publish"]["steps"]:
-        env |= dict(line.split("=", 1) for line in (checkout / "env").read_text().splitlines())
-        subprocess.run(["bash", "-ec", step.get("run", "")], cwd=checkout, env=env, stdin=subprocess.DEVNULL, check=True)
+    key = subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey"], text=True)
+    context = {"github.token": "token", "secrets.SIGNING_KEY": key if has_key else ""}
+    conditions = {None: True, "github.event_name == 'push'": event == "push"}
+
+    def expand(values: dict, prefix: str = "") -> dict:
+        return {prefix + name: context[text.strip("${ }")] for name, text in values.items()}
+
+    for name in ("publish", "pull"):
+        job = JOBS[name]
+        for step in job["steps"]:
+            if conditions[job.get("if")] and conditions[step.get("if")]:
+                (checkout / "output").write_text("")
+                subprocess.run(["bash", "-ec", step.get("run", "")], cwd=checkout, env=env | expand(step.get("env", {})),
+                               stdin=subprocess.DEVNULL, check=True)
+                outputs = (checkout / "output").read_text().splitlines()
+                context |= dict(f"steps.{step['id']}.outputs.{line}".split("=", 1) for line in outputs)
+        context |= expand(job.get("outputs", {}), f"needs.{name}.outputs.")
 
 
-@pytest.mark.require("helm")
 def test_the_published_charts_have_the_version_and_the_image_of_the_release(tmp_path: pathlib.Path) -> None:
     publish(tmp_path)
-    pushed = (tmp_path / "bin/skopeo.words").read_text().split()[-1].removeprefix("docker://")
+    *_, push, pull = (tmp_path / "bin/skopeo.words").read_text().splitlines()
+    pushed = push.split()[-1].removeprefix("docker://")
+    assert f"--src-no-creds docker://{pushed} " in pull
     assert pushed.endswith(f"/vendor/piko:{VERSION}")
     uploaded = (tmp_path / "bin/gh.words").read_text().split()
     assert {f"dist/{name}" for name in [*FILES, "SHA256SUMS.sig"]} <= set(uploaded)
@@ -50,3 +65,23 @@ def test_the_published_charts_have_the_version_and_the_image_of_the_release(tmp_
         items = Helm(tmp_path).template(chart=tmp_path / "dist" / name, values=values)
         [pods] = [item["spec"]["template"] for (kind, _), item in items.items() if kind in ("StatefulSet", "Deployment")]
         assert [container["image"] for container in pods["spec"]["containers"]] == [pushed]
+
+
+@pytest.mark.parametrize("ref, has_key", [("main", False), (f"v{VERSION}", True)])
+def test_a_manual_run_signs_but_publishes_nothing(tmp_path: pathlib.Path, ref: str, has_key: bool) -> None:
+    publish(tmp_path, "workflow_dispatch", ref, has_key)
+    assert {"SHA256SUMS.sig", f"piko-{VERSION}.tgz"} <= set(os.listdir(tmp_path / "dist"))
+    assert (tmp_path / "bin/skopeo.words").read_text() == f"copy --all oci-archive:dist/piko_{VERSION}_image.tar dir:image\n"
+    assert not (tmp_path / "bin/gh.words").exists()
+
+
+def test_a_tag_is_not_signed_with_a_temporary_key(tmp_path: pathlib.Path) -> None:
+    with pytest.raises(subprocess.CalledProcessError, match="scripts/sign"):
+        publish(tmp_path, has_key=False)
+
+
+def test_a_private_image_fails_the_run_and_the_error_names_the_setting(tmp_path: pathlib.Path, capfd) -> None:
+    (tmp_path / "private").touch()
+    with pytest.raises(subprocess.CalledProcessError):
+        publish(tmp_path)
+    assert "Change visibility" in capfd.readouterr().out
