@@ -60,6 +60,21 @@ def test_each_cluster_and_tenant_has_its_own_alerts(tmp_path, label):
     subprocess.run(["promtool", "test", "rules", file], timeout=60, check=True)
 
 
+@pytest.mark.parametrize("label", ["cluster", "namespace", "job"])
+def test_the_tenant_panels_keep_clusters_apart(tmp_path, label):
+    require("promtool")
+    panels = json.loads((ROOT / "monitoring/dashboard.json").read_text().replace("$__rate_interval", "5m"))["panels"]
+    queries = [panel["targets"][0]["expr"] for panel in panels if panel["title"].startswith("Tenants")]
+    assert queries
+    acme = {name + '{tenant="acme",': "1+1x30" for name in re.findall(r"piko_\w+", " ".join(queries))}
+    lines = [{"labels": f'{{{label}="{name}"}}', "value": 1} for name in ("prod", "staging")]
+    checks = [{"expr": f"count by ({label}) ({query})", "eval_time": "20m", "exp_samples": lines} for query in queries]
+    inputs = series(f'{label}="prod"', 3, acme) + series(f'{label}="staging"', 1, acme)
+    file = tmp_path / "test.yaml"
+    file.write_text(json.dumps({"tests": [{"interval": "1m", "input_series": inputs, "promql_expr_test": checks}]}))
+    subprocess.run(["promtool", "test", "rules", file], timeout=60, check=True)
+
+
 def test_the_route_of_the_manual_pages_only_for_the_cluster(tmp_path):
     require("amtool")
     file = tmp_path / "alertmanager.yml"
