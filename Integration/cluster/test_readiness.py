@@ -4,7 +4,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness.builds import release_0_3_0
+from harness.builds import release_0_3_0, release_0_4_0
 from harness.piko import binary
 from harness.scale import ADMIN, GOSSIP, PROXY, ScaleCluster, request, run, wait_for
 from harness.stand_ins import endpoint, sign
@@ -20,9 +20,11 @@ def get(node, caller, agent=0):
     return request(PROXY + node.number, "/", headers)[0]
 
 
+BUILDS = [pytest.mark.long, pytest.mark.builds, pytest.mark.timeout(1800)]
 PEERS = [
     pytest.param(binary, marks=pytest.mark.slow),
-    pytest.param(release_0_3_0, marks=[pytest.mark.long, pytest.mark.builds, pytest.mark.timeout(1800)]),
+    pytest.param(release_0_3_0, marks=BUILDS),
+    pytest.param(release_0_4_0, marks=BUILDS),
 ]
 
 

@@ -20,7 +20,7 @@ import threading
 
 import pytest
 
-from harness.builds import EARLIER, RELEASE_0_3_0
+from harness.builds import EARLIER, RELEASE_0_3_0, RELEASE_0_4_0
 from harness.guide import steps
 from harness.needs import require
 from harness.piko import ROOT, Piko, binary
@@ -436,8 +436,9 @@ def test_an_upgrade_from_an_earlier_version_keeps_what_runs(machine, commit):
 
 
 @long
-def test_an_upgrade_from_0_3_0_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path):
-    shutil.copy(next(checkout_with_packages(RELEASE_0_3_0).glob(".build/dist/*.deb")), machine.root / "root/old.deb")
+@pytest.mark.parametrize("old, commit", [("0.3.0", RELEASE_0_3_0), ("0.4.0", RELEASE_0_4_0)])
+def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path, old, commit):
+    shutil.copy(next(checkout_with_packages(commit).glob(".build/dist/*.deb")), machine.root / "root/old.deb")
     install_old = "apt-get install -y --allow-downgrades ./old.deb"
     machine.sh(install_old)
 
@@ -449,7 +450,7 @@ def test_an_upgrade_from_0_3_0_and_its_rollback_keep_tunnels_and_state(machine, 
         request = follow_the_pages(machine, directory)
         tunnels, new = len(versions()), run(binary(), "--version").split()[-1]
         assert tunnels >= 2, "an agent and a device"
-        for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, "0.3.0")):
+        for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, old)):
             machine.sh(f"piko server tenant add {tenant}")
             before = machine.processes()
             machine.sh(install)
