@@ -207,6 +207,12 @@ def test_psycopg_fails_over_between_local_ports_and_libpq_does_not(vendor, tmp_p
     assert psycopg.pq.PGconn.connect(settings.encode()).status == psycopg.pq.ConnStatus.BAD
 
 
+def test_the_sidecar_mounts_only_the_secrets_that_it_reads():
+    [secret] = [volume["secret"] for volume in POD["spec"]["volumes"] if "secret" in volume]
+    files = re.findall(r"/run/piko/(\w+)", " ".join(POD["spec"]["initContainers"][0]["args"]))
+    assert secret.get("items") == [{"key": name, "path": name} for name in files]
+
+
 def test_kubernetes_accepts_the_pod():
     require("kubernetes-validate")
     pytest.importorskip("kubernetes_validate").validate(POD, "1.36", strict=True)
