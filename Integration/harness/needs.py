@@ -31,6 +31,11 @@ def has_ipv6() -> bool:
     return True
 
 
+def can_log_in() -> bool:
+    """sshd runs commands with the account's shell, which a locked account such as `nobody` lacks."""
+    return succeeds('"$(getent passwd "$(id -u)" | cut -d: -f7)" -c true')
+
+
 def has_sanitizer(name: str) -> bool:
     """A compiler may lack the runtime, and a container may deny the system calls that it makes."""
     with tempfile.TemporaryDirectory() as folder:
@@ -42,6 +47,7 @@ def has_sanitizer(name: str) -> bool:
 NEEDS = {
     "root": ("root", lambda: os.getuid() == 0),
     "namespaces": ("namespaces (root, iproute2, and --privileged in a container)", has_namespaces),
+    "login-shell": ("an account with a login shell", can_log_in),
     "ipv6": ("IPv6 on loopback", has_ipv6),
     "history": ("the git history", lambda: succeeds(f"git cat-file -e {FIRST_RELEASE}^{{commit}}")),
     "asan": ("AddressSanitizer", lambda: has_sanitizer("address")),

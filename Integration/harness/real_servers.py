@@ -7,6 +7,7 @@ import pathlib
 import signal
 import subprocess
 
+from .needs import require
 from .piko import has_listener
 from .ports import free_port
 from .process import Process
@@ -32,6 +33,7 @@ class SSHServer(Process):
     """Sessions begin in `home`, which it creates. `client_options`: the lines of ssh_config that lead in."""
 
     def __init__(self, home: pathlib.Path) -> None:
+        require("login-shell")
         self.port = free_port()
         self.addr = f"127.0.0.1:{self.port}"
         home.mkdir()
