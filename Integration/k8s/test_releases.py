@@ -6,6 +6,7 @@ import json
 import re
 
 import pytest
+from harness.guide import blocks
 from harness.piko import ROOT
 from harness.usage import eventually
 
@@ -81,7 +82,7 @@ def test_an_upgrade_from_the_chart_of_0_2_0_and_the_adoption_of_the_secret(kuber
     with Traffic(kubernetes, "old.example.com", "old-client.token", "my-app") as traffic:
         reader.shell(f"{upgrade}\nkubectl rollout status statefulset/piko")
         assert statuses() == before and not pods() & old_pods
-        reader.follow("Adopt the secret")
+        reader.shell(*blocks("operations/rotation-and-recovery", "Adopt the secret in a running cluster"))
         assert statuses() == [*before[:4], 401]
     assert not traffic.lost()
 
