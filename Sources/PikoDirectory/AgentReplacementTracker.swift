@@ -65,6 +65,7 @@ package struct AgentReplacementTracker: Sendable {
     private static let pollInterval: TimeAmount = .milliseconds(250)
 
     private var entries: [VanishedAgent: Entry] = [:]
+    private var byProcess: [AgentFingerprint: Set<VanishedAgent>] = [:]
     private var slots: FairShareLimiter<VanishedAgent> = FairShareLimiter()
     private var replacedListeners: Set<ClusterListenerID> = []
     private var pending: Actions = Actions()
@@ -77,6 +78,11 @@ package struct AgentReplacementTracker: Sendable {
         track(agent, of: owner, now: now)
         entries[agent]?.isLocal = true
         return entries[agent] != nil
+    }
+
+    /// The process has a new or recovered tunnel, so it has outlived its earlier losses.
+    package mutating func recordReturn(of process: AgentFingerprint) {
+        for agent in byProcess[process] ?? [] { remove(agent) }
     }
 
     package mutating func recordReplacement(of agent: VanishedAgent, now: Deadline) {
@@ -168,11 +174,14 @@ package struct AgentReplacementTracker: Sendable {
 
         let admission = slots.admit(agent, of: owner, limit: MissingAgentTracker.limit)
         if case .displaced(let other) = admission { remove(other) }
-        if admission != .refused { entries[agent] = Entry(expiry: now + AgentExitTracker.searchTime) }
+        guard admission != .refused else { return }
+        entries[agent] = Entry(expiry: now + AgentExitTracker.searchTime)
+        byProcess[agent.process, default: []].insert(agent)
     }
 
     private mutating func remove(_ agent: VanishedAgent) {
         if let note = entries.removeValue(forKey: agent)?.published { pending.notes.append((note, false)) }
         slots.remove(agent)
+        byProcess.remove(agent, from: agent.process)
     }
 }

@@ -191,6 +191,7 @@ package struct EndpointDirectory: Sendable {
             recordDeparture(AgentDeparture(.withdrawn, at: time), of: endpoint, now: now)
         case .owner, .service, .unhealthy, .draining, .process:
             if case .process(let agent) = mark { locations.update(agent, at: endpoint, on: node, isConnected: isSet) }
+            if case .process(let agent) = mark, isSet { search.replacements.recordReturn(of: agent) }
 
             // Create the entry if necessary: gossip can deliver an attribute before the number of tunnels.
             entries[endpoint, default: EndpointAnnouncementState(firstSeen: now)].updateAnnouncement(of: node) {

@@ -15,7 +15,8 @@ private struct Scene {
     var successor: (identity: String, startedAt: Deadline?, since: Deadline)?
     var published: Set<AgentSearchMessage> = []
 
-    init(clockLag: TimeAmount = .zero) {
+    init(clockLag: TimeAmount = .zero, hasIdleTunnel: Bool = false) {
+        if hasIdleTunnel { cluster.connect(FleetAgent(id: "old"), at: listener.endpoint, to: "n2") }
         let agent = VanishedAgent(
             listener, process: AgentFingerprint(id: "old"), identity: "acme", lostAt: cluster.now - clockLag)
         #expect(VanishedAgent(joinedName: agent.joinedName) == agent)
@@ -94,12 +95,19 @@ private struct Scene {
     }
 
     @Test(arguments: [(3, 3), (9, 0)]) func anIdleTunnelCountsOnlyIfItSurvivesItsPing(lasts: Int, nodes: Int) {
-        var scene = Scene()
-        scene.cluster.connect(FleetAgent(id: "old"), at: listener.endpoint, to: "n2")
+        var scene = Scene(hasIdleTunnel: true)
         scene.connectSuccessor()
         _ = scene.run(seconds: lasts)
         scene.cluster.disconnect("old")
         #expect(scene.run(seconds: 30) == nodes)
+    }
+
+    @Test func aLossIsForgottenIfTheAgentReturnsAtOnce() {
+        var scene = Scene()
+        scene.cluster.connect(FleetAgent(id: "old"), at: listener.endpoint, to: "n2")
+        scene.connectSuccessor()
+        scene.cluster.disconnect("old")
+        #expect(scene.run(seconds: 60) == 0, "the successor has started before this loss")
     }
 
     @Test func nothingIsConcludedInAPartitionOrJustAfterIt() {

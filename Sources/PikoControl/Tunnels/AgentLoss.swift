@@ -70,8 +70,10 @@ extension ServerLoop {
 
     /// Records that a silent tunnel has received data again.
     func recordResponsiveAgain(of tunnel: ServerTunnel) {
-        guard let lost = LostAgent(tunnel) else { return }
-        node.directory.withMissingAgentTracker { $0.exitTracker.recordReconnect(of: lost) }
+        node.directory.withMissingAgentTracker {
+            if let lost = LostAgent(tunnel) { $0.exitTracker.recordReconnect(of: lost) }
+            if let process = tunnel.agent.fingerprint { $0.replacements.recordReturn(of: process) }
+        }
     }
 }
 
