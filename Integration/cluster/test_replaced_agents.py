@@ -65,11 +65,14 @@ def test_sessions_end_after_a_kill_and_after_a_power_loss(piko, flags):
 
 
 @SHARING
-def test_a_post_ends_and_is_not_sent_to_the_replacement(piko, held, service, flags):
-    node = piko.server(*QUICK_STOP, "--proxy.timeout", "5m")
+@pytest.mark.parametrize(("method", "nodes"), [("POST", 1), ("PUT", 2)])
+def test_a_request_ends_and_is_not_sent_to_the_replacement(piko, held, service, flags, method, nodes):
+    members = piko.servers(nodes, [*QUICK_STOP, "--proxy.timeout", "5m"])
+    node, entry = members[0], members[-1]
     with Link(node.upstream) as link, concurrent.futures.ThreadPoolExecutor() as pool:
         start_agent(piko, link, held, *flags, kind="http")
-        response = pool.submit(fetch, node.proxy, "db", "/held", "POST", body=b"order", timeout=40)
+        eventually(lambda: any(member["upstreams"] for member in entry.nodes))
+        response = pool.submit(fetch, entry.proxy, "db", "/held", method, body=b"order", timeout=40)
         held.request()
         link.refuse()
         link.forget()

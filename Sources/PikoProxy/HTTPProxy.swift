@@ -168,6 +168,13 @@ package final class HTTPProxy {
         for connection in connections where connection.upstream.tunnel == tunnel { connection.tunnelDidFallSilent() }
     }
 
+    /// Call it before aborting the tunnel of an agent that may still carry out its requests.
+    package func forbidReplays(from tunnel: TunnelID) {
+        for connection in connections where connection.upstream.tunnel == tunnel {
+            if !connection.request.traits.method.isSafe { connection.request.search.forbidReplay() }
+        }
+    }
+
     /// Clients that have sent their first request so far. Other nodes are not counted, because they learn by themselves
     /// when this node leaves.
     package var arrivals: UInt64 = 0

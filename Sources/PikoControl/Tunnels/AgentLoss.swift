@@ -68,6 +68,12 @@ extension ServerLoop {
         if !isSought { node.log.recordLimitReached(.agentSearches) }
     }
 
+    fileprivate func abortReplacedTunnel(_ id: TunnelID) {
+        guard let tunnel = tunnels[id.session], tunnel.isSilent else { return }
+        proxy.forbidReplays(from: id)
+        tunnel.abort()
+    }
+
     /// Records that a silent tunnel has received data again.
     func recordResponsiveAgain(of tunnel: ServerTunnel) {
         node.directory.withMissingAgentTracker {
@@ -111,7 +117,9 @@ extension ServerNode {
 
         let actions = directory.pollReplacements(hasCluster: readiness.hasCluster.load(ordering: .acquiring), now: now)
         for id in actions.pings.flatMap(tunnels) { post(to: id) { $0.session?.checkPeer() } }
-        for id in actions.aborts.flatMap(tunnels) { post(to: id) { if $0.isSilent { $0.abort() } } }
+        for id in actions.aborts.flatMap(tunnels) {
+            loops.members[id.loop].post { (server: ServerLoop) in server.abortReplacedTunnel(id) }
+        }
 
         for vacancy in actions.vacancies {
             let successors = agents.tunnels(of: vacancy.agent.listener.endpoint) {

@@ -92,6 +92,9 @@ extension UpstreamSearch {
     /// The only part of the progress that passes between a node and an agent.
     public mutating func receiveDeliveries(_ count: UInt8) { progress.deliveries = max(progress.deliveries, count) }
 
+    /// Allows no further delivery, here or at the entry node.
+    public mutating func forbidReplay() { progress.deliveries = Self.maxDeliveries }
+
     public mutating func didReportSilence() { hasReportedSilence = true }
 
     public mutating func upstreamDidOpen(isPeerSession: Bool) {
