@@ -10,6 +10,7 @@ import time
 
 import pytest
 from harness.blackhole import DETACH_FILTER, drop_packets
+from harness.certificates import Authority
 from harness.ports import free_port
 from harness.usage import eventually
 from peer.balancer import FakeBalancer
@@ -169,6 +170,20 @@ def test_an_agent_that_has_never_reached_its_service_goes_last(piko, fault):
         if fault == "refuses":
             with Service(echo, port=port) as late:
                 eventually(lambda: post(node.proxy) or late.requests.qsize(), 15, "the agent gets traffic")
+
+
+@pytest.mark.slow
+def test_an_agent_stays_last_while_its_service_requires_a_client_certificate(piko, tmp_path):
+    node, authority = piko.server(*QUICK_STOP), Authority(tmp_path, "services")
+    context = authority.server_context(authority.identity())
+    context.verify_mode = ssl.CERT_REQUIRED
+    with Service(echo) as good, SecureService(context) as strict:
+        piko.agent("http", node, "shop", f"https://{strict.addr}", "--tls.root-cas", authority.roots)
+        assert fetch(node.proxy, "shop").status == 502
+        piko.agent("http", node, "shop", good.addr)
+        eventually(lambda: len(strict.refused) > 2, 20, "two probes")
+        for _ in range(10):
+            assert fetch(node.proxy, "shop", "/", "POST", body=[b"chunk"]).body == b"chunk"
 
 
 @pytest.mark.slow

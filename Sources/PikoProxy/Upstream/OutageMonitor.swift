@@ -12,6 +12,8 @@ import PikoRuntime
 /// agents meanwhile. Errors go to the list of problems as an `AgentError`, which has no text.
 package final class OutageMonitor {
     private static let probeTimeout: TimeAmount = .seconds(2)
+    private static let handshakeTimeout: TimeAmount = .seconds(5)
+    private static let alertTimeout: TimeAmount = .seconds(1)
     /// Time between two reports of the same error.
     private static let errorInterval: TimeAmount = .seconds(5)
     /// Time within which a service that is not blocked reacts to a client's close.
@@ -26,15 +28,15 @@ package final class OutageMonitor {
     }
     private var timer: Timer?
     private var probe: Dialer?
+    /// A probe after its handshake. With TLS 1.3, a service rejects a client's certificate only now (RFC 8446 4.4.2.4).
+    private var alertWait: (connection: Connection, timer: Timer)?
     /// nil when the listener has ended.
     private var report: ((ServiceOutageReport) -> Void)?
     /// Set while the listener is disabled, because it must not connect to its service then.
     package var isPaused = false {
         didSet {
             guard isPaused, !oldValue else { return }
-            timer = nil
-            probe?.cancel()
-            probe = nil
+            cancelProbes()
             if tracker.probeDelay(at: loop.now) != nil { report?(.ended) }
             tracker = OutageTracker()
         }
@@ -159,9 +161,13 @@ package final class OutageMonitor {
 
     package func stop() {
         report = nil
+        cancelProbes()
+    }
+
+    private func cancelProbes() {
         timer = nil
-        probe?.cancel()
-        probe = nil
+        probe.take()?.cancel()
+        alertWait.take()?.connection.abort()
     }
 
     private func scheduleProbe(after delay: TimeAmount) {
@@ -172,20 +178,42 @@ package final class OutageMonitor {
 
     private func startProbe() {
         timer = nil
-        guard probe == nil else { return }
+        guard probe == nil, alertWait == nil else { return }
         let tls = tracker.dialHealth == .healthy || tracker.hasOutage ? nil : tls
         probe = Dialer.dial(
-            host: service.host, port: service.port, timeout: Self.probeTimeout, tls: tls?.identity.context,
-            serverName: tls?.serverName, on: loop
+            host: service.host, port: service.port, timeout: tls == nil ? Self.probeTimeout : Self.handshakeTimeout,
+            tls: tls?.identity.context, serverName: tls?.serverName, on: loop
         ) { [self] in
             guard let dialer = probe.take() else { return }
             switch $0 {
+            case .success(let connection) where tls != nil: awaitAlert(on: connection)
             case .success(let connection):
                 connection.close()
                 didConnect()
             case .failure(let error): dialDidFail(error, facts: dialer.facts, isProbe: true)
             }
         }
+    }
+}
+
+extension OutageMonitor: ConnectionHandler {
+    private func awaitAlert(on connection: Connection) {
+        let timer = Timer(on: loop) { [unowned self] in
+            alertWait.take()?.connection.close()
+            didConnect()
+        }
+        timer.arm(Self.alertTimeout)
+        alertWait = (connection, timer)
+        connection.handler = self
+        connection.startReading()
+    }
+
+    package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { bytes.count }
+
+    package func connectionDidClose(_ connection: Connection, error: EngineError?) {
+        guard connection === alertWait?.connection, let error else { return }
+        alertWait = nil
+        dialDidFail(error, facts: DialFacts(step: .tls, address: lastFailure?.facts.address), isProbe: true)
     }
 }
 
