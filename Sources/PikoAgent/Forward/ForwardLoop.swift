@@ -254,7 +254,7 @@ final class ForwardLoop: EndingLoop {
             packetClients.add(forwarded) { forwarded.abort() }
         }
         if service == .tcp, configuration.command != nil {
-            forwarded.upload = shared.trackUpload(seesEarlyBytes: forwarded.sendsEarlyBytes)
+            forwarded.upload = shared.trackUpload(to: endpoint, seesEarlyBytes: forwarded.sendsEarlyBytes)
         }
         var dial = settings(service, target)
         dial.requestID = RequestID.new(random.next(), random.next())

@@ -18,7 +18,7 @@ final class ForwardSharedState: Sendable {
     private let hasAccepted = Atomic(false)
     /// Whether the command was started.
     private let hasRunCommand = Atomic(false)
-    private let uploadLosses = Mutex(UploadLosses())
+    private let uploadLosses = Mutex<[String: UploadLosses]>([:])
     private let reached = Mutex<Set<String>>([])
     private let reportedPublic = Mutex<Set<String>>([])
     private let exitStatus = Mutex<Int32?>(nil)
@@ -57,14 +57,15 @@ final class ForwardSharedState: Sendable {
         return !hasAccepted.load(ordering: .relaxed)
     }
 
-    func trackUpload(seesEarlyBytes: Bool) -> UploadTracker {
-        UploadTracker(
+    func trackUpload(to endpoint: String, seesEarlyBytes: Bool) -> UploadTracker {
+        let number: Int = uploadLosses.withLock { $0[endpoint, default: UploadLosses()].accept() }
+        return UploadTracker(
             seesEarlyBytes: seesEarlyBytes, hasClientExited: { self.commandStatus != nil },
-            onEvent: { event in self.uploadLosses.withLock { $0.record(event) } })
+            onEvent: { event in self.uploadLosses.withLock { $0[endpoint]?.record(event, of: number) } })
     }
 
     /// The number of the command's connections whose last bytes did not reach the agent.
-    var lostUploads: Int { uploadLosses.withLock { $0.count } }
+    var lostUploads: Int { uploadLosses.withLock { $0.values.map(\.count).reduce(0, +) } }
 
     /// Sets the exit status of a forward with a command. Only the first call has an effect.
     func setExitStatus(_ status: Int32) { exitStatus.withLock { $0 = $0 ?? status } }

@@ -24,7 +24,7 @@ package struct UploadProgress: Equatable, Sendable {
     }
 }
 
-/// Counts the connections of a command whose bytes are lost.
+/// Counts a command's connections to one endpoint whose bytes are lost.
 package struct UploadLosses: Sendable {
     package enum Event: Sendable {
         case opened
@@ -34,21 +34,29 @@ package struct UploadLosses: Sendable {
     }
 
     private var lost: Int = 0
-    /// Since the last session that has opened. The next one counts as their retry.
-    private var notOpened: Int = 0
-    private var hasOpened: Bool = false
+    private var accepted: Int = 0
+    /// The failed connections after `lastOpened`. A later connection that opens counts as their retry.
+    private var notOpened: [Int] = []
+    private var lastOpened: Int = 0
 
     package init() {}
 
-    package var count: Int { lost + notOpened }
+    package var count: Int { lost + notOpened.count }
 
-    package mutating func record(_ event: Event) {
+    /// Returns the number of a new connection.
+    package mutating func accept() -> Int {
+        accepted += 1
+        return accepted
+    }
+
+    package mutating func record(_ event: Event, of number: Int) {
         switch event {
         case .opened:
-            hasOpened = true
-            notOpened = 0
-        // A client that gets the reset can retry on a session that is open already.
-        case .notOpened(let hasClientEnded): if hasClientEnded || !hasOpened { notOpened += 1 }
+            lastOpened = max(lastOpened, number)
+            notOpened.removeAll { $0 < number }
+        case .notOpened(let hasClientEnded):
+            // A client that gets the reset can retry on a session that is open already.
+            if number > lastOpened, hasClientEnded || lastOpened == 0 { notOpened.append(number) }
         case .lost: lost += 1
         }
     }

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: MIT
+// Which failed connections make a forward's command fail.
+
+import Testing
+
+@testable import PikoClient
+
+@Suite struct UploadLossesTests {
+    @Test func anAttemptMayTimeOutAfterItsRetryHasOpened() {
+        var losses = UploadLosses()
+        let first = losses.accept()
+        losses.record(.opened, of: losses.accept())
+        losses.record(.notOpened(hasClientEnded: true), of: first)
+        #expect(losses.count == 0)
+
+        losses.record(.notOpened(hasClientEnded: true), of: losses.accept())
+        #expect(losses.count == 1)
+    }
+}
