@@ -429,7 +429,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         if let failure = trouble.failure {
             lastFailure = failure
             owner.faults.count(failure)
-            if let status = failure.status, failure.concernsToken {
+            if let status = failure.status, failure.concernsToken, !failure.isForeign {
                 owner.onDial(status == 410 ? .outdated(endpoint: configuration.endpointID) : .refused)
             }
             if !failure.isTransient { owner.onRefusal(configuration.endpointID, failure.description) }
