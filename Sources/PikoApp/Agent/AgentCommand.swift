@@ -40,7 +40,8 @@ struct AgentLine {
 
     static func usualFlags(_ serviceProtocol: ServiceProtocol) -> [String] {
         let others = ["connect.resume"] + (serviceProtocol == .network ? [] : ["proxy_protocol"])
-        let own = serviceProtocol == .http ? ["host_header", "upstream_protocol"] : others
+        var own = serviceProtocol == .http ? ["host_header", "upstream_protocol"] : others
+        if serviceProtocol == .tcp || serviceProtocol == .network { own.append("compress") }
         return ["connect.url", "connect.token_file", "connect.tls.root_cas", "connect.proxy_url"] + own
             + ["exclusive", "allow", "log.level", "config.path"]
     }
