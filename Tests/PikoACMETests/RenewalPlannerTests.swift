@@ -79,6 +79,16 @@ struct RenewalPlannerTests {
         #expect(world.isValid(Self.name, at: 0))
     }
 
+    @Test("a name without a DNS record is validated only twice a day after the first day")
+    func noRecord() {
+        var world = SimulatedCluster(1)
+        world.authority = .findsNoName
+        world.run(seconds: 30 * 3600)
+        let before = world.begun.count
+        world.run(seconds: 24 * 3600)
+        #expect(world.begun.count - before == 2)
+    }
+
     @Test("nothing is ordered that cannot be kept, however often the member starts")
     func fullDisk() {
         var world = SimulatedCluster(1)

@@ -274,12 +274,18 @@ struct RenewalPlanner: Sendable {
             orderState.failed = .epoch
             orderState.reason = ""
             orderState.refused = []
+            orderState.unresolved = .epoch
             orderState.pausedUntil = .epoch
             orderState.renewal = .epoch
             orderState.nextQuery = now
         case .failure(let failure):
-            // An outage or a missing DNS record often ends soon, so it raises the backoff to 10 minutes at most.
-            let endsSoon = failure.isOutage || failure.lacksRecord
+            if failure.lacksRecord, orderState.unresolved == .epoch || orderState.unresolved > now {
+                orderState.unresolved = now
+            }
+
+            // An outage or a missing DNS record often ends soon, so it raises the backoff to 10 minutes at most. The
+            // record gets one day, because Let's Encrypt pauses a name after 1,152 failed validations in a row.
+            let endsSoon = failure.isOutage || failure.lacksRecord && now - orderState.unresolved < .days(1)
             orderState.failures =
                 endsSoon ? max(orderState.failures, min(orderState.failures + 1, 2)) : orderState.failures + 1
             if !failure.isOutage { orderState.refused = (orderState.refused + [now]).suffix(5) }

@@ -20,6 +20,8 @@ struct SharedOrderState: Equatable, Sendable {
     var failures: UInt64 = 0
     var failed: WallTime = .epoch
     var reason = ""
+    /// When the CA first found no DNS record, since the last issuance.
+    var unresolved: WallTime = .epoch
     /// The times of the last orders that the CA refused.
     var refused: [WallTime] = []
     /// The last times when the certificate was issued.
@@ -35,7 +37,7 @@ struct SharedOrderState: Equatable, Sendable {
             ("beat", \.heartbeat), ("cut", \.cut), ("wanted", \.wanted.stored), ("begun", \.begun.stored),
             ("failures", \.failures),
             ("failed", \.failed.stored), ("paused_until", \.pausedUntil.stored), ("renewal", \.renewal.stored),
-            ("question", \.nextQuery.stored),
+            ("question", \.nextQuery.stored), ("unresolved", \.unresolved.stored),
         ]
     }
 
