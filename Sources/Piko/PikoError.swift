@@ -70,6 +70,8 @@ extension PikoError {
         case .token(let text): self.init(.configuration, text)
         case .refused(let refusal) where refusal.receivedPath != nil && refusal.status == 404:
             self.init(.refused, "\(url) refused the connection: \(failure.summary); check the path of the URL")
+        case .refused(let refusal) where refusal.receivedHost != nil:
+            self.init(.refused, "\(url) refused the connection: \(failure.summary)")
         case .refused(let refusal): self.init(refusal, at: url)
         case .unsupported: self.init(.refused, "\(url) refused the connection: \(failure)")
         case .malformed, .invalidUpgrade:

@@ -97,6 +97,7 @@ public struct RejectedHandshake: Sendable {
         certificate.subject = text(raw.subject)
         certificate.issuer = text(raw.issuer)
         certificate.names = text(raw.names)
+        certificate.expiry = raw.expiry.0 == 0 ? nil : text(raw.expiry)
         certificate.matchesHost = raw.matches_name
         certificate.isSelfSigned = raw.self_signed
         certificate.chainLength = Int(raw.chain_length)

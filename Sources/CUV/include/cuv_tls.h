@@ -113,9 +113,10 @@ int cuv_tls_describe(const cuv_stream *stream, cuv_tls_state *out);
 /// What a client has received instead of an acceptable handshake. The strings are truncated, and not escaped.
 typedef struct cuv_tls_rejection {
     char first_line[128];  ///< of a response in plain text; empty if the server speaks TLS
-    char subject[128];     ///< this and the following fields describe the server's certificate
+    char subject[128];     ///< this and the following fields describe the rejected certificate
     char issuer[128];
     char names[128];       ///< DNS names and IP addresses, separated by commas
+    char expiry[80];       ///< RFC 3339; empty unless the validity period is the reason
     int chain_length;      ///< certificates that the server has sent; 0 if none was rejected
     bool matches_name;
     bool self_signed;

@@ -78,6 +78,16 @@ void tls_record_certificate(X509_STORE_CTX *verification) {
     cuv_tls_rejection *record = begin_record(tls);
     if (!record) return;
 
+    // Any certificate of the chain may have expired, even the root in this machine's CA bundle.
+    bool is_date = cuv_error_cause(CUV_E_CERTIFICATE - X509_STORE_CTX_get_error(verification)) == CUV_CAUSE_DATE;
+    X509 *failing = X509_STORE_CTX_get_current_cert(verification);
+    if (is_date && failing) certificate = failing;
+
+    struct tm end;
+    if (is_date && ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end)) {
+        snprintf(record->expiry, sizeof record->expiry, "%04d-%02d-%02dT%02d:%02d:%02dZ", end.tm_year + 1900,
+                 end.tm_mon + 1, end.tm_mday, end.tm_hour, end.tm_min, end.tm_sec);
+    }
     print_name(X509_get_subject_name(certificate), record->subject, sizeof record->subject);
     print_name(X509_get_issuer_name(certificate), record->issuer, sizeof record->issuer);
     print_alternative_names(certificate, record->names, sizeof record->names);

@@ -37,7 +37,8 @@ public final class ServiceCheck: Sendable {
         ServerDial.dial(service, through: nil, timeout: Self.timeout, on: loop) { [self] result in
             switch result {
             case .success(let connection): connection.close()
-            case .failure(let failure):
+            case .failure(var failure):
+                failure.facts.isDirect = false  // no proxy applies to a service
                 let warning: String = "cannot reach the service of \(endpoint) at \(service): \(failure.summary)"
                 warnings.withLock { $0.append(warning) }
             }

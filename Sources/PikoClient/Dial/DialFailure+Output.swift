@@ -8,12 +8,15 @@ package enum DialFactField: String, CaseIterable {
     case step
     case address = "remote_addr"
     case inContainer = "in_container"
+    case proxy
     case subject = "cert_subject"
     case issuer = "cert_issuer"
     case names = "cert_names"
+    case expiry = "cert_expiry"
     case chainLength = "cert_chain_length"
     case firstLine = "first_line"
     case receivedPath = "received_path"
+    case receivedHost = "received_host"
 
     /// One line of `name=value` pairs; nil if no field has a value.
     package static func line(value: (DialFactField) -> String?) -> String? {
@@ -31,12 +34,15 @@ extension DialFailure {
         case .step: facts.step?.rawValue
         case .address: facts.address
         case .inContainer: facts.isContainerLoopback ? "true" : nil
+        case .proxy: facts.isDirect ? "none" : nil
         case .subject: facts.certificate?.subject
         case .issuer: facts.certificate?.issuer
         case .names: facts.certificate?.names
+        case .expiry: facts.certificate?.expiry
         case .chainLength: facts.certificate.map { String($0.chainLength) }
         case .firstLine: facts.firstLine
         case .receivedPath: refusal?.receivedPath
+        case .receivedHost: refusal?.receivedHost
         }
     }
 

@@ -174,7 +174,9 @@ public final class ServerDial: ConnectionHandler {
     private func fail(_ error: EngineError) {
         if proxy != nil, !isThrough { return fail(.unreachable(error)) }
         connection?.abort()
-        finish(.failure(DialFailure(.transport(error), facts: dialer?.facts ?? facts)))
+        var facts = dialer?.facts ?? facts
+        facts.isDirect = proxy == nil && !HostClassifier.isLoopback(target.host)
+        finish(.failure(DialFailure(.transport(error), facts: facts)))
     }
 
     private func fail(_ failure: ProxyFailure) {

@@ -160,14 +160,18 @@ final class ServerPhases: RequestPhases {
     }
 
     func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {
-        guard client.request.hasHead, !client.isTCP else { return }
+        guard client.request.hasHead, !client.isTCP || error.kind == .unknownHost else { return }
+
+        // By default, nginx and Apache replace the host.
+        let head = client.proxy.head(of: client)
+        if client.isTCP || isOfAgent(head) { response.addReceivedHost(of: head) }
+
         if error.cause == .notHTTP || error.cause == .closed, servesTCP(client.endpoint) {
             response.advice = "this endpoint serves TCP: connect to it with 'piko forward'"
             response.notice = ErrorNotice("\(client.endpoint) serves TCP", "Connect to it with 'piko forward'.")
         }
 
         // An ingress has put something in front of the path of an agent or a forward.
-        let head = client.proxy.head(of: client)
         let rest = Array(head.pathAndQuery.prefix(200).dropFirst())
         if ["/piko/v1/", "/_piko/v1/"].contains(where: { rest.firstRange(of: Array($0.utf8)) != nil }) {
             response.lines += Refusal.pathLine(of: head)

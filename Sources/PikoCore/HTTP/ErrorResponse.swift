@@ -182,3 +182,11 @@ public struct ErrorResponse {
         }
     }
 }
+
+extension ErrorResponse {
+    /// Reports the host of a request to its sender.
+    public mutating func addReceivedHost(of head: RequestHead) {
+        let host: String = head.host.map { String(decoding: $0.prefix(260), as: UTF8.self) } ?? ""
+        lines += EscapedHeadText(fields: [(name: "\(Refusal.hostField)", value: host)])
+    }
+}

@@ -15,6 +15,8 @@ public struct DialFacts: Equatable, Sendable {
         public var names: String = ""
         /// Whether one of them is the name that was dialled.
         public var matchesHost: Bool = false
+        /// nil unless the validity period is the reason.
+        public var expiry: String?
         public var isSelfSigned: Bool = false
         /// How many certificates the peer has sent, including this one.
         public var chainLength: Int = 0
@@ -28,6 +30,8 @@ public struct DialFacts: Equatable, Sendable {
     public var address: String?
     /// Whether that is a loopback address, and this process runs in a container.
     public var isContainerLoopback: Bool = false
+    /// Whether a server on another machine was dialled without an outbound proxy.
+    public var isDirect: Bool = false
     public var certificate: Certificate?
     /// The first line of a response that is not a node's. Shortened and escaped.
     public var firstLine: String?

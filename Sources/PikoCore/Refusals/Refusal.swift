@@ -44,6 +44,8 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
     public var acceptsTokens: Bool = true
     /// The path as the node received it, if the node serves nothing there. Shortened and escaped.
     public var receivedPath: String?
+    /// The host as the node received it, if the node accepts no such dial there. Shortened and escaped.
+    public var receivedHost: String?
     /// The node's error, or the summary of a foreign response. Shortened and escaped; may be empty.
     public var text: String
     /// The JSON error of a 403 is none of piko's, and has come through whatever gateway is in front of the node.

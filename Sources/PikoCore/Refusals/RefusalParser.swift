@@ -9,6 +9,7 @@ extension Refusal {
     public static let loginOnly: String = "only a login opens this port"
     /// The header field in which a node reports the path that it has received.
     public static let pathField: StaticString = "x-piko-path"
+    static let hostField: StaticString = "x-piko-received-host"
 
     private static let maxTextLength: Int = 200
 
@@ -34,6 +35,7 @@ extension Refusal {
 
         text = IntermediaryResponse.sanitized(text, maxLength: Self.maxTextLength)
         receivedPath = field(Self.pathField).map { IntermediaryResponse.sanitized($0) }
+        receivedHost = field(Self.hostField).map { IntermediaryResponse.sanitized($0) }
     }
 
     /// The texts of a node's 403 that have no `Reason` of their own.

@@ -125,7 +125,8 @@ package final class HTTPClient: ConnectionHandler {
             case .success(let connection): didConnect(connection)
             case .failure(let error):
                 let isRefused = error.transportError?.cause == .refused
-                finish(.failure(HTTPClientError(reason: error.description, isWrongAddress: isRefused, dial: error)))
+                let reason = error.facts.certificate?.expiry == nil ? error.description : error.summary
+                finish(.failure(HTTPClientError(reason: reason, isWrongAddress: isRefused, dial: error)))
             }
         }
     }
