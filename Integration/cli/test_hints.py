@@ -199,6 +199,8 @@ def test_a_mistake_in_the_token_is_named(piko, run):
         token({"piko": {"endpoints": ["web", "dev-*"]}}, OLD): "the token permits web, dev-*",
         "acme.token": "the token is a file name: use --connect.token-file",
         f'"{held}"': "in quotes",
+        f'{{"token":"{held}"}}': "a JSON object",
+        f"TOKEN={held}": "not a JSON Web Token",
         held[:-1]: "cut off",
         held[:60]: "cut off",
         scoped("read"): "for another port",

@@ -75,7 +75,7 @@ extension PikoError {
         case .refused(let refusal): self.init(refusal, at: url)
         case .unsupported: self.init(.refused, "\(url) refused the connection: \(failure)")
         case .malformed, .invalidUpgrade:
-            self.init(.refused, "\(url) is not a piko server: \(failure); expected the URL of its ports")
+            self.init(.refused, "\(url) did not upgrade the connection: \(failure.summary)")
         case .transport, .proxy:
             self.init(.unreachable, "cannot reach \(url): \(failure.summary)\(Self.advice(failure))")
         }
@@ -97,7 +97,6 @@ extension PikoError {
             self.init(.noListener, "nothing serves this endpoint now; start its agent or listener")
         case (502...504, _):
             self.init(.unreachable, "\(url) cannot reach the service: \(refusal); check the endpoint's agent")
-        case (404, _): self.init(.refused, "\(url) is not a piko server: status 404; expected the URL of its ports")
         default: self.init(.refused, "\(url) refused the connection: \(refusal)")
         }
     }
@@ -106,14 +105,13 @@ extension PikoError {
         guard let error = failure.transportError else { return "; check the proxy in the environment or the options" }
         return switch error.cause {
         case .name: "; check the host name"
-        case .refused: "; check the port, and whether the server runs"
+        case .refused: failure.facts.isDirect ? "" : "; check the port, and whether the server runs"
         case .unreachable: "; check the network and the firewall"
         case .notTLS: "; check whether a firewall has sent this response, or the port lacks TLS"
         case .authority: "; " + failure.facts.untrustedHint(peer: "server", setting: "PikoOptions.rootCertificates")
         case .otherName: "; expected a URL with a name from the server's certificate"
-        case .date: "; renew the server's certificate, or correct this machine's clock"
         case .clientCertificate: "; set PikoOptions.certificate and PikoOptions.key"
-        case .other: ""
+        case .date, .other: ""
         }
     }
 }

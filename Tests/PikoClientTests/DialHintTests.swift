@@ -31,7 +31,7 @@ extension DialFailure {
         "hint: a wrong port names the right one for agents and for forwards",
         arguments: [
             DialFailure.refused(status: 400, text: "missing endpoint id"), .refused(status: 404, text: "not found"),
-            .malformed("no HTTP"), .transport(.truncated),
+            .malformed("no HTTP"),
         ])
     func wrongPort(failure: DialFailure) throws {
         let agent = try #require(failure.hint(url, .upstream, names))
@@ -51,7 +51,6 @@ extension DialFailure {
             (.refused(status: 421, text: "host not served"), "proxy.domains"),
             (.proxy("p:1", .credentials), "USER:PASSWORD"),
             (.proxy("p:1", .refused(status: 403, reason: "")), "CONNECT to piko.example.com:8000"),
-            (.transport(.timeout), "piko.example.com:8000"),
         ] as [(DialFailure, String)])
     func others(failure: DialFailure, words: String) throws {
         #expect(try #require(failure.hint(url, .proxy, names)).contains(words))
@@ -97,6 +96,18 @@ extension DialFailure {
             let page = IntermediaryResponse(status: 302, body: bytes) { _ in String(text.suffix(45)) }.summary
             #expect((hint(text) + page).utf8.allSatisfy { $0 >= 0x20 })
         }
+    }
+
+    @Test(
+        "hint: an ingress gets no advice about the ports or the scheme of a node",
+        arguments: [
+            DialFailure.transport(.truncated), .malformed("no HTTP"), .refused(status: 404, text: "not found"),
+            .refused(status: 400, text: "this port speaks TLS"), .unsupported(""),
+            .refused(status: 400, text: "this port is for clients, not for agents"),
+        ])
+    func ingress(failure: DialFailure) {
+        let hint = failure.hint(ConfiguredURL(scheme: .https, host: "piko.example.com", port: 443), .upstream, names)
+        #expect(!["8001", "https://", "set domain", "upgrade"].contains { hint?.contains($0) == true })
     }
 
     @Test("hint: there is none if the next attempt may succeed by itself")

@@ -459,7 +459,6 @@ final class AgentListener: UpstreamTunnelsHandler {
                 return "\(refusal.text); Piko 0.9 does not support path routes"
             }
         }
-        if case .unsupported = failure.reason, configuration.protocol == .network { return "upgrade the server" }
         let connect = owner.configuration.connect
         return failure.hint(
             connect.url, .upstream, owner.names, endpoint: configuration.endpointID, token: UnverifiedToken(of: connect)

@@ -21,9 +21,8 @@ extension DialFailure {
             "use a host name from the service's certificate, and set \(names["tls.root_cas"]) to its CA bundle"
         case .authority: facts.untrustedHint(peer: "service", setting: names["tls.root_cas"])
         case .otherName: "use a host name from the service's certificate"
-        case .date: "renew the certificate of the service, or correct the clock of this machine"
         case .clientCertificate: "set \(names["tls.cert"]) and \(names["tls.key"])"
-        case .name, .unreachable, .other, nil: nil
+        case .name, .unreachable, .date, .other, nil: nil
         }
     }
 }

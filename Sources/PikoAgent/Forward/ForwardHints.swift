@@ -21,7 +21,7 @@ struct ForwardHints {
         case _ where failure.wasNodeSearching: return "run 'piko agent status' next to the service"
         case .refused(let refusal) where refusal.receivedPath != nil: break
         case .transport(let error) where error.cause == .refused:
-            if wasReached { return "the server is down or restarting: try again" }
+            if wasReached { return nil }
             guard !hasToken, connect.loginFile.isEmpty, url == ForwardConnectConfiguration().url else { break }
             return "run 'piko login URL', set \(names["connect.url"]), or start the server on this machine"
         case .transport(let error) where error.cause == .unreachable && wasReached:

@@ -70,7 +70,8 @@ struct StatusQuery {
     static func failure(_ error: HTTPClientError, _ configuration: StatusConfiguration) -> CommandExit {
         let subject = error.dial == nil ? "--server.url" : "start the server, or correct --server.url: it"
         let advice = "; \(subject) must point to the server's admin port, by default 8002"
-        return .failure("\(configuration.url): \(error.reason)\(error.isWrongAddress ? advice : "")")
+        let isOfPort = error.isWrongAddress && !configuration.url.mayBeIngress
+        return .failure("\(configuration.url): \(error.reason)\(isOfPort ? advice : "")")
     }
 
     private func path(_ page: String, _ rest: [String]) throws -> String {

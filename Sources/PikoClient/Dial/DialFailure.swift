@@ -17,7 +17,7 @@ public struct DialFailure: Error, Equatable, Sendable, CustomStringConvertible {
         case malformed(String)
         /// The response has status 101, but does not complete the WebSocket handshake.
         case invalidUpgrade
-        /// The server is too old for what was asked of it.
+        /// The response does not confirm a feature: the server is too old, or a proxy has removed a header.
         case unsupported(String)
         /// The token file is missing or invalid; the text says what was expected.
         case token(String)

@@ -50,9 +50,10 @@ extension DialFailure {
             return "the node received the path \(path), but expects one that begins with \(expected): correct the "
                 + "path rewrite of the ingress, or the path in \(names["connect.url"])"
         }
-        if let fault = refusal?.reason.tokenFault {
-            return hint.text(fault, token: token(), endpoint: endpoint)
+        if let host = refusal?.receivedHost, (HostPort(host)?.host ?? host).lowercased() != url.host.lowercased() {
+            return "the node received the Host header \(host), but piko sent \(url.authority)"
         }
+        if let fault = refusal?.reason.tokenFault { return hint.text(fault, token: token(), endpoint: endpoint) }
         return hint.text(self)
     }
 }
@@ -92,7 +93,7 @@ private struct DialHint {
     private var connectURL: String { names["connect.url"] }
     /// A login goes to other machines with TLS only.
     private var sendsNoLogin: Bool { port == .upstream && url.scheme == .http && !url.isOnThisMachine }
-    private var wrongPort: String { "\(connectURL) must point to \(port.text)" }
+    private var wrongPort: String? { url.mayBeIngress ? nil : "\(connectURL) must point to \(port.text)" }
 
     /// A server with `domain` has TLS only at port 443. Advice about its other ports alone would lead users to send
     /// their token unencrypted.
@@ -106,54 +107,49 @@ private struct DialHint {
         case .transport(let error): text(error)
         case .proxy(_, let failure): text(failure)
         case .refused(let refusal): text(refusal)
-        case .invalidUpgrade: nil
-        case .malformed: "\(url.hostPort) is not a piko server: \(wrongPort)"
-        case .unsupported: "upgrade the server, or leave \(names["allow"]) out"
-        case .token: nil
+        case .malformed: wrongPort
+        case .unsupported where port == .upstream:
+            "the response lacks the x-piko-* header that confirms \(names["allow"]) or a network listener"
+        case .unsupported, .invalidUpgrade, .token: nil
         }
     }
 
     private func text(_ error: EngineError) -> String? {
         switch error.cause {
         case .name: "correct the host \(url.host) in \(connectURL), or check the DNS of this machine"
-        case .refused:
+        case .refused where url.isOnThisMachine && !url.mayBeIngress:
             "start the server, or correct \(connectURL): it must point to \(port.text)"
                 + (facts.containerHint.map { "; \($0)" } ?? "")
-        case .unreachable where facts.step == .dns: "check the DNS of this machine"
-        case .unreachable: "check \(connectURL), the server, and firewalls on the path to \(url.hostPort)"
         case .notTLS where url.isOnThisMachine:
             "write http:// instead of https:// in \(connectURL), or give the server's port a certificate"
         // With http://, the sender of that response would get the token.
         case .notTLS: preferringDomain("check whether a firewall has sent this response, or the port lacks TLS")
         case .authority: facts.untrustedHint(peer: "server", setting: names["connect.tls.root_cas"])
-        case .otherName:
-            "use a name in \(connectURL) that the server's certificate contains, or install one for \(url.host)"
-        case .date: "renew the server's certificate, or correct the clock of this machine"
         case .clientCertificate: "set \(names["connect.tls.cert"]) and \(names["connect.tls.key"])"
         case .other where facts.step == .tls && (error == .handshakeEnded || !error.isTLS):
-            "TCP connected, but the connection was closed in the TLS handshake: check whether a firewall filters "
-                + "\(url.host), and whether the ingress serves that name"
-        case .other: error == .truncated ? wrongPort : nil
+            "TCP connected, but the connection was closed in the TLS handshake"
+        case .refused: facts.containerHint
+        case .unreachable, .otherName, .date, .other: nil
         }
     }
 
     private func text(_ refusal: Refusal) -> String? {
-        if refusal.cause == .unresolved {
-            return "the target's host name does not resolve at the agent: check the name, and the DNS of that network"
-        }
+        if refusal.cause == .unresolved { return "the target's host name does not resolve at the agent" }
         switch refusal.reason {
         case .foreign(let kind): return kind == .blank ? nil : refusal.text
+        case .speaksTLS where url.scheme == .https: return "piko sent TLS, but the node received plain HTTP"
         case .speaksTLS: return "write https:// instead of http:// in \(connectURL)"
         case .loginRequired:
             let login = "run 'piko login\(port == .proxy ? " \(url)" : "")'"
             return "\(login), \(refusal.acceptsTokens ? "or set \(names["connect.token_file"])" : "and set no token")"
-        // Such a URL is that of an ingress, or of a platform that may have no second port.
-        case .proxy(.portForClients) where !url.isOnThisMachine && (url.scheme == .https || url.port == 80):
-            return "\(url.hostPort) leads to the server's proxy port, which accepts agents only at its domain: "
-                + "use that host name, or set domain: \(url.host) on the server, or route /piko/v1/ to \(port.text)"
-        case .portForAgents, .proxy(.portForClients): return preferringDomain(wrongPort)
+        case .proxy(.portForClients) where url.mayBeIngress:
+            let fact = "\(url.hostPort) leads to the server's proxy port, which accepts agents only at its domain"
+            guard refusal.receivedHost != nil else { return fact }
+            return "\(fact): use that name, set domain: \(url.host) on the server, or route /piko/v1/ to \(port.text)"
+        case .portForAgents, .proxy(.portForClients):
+            return preferringDomain(wrongPort ?? "\(connectURL) must lead to \(port.text)")
         // The usual advice for these errors would blame an agent or a service.
-        case .proxy(let kind) where kind != .timeout && refusal.hasSurprisingCause: return nil
+        case .proxy where refusal.hasSurprisingCause: return nil
         case .proxy(let kind): return text(kind)
         default: return nil
         }
@@ -178,7 +174,6 @@ private struct DialHint {
         case .notNetwork: return "leave --to out, or start 'piko agent network' for this endpoint"
         case .anonymous: return "ask the operator of the server to set proxy.auth, or a rule in access"
         case .unknownHost: return "use a host name in \(connectURL) that proxy.domains of the server contains"
-        case .timeout: return "the agent or its service does not respond: check both"
         default: return nil
         }
     }
@@ -214,23 +209,20 @@ private struct DialHint {
         case .refused(_, _, let details) where details.kind == .unresolved:
             return "\(url.host) does not resolve at the proxy; \(details.summary)"
         case .refused(_, _, let details): return details.kind == .blank ? nil : details.summary
-        case .malformed: return "this is not a proxy: correct \(settings)"
-        case .notConnected: return "check that the proxy can connect to \(url.hostPort)"
+        case .malformed: return "check the scheme and port in \(settings)"
         case .unreachable(let error): return text(ofProxy: error, settings: settings)
+        case .notConnected: return nil
         }
     }
 
     private func text(ofProxy error: EngineError, settings: String) -> String? {
         switch error.cause {
-        case .name: "the proxy's host name does not resolve: correct \(settings)"
-        case .refused: "start the proxy, or correct \(settings)" + (facts.containerHint.map { "; \($0)" } ?? "")
+        case .name, .refused: facts.containerHint ?? "the proxy is set in \(settings)"
         case .notTLS:
             "the proxy speaks plain HTTP, or a firewall has responded: check the port and scheme in \(settings)"
         case .authority:
             "the proxy's certificate is from an unknown CA: add that CA to the system's bundle, or to SSL_CERT_FILE"
-        case .otherName: "use a name in \(settings) that the proxy's certificate contains"
-        case .date: "renew the proxy's certificate, or correct the clock of this machine"
-        case .unreachable, .clientCertificate, .other: nil
+        case .unreachable, .otherName, .date, .clientCertificate, .other: nil
         }
     }
 }

@@ -40,6 +40,7 @@ public enum TokenFile {
 
     private static func fault(of text: ArraySlice<UInt8>, isEmptyFile: Bool) -> String? {
         if isEmptyFile { return "the file is empty" }
+        if text.first == UInt8(ascii: "{") { return "the file has a JSON object" }
         if text.starts(with: "Bearer ".utf8) { return "remove the word \"Bearer\"" }
         return text.contains(UInt8(ascii: "\n")) ? "the file has more than one line" : nil
     }

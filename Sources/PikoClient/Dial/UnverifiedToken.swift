@@ -126,7 +126,7 @@ package struct UnverifiedToken {
     }
 
     private var isTruncated: Bool {
-        guard text.hasPrefix("eyJ") else { return parts.count == 3 && header == nil && claims != nil }
+        guard text.hasPrefix("eyJ"), header == nil || header?["alg"] != nil else { return false }
         guard parts.count >= 3 else { return true }
         let expected = header?["alg"]?.string.flatMap { Self.minSignatureLengths[$0] } ?? 0
         return parts[2].utf8.count < expected
@@ -140,6 +140,7 @@ package struct UnverifiedToken {
             return "the token is in quotes: remove them (jq needs -r)"
         }
         if text.lowercased().hasPrefix("bearer ") { return "the token begins with \"Bearer\": remove that word" }
+        if first == "{" { return "the token is a JSON object, not a JSON Web Token (JWT)" }
         if isTruncated { return "the token is cut off: copy all of it" }
 
         guard parts.count == 3, let header, let claims else {

@@ -23,6 +23,9 @@ extension AdminQuery {
             return error
         }
         if let hint = hint(for: refusal, token: token) { error.reason += "; \(hint)" }
+        if refusal.reason == .speaksTLS, request.url.scheme == .http {
+            error.reason += "; write https:// instead of http:// in --server.url"
+        }
         error.isWrongAddress = [.proxy(.notFound), .proxy(.missingEndpoint)].contains(refusal.reason)
         return error
     }
@@ -47,7 +50,6 @@ extension AdminQuery {
 
     private static func hint(for refusal: Refusal, token: String) -> String? {
         if case .foreign(let kind) = refusal.reason, kind != .blank { return refusal.text }
-        if refusal.reason == .speaksTLS { return "write https:// instead of http:// in --server.url" }
         guard refusal.status == 401 else { return nil }
 
         if token.isEmpty {

@@ -14,9 +14,8 @@ extension EngineError {
         case .authority: "set \(port).tls.client.root_cas to the CA bundle that verifies that node's certificate"
         case .otherName:
             "add this address to that node's certificate, or set \(port).tls.client.server_name to a name in it"
-        case .date: "renew that node's certificate, or correct the clock of this machine"
         case .clientCertificate: "set \(port).tls.client.cert and \(port).tls.client.key"
-        case .name, .other: nil
+        case .name, .date, .other: nil
         }
     }
 }

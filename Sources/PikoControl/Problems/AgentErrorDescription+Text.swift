@@ -40,7 +40,6 @@ extension AgentErrorDescription {
         return switch error.cause {
         case .refused: "Check that the service runs, and accepts connections at the listener's address."
         case .name: "Check the service's host name, and DNS on the agent's machine."
-        case .date: "Renew the service's certificate, or correct the clock of the agent's machine."
         case .authority, .otherName: "Check the service's certificate against the listener's TLS settings."
         default: ""
         }

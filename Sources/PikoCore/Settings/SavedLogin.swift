@@ -54,6 +54,9 @@ extension ConfiguredURL {
     /// Whether the host is this machine.
     public var isOnThisMachine: Bool { HostClassifier.isLoopback(host) }
 
+    /// Whether advice about the ports of a node could mislead: an ingress or a platform may route this URL anywhere.
+    public var mayBeIngress: Bool { port == 80 || port == 443 || scheme == .https && !isOnThisMachine }
+
     /// Whether this is the URL of an endpoint of the server at `home`, such as https://web.piko.example.com.
     public func isSubdomain(of home: ConfiguredURL) -> Bool {
         host.hasSuffix(".\(home.host)") && scheme == home.scheme && port == home.port && path.isEmpty

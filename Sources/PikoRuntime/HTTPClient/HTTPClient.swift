@@ -48,7 +48,7 @@ package struct HTTPClientResponse: Sendable {
 /// The parameters of a request.
 package struct HTTPClientRequest: Sendable {
     /// The server. The URL's path is prepended to `target`.
-    var url: ConfiguredURL
+    package var url: ConfiguredURL
     package var method = "GET"
     /// The path and query; begins with a slash.
     package var target: String
