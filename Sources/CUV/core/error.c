@@ -30,6 +30,7 @@ static const char *own_words(int error) {
     case CUV_E_SESSION_LOST: return "the session was lost";
     case CUV_E_NO_MEMORY: return "out of memory";
     case CUV_E_HANDSHAKE_ENDED: return "the peer ended in the middle of the TLS handshake";
+    case CUV_E_PROXY_HEADER: return "unexpected PROXY protocol header";
     case CUV_E_NOT_TLS: return "the peer does not speak TLS";
     case CUV_E_INTERRUPTED: return "interrupted, and not resumed in time";
     case CUV_E_FORGOTTEN: return "interrupted, and the other end has given up or restarted";

@@ -23,6 +23,7 @@ enum {
     CUV_E_INTERRUPTED = -5014,       ///< the carrier of a resumable connection was lost, and not replaced in time
     CUV_E_FORGOTTEN = -5015,         ///< the peer no longer knows the resumable connection
     CUV_E_NO_CERTIFICATE = -5016,    ///< there is no certificate for the name that the TLS client wants
+    CUV_E_PROXY_HEADER = -5021,      ///< the peer sent a PROXY protocol header instead of a TLS handshake
     CUV_E_ABANDONED = -5020,         ///< a dial was cancelled, because its client no longer waits
     CUV_E_TLS = -10000,              ///< TLS failed: CUV_E_TLS - OpenSSL's reason (SSL_R_...), down to -12999
     CUV_E_CERTIFICATE = -20000,      ///< certificate rejected: CUV_E_CERTIFICATE - X509_V_ERR_..., down to -20999

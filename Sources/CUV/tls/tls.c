@@ -332,13 +332,19 @@ static int take_error(tls_stream *tls) {
     return tls->carrier_error < 0 ? tls->carrier_error : error;
 }
 
+static bool starts_with_proxy_header(const tls_stream *tls) {
+    return tls->in.count >= 6 && (!memcmp(tls->in.bytes, "PROXY ", 6) || !memcmp(tls->in.bytes, "\r\n\r\n\0\r", 6));
+}
+
 // A TLS record never starts with a letter, but an HTTP request does.
 static bool starts_with_plain_text(const tls_stream *tls) {
+    if (!tls->fresh || !tls->context->server) return false;
     uint8_t first = tls->in.bytes[0];
-    return tls->fresh && tls->context->server && ((first >= 'A' && first <= 'Z') || (first >= 'a' && first <= 'z'));
+    return (first >= 'A' && first <= 'Z') || (first >= 'a' && first <= 'z') || starts_with_proxy_header(tls);
 }
 
 static void refuse_plain_text(tls_stream *tls) {
+    if (starts_with_proxy_header(tls)) return tls_fail(tls, CUV_E_PROXY_HEADER);
     const char *answer = tls->context->plain_answer;
     size_t length = 0;
     while (answer && answer[length]) length++;

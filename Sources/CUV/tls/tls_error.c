@@ -14,7 +14,7 @@ bool cuv_error_is_tls(int error) {
     bool reason = error <= CUV_E_TLS && error >= CUV_E_TLS - MOST_REASON;
     bool verdict = error <= CUV_E_CERTIFICATE && error >= CUV_E_CERTIFICATE - MOST_VERDICT;
     bool own = error == CUV_E_HANDSHAKE_ENDED || error == CUV_E_NOT_TLS || error == CUV_E_NO_CERTIFICATE;
-    return reason || verdict || own;
+    return reason || verdict || own || error == CUV_E_PROXY_HEADER;
 }
 
 // Returns the first reason that comes from OpenSSL's SSL library, and empties the queue. Errors of its other libraries

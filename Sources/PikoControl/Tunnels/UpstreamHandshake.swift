@@ -84,6 +84,8 @@ final class UpstreamHandshake: ConnectionHandler {
         guard !isOver else { return bytes.count }
         switch reader.read(bytes) {
         case .incomplete: return 0
+        case .refused where ProxyProtocol.isHeader(bytes):
+            refuse(connection, HandshakeRefusal(status: 400, text: ProxyProtocol.unexpectedHeader))
         case .refused(let status, let text): refuse(connection, HandshakeRefusal(status: status, text: text))
         case .complete(let count):
             switch didReadHead(connection, bytes) {

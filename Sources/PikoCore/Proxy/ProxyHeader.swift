@@ -17,6 +17,13 @@ extension ProxyProtocol {
     private static let maxLineBytes = 107
     private static let version1Prefix = Array("PROXY ".utf8)
 
+    public static let unexpectedHeader: StaticString = "unexpected PROXY protocol header"
+
+    /// Whether a malformed HTTP head is such a header. Its reader may have skipped the empty lines of version 2.
+    public static func isHeader(_ bytes: UnsafeRawBufferPointer) -> Bool {
+        bytes.starts(with: version1Prefix) || bytes.starts(with: signature) || bytes.starts(with: signature[4...])
+    }
+
     public static func parseHeader(_ bytes: UnsafeRawBufferPointer) -> ParseResult {
         if bytes.starts(with: version1Prefix) { return parseVersion1(bytes) }
         if bytes.starts(with: signature) { return parseVersion2(bytes) }

@@ -101,6 +101,15 @@ extension ClientConnection {
         let isFirst = known.requests == 0 && bytes.copy == nil
         if kind == .direct, isFirst, downstream.tls?.isHTTP2 == true { return switchToHTTP2OnThisLoop() }
 
+        if known.requests == 0, kind == .direct, ProxyProtocol.isHeader(bytes.all) {
+            proxy.log.peer(.warn, ProxyProtocol.unexpectedHeader) {
+                $0.add("peer", downstream.peerAddress?.description ?? "")
+                $0.add("hint", "it is accepted only with proxy.proxy_protocol, from proxy.trusted_proxies")
+            }
+            rejectHead(bytes.all, with: ErrorResponse(400, ProxyProtocol.unexpectedHeader))
+            return bytes.all.count
+        }
+
         // The end of the head was found, so an incomplete head means a bad line end.
         let fault = fault == .incomplete ? .badLineEnd : fault
         rejectHead(bytes.all, with: ErrorResponse(fault.status, fault.text))
