@@ -41,6 +41,7 @@ http {
   server { listen 127.0.0.1:%d %s }
 }
 """
+WEBSOCKET_FIELDS = "upgrade", "connection", "sec-websocket-key", "sec-websocket-version"
 HAPROXY = "global\n maxconn 50\nfrontend firewall\n timeout client 9s\n bind 127.0.0.1:%d\n %s\n"
 
 
@@ -297,3 +298,18 @@ def test_the_status_shows_a_health_check_whose_dial_times_out(piko):
     with socket.create_server(address(addr), backlog=0), connect(addr):
         piko.agent("tcp", piko.server(), "db", addr, "--health", "tcp", wait=False, user=USER)
         eventually(lambda: f"step=tcp remote_addr={addr}" in status(piko, "agent"), 20)
+
+
+def test_sessions_that_cannot_resume_are_reported_once(piko, front, service):
+    node = piko.server()
+    listed = "".join(f"proxy_set_header {name} $http_{name.replace('-', '_')};" for name in WEBSOCKET_FIELDS)
+    rest = f"; location / {{ proxy_pass_request_headers off; {listed} proxy_pass http://%s; }}"
+    for_agents, for_clients = (f"http://127.0.0.1:{front('nginx', rest % to)}" for to in (node.upstream, node.proxy))
+    filtered = piko.agent("tcp", for_agents, "cdn", service.addr), piko.forward(for_clients, "db")
+    direct = piko.agent("tcp", node, "db", service.addr), piko.forward(node, "db")
+    for _, forward in (filtered, direct) * 2:
+        assert fetch(forward.addr, "any").status == 200
+    for process in filtered:
+        process.wait_line(lambda line: line["msg"] == "sessions cannot resume")
+    piko.stop()
+    assert [process.log.count("cannot resume") for process in filtered + direct] == [1, 1, 0, 0]

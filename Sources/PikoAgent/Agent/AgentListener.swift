@@ -361,6 +361,9 @@ final class AgentListener: UpstreamTunnelsHandler {
                     "hint", "no rule of the server mentions them: correct \(owner.names["allow"]), or ask its operator")
             }
         }
+        if configuration.protocol.hasConnections, owner.configuration.connect.resume > .zero, !node.sendsPreambles {
+            log.reportNoResumption(of: configuration.endpointID, missingHeader: "x-piko-resume")
+        }
         if node.id == nil, configuration.protocol != .http, let version = configuration.proxyProtocol {
             log.warn("this server does not support proxy_protocol, so the service gets no header") {
                 $0.add("endpoint_id", configuration.endpointID)

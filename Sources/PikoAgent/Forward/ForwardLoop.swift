@@ -316,6 +316,10 @@ final class ForwardLoop: EndingLoop {
         if !connect.token.isEmpty || !connect.tokenFile.isEmpty || !connect.loginFile.isEmpty {
             settings.onPublicEndpoint = { [shared] in shared.warnTokenNotChecked(at: $0) }
         }
+        // A command would show the warning on every run.
+        settings.onUnresumable = { [log, isAttached = configuration.isAttached] in
+            log.reportNoResumption(of: $0, missingHeader: "x-piko-listener", level: isAttached ? .info : .warn)
+        }
         if service == .tcp, target == nil { settings.affinity = shared.affinity }
         // Packets that are old are worth nothing.
         settings.resumeTimeout = service == .udp || isStopping ? .zero : TimeAmount(connect.resume)

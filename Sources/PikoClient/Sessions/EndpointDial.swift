@@ -23,6 +23,8 @@ public struct EndpointDial: Sendable {
     public var affinity: AgentAffinity?
     /// Called if the server has accepted a connection without checking the token.
     package var onPublicEndpoint: (@Sendable (_ endpoint: String) -> Void)?
+    /// Called if a session has opened without the resumption that it asked for.
+    package var onUnresumable: (@Sendable (_ endpoint: String) -> Void)?
 
     public init(_ server: ServerDialSettings) { self.server = server }
 

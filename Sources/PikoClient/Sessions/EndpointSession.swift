@@ -313,6 +313,7 @@ public final class EndpointSession: ConnectionHandler {
         guard let (socket, attempt) = newTransport.take() else { return }
         settings.affinity?.record(attempt.dial.node.mark, of: endpoint)
         guard isResumable else {
+            if settings.resumeTimeout > .zero { settings.onUnresumable?(endpoint) }
             connection.pool?.hadUnresumableSession = true
             return complete(with: .success(socket))
         }

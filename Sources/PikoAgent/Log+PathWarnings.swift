@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: MIT
+// The warnings that agents and forwards share about their path to the server.
+
+import PikoClient
+import PikoCore
+import PikoRuntime
+import Synchronization
+
+extension Log {
+    private static let hasReportedNoResumption: Atomic<Bool> = Atomic(false)
+
+    /// Once for the process. A CDN that removes headers looks the same as Piko 0.9, so there is no advice.
+    func reportNoResumption(of endpoint: String, missingHeader: String, level: LogLevel = .warn) {
+        guard !Self.hasReportedNoResumption.exchange(true, ordering: .relaxed) else { return }
+        write(level, "sessions cannot resume") {
+            $0.add("endpoint_id", endpoint)
+            $0.add("hint", "the server's response has no \(missingHeader) header")
+        }
+    }
+
+    func warnOfMSSClamp(to server: ConfiguredURL) {
+        write(.warn, "using smaller TCP segments") {
+            $0.add("url", server.description)
+            $0.add("segment_size", MSSClamp.size)
+            $0.add("hint", "the path to the server may drop large packets: check the MTU of VPNs and routers")
+        }
+    }
+}
