@@ -313,3 +313,12 @@ def test_sessions_that_cannot_resume_are_reported_once(piko, front, service):
         process.wait_line(lambda line: line["msg"] == "sessions cannot resume")
     piko.stop()
     assert [process.log.count("cannot resume") for process in filtered + direct] == [1, 1, 0, 0]
+
+
+def test_a_service_with_a_name_gets_a_notice_about_the_host_header(piko):
+    node = piko.server()
+    cases = ["wiki.test:80"], ["wiki.test:80", "--host-header", "rewrite"], ["localhost:1"], ["10.0.0.1:1"], ["unix:/no"]
+    agents = [piko.agent("http", node, f"web{number}", *words) for number, words in enumerate(cases)]
+    piko.stop()
+    assert [agent.log.count("--host-header rewrite") for agent in agents] == [1, 0, 0, 0, 0]
+    assert "Host: wiki.test" in agents[0].log

@@ -85,6 +85,13 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     func start() {
+        if let notice = configuration.hostNotice, notice != replaced?.configuration.hostNotice {
+            log.write(.info, "the service gets the client's Host header") {
+                $0.add("endpoint_id", configuration.endpointID)
+                $0.add("hint", notice)
+            }
+        }
+
         tunnels = UpstreamTunnels(
             settings, in: owner.sharedConnections, after: owner.dials, on: owner.loop, handler: self)
         tunnels?.isInUse = owner.isInUse

@@ -47,7 +47,7 @@ extension AgentInstall {
             }
             return source.rewriteForInstallation(overrides: loaded.settings + inherited, copy: copy)
         }
-        try Self.warnOfUnreachableServices(of: agent.listeners)
+        try Self.reportServices(of: agent.listeners)
     }
 
     private static func loadAndValidateConfigurationFile(_ arguments: [String]) throws -> Loaded<AgentLine> {

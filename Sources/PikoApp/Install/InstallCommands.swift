@@ -61,10 +61,14 @@ struct AgentInstall: KeyedCommand {
             return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
                 .adding("listeners", YAMLNode(content: .sequence(listeners)))
         }
-        try warnOfUnreachableServices(of: agent.listeners)
+        try reportServices(of: agent.listeners)
     }
 
-    static func warnOfUnreachableServices(of listeners: [ListenerConfiguration]) throws {
+    static func reportServices(of listeners: [ListenerConfiguration]) throws {
+        for listener in listeners {
+            guard let notice = listener.hostNotice else { continue }
+            print(UntrustedText.escaped("\(listener.endpointID): \(notice)", for: .terminal))
+        }
         for warning in try ServiceCheck.warnings(for: listeners) {
             Console.writeError("piko: warning: \(UntrustedText.escaped(warning, for: .terminal))\n")
         }

@@ -109,6 +109,15 @@ public struct ListenerConfiguration: Equatable, Sendable {
     /// The path that the service does not see, without its first slash. Empty: it sees all of it.
     public var strippedPath: String { stripPath ? EndpointName.routePath(of: endpointID) : "" }
 
+    /// Set if the service may be a virtual host: its web server would choose another site for the client's `Host`.
+    public var hostNotice: String? {
+        guard self.protocol == .http, hostHeader.isEmpty, let service, service.port > 0, !service.isOnThisMachine,
+            NumericAddress(service.host) == nil
+        else { return nil }
+        return "requests keep the endpoint's public Host; to send Host: \(service.authority), "
+            + "use --host-header rewrite (host_header: rewrite)"
+    }
+
     /// The name by which a TLS service at a numeric address is asked for; nil: it has none.
     public var serverName: String? {
         guard let service, service.scheme == .https, NumericAddress(service.host) != nil, !hostHeader.isEmpty,
