@@ -2,12 +2,14 @@
 # A failed dial reports the fact that gives its cause away, behind a real nginx or HAProxy.
 
 import contextlib
+import datetime
 import json
 import os
 import pathlib
 import signal
 import socket
 import tempfile
+import time
 import types
 
 import pytest
@@ -322,3 +324,44 @@ def test_a_service_with_a_name_gets_a_notice_about_the_host_header(piko):
     piko.stop()
     assert [agent.log.count("--host-header rewrite") for agent in agents] == [1, 0, 0, 0, 0]
     assert "Host: wiki.test" in agents[0].log
+
+
+def test_a_host_that_the_ingress_has_replaced_is_shown(piko, front, remote, tmp_path):
+    authority = Authority(tmp_path)
+    node = piko.server("--domain", "piko.test", "--proxy.domains", "piko.test", "--acme.disable", "--state-dir", tmp_path)
+    fields = "proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; proxy_set_header Host pool;"
+    rest = tls(authority.identity("DNS:piko.test"), node.proxy).replace("proxy_pass", fields + "proxy_pass")
+    url = f"https://piko.test:{front('nginx', rest)}"
+    for line in failures(piko, url, *remote, "--connect.tls.root-cas", authority.roots):
+        assert line["received_host"] == "pool" and "Host header pool" in line["hint"] and "domain" not in line["hint"]
+
+
+def test_an_expired_root_is_named_instead_of_the_certificate_of_the_server(piko, front, tmp_path):
+    authority, expired = Authority(tmp_path, "root"), tmp_path / "expired.pem"
+    openssl("x509", "-in", authority.roots, "-signkey", authority.key, "-days", "0", "-out", expired)
+    time.sleep(1)
+    url = f"https://localhost:{front('nginx', tls(authority.identity(), '127.0.0.1:1'))}"
+    for line in failures(piko, url, "--connect.tls.root-cas", expired):
+        assert line["cert_subject"] == "CN=root" and "hint" not in line
+        assert 0 < time.time() - datetime.datetime.fromisoformat(line["cert_expiry"]).timestamp() < 600
+
+
+@pytest.mark.namespaces
+def test_a_rejected_connection_gets_no_advice_and_shows_that_no_proxy_was_used(piko):
+    setup = 'ip link set lo up && ip addr add 192.0.2.1 dev lo && exec "$@"'
+    isolated = ["unshare", "--net", "sh", "-c", setup, "sh"]
+    line = failure(piko.agent("tcp", "https://192.0.2.1", "db", "1", prefix=isolated))
+    assert (line["error"], line["proxy"], line.get("hint")) == ("connection refused", "none", None)
+
+
+@pytest.mark.parametrize("version", ["send-proxy", "send-proxy-v2"])
+def test_an_unexpected_proxy_header_is_named(piko, front, tmp_path, version):
+    def agent(scheme, addr):
+        port = front("haproxy", f"default_backend nodes\nbackend nodes\n server one {addr} {version}")
+        return piko.agent("tcp", f"{scheme}://127.0.0.1:{port}", "db", "1")
+
+    plain, secure = piko.server(), piko.server(*Authority(tmp_path).identity().flags("upstream.tls"))
+    for addr in plain.proxy, plain.upstream:
+        assert failure(agent("http", addr))["error"] == "status 400: unexpected PROXY protocol header"
+    failure(agent("https", secure.upstream))
+    secure.wait_line(lambda line: line.get("error") == "unexpected PROXY protocol header")
