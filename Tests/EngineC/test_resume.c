@@ -340,6 +340,34 @@ static void a_peer_that_only_sends_pings_gets_a_limited_number_of_answers(void) 
     stop(loop, &e);
 }
 
+static void each_carrier_measures_its_round_trip(void) {
+    enum { COUNT = CW_RESUME_WINDOW / 4, PIECE = 4096 };
+    cuv_loop *loop = cuv_loop_new();
+    end e = {.take = SIZE_MAX};
+    tap *t = tap_new(loop);
+    e.stream = cuv_resume_new(&t->base, &events, &e, &owner, &e);
+    cuv_stream_set_reader(e.stream, &reader, &e);
+    cuv_stream_read_start(e.stream);
+    for (int carrier = 0; carrier < 2; carrier++) {
+        e.w = &(world){.stay_lost = true};
+        cuv_stream_abort(&t->base);
+        turn(loop);
+        t = tap_new(loop);
+        cuv_resume_continue(e.stream, &t->base);
+        cw_resume peer;
+        cw_resume_init(&peer);
+        uint8_t frame[CW_RESUME_HEAD + PIECE];
+        tap_feed(t, frame, cw_resume_put_ack(&peer, frame), 0);
+        for (int i = 0; i < COUNT / PIECE; i++) {
+            cw_resume_put_data(&peer, frame, PIECE);
+            pattern_fill(frame + CW_RESUME_HEAD, PIECE, 0, e.read);
+            tap_feed(t, frame, sizeof frame, 0);
+        }
+        CHECK(t->out_count > CW_RESUME_ACK_SIZE && t->out[CW_RESUME_ACK_SIZE] == CW_RESUME_PING);
+    }
+    stop(loop, &e);
+}
+
 static void an_answer_takes_the_ack_with_it(void) {
     cuv_loop *loop = cuv_loop_new();
     tap *t = tap_new(loop);
@@ -457,6 +485,7 @@ int main(void) {
     nobody_waits_for_a_peer_that_leaves();
     a_peer_that_acknowledges_nothing_gets_a_limited_number_of_bytes();
     a_peer_that_only_sends_pings_gets_a_limited_number_of_answers();
+    each_carrier_measures_its_round_trip();
     an_answer_takes_the_ack_with_it();
 
     cuv_resume_set_codec((cuv_codec){czstd_create, czstd_destroy, count_attempt, czstd_decompress});

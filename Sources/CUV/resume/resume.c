@@ -470,6 +470,7 @@ static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     cw_resume_restart(&r->end);
     resume_drop_partial_frame(&r->compression, r->base.loop);
     yamux_growth_move(&r->growth);
+    r->measured_ns = 0;   // the old carrier may have lost the ping, and the window cannot grow without a round trip
     attach_carrier(r, carrier);
     path_monitor_set_carrier(r->watch, carrier);
     path_monitor_record_sent(r->watch);   // the peer begins each carrier with an ACK
