@@ -70,6 +70,12 @@ def build(language, folder):
     return ["java", "-Djdk.net.hosts.file=/dev/null", "-cp", f"{jars}:{folder}", "Backend"]
 
 
+def routable_endpoints(server):
+    """The list of agents asks all peers, so it is ahead of the gossip that routing uses."""
+    nodes = [server.page(f"/status/cluster/nodes/{node['id']}") for node in server.page("/status/cluster/nodes")]
+    return {endpoint for node in nodes for endpoint in node["endpoints"] or ()}
+
+
 class Vendor:
     """Two nodes, and one forward. Its first connections go to the node `doomed`, and so do the first tunnels."""
 
@@ -127,7 +133,9 @@ class Vendor:
         network["addr"] += f",{host}:5432,standby.corp:5432,{down}:5432"
         customer = Customer(self.piko, f"http://{self.agents.addr}", [api, network], connect={"token": held})
         customer.start(prefix=["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', files / "hosts"])
-        eventually(lambda: self.server.serves(name) and self.server.serves(f"{name}-api"), 30)
+        for server in self.server, self.doomed:
+            if server.node.running:
+                eventually(lambda server=server: {name, f"{name}-api"} <= routable_endpoints(server), 30)
         return customer
 
     def kill_a_node(self):

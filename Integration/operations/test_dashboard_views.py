@@ -45,6 +45,8 @@ def test_the_views_show_what_is_wrong_and_for_whom(piko, browser, agents):
     page.find("summary", "to globex-api failed")
     page.find(".totals", "Degraded")
     page.find(".legend", "11 errors")
+    # The node that is killed has seen initech leave, and must have gossiped the cause.
+    eventually(lambda: "closed unexpectedly" in str(page.servers[0].page("/status/endpoints")))
     page.servers[2].node.kill()
     page.servers[2].node.checked = True
     page.row("Unreachable")
