@@ -11,7 +11,7 @@
 
 enum {
     MIN_PLAIN = 512,           // a smaller write fits into one packet anyway
-    MAX_BACKOFF = 1 << 20,     // data that never shrinks costs one attempt in so many bytes
+    MAX_BACKOFF = 4 << 20,     // data that never shrinks costs one attempt in so many bytes
     // The peer acknowledges whole frames only, and on a slow uplink, the path monitor expects that after 16 KiB.
     MAX_COMPRESSED = 16 * 1024,
 };
