@@ -5,6 +5,7 @@
 import csv
 import os
 import re
+import statistics
 import subprocess
 import time
 from collections.abc import Callable
@@ -81,24 +82,28 @@ def overhead(plan: Any) -> list[Figure]:
         database = Postgres(stage, host=HOME, port=port, has_tls=False)
         database.pgbench(port, "--initialize")
         files = http_service(stage)
-        Path(stage.path("www/random")).write_bytes(os.urandom(8 * MEBIBYTE))
+        Path(stage.path("www/random")).write_bytes(os.urandom(MEBIBYTE))
 
         def query(chain: Chain) -> float:
-            report = database.pgbench(chain.port, "--no-vacuum", "--time", str(plan.seconds), "-S", "-c", "4")
+            report = database.pgbench(chain.port, "--no-vacuum", "--time", "1", "-S", "-c", "4")
             return float(re.findall(r"actually processed: (\d+)", report)[0])
 
         def download(chain: Chain) -> float:
-            return float(8 * load.wrk(f"http://{HOME}:{chain.port}/random", 1, plan.seconds, "any")["requests"])
+            return float(load.wrk(f"http://{HOME}:{chain.port}/random", 1, 1, "any")["requests"])
 
-        def measure(work: Callable[[Chain], float], chain: Chain) -> Sample:
+        def measure(work: Callable[[Chain], float], chain: Chain) -> float:
             before = cpu_seconds(chain.hops)
             count = work(chain)
-            return {"CPU": (cpu_seconds(chain.hops) - before) / count * 1e6}
+            return float(cpu_seconds(chain.hops) - before) / count * 1e6
 
         figures = []
         for title, unit, work, service in (("`pgbench -S`", "query", query, port), ("random bytes", "MiB", download, files)):
             chains = [production.tcp_chain(f"{TENANT}-{service}-{value}", service, flags=[f"--compress={value}"])
                       for value in ("false", "true")]
             figure = Figure("production-compress-cost", f"{title}, `compress` on vs. off: CPU per {unit}", "µs", 1.05, True)
-            figures += alternated({"CPU": figure}, plan, *(partial(measure, work, chain) for chain in chains))
+            # A shared machine's speed drifts by more than the limit within seconds, so the two take many short turns.
+            turns = [(measure(work, chains[0]), measure(work, chains[1])) for _ in range(plan.rounds * plan.seconds * 2)]
+            figure.yardstick = statistics.mean(off for off, _ in turns)
+            figure.ours = statistics.mean(on for _, on in turns)
+            figures.append(figure)
         return figures
