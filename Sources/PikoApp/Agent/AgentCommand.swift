@@ -39,9 +39,9 @@ struct AgentLine {
     var listener = ListenerConfiguration()
 
     static func usualFlags(_ serviceProtocol: ServiceProtocol) -> [String] {
-        let others = ["connect.resume"] + (serviceProtocol == .network ? [] : ["proxy_protocol"])
-        var own = serviceProtocol == .http ? ["host_header", "upstream_protocol"] : others
-        if serviceProtocol == .tcp || serviceProtocol == .network { own.append("compress") }
+        let compresses = serviceProtocol == .tcp || serviceProtocol == .network
+        let others = ["connect.resume", compresses ? "compress" : "proxy_protocol"]
+        let own = serviceProtocol == .http ? ["host_header", "upstream_protocol"] : others
         return ["connect.url", "connect.token_file", "connect.tls.root_cas", "connect.proxy_url"] + own
             + ["exclusive", "allow", "log.level", "config.path"]
     }
