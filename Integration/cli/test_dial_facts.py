@@ -329,11 +329,11 @@ def test_a_service_with_a_name_gets_a_notice_about_the_host_header(piko):
 def test_a_host_that_the_ingress_has_replaced_is_shown(piko, front, remote, tmp_path):
     authority = Authority(tmp_path)
     node = piko.server("--domain", "piko.test", "--proxy.domains", "piko.test", "--acme.disable", "--state-dir", tmp_path)
-    fields = "proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; proxy_set_header Host pool;"
+    fields = "proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; proxy_set_header Host pool.example;"
     rest = tls(authority.identity("DNS:piko.test"), node.proxy).replace("proxy_pass", fields + "proxy_pass")
     url = f"https://piko.test:{front('nginx', rest)}"
     for line in failures(piko, url, *remote, "--connect.tls.root-cas", authority.roots):
-        assert line["received_host"] == "pool" and "Host header pool" in line["hint"] and "domain" not in line["hint"]
+        assert line["received_host"] == "pool.example" and "Host header pool" in line["hint"] and "domain" not in line["hint"]
 
 
 def test_an_expired_root_is_named_instead_of_the_certificate_of_the_server(piko, front, tmp_path):
