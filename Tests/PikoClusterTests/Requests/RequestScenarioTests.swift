@@ -147,6 +147,22 @@ import Testing
         #expect(request.dials == 1 && request.outcome == .failed(.dialTimeout), "\(request)")
     }
 
+    /// The silent upstream answers while the second attempt is open, at an agent of node 0 or behind a peer.
+    @Test(arguments: [0, 1]) func aCancelledAttemptCountsAsADelivery(home: Int) {
+        let simulation = RequestSimulation(nodes: 2)
+        let first = SimulatedAgent(at: [0], in: simulation).start()
+        simulation.at(7_999) { first.openTunnels[0].dropPackets(for: 3_500, noticedAfter: 3_000) }
+        for _ in 0..<4 {
+            let other = SimulatedAgent(at: [home], in: simulation)
+            simulation.at(8_100) { other.start() }
+            simulation.at(10_900) { other.openTunnels[0].dropPackets(for: 1_500, noticedAfter: 3_000) }
+        }
+
+        let request = SimulatedRequest(.get, at: 8_000, in: simulation)
+        request.crashesService = true
+        #expect(simulation.run() == [] && request.deliveries >= 2, "\(request)")
+    }
+
     @Test func streamedBodiesAvoidAnAgentThatHasNeverReachedItsService() {
         let simulation = RequestSimulation(nodes: 2)
         let agent = SimulatedAgent(at: [0], in: simulation)
