@@ -267,7 +267,7 @@ def test_a_device_keeps_its_device_id(machine, node, service):
 
 def test_install_says_which_host_a_service_with_a_name_gets(machine, node):
     done = install(machine, node.upstream_url, "web", types.SimpleNamespace(addr="wiki.invalid:80"), "token")
-    assert "to send Host: wiki.invalid, use --host-header rewrite" in done.stdout
+    assert "to send Host: wiki.invalid, use --host-header rewrite" in done.stderr
 
 
 def test_install_warns_of_a_service_that_refuses_and_shows_the_facts_of_a_failed_dial(machine, node, service):

@@ -67,7 +67,7 @@ struct AgentInstall: KeyedCommand {
     static func reportServices(of listeners: [ListenerConfiguration]) throws {
         for listener in listeners {
             guard let notice = listener.hostNotice else { continue }
-            print(UntrustedText.escaped("\(listener.endpointID): \(notice)", for: .terminal))
+            Console.writeError(UntrustedText.escaped("piko: \(listener.endpointID): \(notice)", for: .terminal) + "\n")
         }
         for warning in try ServiceCheck.warnings(for: listeners) {
             Console.writeError("piko: warning: \(UntrustedText.escaped(warning, for: .terminal))\n")
