@@ -51,6 +51,13 @@ def test_an_error_names_the_variable_and_hides_the_token(piko, name):
     assert ("two words" in ended.log) == name.endswith("URL")
 
 
+def test_a_token_in_place_of_the_url_is_refused_and_hidden(piko):
+    swapped = {"PIKO_CONNECT_URL": token(), "PIKO_CONNECT_TOKEN": "https://piko.example.com"}
+    ended = piko.run("forward", "0", "db", "--config.check", env=swapped)
+    assert ended.child.returncode == 1 and "PIKO_CONNECT_URL: expected a URL" in ended.log
+    assert "eyj" not in ended.log.lower()
+
+
 @pytest.mark.namespaces
 @pytest.mark.linux("needs systemd")
 @pytest.mark.parametrize("words", ["http web {addr}", "--config.path agent.yaml"])

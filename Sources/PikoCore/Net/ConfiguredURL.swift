@@ -44,6 +44,9 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
             self = url
             return
         }
+        // A JWT has the form of a domain. As one, it would reach the log and the DNS.
+        guard !text.hasPrefix("eyJ") else { return nil }
+
         let parts = URLParts(String(text))
         guard parts.scheme == nil, let address = HostPort(parts.authority, portAloneOn: "", defaultPort: 0) else {
             return nil
