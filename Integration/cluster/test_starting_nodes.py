@@ -22,7 +22,8 @@ def test_after_a_crash_requests_for_a_stored_endpoint_wait_for_its_agent(piko, s
     node = piko.server(*flags)
     with Link(node.upstream) as link, concurrent.futures.ThreadPoolExecutor() as pool:
         piko.agent("http", f"{piko.scheme}://{link.addr}", "shop", service.addr, "--connect.token", token(sub="till"))
-        eventually(lambda: any(b"till" in file.read_bytes() for file in folder.rglob("*") if file.is_file()))
+        # Until it is on the disk, the row has a temporary name that begins with a dot.
+        eventually(lambda: any(folder.glob("agents/[0-9a-f]*")))
         link.refuse()
         node.kill()
         node.check()
