@@ -95,8 +95,6 @@ extension UpstreamSearch {
     /// Allows no further delivery, here or at the entry node.
     public mutating func forbidReplay() { progress.deliveries = Self.maxDeliveries }
 
-    private mutating func countDelivery() { progress.deliveries = min(progress.deliveries + 1, Self.maxDeliveries) }
-
     public mutating func didReportSilence() { hasReportedSilence = true }
 
     public mutating func upstreamDidOpen(isPeerSession: Bool) {
@@ -134,7 +132,7 @@ extension UpstreamSearch {
         let wasSeen = wasLost
         if error.retry == .idempotent {
             wasLost = true
-            countDelivery()
+            progress.deliveries = min(progress.deliveries + 1, Self.maxDeliveries)
         }
         if error.cause == .dialTimeout { progress.hasTimedOut = true }
         if upstreamError.map(Self.isFinal) != true || error.kind == .tooManyConnections { upstreamError = error }
@@ -170,11 +168,6 @@ extension UpstreamSearch {
 
     /// The request continues with its silent upstream only.
     mutating func returnToSilentUpstream() {
-        // The cancelled attempt reports no count. An agent may have made one delivery, and a peer all that were left.
-        if case .sent(let cancelled) = state {
-            if case .tunnel = cancelled.candidate { countDelivery() } else { forbidReplay() }
-        }
-
         state = silent.map { .sent($0) } ?? .idle
         silentUpstreamDidClose()
     }

@@ -13,6 +13,11 @@ final class SilentUpstream {
     var leg: UpstreamLeg
 
     init(_ leg: UpstreamLeg) { self.leg = leg }
+
+    /// Agents and peers report refusals and lost tunnels with these statuses.
+    static func startsGatewayError(_ bytes: UnsafeRawBufferPointer) -> Bool {
+        (502...504).contains { bytes.starts(with: "HTTP/1.1 \($0)".utf8) }
+    }
 }
 
 extension ClientConnection {
@@ -48,6 +53,13 @@ extension ClientConnection {
     /// Handles bytes from the silent upstream. Bytes of any other connection are discarded.
     func readSilentUpstream(_ connection: Connection, bytes: UnsafeRawBufferPointer) -> Int {
         guard connection === silent?.leg.connection else { return bytes.count }
+
+        // An error must not cancel the other attempt. That one may succeed, and only its end tells its deliveries.
+        if request.exchange.phase == .waiting, SilentUpstream.startsGatewayError(bytes) {
+            silentUpstreamDidClose()
+            return bytes.count
+        }
+
         handle(.silentHeard)
         return connection === upstream.connection ? readResponse(bytes) : bytes.count
     }

@@ -148,7 +148,7 @@ import Testing
     }
 
     /// The silent upstream answers while the second attempt is open, at an agent of node 0 or behind a peer.
-    @Test(arguments: [0, 1]) func aCancelledAttemptCountsAsADelivery(home: Int) {
+    @Test(arguments: [0, 1]) func aLateRefusalCausesNoFourthDelivery(home: Int) {
         let simulation = RequestSimulation(nodes: 2)
         let first = SimulatedAgent(at: [0], in: simulation).start()
         simulation.at(7_999) { first.openTunnels[0].dropPackets(for: 3_500, noticedAfter: 3_000) }
@@ -160,7 +160,7 @@ import Testing
 
         let request = SimulatedRequest(.get, at: 8_000, in: simulation)
         request.crashesService = true
-        #expect(simulation.run() == [] && request.deliveries >= 2, "\(request)")
+        #expect(simulation.run() == [] && request.deliveries == 3, "\(request)")
     }
 
     @Test func streamedBodiesAvoidAnAgentThatHasNeverReachedItsService() {

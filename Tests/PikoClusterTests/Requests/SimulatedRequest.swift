@@ -99,6 +99,7 @@ final class SimulatedHop {
     private var loop: Int
     private var leg: Leg?
     private var silent: Leg?
+    private var reportSilence: (() -> Void)?
     /// Changes whenever a wait or a move ends, which cancels its events.
     private var selection = 0
     private var isQueued = false
@@ -142,6 +143,7 @@ final class SimulatedHop {
             case .startUpload: if request.kind == .streamed { request.hasBodyFlowed = true }
             case .setAside: (silent, leg) = (leg, nil)
             case .takeBack: (silent, leg) = (nil, silent)
+            case .reportSilence: reportSilence?()
             case .writeResponse: completion(.served, self)
             case .startDownload: handle(.downloadEnded(.complete))
             case .respond(let error, _): completion(.failed(search.mayHaveDeliveredEarlyBytes ? .lost : error), self)
@@ -258,7 +260,7 @@ final class SimulatedHop {
         agent.receiveDeliveries(leg.earlierDeliveries)
         // An agent's own 502 is a response.
         guard agent.upstreamDidFail(.lost, replay: .always) == nil else { return receive(.served, on: leg) }
-        if leg === self.leg || leg === silent { search.receiveDeliveries(agent.progress.deliveries) }
+        if leg === self.leg { search.receiveDeliveries(agent.progress.deliveries) }
         receive(.failed(ProxyError(.unreachable, source: .upstream, retry: .always, cause: .refused)), on: leg)
     }
 
@@ -289,8 +291,7 @@ final class SimulatedHop {
         let next = SimulatedHop(request, on: peer) { [self] outcome, next in
             let loops = peer.table.loops(of: request.endpoint, filter: query.filter)
             transmit(to: peer) { [self] in
-                guard self.leg === leg else { return }
-                if case .failed(let error) = outcome {
+                if case .failed(let error) = outcome, self.leg === leg {
                     next.sendProgress(to: self, includesLoss: error == .lost)
                     if next.query.isBound, error.reachedNoService, loops.contains(where: { $0 != next.loop }) {
                         search.connectionWasStale()
@@ -298,6 +299,15 @@ final class SimulatedHop {
                     if error.source == .client { request.metRefusalOfPeer = true }
                 }
                 receive(outcome, on: leg)
+            }
+        }
+
+        next.reportSilence = { [self, unowned next] in
+            next.search.didReportSilence()
+            transmit(to: peer) { [self, next] in
+                guard self.leg === leg else { return }
+                next.sendProgress(to: self, includesLoss: true)
+                handle(.upstreamSilent)
             }
         }
 
@@ -322,7 +332,10 @@ final class SimulatedHop {
     // MARK: Events of the upstream
 
     private func receive(_ outcome: SimulatedRequest.Outcome, on leg: Leg) {
-        if leg === silent { handle(outcome == .disconnected ? .silentClosed : .silentHeard) }
+        if leg === silent {
+            let isDropped = outcome == .disconnected || outcome != .served && exchange.phase == .waiting
+            handle(isDropped ? .silentClosed : .silentHeard)
+        }
         guard leg === self.leg else { return }
 
         switch outcome {
@@ -357,7 +370,7 @@ final class SimulatedHop {
     }
 
     func giveUp(on peer: String) {
-        if let leg, leg.peer == peer, leg.isSent { receive(.disconnected, on: leg) }
+        for case let leg? in [silent, leg] where leg.peer == peer && leg.isSent { receive(.disconnected, on: leg) }
     }
 
     func nodeDidStop() {
