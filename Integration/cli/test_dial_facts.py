@@ -317,6 +317,20 @@ def test_sessions_that_cannot_resume_are_reported_once(piko, front, service):
     assert [process.log.count("cannot resume") for process in filtered + direct] == [1, 1, 0, 0]
 
 
+def test_a_dial_fails_if_a_proxy_hides_the_framing_that_the_node_has_confirmed(piko, front, service):
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    hidden = "".join(f"proxy_hide_header x-piko-{name};" for name in ("node", "resume", "session", "listener", "streams"))
+    upgrade = "proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;"
+    rest = f"; location / {{ {upgrade} {hidden} proxy_pass http://%s; }}"
+    for_agents, for_clients = (f"http://127.0.0.1:{front('nginx', rest % to)}" for to in (node.upstream, node.proxy))
+    agent, forward = piko.agent("tcp", for_agents, "cdn", service.addr, wait=False), piko.forward(for_clients, "db")
+    with connect(forward.addr) as client, pytest.raises(ConnectionResetError):
+        client.recv(1)
+    for process in (agent, forward):
+        process.wait_line(lambda line: "removed the x-piko-* headers" in line.get("error", ""))
+
+
 def test_a_service_with_a_name_gets_a_notice_about_the_host_header(piko):
     node = piko.server()
     cases = ["wiki.test:80"], ["wiki.test:80", "--host-header", "rewrite"], ["localhost:1"], ["10.0.0.1:1"], ["unix:/no"]

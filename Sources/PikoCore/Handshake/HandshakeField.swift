@@ -21,6 +21,8 @@ struct HandshakeField {
     static let exclusive = Self("x-piko-exclusive")
     static let exposure = Self("x-piko-public")
     static let forNode = Self("x-piko-for-node")
+    /// Has no "x-", so that it passes a proxy that removes the others.
+    static let framed = Self("piko-framed")
     static let halfClose = Self("x-piko-half-close")
     static let health = Self("x-piko-health")
     static let heartbeat = Self("x-piko-heartbeat")

@@ -87,6 +87,12 @@ public struct HandshakeResponse: Equatable, Sendable {
     public private(set) var isLost = false
     /// Sent to a peer: the event loops that have tunnels of the endpoint (`LoopList`). `UpstreamLeg` reads this field.
     public var loops: [Int] = []
+    /// A proxy has removed the fields that confirm a framing, so the client would take frames for payload.
+    public private(set) var hasUnknownFraming = false
+
+    private var isFramed: Bool {
+        sendsPreambles || hasChannels || acceptsStreams || isHeartbeat || sessionSecret != nil || listener != nil
+    }
 
     public init(nodeID: String? = nil, nodeCount: Int? = nil) {
         self.nodeID = nodeID
@@ -124,6 +130,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         confirmsResumption = fields.has(.attempt)
         listener = fields.printableText(.listener)
         mark = fields.printableText(.mark).flatMap { StickyAgentID($0) }
+        hasUnknownFraming = !isFramed && fields.has(.framed)
     }
 
     /// The fields, each with its line end.
@@ -156,6 +163,13 @@ public struct HandshakeResponse: Equatable, Sendable {
         writer.add(.streams, if: acceptsStreams)
         writer.add(.path, value: path?.rawValue)
         writer.add(.loops, list: loops)
+        return writer.lines
+    }
+
+    /// The field by which a client detects `hasUnknownFraming` in a 101.
+    public var framingLine: EscapedHeadText {
+        var writer = HandshakeWriter()
+        writer.add(.framed, if: isFramed)
         return writer.lines
     }
 

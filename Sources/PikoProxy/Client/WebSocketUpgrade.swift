@@ -22,7 +22,7 @@ package enum WebSocketUpgrade {
             Upgrade: websocket\r
             Connection: Upgrade\r
             Sec-WebSocket-Accept: \(WebSocketHandshake.accept(for: key) ?? "")\r
-            \(response.lines)\r
+            \(response.lines)\(response.framingLine)\r
 
             """
         return head.text
