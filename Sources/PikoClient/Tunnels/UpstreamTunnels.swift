@@ -358,14 +358,15 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     private func didOpen(_ socket: Connection, _ node: AnsweringNode, wasUnchecked: Bool, lanes: Int) {
+        let orProxy = "or a proxy removes the x-piko-* headers"
         guard settings.allow.isEmpty || node.checksAllow else {
             socket.abort()
-            return giveUp(.unsupported("this server does not check who may open the endpoint"))
+            return giveUp(.unsupported("this server does not check who may open the endpoint, \(orProxy)"))
         }
         // Such a node would pass on any client, and the client's own bytes would name the target.
         guard settings.service != .network || node.confirmsNetwork else {
             socket.abort()
-            return didFail(.unsupported("this server does not support network listeners"), node)
+            return didFail(.unsupported("this server does not support network listeners, \(orProxy)"), node)
         }
         lastNumber &+= 1
         var agreed = settings.session
