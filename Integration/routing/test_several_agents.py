@@ -6,6 +6,7 @@ import contextlib
 import json
 import socket
 import ssl
+import threading
 import time
 
 import pytest
@@ -15,6 +16,7 @@ from harness.ports import free_port
 from harness.usage import eventually
 from peer.balancer import FakeBalancer
 from peer.client import Client, fetch
+from peer.link import Link
 from peer.service import Service, echo
 from support.routing import KEYS, knows, node_id, proof
 from support.tls_services import SecureService
@@ -234,3 +236,34 @@ def test_the_timeout_of_a_request_covers_its_attempts_on_all_loops(piko):
         assert fetch(node.proxy, "shop", timeout=30).status == 504
         piko.stop()
     assert failed_dials(*agents) <= 1
+
+
+def test_an_error_from_a_silent_agent_does_not_cancel_the_retry(piko):
+    # A request that moves to another loop closes its silent upstream.
+    piko.loops = 1
+    node = piko.server()
+    released = {name: threading.Event() for name in ("first", "second")}
+
+    def held(name, status):
+        def handler(conn, head):
+            conn.service.requests.put(conn.read_body(head))
+            released[name].wait(40)
+            conn.reply(status, name.encode())
+
+        return Service(handler)
+
+    with held("first", 502) as first, held("second", 200) as second, Link(node.upstream) as link:
+        piko.agent("http", f"{piko.scheme}://{link.addr}", "shop", first.addr, "--timeout", "1m")
+        eventually(lambda: node.listeners("shop"))
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            response = pool.submit(fetch, node.proxy, "shop", timeout=40)
+            first.request()
+            piko.agent("http", node, "shop", second.addr, "--timeout", "1m")
+            with link.stalled():
+                second.requests.get(timeout=30)
+                released["first"].set()
+            # Time for the error to arrive first.
+            concurrent.futures.wait([response], timeout=2)
+            released["second"].set()
+            assert response.result().body == b"second"
+        piko.stop()
