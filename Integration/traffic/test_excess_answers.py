@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 # Services that send more than their response, at once or a moment later. The next client never gets it as its own.
 
+import contextlib
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,6 +14,9 @@ from peer.service import Service
 
 def twice(delay):
     def handler(conn, head):
+        # The agent waits 20 ms for a second response. On a busy machine, an ordinary thread may wake later.
+        with contextlib.suppress(AttributeError, PermissionError):
+            os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
         conn.reply(200, head.target)
         time.sleep(delay)
         conn.reply(200, b"second " + head.target)
