@@ -471,6 +471,16 @@ static void compressed_bytes_arrive_despite_breaks_and_slow_readers(void) {
     }
 }
 
+static void a_loop_compresses_thoroughly_until_it_exceeds_its_rate(void) {
+    czstd_contexts loop = {0};
+    CHECK_EQUAL(czstd_level(&loop, 1 << 20), CZSTD_THOROUGH);
+    CHECK_EQUAL(czstd_level(&loop, 1 << 30), CZSTD_THOROUGH);
+    CHECK_EQUAL(czstd_level(&loop, 1 << 30), CZSTD_FAST);
+    // A full bucket takes nothing more, so the time of one gigabyte drains it.
+    loop.drained_ns -= (1LL << 30) * CZSTD_NS_PER_BYTE;
+    CHECK_EQUAL(czstd_level(&loop, 1), CZSTD_THOROUGH);
+}
+
 int main(void) {
     int losses = 0;
     for (uint64_t seed = 1; seed <= 40; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
@@ -491,6 +501,7 @@ int main(void) {
     cuv_resume_set_codec((cuv_codec){czstd_create, czstd_destroy, count_attempt, czstd_decompress});
     only_large_writes_that_shrink_are_compressed_and_only_for_a_peer_that_announced_it();
     a_wrong_compressed_frame_resets_the_stream();
+    a_loop_compresses_thoroughly_until_it_exceeds_its_rate();
     compressed_bytes_arrive_despite_breaks_and_slow_readers();
     return 0;
 }
