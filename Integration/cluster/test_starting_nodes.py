@@ -16,6 +16,7 @@ from support.routing import KEYS
 pytestmark = pytest.mark.tokenless("it has tokens of its own")
 
 
+@pytest.mark.plain("the relay does not speak TLS")
 def test_after_a_crash_requests_for_a_stored_endpoint_wait_for_its_agent(piko, service, tmp_path):
     folder = tmp_path / "state"
     flags = [*GUARDS, "--state-dir", folder, "--proxy.queue-timeout", "1m"]

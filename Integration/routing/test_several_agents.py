@@ -238,6 +238,7 @@ def test_the_timeout_of_a_request_covers_its_attempts_on_all_loops(piko):
     assert failed_dials(*agents) <= 1
 
 
+@pytest.mark.plain("the relay does not speak TLS")
 def test_an_error_from_a_silent_agent_does_not_cancel_the_retry(piko):
     # A request that moves to another loop closes its silent upstream.
     piko.loops = 1
