@@ -119,8 +119,14 @@ def recreate(replica, serves):
 
 
 def in_place(replica, serves):
-    """The agent stays."""
+    """The agent stays. It learns of the restart from a failed dial, so the service stays down until there was one."""
+
+    def failed_dials():
+        return sum(replica.agent.process.log.count(text) for text in ("service not reached", "accepts no connections"))
+
+    before = failed_dials()
     replica.service.stop()
+    eventually(lambda: failed_dials() > before, 30, "a failed dial")
     replica.start_service()
     serves(replica)
     return replica
