@@ -39,12 +39,14 @@ final class ListenerBridge: UpstreamTunnelsHandler, Sendable {
 
     let endpoint: String
     let logger: Logger
+    private let resumptionWarning: ResumptionWarning
     private let parts: LoopBound<Parts>
     private let state = Mutex(State())
 
-    init(endpoint: String, on loop: EventLoop, logger: Logger) {
+    init(endpoint: String, on loop: EventLoop, access: ServerAccess) {
         self.endpoint = endpoint
-        self.logger = logger
+        logger = access.logger
+        resumptionWarning = access.resumptionWarning
         parts = LoopBound(on: loop)
     }
 
@@ -140,6 +142,9 @@ final class ListenerBridge: UpstreamTunnelsHandler, Sendable {
     }
 
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode) {
+        if tunnels.settings.resumeTimeout > .zero, !node.sendsPreambles {
+            resumptionWarning.log(endpoint: endpoint, missingHeader: "x-piko-resume")
+        }
         wake { $0.isConnected = true }
         logger.info("connected to server", metadata: ["endpoint": "\(endpoint)", "node": "\(node.id ?? "unknown")"])
     }

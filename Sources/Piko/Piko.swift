@@ -91,7 +91,7 @@ public struct Piko: Sendable {
     ///
     /// - Throws: ``PikoError`` if the server refuses the first tunnel, and `CancellationError`.
     public func listen(_ endpoint: String) async throws -> PikoListener {
-        let bridge = ListenerBridge(endpoint: endpoint, on: try Loops.shared.next(), logger: access.logger)
+        let bridge = ListenerBridge(endpoint: endpoint, on: try Loops.shared.next(), access: access)
         try await bridge.start(try access.tunnels(for: endpoint))
         return PikoListener(bridge)
     }

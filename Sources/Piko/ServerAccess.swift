@@ -14,6 +14,7 @@ final class ServerAccess: Sendable {
     typealias URLText = (parameter: String, text: String)
 
     let logger: Logger
+    let resumptionWarning: ResumptionWarning
     private let upstream: URLText
     private let proxy: URLText
     private let token: PikoToken?
@@ -27,6 +28,7 @@ final class ServerAccess: Sendable {
         self.token = token
         self.options = options
         self.logger = logger
+        resumptionWarning = ResumptionWarning(logger: logger)
         certificates = Certificates(options)
     }
 
@@ -65,6 +67,9 @@ final class ServerAccess: Sendable {
         var settings = EndpointDial(try link(to: proxy))
         settings.timeout = timeout
         settings.resumeTimeout = TimeAmount(options.resume)
+        settings.onUnresumable = { [resumptionWarning] in
+            resumptionWarning.log(endpoint: $0, missingHeader: "x-piko-listener")
+        }
         return settings
     }
 

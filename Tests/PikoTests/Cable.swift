@@ -19,7 +19,8 @@ final class Cable: Sendable {
     private let server: TCPClient
     private let listener: Int32
 
-    init(to target: Int) throws {
+    /// - Parameter hidesHeaders: whether the server gets no `x-piko-*` headers, as behind some CDNs.
+    init(to target: Int, hidesHeaders: Bool = false) throws {
         server = try TCPClient(port: target)
         let listener = socket(AF_INET, streamSocket, 0)
         var address = sockaddr_in()
@@ -42,7 +43,11 @@ final class Cable: Sendable {
             guard client >= 0 else { return }
             let back = DispatchQueue(label: "cable back")
             back.async { Self.copy(from: server.descriptor, to: client) }
-            Self.passHead(from: client, to: server.descriptor, replacing: port, with: target)
+            Self.passHead(from: client, to: server.descriptor) { head in
+                // A node that reads another port would take the cable for a proxy, whose close proves nothing.
+                let head = head.replacing("127.0.0.1:\(port)", with: "127.0.0.1:\(target)")
+                return hidesHeaders ? head.replacing(#/(?i)x-piko-/#, with: "x-other-") : head
+            }
             Self.copy(from: client, to: server.descriptor)
             back.sync { _ = close(client) }
         }
@@ -57,13 +62,12 @@ final class Cable: Sendable {
         close(listener)
     }
 
-    /// A node that reads another port in the handshake would take the cable for a proxy, whose close proves nothing.
-    private static func passHead(from source: Int32, to sink: Int32, replacing port: Int, with target: Int) {
+    private static func passHead(from source: Int32, to sink: Int32, editing edit: (String) -> String) {
         var head: [UInt8] = []
         var byte: UInt8 = 0
         while !head.suffix(4).elementsEqual("\r\n\r\n".utf8), recv(source, &byte, 1, 0) == 1 { head.append(byte) }
 
-        let text = String(decoding: head, as: UTF8.self).replacing("127.0.0.1:\(port)", with: "127.0.0.1:\(target)")
+        let text = edit(String(decoding: head, as: UTF8.self))
         _ = send(sink, text, text.utf8.count, Int32(MSG_NOSIGNAL))
     }
 
