@@ -90,13 +90,13 @@ extension PikoError {
             case 502...504: self.init(.unreachable, message)
             default: self.init(.refused, message)
             }
+        // An ingress may have its own login, or remove the token.
+        case (401, .foreign), (401, .token(.missing)): self.init(.unauthorized, "\(url) responded with \(refusal)")
         case (401, _):
-            let text = refusal.isForeign ? "status 401" : refusal.text
-            self.init(.unauthorized, "\(url) refused the token: \(text); pass a valid one as Piko(url:token:)")
+            self.init(.unauthorized, "\(url) refused the token: \(refusal.text); pass a valid one as Piko(url:token:)")
         case (502, .proxy(.noUpstreams)) where !refusal.hasSurprisingCause:
             self.init(.noListener, "nothing serves this endpoint now; start its agent or listener")
-        case (502...504, _):
-            self.init(.unreachable, "\(url) cannot reach the service: \(refusal); check the endpoint's agent")
+        case (502...504, _): self.init(.unreachable, "\(url) responded with \(refusal)")
         default: self.init(.refused, "\(url) refused the connection: \(refusal)")
         }
     }
@@ -109,9 +109,8 @@ extension PikoError {
         case .unreachable: "; check the network and the firewall"
         case .notTLS: "; check whether a firewall has sent this response, or the port lacks TLS"
         case .authority: "; " + failure.facts.untrustedHint(peer: "server", setting: "PikoOptions.rootCertificates")
-        case .otherName: "; expected a URL with a name from the server's certificate"
         case .clientCertificate: "; set PikoOptions.certificate and PikoOptions.key"
-        case .date, .other: ""
+        case .otherName, .date, .other: ""
         }
     }
 }

@@ -144,6 +144,15 @@ import Testing
         await server.stop()
     }
 
+    /// An ingress may have removed the token.
+    @Test func aMissingTokenGetsNoAdvice() async throws {
+        let server = try await PikoTestServer.start(secretKey: "secret")
+        let error = await failure { _ = try await Piko(url: server.proxyURL, logger: .silent).connect("db") }
+        #expect(error?.code == .unauthorized)
+        #expect(error?.description == "\(server.proxyURL) responded with status 401: missing authorization")
+        await server.stop()
+    }
+
     @Test func aServerThatDoesNotRunIsUnreachable() async {
         let error = await failure { _ = try await Piko(url: "http://127.0.0.1:1").connect("db") }
         #expect(error?.code == .unreachable)
