@@ -356,8 +356,20 @@ def test_an_expired_root_is_named_instead_of_the_certificate_of_the_server(piko,
     time.sleep(1)
     url = f"https://localhost:{front('nginx', tls(authority.identity(), '127.0.0.1:1'))}"
     for line in failures(piko, url, "--connect.tls.root-cas", expired):
-        assert line["cert_subject"] == "CN=root" and "hint" not in line
+        assert (line["cert_subject"], line["cert_source"]) == ("CN=root", "local CA bundle") and "hint" not in line
         assert 0 < time.time() - datetime.datetime.fromisoformat(line["cert_expiry"]).timestamp() < 600
+
+
+def test_an_expired_certificate_of_the_server_is_not_blamed_on_the_ca_bundle(piko, front, tmp_path):
+    authority = Authority(tmp_path)
+    identity = authority.identity()
+    request, signer = tmp_path / "request.pem", ("-CA", authority.roots, "-CAkey", authority.key, "-copy_extensions", "copy")
+    openssl("x509", "-x509toreq", "-in", identity.cert, "-key", identity.key, "-copy_extensions", "copy", "-out", request)
+    openssl("x509", "-req", "-in", request, *signer, "-days", "0", "-out", identity.cert)
+    time.sleep(1)
+    url = f"https://localhost:{front('nginx', tls(identity, '127.0.0.1:1'))}"
+    for line in failures(piko, url, "--connect.tls.root-cas", authority.roots):
+        assert line["cert_subject"] == "CN=server" and "cert_expiry" in line and "cert_source" not in line
 
 
 @pytest.mark.namespaces

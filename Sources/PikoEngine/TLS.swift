@@ -100,6 +100,7 @@ public struct RejectedHandshake: Sendable {
         certificate.expiry = raw.expiry.0 == 0 ? nil : text(raw.expiry)
         certificate.matchesHost = raw.matches_name
         certificate.isSelfSigned = raw.self_signed
+        certificate.isLocal = raw.is_local
         certificate.chainLength = Int(raw.chain_length)
         self.certificate = certificate
     }

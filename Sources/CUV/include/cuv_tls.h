@@ -120,6 +120,7 @@ typedef struct cuv_tls_rejection {
     int chain_length;      ///< certificates that the server has sent; 0 if none was rejected
     bool matches_name;
     bool self_signed;
+    bool is_local;         ///< it is from this machine's CA bundle
 } cuv_tls_rejection;
 
 /// Returns NULL unless `stream` is a TLS client that has rejected its server. The result is valid until on_closed

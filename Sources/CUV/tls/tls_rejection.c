@@ -83,6 +83,10 @@ void tls_record_certificate(X509_STORE_CTX *verification) {
     X509 *failing = X509_STORE_CTX_get_current_cert(verification);
     if (is_date && failing) certificate = failing;
 
+    // Depth 0 is the server's own certificate, even if the CA bundle has a copy.
+    int depth = X509_STORE_CTX_get_error_depth(verification);
+    record->is_local = is_date && depth > 0 && depth >= X509_STORE_CTX_get_num_untrusted(verification);
+
     struct tm end;
     if (is_date && ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end)) {
         snprintf(record->expiry, sizeof record->expiry, "%04d-%02d-%02dT%02d:%02d:%02dZ", end.tm_year + 1900,

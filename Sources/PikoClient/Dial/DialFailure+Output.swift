@@ -9,6 +9,7 @@ package enum DialFactField: String, CaseIterable {
     case address = "remote_addr"
     case inContainer = "in_container"
     case proxy
+    case source = "cert_source"
     case subject = "cert_subject"
     case issuer = "cert_issuer"
     case names = "cert_names"
@@ -35,6 +36,7 @@ extension DialFailure {
         case .address: facts.address
         case .inContainer: facts.isContainerLoopback ? "true" : nil
         case .proxy: facts.isDirect ? "none" : nil
+        case .source: facts.certificate?.isLocal == true ? "local CA bundle" : nil
         case .subject: facts.certificate?.subject
         case .issuer: facts.certificate?.issuer
         case .names: facts.certificate?.names

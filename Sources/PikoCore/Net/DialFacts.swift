@@ -18,6 +18,8 @@ public struct DialFacts: Equatable, Sendable {
         /// nil unless the validity period is the reason.
         public var expiry: String?
         public var isSelfSigned: Bool = false
+        /// Whether it is from this machine's CA bundle, and not the peer's.
+        public var isLocal: Bool = false
         /// How many certificates the peer has sent, including this one.
         public var chainLength: Int = 0
 
