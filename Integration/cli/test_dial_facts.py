@@ -372,6 +372,13 @@ def test_an_expired_certificate_of_the_server_is_not_blamed_on_the_ca_bundle(pik
         assert line["cert_subject"] == "CN=server" and "cert_expiry" in line and "cert_source" not in line
 
 
+def test_plain_http_from_an_ingress_to_a_node_with_tls_names_that_hop(piko, front, tmp_path):
+    identity = Authority(tmp_path).identity()
+    node = piko.server(*identity.flags("upstream.tls"))
+    port = front("nginx", f"; location / {{ proxy_pass http://{node.upstream}; }}")
+    assert "from the ingress to the node" in failure(piko.agent("tcp", f"http://127.0.0.1:{port}", "db", "1"))["hint"]
+
+
 @pytest.mark.namespaces
 def test_a_rejected_connection_gets_no_advice_and_shows_that_no_proxy_was_used(piko):
     setup = 'ip link set lo up && ip addr add 192.0.2.1 dev lo && exec "$@"'

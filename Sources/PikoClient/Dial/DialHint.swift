@@ -74,8 +74,7 @@ extension DialFacts {
         let trust = "set \(setting) to the CA bundle that verifies the \(peer)'s certificate"
         guard let certificate else { return trust }
         guard certificate.matchesHost else {
-            return "the certificate is for another host name, as the default certificate of an ingress is: install "
-                + "one for this host name there, or correct the host name"
+            return "the certificate is for another host name, as the default certificate of an ingress or a firewall is"
         }
 
         guard certificate.chainLength == 1, !certificate.isSelfSigned else { return trust }
@@ -138,7 +137,7 @@ private struct DialHint {
         switch refusal.reason {
         case .foreign(let kind): return kind == .blank ? nil : refusal.text
         case .speaksTLS where url.scheme == .https: return "piko sent TLS, but the node received plain HTTP"
-        case .speaksTLS: return "write https:// instead of http:// in \(connectURL)"
+        case .speaksTLS: return "the node expects TLS: use https:// in \(connectURL), or from the ingress to the node"
         case .loginRequired:
             let login = "run 'piko login\(port == .proxy ? " \(url)" : "")'"
             return "\(login), \(refusal.acceptsTokens ? "or set \(names["connect.token_file"])" : "and set no token")"
@@ -173,7 +172,7 @@ private struct DialHint {
         case .onlyNetwork: return "use 'piko forward --to HOST:PORT' or 'piko forward proxy'"
         case .notNetwork: return "leave --to out, or start 'piko agent network' for this endpoint"
         case .anonymous: return "ask the operator of the server to set proxy.auth, or a rule in access"
-        case .unknownHost: return "use a host name in \(connectURL) that proxy.domains of the server contains"
+        case .unknownHost: return "use a host name in \(connectURL) from the server's proxy.domains (default: domain)"
         default: return nil
         }
     }
@@ -199,7 +198,7 @@ private struct DialHint {
         let proxyURL = names["connect.proxy_url"]
         let settings = "\(proxyURL), HTTPS_PROXY, HTTP_PROXY or ALL_PROXY"
         switch failure {
-        case .refused(407, _, _), .credentials: return "write them into \(proxyURL): http://USER:PASSWORD@HOST:PORT"
+        case .refused(407, _, _), .credentials: return "check the login in \(proxyURL): http://USER:PASSWORD@HOST:PORT"
         case .unsupportedSchemes(let schemes):
             return "the proxy offers only \(schemes.joined(separator: " or ")), and piko supports only Basic: "
                 + "run a local relay (try cntlm or px), and set \(proxyURL) to it"

@@ -147,7 +147,7 @@ package struct UnverifiedToken {
             let isPath = ["/", "./", "../", "~/"].contains { text.hasPrefix($0) }
             let hasExtension = parts.count > 1 && ["token", "jwt", "txt"].contains(parts[parts.count - 1])
             if isPath || hasExtension { return "the token is a file name: use \(fileSetting) for a file" }
-            if text == "null" { return "the token is the text null: the call that created it has failed" }
+            if text == "null" { return "the token is the text null" }
             return "the token is not a JSON Web Token (JWT); if it is a file name, use \(fileSetting)"
         }
         if let mismatch = wrongPortHint(at: port) { return mismatch }

@@ -24,7 +24,7 @@ extension AdminQuery {
         }
         if let hint = hint(for: refusal, token: token) { error.reason += "; \(hint)" }
         if refusal.reason == .speaksTLS, request.url.scheme == .http {
-            error.reason += "; write https:// instead of http:// in --server.url"
+            error.reason += "; use https:// in --server.url, or from the ingress to the node"
         }
         error.isWrongAddress = [.proxy(.notFound), .proxy(.missingEndpoint)].contains(refusal.reason)
         return error
