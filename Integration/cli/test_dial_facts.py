@@ -328,7 +328,8 @@ def test_a_dial_fails_if_a_proxy_hides_the_framing_that_the_node_has_confirmed(p
     with connect(forward.addr) as client, pytest.raises(ConnectionResetError):
         client.recv(1)
     for process in (agent, forward):
-        process.wait_line(lambda line: "removed the x-piko-* headers" in line.get("error", ""))
+        line = process.wait_line(lambda line: "removed the x-piko-* headers" in line.get("error", ""))
+        assert "hint" not in line
 
 
 def test_a_service_with_a_name_gets_a_notice_about_the_host_header(piko):

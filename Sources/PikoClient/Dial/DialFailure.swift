@@ -21,6 +21,9 @@ public struct DialFailure: Error, Equatable, Sendable, CustomStringConvertible {
         case unsupported(String)
         /// The token file is missing or invalid; the text says what was expected.
         case token(String)
+
+        static let hiddenFraming: Self = .unsupported(
+            "a proxy has removed the x-piko-* headers from the server's response")
     }
 
     public let reason: Reason

@@ -107,7 +107,7 @@ private struct DialHint {
         case .proxy(_, let failure): text(failure)
         case .refused(let refusal): text(refusal)
         case .malformed: wrongPort
-        case .unsupported where port == .upstream:
+        case .unsupported where port == .upstream && failure.reason != .hiddenFraming:
             "the response lacks the x-piko-* header that confirms \(names["allow"]) or a network listener"
         case .unsupported, .invalidUpgrade, .token: nil
         }

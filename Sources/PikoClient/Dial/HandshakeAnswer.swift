@@ -74,9 +74,7 @@ struct HandshakeAnswer {
         guard head.traits.isUpgrade, let accept = head.fields.value(of: .secWebSocketAccept),
             WebSocketHandshake.accept(for: key).map({ Array($0.utf8) == Array(accept) }) == true
         else { return .failed(DialFailure(.invalidUpgrade)) }
-        guard !node.hasUnknownFraming else {
-            return .failed(.unsupported("a proxy has removed the x-piko-* headers from the server's response"))
-        }
+        guard !node.hasUnknownFraming else { return .failed(DialFailure(.hiddenFraming)) }
         if node.isHeartbeat {
             hasHeartbeat = true
             return .heartbeat(count)
