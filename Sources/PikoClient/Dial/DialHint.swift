@@ -198,12 +198,13 @@ private struct DialHint {
         let proxyURL = names["connect.proxy_url"]
         let settings = "\(proxyURL), HTTPS_PROXY, HTTP_PROXY or ALL_PROXY"
         switch failure {
-        case .refused(407, _, _), .credentials: return "check the login in \(proxyURL): http://USER:PASSWORD@HOST:PORT"
+        case .refused(407, _, _), .credentials:
+            return "check the login in \(settings): http://USER:PASSWORD@HOST:PORT"
         case .unsupportedSchemes(let schemes):
             return "the proxy offers only \(schemes.joined(separator: " or ")), and piko supports only Basic: "
                 + "run a local relay (try cntlm or px), and set \(proxyURL) to it"
         case .refused(403, _, let details):
-            let advice = "ask the operator of the proxy to allow CONNECT to \(url.hostPort)"
+            let advice = "ask the operator of the proxy why it denies CONNECT to \(url.hostPort)"
             return details.kind == .blank ? advice : "\(details.summary); \(advice)"
         case .refused(_, _, let details) where details.kind == .unresolved:
             return "\(url.host) does not resolve at the proxy; \(details.summary)"
