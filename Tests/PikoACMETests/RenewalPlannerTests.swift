@@ -58,6 +58,38 @@ struct RenewalPlannerTests {
         #expect(steps == [.write(Self.name, released)])
     }
 
+    @Test("the name whose client has waited longest gets the next free order")
+    func longestWait() {
+        let names = CertificateNameMapper(domains: [Self.name], hasWildcards: false)
+        let settings = RenewalPlanner.Settings(directory: "", names: names, namesPerWeek: 0, mayOrder: true)
+        var now = WallAndMonotonicTime(date: WallTime(unixSeconds: SimulatedCluster.start), clock: 0)
+        let environment = RenewalPlanner.ClusterContext(isAlone: true) { _ in true }
+        var planner = RenewalPlanner(settings, member: "a", jitter: 0, at: now)
+        var records: [String: RenewalPlanner.CertificateRecord] = [:]
+        for case .claim(let name, let orderState) in planner.planAllActions(records, at: now, in: environment).steps {
+            records[name] = .init(orderState: orderState)
+        }
+
+        for label in ["b", "c", "d", "e", "web-9", "web-10"] {
+            now = WallAndMonotonicTime(date: now.date, clock: now.clock + .milliseconds(1))
+            for case .claim(let name, let orderState) in planner.clientDidRequestCertificate(
+                "\(label).\(Self.name)", record: .init(), at: now, in: environment)
+            {
+                records[name] = .init(orderState: orderState)
+            }
+        }
+        #expect(records.count == 5)
+
+        let finished = "b.\(Self.name)"
+        records[finished] = nil
+        planner.didServeWaitingClients(of: finished)
+        var claimed: [String] = []
+        for case .claim(let name, _) in planner.planAllActions(records, at: now, in: environment).steps {
+            claimed.append(name)
+        }
+        #expect(claimed == ["web-9.\(Self.name)"])
+    }
+
     @Test("a failure that a wrong clock has put into the future does not stop the next try")
     func future() {
         var world = SimulatedCluster(1)

@@ -183,8 +183,13 @@ struct RenewalPlanner: Sendable {
         updateWeeklyQuota(records, at: moment, in: environment)
         queryCATimeIfNeeded(records, at: moment)
 
+        // Free orders go to the handshakes that have waited longest, so that later names cannot starve them.
+        let names = Set(settings.names.preordered).union(records.keys).union(waiting.keys).sorted {
+            (waiting[$0] ?? .distantFuture, $0) < (waiting[$1] ?? .distantFuture, $1)
+        }
+
         var isBusy = false
-        for name in Set(settings.names.preordered).union(records.keys).union(waiting.keys).sorted() {
+        for name in names {
             let isActive = planActions(
                 for: name, record: records[name] ?? CertificateRecord(), at: moment, in: environment)
             isBusy = isBusy || isActive
