@@ -58,7 +58,7 @@ struct RenewalPlannerTests {
         #expect(steps == [.write(Self.name, released)])
     }
 
-    @Test("the name whose client has waited longest gets the next free order")
+    @Test("a free order slot goes to the handshake that has waited longest")
     func longestWait() {
         let names = CertificateNameMapper(domains: [Self.name], hasWildcards: false)
         let settings = RenewalPlanner.Settings(directory: "", names: names, namesPerWeek: 0, mayOrder: true)
@@ -70,6 +70,7 @@ struct RenewalPlannerTests {
             records[name] = .init(orderState: orderState)
         }
 
+        // The domain and four names fill the slots. "web-10" arrives last, but sorts before "web-9".
         for label in ["b", "c", "d", "e", "web-9", "web-10"] {
             now = WallAndMonotonicTime(date: now.date, clock: now.clock + .milliseconds(1))
             for case .claim(let name, let orderState) in planner.clientDidRequestCertificate(

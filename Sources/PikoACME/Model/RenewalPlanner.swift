@@ -183,7 +183,7 @@ struct RenewalPlanner: Sendable {
         updateWeeklyQuota(records, at: moment, in: environment)
         queryCATimeIfNeeded(records, at: moment)
 
-        // Free orders go to the handshakes that have waited longest, so that later names cannot starve them.
+        // Waiting handshakes get the `maxOrders` slots in FIFO order, so that newer ones cannot starve them.
         let names = Set(settings.names.preordered).union(records.keys).union(waiting.keys).sorted {
             (waiting[$0] ?? .distantFuture, $0) < (waiting[$1] ?? .distantFuture, $1)
         }
