@@ -14,6 +14,7 @@ from .piko import ROOT
 EARLIER = "69a3162c"
 RELEASE_0_3_0 = "e0f1efda"
 RELEASE_0_4_0 = "9ec24a4e"
+RELEASE_0_5_0 = "78a0b5f6"
 
 
 def export(commit: str, name: str) -> Path:
@@ -54,6 +55,12 @@ def without_diagnostics() -> str:
     folder = export("HEAD", "without-diagnostics")
     remove_diagnostics(folder)
     return build(folder)
+
+
+@functools.cache
+def release_0_5_0() -> str:
+    """PIKO_0_5_0 names a program that is built already."""
+    return os.environ.get("PIKO_0_5_0") or build(export(RELEASE_0_5_0, "0.5.0"))
 
 
 @functools.cache
