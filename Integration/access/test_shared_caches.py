@@ -194,6 +194,17 @@ def test_other_cache_directives_stay(cluster, node):
         assert cluster.get(node, "api", "/", TOKEN).get("cache-control") == expected.encode()
 
 
+def test_a_304_gets_no_field_that_would_replace_the_stored_one(cluster, node):
+    for fields, expected in [
+        ([], (None, None)),
+        ([("Vary", "Cookie")], (b"Cookie, x-piko-endpoint", None)),
+        ([("Cache-Control", "public, no-cache")], (None, b"private, no-cache")),
+    ]:
+        cluster.service.fresh(reply(304, headers=fields))
+        response = cluster.get(node, "other", "/", [("x-piko-endpoint", "open")])
+        assert (response.status, response.get("vary"), response.get("cache-control")) == (304, *expected)
+
+
 def test_a_response_varies_by_the_header_that_chose_its_endpoint(cluster, node):
     named = [("x-piko-endpoint", "open")]
     for lines, expected in [([], "x-piko-endpoint"), (["Cookie", "X-Piko-Endpoint, Origin"], "Cookie, Origin, x-piko-endpoint"),

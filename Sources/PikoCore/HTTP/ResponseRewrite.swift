@@ -43,7 +43,8 @@ extension ResponseHead {
         let hasIngressFields = hasIngressFields(rewrite.caching)
         let hasNoLength = writeFields(rewrite, changes: changes, hasIngressFields: hasIngressFields, to: writer)
         if !rewrite.caching.isEmpty, hasIngressFields || traits.status >= 200 {
-            rewrite.caching.writeFields(merging: hasIngressFields ? memory : nil, to: writer)
+            let caching = traits.status == 304 ? rewrite.caching.limited(toFieldsOf: memory) : rewrite.caching
+            caching.writeFields(merging: hasIngressFields ? memory : nil, to: writer)
         }
         LoopList.append(rewrite.loops, to: writer)
         if !rewrite.lines.isEmpty { writer.append(lines: rewrite.lines) }

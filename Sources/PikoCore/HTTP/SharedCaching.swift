@@ -28,6 +28,18 @@ public struct SharedCaching: OptionSet, Sendable {
             || TokenList.element(UnsafeRawBufferPointer(rebasing: name.suffix(suffix.utf8CodeUnitCount)), is: suffix)
     }
 
+    /// The part that rewrites fields of this head, and adds none. A field of a 304 replaces the stored one (RFC 9111
+    /// 3.2), so a bare `private` would remove a page's `no-cache`.
+    func limited(toFieldsOf head: HeadMemory) -> Self {
+        var present: Self = []
+        for index in 0..<head.fieldCount {
+            let name = head.name(of: head.fields[index])
+            if TokenList.element(name, is: "vary") { present.insert(.perEndpoint) }
+            if TokenList.element(name, is: "cache-control") { present.insert(.forbidden) }
+        }
+        return intersection(present)
+    }
+
     /// Writes Vary and Cache-Control as one line each, because some caches read only one.
     /// - Parameter head: the service's head; nil if it has no field to merge.
     func writeFields(merging head: HeadMemory?, to writer: HeadWriter) {
