@@ -65,7 +65,8 @@ package struct AgentReplacementTracker: Sendable {
     private static let pollInterval: TimeAmount = .milliseconds(250)
 
     private var entries: [VanishedAgent: Entry] = [:]
-    private var byProcess: [AgentFingerprint: Set<VanishedAgent>] = [:]
+    /// By the id alone: gossip also has the name of a connected agent, but not that of a vanished one.
+    private var byProcess: [UInt64: Set<VanishedAgent>] = [:]
     private var slots: FairShareLimiter<VanishedAgent> = FairShareLimiter()
     private var replacedListeners: Set<ClusterListenerID> = []
     private var pending: Actions = Actions()
@@ -82,7 +83,7 @@ package struct AgentReplacementTracker: Sendable {
 
     /// The process has a new or recovered tunnel, so it has outlived its earlier losses.
     package mutating func recordReturn(of process: AgentFingerprint) {
-        for agent in byProcess[process] ?? [] { remove(agent) }
+        for agent in byProcess[process.id] ?? [] { remove(agent) }
     }
 
     package mutating func recordReplacement(of agent: VanishedAgent, now: Deadline) {
@@ -176,12 +177,12 @@ package struct AgentReplacementTracker: Sendable {
         if case .displaced(let other) = admission { remove(other) }
         guard admission != .refused else { return }
         entries[agent] = Entry(expiry: now + AgentExitTracker.searchTime)
-        byProcess[agent.process, default: []].insert(agent)
+        byProcess[agent.process.id, default: []].insert(agent)
     }
 
     private mutating func remove(_ agent: VanishedAgent) {
         if let note = entries.removeValue(forKey: agent)?.published { pending.notes.append((note, false)) }
         slots.remove(agent)
-        byProcess.remove(agent, from: agent.process)
+        byProcess.remove(agent, from: agent.process.id)
     }
 }

@@ -8,6 +8,10 @@ import Testing
 
 private let listener = ClusterListenerID(id: "old", endpoint: "my db")
 
+private func process(_ id: String) -> FleetAgent {
+    FleetAgent(id: id, label: .init(name: "till", tenant: "acme", address: "192.0.2.1"))
+}
+
 /// The agent "old" has just lost its tunnel to n0. Its successor connects to n1.
 private struct Scene {
     var cluster = DirectoryCluster(size: 3)
@@ -16,7 +20,7 @@ private struct Scene {
     var published: Set<AgentSearchMessage> = []
 
     init(clockLag: TimeAmount = .zero, hasIdleTunnel: Bool = false) {
-        if hasIdleTunnel { cluster.connect(FleetAgent(id: "old"), at: listener.endpoint, to: "n2") }
+        if hasIdleTunnel { cluster.connect(process("old"), at: listener.endpoint, to: "n2") }
         let agent = VanishedAgent(
             listener, process: AgentFingerprint(id: "old"), identity: "acme", lostAt: cluster.now - clockLag)
         #expect(VanishedAgent(joinedName: agent.joinedName) == agent)
@@ -35,7 +39,7 @@ private struct Scene {
 
     mutating func connectSuccessor(identity: String = "acme", age: TimeAmount? = .zero) {
         #expect(run(seconds: 1) == 0)
-        cluster.connect(FleetAgent(id: "new"), at: listener.endpoint, to: "n1")
+        cluster.connect(process("new"), at: listener.endpoint, to: "n1")
         successor = (identity, age.map { uptime - $0 }, uptime)
     }
 
@@ -88,7 +92,7 @@ private struct Scene {
         var scene = Scene()
         scene.connectSuccessor()
         _ = scene.run(seconds: seconds)
-        scene.cluster.connect(FleetAgent(id: "old"), at: listener.endpoint, to: "n2")
+        scene.cluster.connect(process("old"), at: listener.endpoint, to: "n2")
         #expect(scene.run(seconds: 1) == 0)
         scene.cluster.disconnect("old")
         #expect(scene.run(seconds: 60) == 0, "the successor has started before this loss")
@@ -104,7 +108,7 @@ private struct Scene {
 
     @Test func aLossIsForgottenIfTheAgentReturnsAtOnce() {
         var scene = Scene()
-        scene.cluster.connect(FleetAgent(id: "old"), at: listener.endpoint, to: "n2")
+        scene.cluster.connect(process("old"), at: listener.endpoint, to: "n2")
         scene.connectSuccessor()
         scene.cluster.disconnect("old")
         #expect(scene.run(seconds: 60) == 0, "the successor has started before this loss")
