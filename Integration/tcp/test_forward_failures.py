@@ -57,6 +57,29 @@ def test_a_command_fails_unless_a_session_has_opened(piko, retries, status):
         assert forward.wait() == status
 
 
+FALLBACK = """
+import contextlib, socket, sys
+for port in sys.argv[2:]:
+    with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", int(port))) as client:
+        client.sendall(b"record")
+        if sys.argv[1] == "ends":
+            client.shutdown(socket.SHUT_WR)
+        print(client.recv(6).decode())
+"""
+
+
+@pytest.mark.parametrize(("client", "tried", "status"), [("waits", 2, 0), ("waits", 1, 1), ("ends", 2, 1)])
+def test_a_command_may_fall_back_to_another_endpoint_after_a_reset(piko, client, tried, status):
+    node, ports = piko.server(), [free_port(), free_port()]
+    with Service(echo, raw=True) as primary, Service(echo, raw=True) as standby:
+        piko.agent("tcp", node, "primary", primary.addr, "--timeout", "1s")
+        piko.agent("tcp", node, "standby", standby.addr)
+        drop_packets(primary.listener)
+        done = piko.run("forward", ports[0], "primary", ports[1], "standby", "--connect.url", node.proxy_url, *piko.dialling,
+                        "--", sys.executable, "-c", FALLBACK, client, *ports[:tried], timeout=60)
+        assert (done.child.returncode, done.out) == (status, "record\n" * (tried - 1))
+
+
 @pytest.mark.slow
 def test_a_timeout_while_the_node_sends_heartbeats_is_not_the_fault_of_the_server(piko):
     node, port = piko.server(), f"127.0.0.1:{free_port()}"

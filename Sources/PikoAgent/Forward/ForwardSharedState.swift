@@ -65,7 +65,7 @@ final class ForwardSharedState: Sendable {
     }
 
     /// The number of the command's connections whose last bytes did not reach the agent.
-    var lostUploads: Int { uploadLosses.withLock { $0.values.map(\.count).reduce(0, +) } }
+    var lostUploads: Int { uploadLosses.withLock { UploadLosses.total(of: $0.values) } }
 
     /// Sets the exit status of a forward with a command. Only the first call has an effect.
     func setExitStatus(_ status: Int32) { exitStatus.withLock { $0 = $0 ?? status } }

@@ -38,10 +38,19 @@ package struct UploadLosses: Sendable {
     /// The failed connections after `lastOpened`. A later connection that opens counts as their retry.
     private var notOpened: [Int] = []
     private var lastOpened: Int = 0
+    /// The failed connections whose clients were still open, and so have got the reset.
+    private var reset: Int = 0
 
     package init() {}
 
-    package var count: Int { lost + notOpened.count }
+    /// The losses that their clients cannot have noticed.
+    var count: Int { lost + notOpened.count }
+
+    /// The losses of a whole command. After a reset, it can fall back to any other session, even of another endpoint.
+    package static func total(of endpoints: some Collection<Self>) -> Int {
+        let hasOpened: Bool = endpoints.contains { $0.lastOpened > 0 }
+        return endpoints.reduce(0) { $0 + $1.count + (hasOpened ? 0 : $1.reset) }
+    }
 
     /// Returns the number of a new connection.
     package mutating func accept() -> Int {
@@ -54,9 +63,8 @@ package struct UploadLosses: Sendable {
         case .opened:
             lastOpened = max(lastOpened, number)
             notOpened.removeAll { $0 < number }
-        case .notOpened(let hasClientEnded):
-            // A client that gets the reset can retry on a session that is open already.
-            if number > lastOpened, hasClientEnded || lastOpened == 0 { notOpened.append(number) }
+        case .notOpened(hasClientEnded: true): if number > lastOpened { notOpened.append(number) }
+        case .notOpened(hasClientEnded: false): reset += 1
         case .lost: lost += 1
         }
     }
