@@ -14,6 +14,7 @@ from peer.client import Client, fetch
 from peer.service import Connection, Service, reply
 from support.health import Patient
 from support.sticky import Jar
+from support.tls_services import SecureService
 
 STICKY = ("--sticky", "--connect.tunnels", "1")
 
@@ -56,6 +57,22 @@ def test_after_a_failover_the_newest_choice_wins_for_its_route_alone(piko: Piko)
         assert jar.names(node, path="/api") == {api}
         back.close()
         services[home].close()
+
+
+@pytest.mark.parametrize(("drops", "home"), [(1, b"a"), (1000, b"b")])
+def test_other_browsers_move_only_after_a_second_failed_handshake(piko, authority, drops, home):
+    node, context = piko.server(), authority.server_context(authority.identity())
+    a, b = (SecureService(context, handler=reply(200, name, [("Connection", "close")])) for name in (b"a", b"b"))
+    with a, b:
+        trust = {"SSL_CERT_FILE": str(authority.roots)}
+        piko.agent("http", node, "shop", f"https://{a.addr}", *STICKY, env=trust)
+        jars = [Jar() for _ in range(20)]
+        assert {jar.get(node) for jar in jars} == {b"a"}
+        piko.agent("http", node, "shop", f"https://{b.addr}", *STICKY, env=trust)
+
+        a.drops = drops
+        assert [jar.get(node) for jar in jars] == [b"b"] + [home] * 19
+        assert drops - a.drops < 10, "a service that keeps failing goes last"
 
 
 def test_browsers_stay_with_a_service_whose_agent_has_restarted(piko: Piko) -> None:

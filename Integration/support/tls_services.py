@@ -15,10 +15,15 @@ class SecureService(Service):
         self.names = []   # server names that the clients sent, or None
         self.serials = []   # serial numbers of the clients' certificates
         self.refused = []   # errors of failed handshakes
+        self.drops = 0   # so many of the next handshakes get no response
         context.sni_callback = lambda sock, name, context: self.names.append(name)
         super().__init__(**options)
 
     def run(self, conn):
+        if self.drops:
+            self.drops -= 1
+            conn.read_some()
+            return conn.close()
         try:
             conn.sock = tls.TLSSocket(conn.sock, self.context, server=True)
         except OSError as error:

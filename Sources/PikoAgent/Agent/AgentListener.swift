@@ -101,6 +101,7 @@ final class AgentListener: UpstreamTunnelsHandler {
                 self?.tunnels?.report(outage)
             }
         }
+        service.outages?.isSticky = configuration.sticky
         service.outages?.onError = { [weak self] in self?.tunnels?.report($0) }
         service.outages?.onDialHealth = { [weak self] in self?.tunnels?.dialHealth = $0 }
         service.outages?.onKeepAliveEnd = { [weak self] in self?.health?.checkSoon() }

@@ -52,8 +52,21 @@ public struct OutageTracker: Sendable {
     /// Not healthy if the last dial has failed, and that is no restart: requests go to other agents instead of waiting.
     /// `isSilent` stands for a timeout. `unchecked` only lowers the agent's rank, since its error names the cause.
     public private(set) var dialHealth: ServiceHealth = .healthy
+    private var lastFailure: Deadline?
+    private var isUnconfirmed: Bool = false
 
     public init() {}
+
+    /// The part of `dialHealth` that the nodes get.
+    public var reportedHealth: ServiceHealth { isUnconfirmed ? .healthy : dialHealth }
+
+    /// Holds back the failure that is recorded next, if it is an isolated one of a service that was up. A report would
+    /// move all sticky users to another service for good, so a probe or another client has to confirm it first.
+    public mutating func requireConfirmation(at now: Deadline) {
+        let isIsolated: Bool = lastFailure.map { now - $0 > Self.freshness } ?? true
+        isUnconfirmed = isIsolated && lastUp != nil && dialHealth == .healthy
+        lastFailure = now
+    }
 
     /// Records that the service has accepted a connection. Returns the report to send if this ends an outage.
     public mutating func recordSuccessfulConnect(at now: Deadline) -> ServiceOutageReport? {

@@ -24,7 +24,7 @@ package final class OutageMonitor {
     private let service: HostPort
     private let loop: EventLoop
     private var tracker = OutageTracker() {
-        didSet { if tracker.dialHealth != oldValue.dialHealth { onDialHealth(tracker.dialHealth) } }
+        didSet { if tracker.reportedHealth != oldValue.reportedHealth { onDialHealth(tracker.reportedHealth) } }
     }
     private var timer: Timer?
     private var probe: Dialer?
@@ -43,7 +43,8 @@ package final class OutageMonitor {
     }
     /// Called when the service ends a connection that it had kept alive, as it does when it stops.
     package var onKeepAliveEnd: () -> Void = {}
-    /// Called when `OutageTracker.dialHealth` changes.
+    package var isSticky: Bool = false
+    /// Called when `OutageTracker.reportedHealth` changes.
     package var onDialHealth: (ServiceHealth) -> Void = { _ in }
     /// For probes of a service with TLS: a connection alone would not show that its handshake works again.
     var tls: (identity: TLSIdentity, serverName: String?)?
@@ -152,6 +153,7 @@ package final class OutageMonitor {
 
         // Lookup and routing errors also count as an outage: a stopped container loses its DNS name and its address.
         let isDown = error != .timeout && [.refused, .name, .unreachable].contains(error.cause)
+        if isSticky, !isDown { tracker.requireConfirmation(at: loop.now) }
         if error == .timeout { tracker.recordDialTimeout() } else if !isDown { tracker.recordDialError() }
         let outage = isDown ? tracker.recordFailedConnect(isProbe: isProbe, at: loop.now) : nil
         if let outage { report?(outage) }
