@@ -83,6 +83,26 @@ def test_a_later_request_does_not_prolong_the_wait(piko, held, who):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_the_drain_of_the_only_agent_does_not_use_up_the_queue_timeout(piko, held, nodes):
+    (home, entry), responses = piko.servers(nodes), []
+    agent = piko.agent("http", home, "web", held.addr, "--grace-period", "10s")
+    eventually(lambda: fetch(entry.proxy, "web").status == 200)
+    with Client(home.proxy) as earlier, Client(home.proxy) as later:
+        earlier.request("web", "/held", "POST", body=b"")
+        held.request()
+        stop(agent)
+        time.sleep(2)
+        later.request("web", "/held", "POST", body=b"")
+        while agent.running:
+            responses.append(in_background(lambda: fetch(entry.proxy, "web", timeout=30)))
+            time.sleep(0.25)
+    time.sleep(6)
+    piko.agent("http", home, "web", held.addr)
+    assert {response().body for response in responses} == {b"finished"}
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("has_endless_request", [False, True])
 def test_the_only_agent_restarts_without_losing_a_slow_post(piko, has_endless_request):
     def slow(conn, head):

@@ -62,7 +62,21 @@ extension EndpointDirectory {
         if entry.isServed { return timeout }
         // A tunnel can close before the directory has counted it.
         let closedAt = departures[endpoint].flatMap { $0.isLocal ? $0.time : nil } ?? .epoch
-        return max(entry.changedAt, restartedAt, closedAt) + timeout - now
+        let drainedAt = entry.changedAt + drainTime(of: endpoint, since: .epoch, now: now)
+        return max(drainedAt, restartedAt, closedAt) + timeout - now
+    }
+
+    /// For how long since `start` the last agent of an offline endpoint was still connected, to finish its work. Its
+    /// supervisor starts the next process only afterwards, so this time does not count against the queue timeout.
+    package func drainTime(of endpoint: String, since start: WallTime, now: WallTime) -> TimeAmount {
+        guard let entry = entries[endpoint], !entry.isServed, !wasListenerRemoved(endpoint) else { return .zero }
+
+        let isConnected = entry.announcements.contains { announcement in
+            peers.isActive(announcement.node)
+                && announcement.marks.contains { if case .process = $0 { true } else { false } }
+        }
+        let end = min(isConnected ? now : entry.agentLosses.last, entry.changedAt + Self.maxDrainTime)
+        return end - max(start, entry.changedAt)
     }
 
     /// Whether the agent of an interrupted TCP session has exited. During a partition only proof of the exit counts,

@@ -60,6 +60,8 @@ package struct EndpointDirectory: Sendable {
     package static let memory: TimeAmount = .hours(1)
     /// Time within which gossip reaches all nodes.
     static let gossipDelay: TimeAmount = .seconds(3)
+    /// The time that a draining agent gives its last work.
+    static let maxDrainTime: TimeAmount = .seconds(5)
 
     package private(set) var local: LocalAgents
     package private(set) var peers = PeerMembershipTracker()

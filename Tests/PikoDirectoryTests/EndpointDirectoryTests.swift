@@ -36,6 +36,17 @@ import Testing
         #expect(directory.endpointCount == 0)
     }
 
+    @Test(arguments: [(0, 2), (3, 5), (7, 7)] as [(UInt64, UInt64)])
+    mutating func upToFiveSecondsOfADrainProlongTheWait(drain: UInt64, left: UInt64) {
+        let mark = EndpointGossipAttribute.process(AgentFingerprint(id: "1", name: "till"))
+        let stop: WallTime = 200
+        setTunnels(1, now: 100)
+        directory.handle(.mark(node: "b", endpoint: "web", mark, isSet: true), now: 100)
+        setTunnels(0, now: stop)
+        directory.handle(.mark(node: "b", endpoint: "web", mark, isSet: false), now: stop + .seconds(drain))
+        #expect(directory.reconnectWindow(of: "web", timeout: .seconds(10), now: 208) == .seconds(left))
+    }
+
     @Test mutating func requestsWaitForAnAgentWhoseTunnelClosedBeforeItWasCounted() {
         let id = TunnelID(loop: 0, session: 1)
         directory.handle(.tunnelOpened(id, endpoint: "db", agent: FleetAgent(id: "1")), now: 100)

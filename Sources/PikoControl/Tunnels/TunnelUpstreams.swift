@@ -228,6 +228,11 @@ extension TunnelUpstreams: UpstreamCandidates {
         return isOnUnfitPeer ? .zero : node.reconnectWindow(of: query.endpoint, timeout: queueTimeout)
     }
 
+    func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount {
+        let now = WallTime.now
+        return node.directory.read { $0.drainTime(of: query.endpoint, since: now - time, now: now) }
+    }
+
     func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? {
         node.cluster.lastSeen(query.stickyAgents, at: query.endpoint, now: server.loop.now)
     }

@@ -85,6 +85,8 @@ public protocol UpstreamCandidates: AnyObject {
     func absenceError(for query: UpstreamQuery, excluding peers: [String]) -> ProxyError
     /// For how much longer an agent is expected. Zero if the endpoint is unknown, revoked, or has long been offline.
     func reconnectWindow(for query: UpstreamQuery) -> TimeAmount
+    /// For how much of the last `time` the endpoint had only an agent that was finishing its work.
+    func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount
     /// When the service of the client's sticky agent was last announced; nil if that is long ago.
     func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline?
 }

@@ -47,7 +47,7 @@ public struct UpstreamSearch: Sendable {
     private var state: State = .idle
     private var failed = FailedCandidates()
     public private(set) var progress = SearchProgress()
-    /// The part of `progress.waited` that has passed on this node.
+    /// How long the request has waited on this node.
     private var waitedHere: TimeAmount = .zero
     /// Until when the client waits for its sticky agent; nil before that wait.
     private var stickyEnd: Deadline?
@@ -210,7 +210,7 @@ extension UpstreamSearch {
             if case .tunnel(let tunnel) = attempt.candidate { return .open(tunnel) }
         case .sent: assertionFailure("a request has one upstream at a time")
         case .failed(let attempt, let error): record(attempt, error: error, for: query, among: candidates, now: now)
-        case .waiting(let since): charge(now - since)
+        case .waiting(let since): charge(now - since, except: candidates.drainTime(for: query, inLast: now - since))
         }
         state = .idle
 
@@ -243,8 +243,8 @@ extension UpstreamSearch {
     /// A retry after an agent's refusal is not passed on at all: its body has not flowed, so the sender can search.
     private var searchesForSender: Bool { !hasUsedPeer && (!progress.isLastResort || progress.failedAgents.isEmpty) }
 
-    private mutating func charge(_ time: TimeAmount) {
-        progress.waited += time
+    private mutating func charge(_ time: TimeAmount, except free: TimeAmount = .zero) {
+        progress.waited += time - free
         waitedHere += time
     }
 

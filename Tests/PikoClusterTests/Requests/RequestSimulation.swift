@@ -268,5 +268,9 @@ extension SimulatedNode: UpstreamCandidates {
         return directory.reconnectWindow(of: query.endpoint, timeout: queueTimeout, now: simulation.wallTime)
     }
 
+    func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount {
+        directory.drainTime(of: query.endpoint, since: simulation.wallTime - time, now: simulation.wallTime)
+    }
+
     func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? { nil }
 }
