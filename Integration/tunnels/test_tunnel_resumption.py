@@ -231,6 +231,22 @@ def test_streams_of_every_kind_survive_cuts_also_through_another_node(cluster):
     exchange(streams, link.outage)
 
 
+def test_a_tunnel_moves_if_its_shared_connection_resumed_through_another_node_during_the_handshake(piko):  # noqa: F811
+    home, front = piko.servers(2, keys(OLD))
+    with Link(home.upstream) as link, Service(echo_stream) as service:
+        listeners = [{"endpoint_id": name, "addr": service.addr} for name in ("web", "late")]
+        customer = Customer(piko, f"http://{link.addr}", listeners[:1], connect={"share": True, "tunnels": 1}).start(home)
+        with contextlib.closing(Post(home.proxy)) as post:
+            link.forget(upstream=False)
+            link.behind = front.upstream
+            customer.reload(listeners)
+            home.wait_line(lambda line: line.get("endpoint_id") == "late")
+            link.drop()
+            eventually(lambda: (home.listeners("late"), front.listeners("late")) == (0, 1), 30)
+            exchange({"HTTP/1.1": post})
+        piko.stop()
+
+
 @pytest.mark.slow
 @SHARING
 @timed(10)

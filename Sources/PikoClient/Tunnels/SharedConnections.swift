@@ -14,8 +14,10 @@ public final class SharedConnections {
         var session: TunnelSession?
         private var isSilent = false
         private(set) var isGoingAway = false
+        /// It was resumed through another node.
+        private(set) var isIndirect = false
         /// Whether the node accepts new tunnels here, as far as we know.
-        var isOpen: Bool { !isSilent && !isGoingAway }
+        var isOpen: Bool { !isSilent && !isGoingAway && !isIndirect }
         private var resumer: SessionResumer?
         private unowned let owner: SharedConnections
 
@@ -49,7 +51,7 @@ public final class SharedConnections {
                 of: session, to: SessionResumer.TargetNode(id: node.id, address: node.address, secret: secret),
                 queue: nil, listener: { [unowned self] in owner.listeners.values.first },
                 replace: { [unowned self] reason in
-                    if reason == .indirect { isGoingAway = true }
+                    if reason == .indirect { isIndirect = true }
                     for tunnels in Array(owner.listeners.values) { tunnels.replaceTunnels(on: session, reason) }
                 },
                 willResend: { [unowned self] in
@@ -103,6 +105,11 @@ public final class SharedConnections {
     func add(_ tunnels: UpstreamTunnels) { listeners[ObjectIdentifier(tunnels)] = tunnels }
 
     func remove(_ tunnels: UpstreamTunnels) { listeners[ObjectIdentifier(tunnels)] = nil }
+
+    /// The connection of this tunnel, if it was resumed through another node.
+    func indirectConnection(of tunnel: TunnelSession) -> TunnelSession? {
+        members.filter(\.isIndirect).compactMap(\.session).first { tunnel.runs(on: $0) }
+    }
 
     /// Aborts all connections and the tunnels in them.
     public func abort() {

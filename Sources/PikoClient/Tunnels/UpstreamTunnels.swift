@@ -399,6 +399,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         confirmSegmentClamp()
         handler.tunnels(self, didConnectTo: node)
         take(.connected(lastNumber, node))
+        // The shared connection may have moved during this handshake.
+        if let tunnel = tunnels.last, let connection = shared?.indirectConnection(of: tunnel.session) {
+            replaceTunnels(on: connection, .indirect)
+        }
         if isStopAnnounced, tunnels.contains(where: { stopReport(for: $0) == nil }) { goAway() }
     }
 
