@@ -419,6 +419,36 @@ def test_requests_pending_in_a_session_of_a_frozen_node_are_retried_on_another_n
     check_the_other_answers_while_one_stands_still(front, others[0], limit)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("paused", ["entry", "home"])
+def test_a_node_that_pauses_for_three_seconds_loses_no_forwarded_post(piko, paused):
+    gate = threading.Event()
+
+    def hold(conn, head):
+        if body := conn.read_body(head).body:
+            gate.wait(60)
+        conn.reply(200, body)
+
+    home, entry = piko.servers(2, KEYS)
+    node = home if paused == "home" else entry
+    # The long body gets a connection of its own.
+    bodies = [b"order"] * 4 + [b"x" * 100_000]
+    with Service(hold) as service:
+        piko.agent("http", home, "web", service.addr, "--connect.tunnels", "1")
+        eventually(lambda: fetch(entry.proxy, "web").status == 200)
+        warm(entry)
+        clients = [Client(entry.proxy).request("web", "/", "POST", body=body) for body in bodies]
+        for _ in range(2):
+            time.sleep(2.2)  # until just before the next ping
+            node.signal(signal.SIGSTOP)
+            time.sleep(3)
+            node.signal(signal.SIGCONT)
+        gate.set()
+        for client, body in zip(clients, bodies, strict=True):
+            with client:
+                assert client.response().body == body
+
+
 def test_a_leaving_node_announces_it_on_its_sessions_and_finishes_pending_requests(pair, service, loops):  # noqa: F811
     _, home = pair
     where = next(loop for loop in range(loops) if served(home, loop))

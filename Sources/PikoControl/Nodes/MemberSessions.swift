@@ -94,7 +94,9 @@ private final class MemberSession: TunnelSessionHandler {
         do throws(EngineError) {
             carrier = try connection.upgradeToWebSocket(client: false, halfClose: false)
             let local = carrier.localAddress
-            session = try TunnelSession.start(on: carrier, settings: owner.server.node.tunnelSettings, handler: self)
+            var settings = owner.server.node.tunnelSettings
+            settings.pingTimeout = NodeStatus.maxSilence
+            session = try TunnelSession.start(on: carrier, settings: settings, handler: self)
             session?.setStreamAddresses(peer: nil, local: local)
         } catch {
             carrier.handler = nil

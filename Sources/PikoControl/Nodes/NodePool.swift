@@ -73,6 +73,7 @@ final class NodePool {
     private let sessionSettings: TunnelSettings
     /// The value of `x-piko-member` for a node id.
     private let proof: (String) -> [UInt8]
+    private let onSilentSession: (ConnectionPool) -> Void
     /// All sessions that have not closed yet.
     let sessions: OpenNodeSessions
     private var entries: [String: Entry] = [:]
@@ -87,8 +88,9 @@ final class NodePool {
     /// - Parameter streamsPerSession: maximum concurrent requests in a session with another node.
     init(
         loop: EventLoop, log: Log, tls: ServerTLS, streamsPerSession: UInt32, faults: SessionFaults,
-        proof: @escaping (String) -> [UInt8]
+        proof: @escaping (String) -> [UInt8], onSilentSession: @escaping (ConnectionPool) -> Void
     ) {
+        self.onSilentSession = onSilentSession
         self.proof = proof
         self.loop = loop
         self.log = log
@@ -98,6 +100,8 @@ final class NodePool {
         var settings = TunnelSettings(isClient: true)
         settings.maxStreams = streamsPerSession
         settings.peerServesLate = true
+        settings.pingInterval = .milliseconds(2800)
+        settings.lostTimeout = settings.pingInterval + NodeStatus.maxSilence
         sessionSettings = settings
     }
 
@@ -128,7 +132,7 @@ final class NodePool {
         pool.hint = { $0.transportError?.nodeHint() }
         pool.routes = NodeSessions(
             to: node.id, at: address, tls: tls, settings: sessionSettings, openSessions: sessions, log: log,
-            proof: proof)
+            proof: proof, onSilence: { [onSilentSession, weak pool] in pool.map(onSilentSession) })
         return pool
     }
 

@@ -21,6 +21,8 @@ final class NodeSession: TunnelSessionHandler {
     private unowned let openSessions: OpenNodeSessions
     /// Called once, when no more streams can be opened.
     private var onSetback: ((NodeRoutes.Setback, String) -> Void)?
+    /// Called when a ping is overdue. Open streams continue until `NodeStatus.maxSilence`.
+    var onSilence: () -> Void = {}
     private let loop: EventLoop
     private var lastUsed: Deadline = .distantPast
 
@@ -133,6 +135,13 @@ final class NodeSession: TunnelSessionHandler {
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
         setBack(.notNow, "the peer is going away")
         retire()
+    }
+
+    func session(_ session: TunnelSession, isSilent: Bool) {
+        guard isSilent else { return }
+        setBack(.lost, "no response")
+        state = .retired(session)
+        onSilence()
     }
 
     func sessionDidClose(_ session: TunnelSession, error: EngineError?) {

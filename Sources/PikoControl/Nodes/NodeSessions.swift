@@ -30,6 +30,7 @@ final class NodeSessions: LoopRoutes {
     private let openSessions: OpenNodeSessions
     private let log: Log
     private let proof: (String) -> [UInt8]
+    private let onSilence: () -> Void
     private var routes = NodeRoutes()
     /// Sessions that are open or being dialled.
     private var sessions: [Key: NodeSession] = [:]
@@ -40,8 +41,9 @@ final class NodeSessions: LoopRoutes {
     /// - Parameter settings: the limits of each session.
     init(
         to node: String, at address: HostPort, tls: TLSIdentity?, settings: TunnelSettings,
-        openSessions: OpenNodeSessions, log: Log, proof: @escaping (String) -> [UInt8]
+        openSessions: OpenNodeSessions, log: Log, proof: @escaping (String) -> [UInt8], onSilence: @escaping () -> Void
     ) {
+        self.onSilence = onSilence
         self.proof = proof
         self.node = node
         self.address = address
@@ -106,6 +108,7 @@ final class NodeSessions: LoopRoutes {
             [weak self] in
             self?.recordFailure($0, of: key, reason: $1)
         }
+        sessions[key]?.onSilence = onSilence
     }
 
     private func recordFailure(_ setback: NodeRoutes.Setback, of key: Key, reason: String) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Aborts the silent connections to and from peers that are unreachable. A machine that loses its power sends no reset,
-// and TCP would wait for minutes. Sessions between nodes are not checked here: they have pings. Loop-confined.
+// Ends the waiting requests and the silent connections of peers that stay unreachable. A machine that loses its power
+// sends no reset, and TCP would wait for minutes. Sessions between nodes have pings instead. Loop-confined.
 
 import PikoCore
 import PikoEngine
@@ -17,29 +17,44 @@ struct PeerConnection {
 }
 
 final class SilentPeerReaper {
-    /// A connection is aborted only after this much silence, because gossip may wrongly report a peer as unreachable.
-    private static let maxSilence: TimeAmount = .seconds(5)
     private static let interval: TimeAmount = .milliseconds(250)
 
     private unowned let server: ServerLoop
-    /// The unreachable peers that still have connections.
+    /// The peers that have just become unreachable, and still have time to respond.
+    private var suspects: [String: (until: Deadline, pool: ConnectionPool?)] = [:]
+    /// The other unreachable peers that still have connections.
     private var unreachable: Set<String> = []
     private var timer: Timer?
 
     init(server: ServerLoop) { self.server = server }
 
     /// - Parameter status: nil if the peer was removed.
-    func nodeDidChange(_ id: String, status: NodeStatus?) {
+    func nodeDidChange(_ id: String, status: NodeStatus?, pool: ConnectionPool?) {
         guard let status else { return }
         unreachable.remove(id)
-        guard status == .unreachable else { return }
-        unreachable.insert(id)
-        abortSilentConnections()
+        suspects[id] = status == .unreachable ? (server.loop.now + NodeStatus.refutationTime, pool) : nil
+        if timer == nil { schedulePoll() }
     }
 
     func stop() {
+        suspects = [:]
         unreachable = []
         timer = nil
+    }
+
+    private func schedulePoll() {
+        timer = suspects.isEmpty && unreachable.isEmpty ? nil : Timer(on: server.loop) { [unowned self] in poll() }
+        timer?.arm(Self.interval)
+    }
+
+    private func poll() {
+        for (id, suspect) in suspects where suspect.until <= server.loop.now {
+            suspects[id] = nil
+            unreachable.insert(id)
+            if let pool = suspect.pool { server.proxy.giveUp(on: pool) }
+        }
+        if !unreachable.isEmpty { abortSilentConnections() }
+        schedulePoll()
     }
 
     private func abortSilentConnections() {
@@ -49,7 +64,8 @@ final class SilentPeerReaper {
             if let link = client.connectionToPeer, unreachable.contains(link.node) { links.append(link) }
         }
 
-        let silent = links.filter { $0.connection.silence(countsAcks: $0.isSending) >= Self.maxSilence }
+        // Only gossip may have failed, so a connection that carries bytes stays.
+        let silent = links.filter { $0.connection.silence(countsAcks: $0.isSending) >= NodeStatus.maxSilence }
         for (node, aborted) in Dictionary(grouping: silent, by: \.node) {
             server.proxy.log.peer(.warn, "aborted silent connections of an unreachable node") {
                 $0.add("node_id", node)
@@ -59,7 +75,5 @@ final class SilentPeerReaper {
         for link in silent { link.connection.abort() }
 
         unreachable = Set(links.map(\.node))
-        timer = unreachable.isEmpty ? nil : Timer(on: server.loop) { [unowned self] in abortSilentConnections() }
-        timer?.arm(Self.interval)
     }
 }

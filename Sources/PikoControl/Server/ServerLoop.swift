@@ -32,9 +32,10 @@ final class ServerLoop: EndingLoop {
     let metrics: ProxyMetrics
     let outcomes: OutcomeRecorder
     private(set) lazy var upstreams = TunnelUpstreams(server: self)
-    private(set) lazy var otherNodes = NodePool(
+    private(set) lazy var otherNodes: NodePool = NodePool(
         loop: loop, log: node.log.named("proxy"), tls: node.tls, streamsPerSession: node.tunnelSettings.maxStreams,
-        faults: node.refusals.nodeFaults, proof: { [unowned self] in membership.proof(to: $0) })
+        faults: node.refusals.nodeFaults, proof: { [unowned self] in membership.proof(to: $0) },
+        onSilentSession: { [unowned self] in proxy.retrySafeRequests(on: $0, isSessionOnly: true) })
     private(set) lazy var memberSessions = MemberSessions(server: self)
     private(set) lazy var forwardConnections = SharedForwardConnections(server: self)
     private(set) lazy var passedDials = RelayedDials(server: self)
@@ -104,10 +105,11 @@ final class ServerLoop: EndingLoop {
     /// Handles a status change of another node; nil: the node was removed. If the node is unreachable, requests that
     /// wait for it fail.
     func nodeDidChange(_ id: String, _ status: NodeStatus?) {
-        silentPeers.nodeDidChange(id, status: status)
-        guard let gone = otherNodes.nodeDidChange(id, status) else { return }
-        gone.failDials()
-        proxy.giveUp(on: gone)
+        let pool = otherNodes.nodeDidChange(id, status)
+        silentPeers.nodeDidChange(id, status: status, pool: pool)
+        guard let pool else { return }
+        pool.failDials()
+        if status == nil { proxy.giveUp(on: pool) } else { proxy.retrySafeRequests(on: pool, isSessionOnly: false) }
     }
 
     /// Listens for agents at this address.

@@ -95,6 +95,9 @@ public struct HTTPExchange: Sendable {
     /// Whether the request can be sent again even if a service may have acted on it.
     public var isRepeatable: Bool { isBuffered && request.method.isIdempotent }
 
+    /// Whether the request can leave an upstream that may still carry it out: it changes nothing, and can be replayed.
+    public var mayLeaveSuspect: Bool { request.method.isSafe && replay == .always }
+
     /// Whether the client waits for 100 (Continue) before it sends the body, and has not received it yet.
     public var awaitsContinue: Bool { request.expectsContinue && !sawContinue }
 

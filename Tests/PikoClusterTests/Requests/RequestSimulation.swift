@@ -168,6 +168,7 @@ final class SimulatedNode {
     var hops: [SimulatedHop] = []
     var isUp = true
     var isDraining = false
+    private var suspectedAt: [String: UInt64] = [:]
 
     init(_ index: Int, in simulation: RequestSimulation) {
         self.simulation = simulation
@@ -214,8 +215,18 @@ final class SimulatedNode {
         default:
             let members = view.nodes.map { PeerMembershipTracker.Member(id: $0.id, status: $0.status, address: $0.id) }
             directory.handle(.members(members), now: simulation.wallTime)
-            if case .status(let node, .unreachable) = change { for hop in hops { hop.giveUp(on: node) } }
+            if case .status(let node, let status) = change { peerDidChange(node, status: status) }
             wake(nil)
+        }
+    }
+
+    /// The counterpart of `SilentPeerReaper`.
+    private func peerDidChange(_ peer: String, status: NodeStatus) {
+        suspectedAt[peer] = status == .unreachable ? simulation.now : nil
+        guard let since = suspectedAt[peer] else { return }
+        for hop in hops { hop.retryIfSafe(on: peer) }
+        simulation.after(NodeStatus.refutationTime.milliseconds) { [self] in
+            if suspectedAt[peer] == since { for hop in hops { hop.giveUp(on: peer) } }
         }
     }
 

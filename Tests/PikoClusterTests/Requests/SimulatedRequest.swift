@@ -369,6 +369,8 @@ final class SimulatedHop {
         handle(request.kind.speaks == .tcp ? .upstreamDeclined(.declined) : .upstreamSilent)
     }
 
+    func retryIfSafe(on peer: String) { if leg?.peer == peer, exchange.mayLeaveSuspect { giveUp(on: peer) } }
+
     func giveUp(on peer: String) {
         for case let leg? in [silent, leg] where leg.peer == peer && leg.isSent { receive(.disconnected, on: leg) }
     }
