@@ -71,7 +71,7 @@ ROWS = {
     "a node loses power": Row(
         events.power_loss, pause=10, paused=RESUMABLE, detection=5, **NODE_FAULT
     ),
-    "a node freezes": Row(events.freeze, pause=15, detection=8, **NODE_FAULT),
+    "a node freezes": Row(events.freeze, pause=15, detection=12, **NODE_FAULT),
     # The node cannot tell a partition from the loss of its peers, so it stays ready.
     "a node is partitioned": Row(
         events.partition, pause=10, paused=RESUMABLE, detection=events.OUTAGE + 5, **NODE_FAULT

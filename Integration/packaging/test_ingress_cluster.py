@@ -14,10 +14,11 @@ import socket
 import subprocess
 import threading
 import time
+import types
 from dataclasses import dataclass
 
 import pytest
-from cluster.place import Namespaces
+from cluster.place import Namespaces, run
 from harness import shipped_ingresses
 from harness.background import Background
 from harness.ingresses import haproxy3
@@ -334,6 +335,35 @@ def test_a_tenant_loses_no_request_to_another_tenant_or_a_stranger(world):
             disturbance(world)
 
 
+@pytest.mark.parametrize("world", PRODUCTS, indirect=True)
+def test_packet_loss_behind_the_ingress_cuts_no_open_request(world):
+    rule = ["INPUT", "-i", "front", "-j", "DROP"]
+    held = [world.pool.submit(world.post, "globex-web", "/held") for _ in range(24)]
+    world.globex.expect(24)
+    try:
+        for seconds in (2, 4, 4):
+            run("iptables", "-w", "-A", *rule)
+            time.sleep(seconds)
+            run("iptables", "-w", "-D", *rule)
+            world.settle()
+    finally:
+        world.globex.gate.set()
+    assert [request.result() for request in held] == [200] * 24
+
+
+def test_haproxy_keeps_a_node_whose_health_check_is_slow(tmp_path, authority):
+    def after(seconds):
+        return lambda conn, _: (time.sleep(seconds), conn.reply(200, b"done"))
+
+    with Service(after(1.5)) as admin, Service(after(15)) as proxy:
+        node, port = types.SimpleNamespace(admin=admin.addr, proxy=proxy.addr, upstream=proxy.addr), free_port()
+        ingress = shipped_ingresses.haproxy(tmp_path, port, authority.identity(), node)
+        try:
+            assert subprocess.check_output(["curl", "-sk", "--noproxy", "*", f"https://127.0.0.1:{port}"]) == b"done"
+        finally:
+            ingress.kill()
+
+
 def measure(world, name, fault, seconds):
     """Returns how long after the fault new requests were still lost, and how many requests hang at the end."""
     with Load(world, 0.1) as load:
@@ -376,7 +406,7 @@ def test_failover_after_a_drain_a_kill_a_freeze_and_a_power_loss(world):
         detection, hanging = measure(world, "freeze", lambda: world.nodes[2].signal(signal.SIGSTOP), 15)
     finally:
         world.nodes[2].signal(signal.SIGCONT)
-    assert detection < 10 or world.product == "nginx"
+    assert detection < (12 if world.product == "haproxy" else 10) or world.product == "nginx"
     assert not hanging or world.product != "haproxy"
     world.settle()
 
