@@ -13,10 +13,12 @@ from harness.usage import eventually
 
 from .faults import Chat
 from .reference import events, outages
+from .reference.deployment import INGRESS
 from .reference.network import DOMAIN
 from .reference.outages import Observer
 from .reference.production import INGRESSES
 from .reference.replicas import Replicas
+from .reference.shop import Shop
 from .reference.workload import RESUMABLE, Workload
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.namespaces, pytest.mark.timeout(600)]
@@ -144,6 +146,35 @@ def test_event(deployment, result, name, ingress):
     missed += [f"{each.name}: {each.failed_starts} failed starts" for each in deployment.daemons if each.failed_starts]
     if missed:
         raise Missed("; ".join(missed))
+
+
+# Each event, and the sticky users that it may move because their own request could not be served.
+HICCUPS = {
+    "each node and the ingress pause for 3 s": (events.node_pauses, 0),
+    "each process of the sites pauses for 3 s": (events.site_pauses, 0),
+    "each link drops everything for 2 s": (events.short_losses, 0),
+    "all links drop 3 % for a minute": (events.lossy_minute, 0),
+    "a service drops one TLS handshake": (events.dropped_handshake, 1),
+}
+
+
+@pytest.mark.parametrize("name", HICCUPS)
+@pytest.mark.parametrize("ingress", INGRESSES)
+def test_a_hiccup_costs_nothing(deployment, result, name, ingress):
+    event, moves = HICCUPS[name]
+    deployment = deployment(ingress=ingress)
+    with Shop(deployment) as shop:
+        workload = Workload(deployment, pool=POOL)
+        workload.load("slow", INGRESS, 24, 1, "--path", "/wait/3", *workload.https("web"))
+        for _ in range(2):
+            time.sleep(3)
+            event(deployment, shop)
+            deployment.settle()
+        outcome = workload.finish()
+    result.update(outcome.figures, moves=len(shop.moves))
+
+    missed = [*misses(Row(event, pause=math.inf), outcome, []), *outcome.admitted, *shop.failures]
+    assert not missed and len(shop.moves) <= 2 * moves, f"{missed}; moved: {shop.moves}"
 
 
 # Clients that do not pass the ingress, and sessions of the forward, which resume through it.

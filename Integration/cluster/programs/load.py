@@ -78,6 +78,7 @@ class Worker:
         self.route = Route(options)
         self.target = f"Host: {options.name}" if options.name else f"Host: a\r\nx-piko-endpoint: {options.endpoint}"
         self.download = options.download
+        self.path = options.path
         self.token = f"x-piko-authorization: Bearer {options.token}\r\n" if options.token else ""
         self.interval = 1 / options.rate
         self.kind = "get-kept" if options.download else KINDS[number % len(KINDS)]
@@ -120,7 +121,7 @@ class Worker:
         body = f"{name} {'b' * self.rng.randrange(2000)}" if method == "POST" else ""
         length = f"Content-Length: {len(body)}\r\n" if body else ""
         fields = f"{self.target}\r\nx-id: {name}\r\n{self.token}{length}"
-        return f"{method} {path} HTTP/1.1\r\n{fields}\r\n{body}".encode()
+        return f"{method} {self.path or path} HTTP/1.1\r\n{fields}\r\n{body}".encode()
 
     def drop(self):
         if self.connection:
@@ -137,6 +138,7 @@ def main():
     parser.add_argument("--rate", type=float, default=40, help="requests a second of each worker, at most")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--download", type=int, metavar="BYTES")
+    parser.add_argument("--path")
     options = parser.parse_args()
     sys.setswitchinterval(0.001)
     stop = threading.Event()

@@ -3,7 +3,8 @@
 # The service behind the agents: answers each HTTP request with the id that it carries, echoes TCP, and writes down the
 # id of every POST that it acted on, so that one that arrived twice is seen. Runs until SIGTERM. One thread, asyncio. It
 # can misbehave on purpose (--drop, --wrong, --stall), so that the load beside it can be proven to notice.
-# /download/BYTES is a large body, /events an event stream and /websocket an echo. The echo port also echoes UDP.
+# /download/BYTES is a large body, /wait/SECONDS a late response, /events an event stream and /websocket an echo. The echo
+# port also echoes UDP.
 
 import argparse
 import asyncio
@@ -106,6 +107,8 @@ class Web(asyncio.Protocol):
     def delay(self, request):
         if self.hits(self.options.stall):
             return 2.0
+        if b" /wait/" in request:
+            return float(request.split()[1].removeprefix(b"/wait/"))
         return SLOW if b" /slow " in request else 0
 
     def later(self, delay, name):

@@ -2,7 +2,10 @@
 # What can happen to the reference deployment. Each event ends with the fault repaired. One that may cost requests or
 # sessions returns the time of its fault.
 
+import contextlib
 import itertools
+import os
+import pathlib
 import secrets
 import signal
 import time
@@ -102,6 +105,46 @@ def stall(site, seconds):
         time.sleep(seconds)
 
     return event
+
+
+def pause_each(processes):
+    """Pauses each for 3 s with its children, as a virtual machine does for a snapshot."""
+    for process in processes:
+        children = pathlib.Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+        for number in (signal.SIGSTOP, signal.SIGCONT):
+            for pid in (process.pid, *map(int, children)):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, number)
+            time.sleep(3)
+
+
+def node_pauses(deployment, shop):
+    pause_each([*(node.process for node in deployment.nodes), deployment.ingress])
+
+
+def site_pauses(deployment, shop):
+    daemons = [deployment.agent, shop.agents[0], deployment.device, deployment.forward]
+    others = [deployment.proxy, deployment.office.service.program, deployment.database]
+    pause_each([*(daemon.process for daemon in daemons), *others])
+
+
+def short_losses(deployment, shop):
+    for link in deployment.network.links():
+        with deployment.network.losing(link, 1):
+            time.sleep(2)
+        time.sleep(4)
+
+
+def lossy_minute(deployment, shop):
+    with deployment.network.losing(list(itertools.chain(*deployment.network.links())), 0.03):
+        time.sleep(60)
+
+
+def dropped_handshake(deployment, shop):
+    shop.services[0].drops = 1
+    eventually(lambda: not shop.services[0].drops)
+    # A second failure within 10 s would make the service unhealthy.
+    time.sleep(11)
 
 
 def reload(deployment):

@@ -126,6 +126,30 @@ class Network(Namespaces):
         """The address at which its peers reach a node."""
         return self.gossip(number).rpartition(":")[0]
 
+    def links(self):
+        """The namespace and the device of each end of each link."""
+        nodes = list(enumerate(self.names))
+        return [
+            *([(self.hub, site.name), (site.namespace, "far")] for site in self.sites),
+            [(self.hub, "front"), *((name, f"f{number}-node") for number, name in nodes)],
+            [(name, f"b{number}-node") for number, name in nodes],
+        ]
+
+    @contextlib.contextmanager
+    def losing(self, ends, share):
+        """These ends drop a share of their incoming packets during the block."""
+
+        def change(action):
+            chance = ["-m", "statistic", "--mode", "random", "--probability", share]
+            for namespace, device in ends:
+                run("ip", "netns", "exec", namespace, "iptables", "-w", action, "INPUT", "-i", device, *chance, "-j", "DROP")
+
+        change("-A")
+        try:
+            yield
+        finally:
+            change("-D")
+
     def site(self, name):
         site = Site(self, name)
         self.sites.append(site)
