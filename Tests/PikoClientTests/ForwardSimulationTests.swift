@@ -27,6 +27,27 @@ import Testing
         for seed in first...last { play(seed: seed) }
     }
 
+    @Test(arguments: 1...20 as ClosedRange<UInt64>)
+    func hiccupsFailNoSession(seed: UInt64) {
+        var random = SeededRandomGenerator(seed: ~seed)
+        let forward = SimulatedForward(seed: seed)
+        defer { forward.shutDown() }
+        forward.agents = seed % 2 == 0 ? ["a", "b"] : ["a"]
+        forward.serverShares = seed % 5 != 0
+
+        for index in 0..<100 {
+            let start: TimeAmount = .random(in: .zero ... .seconds(20), using: &random)
+            forward.after(start) { forward.connect(sendsEarlyBytes: index % 2 == 0) }
+        }
+        for _ in 0..<3 {
+            forward.advance(.random(in: .seconds(1) ... .seconds(5), using: &random))
+            forward.suffer(.stall, for: .seconds(3))
+        }
+        forward.advance(.seconds(15))
+        #expect(forward.working.count == 100)
+        #expect(forward.sessions.allSatisfy { $0.opens == 1 && $0.ticketsWithFirstBytes.count <= 1 })
+    }
+
     private func play(seed: UInt64) {
         var random = SeededRandomGenerator(seed: ~seed)
         func time(upTo limit: TimeAmount) -> TimeAmount { .random(in: .zero...limit, using: &random) }

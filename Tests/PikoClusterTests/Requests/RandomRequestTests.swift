@@ -26,6 +26,44 @@ extension RequestSimulation {
         return simulation
     }
 
+    /// Two pauses or losses of up to 3 s, under requests that take as long.
+    static func withHiccups(seed: UInt64) -> RequestSimulation {
+        let network = seed % 3 == 0 ? SimulatedCluster.Network(loss: 0.03, delay: 1...50) : .init()
+        let simulation = RequestSimulation(
+            nodes: Int(seed % 4) + 2, loops: Int(seed % 17 % 16) + 1, seed: seed, network: network, gossipInterval: 100)
+        simulation.addHiccups(at: [10_000, 18_000])
+        return simulation
+    }
+
+    private func addHiccups(at times: [UInt64]) {
+        balancesAcrossCluster = oneIn(4)
+        for speaks in [ServiceProtocol.http, .tcp] {
+            for _ in 0...index(below: 2) { SimulatedAgent(of: "\(speaks)", speaks: speaks, in: self).start() }
+        }
+
+        for time in times {
+            at(time) { [self] in
+                switch index(below: 3) {
+                case 0: pause(index(below: nodes.count), for: 3_000)
+                case 1: partition([index(below: nodes.count)], for: 2_000)
+                default:
+                    for tunnel in agents[index(below: agents.count)].openTunnels {
+                        tunnel.dropPackets(for: 3_000, noticedAfter: number(2_000...4_400))
+                    }
+                }
+            }
+
+            // It is the forward that retries a session with early bytes.
+            for kind in SimulatedRequest.Kind.allCases where kind != .sessionWithEarlyBytes {
+                for _ in 0..<4 {
+                    let start = number(time - 3_000...time + 3_500)
+                    SimulatedRequest(kind, to: "\(kind.speaks)", via: index(below: nodes.count), at: start, in: self)
+                        .maxServiceTime = 3_000
+                }
+            }
+        }
+    }
+
     private var faultDuration: UInt64 { oneIn(3) ? number(3_000...20_000) : number(10...3_000) }
 
     private func addNodeFault() {
@@ -105,6 +143,16 @@ extension RequestSimulation {
             seed += 1
         }
         print("\(scenarios) scenarios: \(served) requests served, \(attempts) attempts")
+    }
+
+    @Test func hiccupsFailNoRequest() {
+        let environment = ProcessInfo.processInfo.environment
+        let count = max((environment["PIKO_SCENARIOS"].flatMap { UInt64($0) } ?? 0) / 100, 24)
+        for seed in environment["PIKO_SEED"].flatMap({ UInt64($0) }).map({ $0..<$0 + 1 }) ?? 0..<count {
+            let simulation = RequestSimulation.withHiccups(seed: seed)
+            let violations = simulation.run() + simulation.requests.filter { $0.outcome != .served }.map(\.description)
+            if let first = violations.first { Issue.record("PIKO_SEED=\(seed): \(first)") }
+        }
     }
 
     @Test func aSeedRepeatsItsRun() {

@@ -29,10 +29,13 @@ final class RequestSimulation {
     var deadline: Deadline { Deadline(uptime: .milliseconds(now)) }
     var wallTime: WallTime { WallTime(unixSeconds: 1_700_000_000.0) + .milliseconds(now) }
 
-    init(nodes count: Int, loops: Int = 1, seed: UInt64 = 1, network: SimulatedCluster.Network = .init()) {
+    init(
+        nodes count: Int, loops: Int = 1, seed: UInt64 = 1, network: SimulatedCluster.Network = .init(),
+        gossipInterval: UInt64 = 200
+    ) {
         self.loops = loops
         random = SeededRandomGenerator(seed: seed)
-        cluster = SimulatedCluster(count, seed: seed, network: network, interval: 200, endpoints: 0)
+        cluster = SimulatedCluster(count, seed: seed, network: network, interval: gossipInterval, endpoints: 0)
         now = cluster.now
         cluster.onChange = { [unowned self] node, _, change in changes.append((node, change)) }
         nodes = (0..<count).map { SimulatedNode($0, in: self) }
@@ -96,6 +99,14 @@ final class RequestSimulation {
         partitions.append((now..<now + duration, side))
         for index in side { cluster.nodes[index].group ^= bit }
         after(duration) { [self] in for index in side { cluster.nodes[index].group ^= bit } }
+    }
+
+    /// Its peers and its agents receive nothing from it meanwhile.
+    func pause(_ index: Int, for duration: UInt64) {
+        partitions.append((now..<now + duration, [index]))
+        cluster.freeze(index)
+        for tunnel in nodes[index].openTunnels { tunnel.dropPackets(for: duration, noticedAfter: .max) }
+        after(duration) { [self] in cluster.thaw(index) }
     }
 
     func areConnected(_ one: Int, _ other: Int, during time: Range<UInt64>? = nil) -> Bool {

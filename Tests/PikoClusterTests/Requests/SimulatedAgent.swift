@@ -9,6 +9,8 @@ final class SimulatedAgent {
 
     unowned let simulation: RequestSimulation
     let endpoint: String
+    /// The subject of its token.
+    let name: String
     let speaks: ServiceProtocol
     var allowsClients = true
     /// The nodes that it dials. Behind a load balancer (nil), it has tunnels to any two.
@@ -32,6 +34,7 @@ final class SimulatedAgent {
         self.endpoint = endpoint
         self.speaks = speaks
         self.homes = homes
+        name = "till-\(simulation.agents.count)"
         simulation.agents.append(self)
     }
 
@@ -142,7 +145,10 @@ final class SimulatedTunnel {
         latency = simulation.number(1...50)
         lifetime = simulation.now..<UInt64.max
         node.tunnels[id] = self
-        let identity = FleetAgent(id: "\(agent.process?.value ?? 0)")
+        var identity = FleetAgent(
+            id: "\(agent.process?.value ?? 0)", label: .init(name: agent.name, tenant: "acme", address: "192.0.2.1"))
+        identity.revocableNames = [PrincipalName(agent.name)]
+        identity.tokenIDs = ["token-\(agent.name)"]
         node.directory.handle(.tunnelOpened(id, endpoint: agent.endpoint, agent: identity), now: simulation.wallTime)
     }
 

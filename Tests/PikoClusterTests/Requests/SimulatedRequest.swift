@@ -25,6 +25,7 @@ final class SimulatedRequest: CustomStringConvertible {
     let start: UInt64
     /// Each service that gets it closes the kept connection, and refuses the next dial.
     var crashesService = false
+    var maxServiceTime: UInt64 = 300
     var endings: [(time: UInt64, outcome: Outcome)] = []
     var trace: [(time: UInt64, node: Int, action: UpstreamSearch.Action)] = []
 
@@ -241,7 +242,7 @@ final class SimulatedHop {
         tunnel.agent.dial { [self] fault in
             // The bytes of a session flow only once the client has its response.
             if fault == nil, request.kind != .session { request.deliveries += 1 }
-            simulation.after(fault == nil ? simulation.number(1...300) : 1) { [self] in
+            simulation.after(fault == nil ? simulation.number(1...request.maxServiceTime) : 1) { [self] in
                 request.stalledFor += tunnel.stallLeft
                 tunnel.transmit { [self] in
                     if fault == nil, request.crashesService { return receiveCrash(on: leg) }
