@@ -10,6 +10,7 @@ import time
 
 import pytest
 
+from harness.needs import require
 from harness.piko import listening
 from harness.ports import free_port
 from harness.process import PikoProcess
@@ -468,6 +469,7 @@ def test_config_check_reports_what_is_wrong(run, words, error):
 
 
 def test_the_path_of_a_token_file_can_begin_with_a_home_folder(run, file, tmp_path):
+    require("account")
     account = pwd.getpwuid(os.geteuid())
     path = os.path.relpath(tmp_path / file("secret", "token"), os.path.realpath(account.pw_dir))
     for home in ("~", f"~{account.pw_name}"):

@@ -47,6 +47,7 @@ def has_sanitizer(name: str) -> bool:
 NEEDS = {
     "root": ("root", lambda: os.getuid() == 0),
     "namespaces": ("namespaces (root, iproute2, and --privileged in a container)", has_namespaces),
+    "account": ("an account for this user id", lambda: succeeds("id -un")),
     "login-shell": ("an account with a login shell", can_log_in),
     "ipv6": ("IPv6 on loopback", has_ipv6),
     "history": ("the git history", lambda: succeeds(f"git cat-file -e {FIRST_RELEASE}^{{commit}}")),

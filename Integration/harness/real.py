@@ -106,7 +106,7 @@ class Redis(Process):
 def postgres_tools():
     """The directory of initdb and postgres, which Debian does not put on the PATH."""
     initdb = shutil.which("initdb") or str(max(pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb"), default="initdb"))
-    require(initdb)
+    require(initdb, "account")
     return pathlib.Path(initdb).resolve().parent
 
 

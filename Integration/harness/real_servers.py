@@ -22,6 +22,7 @@ class MariaDB(Process):
         self.addr = f"127.0.0.1:{self.port}"
         data, start = directory / "mariadb", directory / "start.sql"
         start.write_text(statements.replace("; ", ";\n"))
+        require("account")
         common = ["--no-defaults", f"--datadir={data}", f"--user={getpass.getuser()}", "--innodb-log-file-size=4M"]
         subprocess.run(["mariadb-install-db", *common, "--skip-test-db"], check=True, capture_output=True, timeout=90)
         own = ["--bind-address=127.0.0.1", f"--port={self.port}", f"--socket={data}/socket", f"--init-file={start}"]
