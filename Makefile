@@ -81,7 +81,7 @@ endif
 test:
 	@scripts/install-deps $(if $(filter Darwin,$(shell uname -s)),test,build)
 	@mkdir -p .build && rm -f $(SKIPS)
-	@export PIKO_SKIPS=$${PIKO_SKIPS:-$(SKIPS)}; trap 'echo; scripts/require --summary $$PIKO_SKIPS' EXIT; \
+	@PIKO_SKIPS=$${PIKO_SKIPS:-$(SKIPS)} scripts/require --summary \
 		$(MAKE) --no-print-directory -j3 --output-sync=target test-processes test-unit engine
 test-processes: programs test-check
 	@$(MAKE) --no-print-directory processes

@@ -28,3 +28,11 @@ def test_a_missing_program_is_a_skip_except_in_ci(tmp_path, requires_all):
         assert all("needs no-such-program" in done.stdout + done.stderr for done in results)
     else:
         assert skips.read_text() == "process tests: needs no-such-program\ntrue: needs no-such-program\n"
+
+
+def test_the_last_lines_of_a_run_name_what_failed(tmp_path):
+    script = "echo 'FAILED test_a.py::test_b'; echo 'make[2]: *** [processes] Error 1' >&2; seq 100; exit 2"
+    done = subprocess.run([ROOT / "scripts/require", "--summary", "sh", "-c", script], capture_output=True, text=True,
+                          env=os.environ | {"PIKO_SKIPS": str(tmp_path / "skips")}, check=False)
+    assert done.returncode == 2
+    assert done.stdout.endswith("what failed\nFAILED test_a.py::test_b\nmake[2]: *** [processes] Error 1\n")
