@@ -35,6 +35,11 @@ contents:
     dst: /usr/share/zsh/vendor-completions/_piko
     type: symlink
     packager: deb
+  - src: scripts/package/needrestart.conf
+    dst: /etc/needrestart/conf.d/piko.conf
+    type: config
+    file_info: {mode: 0644}
+    packager: deb
   - dst: /etc/piko
     type: dir
     file_info: {mode: 0750, group: piko}
