@@ -64,12 +64,14 @@ choose_kind() {
 }
 
 unpack() { # archive, folder
-    if mkdir -p "$2" 2>/dev/null && [ -w "$2" ]; then
-        tar -xzf "$1" --strip-components=1 -C "$2"
-    else
-        as_root tar -xzf "$1" --no-same-owner --strip-components=1 -C "$2"
-    fi
-    "$2/bin/piko" --version >/dev/null || fail "$2/bin/piko does not run here; it needs Linux 4.18 or newer"
+    if mkdir -p "$2" 2>/dev/null && [ -w "$2" ]; then run=command; else run=as_root; fi
+    # Try the program before it replaces one that works. /tmp may forbid programs.
+    trial=$($run mktemp -d "$2/.piko.XXXXXX")
+    $run tar -xozf "$1" --strip-components=1 -C "$trial"
+    version=$($run "$trial/bin/piko" --version) || version=
+    $run rm -rf "$trial"
+    [ -n "$version" ] || fail "the new piko does not run here; it needs Linux 4.18 or newer"
+    $run tar -xozf "$1" --strip-components=1 -C "$2"
 }
 
 main() {

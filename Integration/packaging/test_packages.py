@@ -111,6 +111,18 @@ def test_install_does_not_use_the_rpm_of_busybox(tmp_path, status, kind):
     assert run("/bin/sh", "-c", f"{functions}\nprefix=; choose_kind", env={"PATH": str(tmp_path)}) == f"{kind}\n"
 
 
+def test_install_keeps_the_old_program_if_the_new_one_does_not_run(small_release, tmp_path):
+    command = ["sh", ROOT / "install.sh", "--from", small_release, "--prefix", tmp_path / "own"]
+    run(*command)
+    (tmp_path / "piko").write_text("#!/bin/sh\nexit 1\n")
+    for path in small_release.glob("*.tar.gz"):
+        with tarfile.open(path, "w:gz") as archive:
+            archive.add(tmp_path / "piko", "piko_1.0.0/bin/piko")
+    run("sh", "-c", f"cd {small_release} && sha256sum piko_* >SHA256SUMS")
+    assert "does not run here" in run(*command, fails=True)
+    assert run(tmp_path / "own/bin/piko").endswith("64\n") and os.listdir(tmp_path / "own") == ["bin"]
+
+
 def test_install_refuses_a_file_with_a_wrong_checksum(small_release, web, tmp_path):
     for archive in small_release.glob("*.tar.gz"):
         archive.write_bytes(archive.read_bytes() + b"x")
