@@ -67,6 +67,39 @@ def test_a_second_install_changes_the_service_and_uninstall_leaves_nothing(machi
     assert not list(machine.files.iterdir())
 
 
+@pytest.mark.parametrize("origin", ["flags", "file"])
+def test_a_connected_agent_keeps_its_settings_unless_the_new_ones_work(machine, node, service, tmp_path, origin):
+    def again(url, held):
+        (tmp_path / "token").write_text(held)
+        if origin == "flags":
+            return install(machine, url, "web", service, "token")
+        listeners = f"[{{endpoint_id: web, addr: '{service.addr}'}}]"
+        (tmp_path / "agent.yaml").write_text(f"connect: {{url: '{url}', token_file: token}}\nlisteners: {listeners}\n")
+        return machine.piko("agent", "install", "--config.path", "agent.yaml")
+
+    def files():
+        return {path: path.read_bytes() for path in machine.files.rglob("*") if path.is_file()}
+
+    connected(again(node.upstream_url, token()))
+    before = files()
+    for url, held, cause in [
+        (node.upstream_url, token({}, SECRET[::-1]), "invalid token"),
+        (node.upstream_url, token(piko={"endpoints": ["other"]}), "not permitted"),
+        (f"http://127.0.0.1:{free_port()}", token(), "refused"),
+        (f"http://{service.addr}", token(), "200"),
+    ]:
+        done = again(url, held)
+        assert done.returncode == 1 and cause in done.stderr and "systemctl stop piko-agent@web" in done.stderr
+        assert files() == before and fetch(node.proxy, "web").body == b"hello"
+
+    connected(again(node.upstream_url, token(sub="new")))
+    node.wait_line(lambda line: line["msg"] == "upstream connected" and line.get("name") == "new")
+    assert node.log.count("upstream connected") == 2, "the check opens no tunnel"
+
+    with Service(reply(503)) as busy:
+        assert "has no tunnel" in again(f"http://{busy.addr}", token()).stderr
+
+
 def test_a_second_install_keeps_listeners_that_were_added_to_the_file(machine, node, service):
     connected(install(machine, node.upstream_url, "web", service, "token"))
     with (machine.files / "agent-web.yaml").open("a") as file:

@@ -42,8 +42,11 @@ extension AgentInstall {
             if inPlace == nil {
                 try service.checkConnectionSettingsAreKept(in: given + inherited)
                 try service.checkRestrictionsAreKept(in: source.root.listeners)
+                try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .file)
                 try service.inheritDisableAll()
                 try Self.copyDisabledState(from: sourceSwitch, to: SwitchFile(beside: service.file))
+            } else {
+                try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .inPlace)
             }
             return source.rewriteForInstallation(overrides: loaded.settings + inherited, copy: copy)
         }

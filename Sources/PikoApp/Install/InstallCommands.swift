@@ -51,12 +51,14 @@ struct AgentInstall: KeyedCommand {
         if let owner, !service.hasListener(for: listener.endpointID) {
             throw CommandExit.failure("\(owner.file) has the listener \(listener.endpointID) already; change it there")
         }
-        settings += service.inheritedSettings(beside: settings, of: agent, origin: .flags)
+        let inherited = service.inheritedSettings(beside: settings, of: agent, origin: .flags)
+        settings += inherited
         try service.install(serving: listener.endpointID) { copy in
             let own = YAMLNode.mapping(settings.filter { listenerPaths.contains($0.path) }.map(copy))
                 .adding("endpoint_id", .text(listener.endpointID)).adding("addr", .text(listener.addr))
                 .adding("protocol", .text(kind.rawValue))
             let listeners = try service.listeners(updatedWith: own, supportedKeys: listenerPaths)
+            try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .flags)
             try service.inheritDisableAll()
             return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
                 .adding("listeners", YAMLNode(content: .sequence(listeners)))

@@ -39,7 +39,7 @@ struct InstalledService {
         }
     }
 
-    private var unit: String { name.map { "piko-\(role)@\($0)" } ?? "piko-\(role)" }
+    var unit: String { name.map { "piko-\(role)@\($0)" } ?? "piko-\(role)" }
     private var base: String { "\(Self.directory)/\(name.map { "\(role)-\($0)" } ?? role)" }
     var file: String { "\(base).yaml" }
     /// Copies of the files that the configuration names. The service cannot read home directories.

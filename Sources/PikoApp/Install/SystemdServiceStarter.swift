@@ -39,6 +39,18 @@ struct SystemdServiceStarter {
         try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first?.state == ProcessStatus.ready
     }
 
+    /// The endpoints for which the unit's agent has a tunnel, from the lines of `piko agent status`.
+    func connectedEndpoints() throws -> [String] {
+        let agent = mainProcessID
+        guard agent != 0 else { return [] }
+        let lines = try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first?.details ?? []
+        return lines.compactMap { line in
+            let words = line.split(separator: " ")
+            guard words.count > 4, words[2] == "→", words[4].hasPrefix("connected") else { return nil }
+            return String(words[0])
+        }
+    }
+
     /// Restarts a server or a forward, and waits until its ports are open.
     func restart() throws {
         do {

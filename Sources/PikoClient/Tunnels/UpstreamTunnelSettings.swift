@@ -100,6 +100,15 @@ public struct UpstreamTunnelSettings: Sendable {
         return request
     }
 
+    /// Builds a request that opens no tunnel: it resumes no session, which a node answers with 410 once it has
+    /// authorized the agent for the endpoint.
+    /// - Throws: `DialFailure.token`.
+    package func trialRequest() throws(DialFailure) -> WebSocketRequest {
+        var request = try request(endpointID, timeout: attemptTimeout)
+        request.handshake.attempt = 1
+        return request
+    }
+
     /// Builds the request that opens a lane. It names no endpoint, so that an older node does not take it for a tunnel.
     /// - Parameter node: the id of the tunnel's node.
     /// - Throws: `DialFailure.token`.
