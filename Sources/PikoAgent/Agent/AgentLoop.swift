@@ -111,7 +111,8 @@ final class AgentLoop: EndingLoop {
     }
 
     private func apply() {
-        guard !isStopping, !isDraining else { return }
+        guard !isDraining else { return }
+        guard !isStopping else { return applyRestrictions() }
         configuration = credential?.applied(to: patterns.configuration) ?? patterns.configuration
         var others = listeners.filter { !$0.isLeaving }
         var former = listeners.filter(\.isLeaving)
@@ -134,6 +135,20 @@ final class AgentLoop: EndingLoop {
         }
         for listener in others { listener.withdraw() }
         tunnelsDidChange()
+    }
+
+    /// A stopping agent starts no listener, but must not accept clients that its successor would deny.
+    private func applyRestrictions() {
+        let wanted = Dictionary(grouping: patterns.configuration.listeners, by: \.endpointID)
+        for listener in listeners {
+            let old = listener.pattern
+            let all = wanted[old.endpointID] ?? []
+            let new = all.first(where: old.isSame) ?? all.first { $0.protocol == old.protocol } ?? all.first
+            if let new { listener.restrict(to: new) }
+            if new?.allow != old.allow || new?.allowRequests != old.allowRequests || new?.protocol != old.protocol {
+                listener.drain()
+            }
+        }
     }
 
     /// A listener has another number of tunnels. Thousands can change at once, and an update visits all of them.

@@ -82,7 +82,9 @@ package final class AgentProcess {
                     control.post { $0.listeners?.setConfiguredEndpoints(taken) }
                 }
             } drain: { _ in
-                frame.finish(loops, interrupted: .milliseconds(500), finishing: .seconds(5))
+                frame.finish(loops, interrupted: .milliseconds(500), finishing: .seconds(5)) { [live] in
+                    live.reload { placement.applyConfiguration($0.configuration, tls: nil) }
+                }
             }
         }
     }

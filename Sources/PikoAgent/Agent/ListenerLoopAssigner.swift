@@ -22,8 +22,10 @@ final class ListenerLoopAssigner: Sendable {
 
     init(_ loops: LoopGroup<AgentLoop>) { self.loops = loops }
 
-    func applyConfiguration(_ configuration: AgentConfiguration, tls: AgentTLS) {
+    /// - Parameter tls: nil keeps the current identities.
+    func applyConfiguration(_ configuration: AgentConfiguration, tls: AgentTLS?) {
         state.withLock {
+            guard let tls = tls ?? $0.current?.tls else { return }
             $0.current = (configuration, tls)
             assignListeners(&$0)
         }

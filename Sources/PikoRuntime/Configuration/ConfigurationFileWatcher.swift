@@ -32,14 +32,13 @@ public final class ConfigurationFileWatcher {
     }
 
     /// Waits until the files have been unchanged for `quietPeriod`.
+    /// - Parameter signals: so many signals to stop have been handled already.
     /// - Returns: false if a signal or a failure interrupts the wait, and the process must exit.
-    func waitUntilUnchanged(on mainThread: MainThread) -> Bool {
+    func waitUntilUnchanged(on mainThread: MainThread, signals: Int) -> Bool {
         var now = Self.stamps(of: paths())
         while now.values.contains(where: \.isYoung) {
-            if mainThread.wait(atMost: Self.quietPeriod, until: { mainThread.signalCount > 0 || mainThread.hasFailed })
-            {
-                return false
-            }
+            let isOver = { mainThread.signalCount > signals || mainThread.hasFailed }
+            if mainThread.wait(atMost: Self.quietPeriod, until: isOver) { return false }
 
             let next = Self.stamps(of: paths())
             if next == now { break }

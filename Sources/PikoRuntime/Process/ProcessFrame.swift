@@ -48,7 +48,7 @@ extension EndingControl {
 }
 
 /// Runs a command from startup to its exit status. Main thread only.
-package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
+package final class ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     /// The log event for a failed startup.
     let failed: LogEvent
     package let log: Log
@@ -57,6 +57,7 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     package let mainThread: MainThread
     /// The configuration file. nil if there is nothing to read again.
     private let file: ConfigurationFileWatcher?
+    private var handledHangups: Int = 0
 
     package init(
         failed: LogEvent, log: Log, gracePeriod: @escaping () -> Duration, mainThread: MainThread,
@@ -149,9 +150,9 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
 
     /// Blocks until a signal or a failure ends the process.
     private func wait(_ tls: TLSStore, reload: () -> Void) {
-        var reloads = 0
+        let mainThread = mainThread
         let isOver = { mainThread.signalCount > 0 || mainThread.hasFailed }
-        let isDue = { isOver() || mainThread.hangupCount > reloads }
+        let isDue = { isOver() || mainThread.hangupCount > self.handledHangups }
         // Wait a second, so that the code for the first connections has run as well.
         _ = mainThread.wait(atMost: .seconds(1), until: isDue)
         EventLoop.releaseStartupPages()
@@ -161,11 +162,17 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
                 tls.refresh()
                 if file?.hasChanged == true { break }
             }
-            if isOver() { return }
-            reloads = mainThread.hangupCount
-            guard file?.waitUntilUnchanged(on: mainThread) ?? true else { return }
+            guard !isOver(), prepareReload(signals: 0) else { return }
             reload()
         }
+    }
+
+    /// Waits until the files are completely written. Returns false if a further signal to stop arrives first.
+    private func prepareReload(signals: Int) -> Bool {
+        let hangups = mainThread.hangupCount
+        guard file?.waitUntilUnchanged(on: mainThread, signals: signals) ?? true else { return false }
+        handledHangups = hangups
+        return true
     }
 
     private static func fill(
@@ -183,9 +190,10 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     ///   - interrupted: the grace period after SIGINT; nil: the usual one.
     ///   - closing: time from the last accepted client to the end. Later work has this long to finish.
     ///   - finishing: the end also waits for work that is younger than this.
+    ///   - reload: reads the configuration again, while the process still accepts clients.
     package func finish(
         _ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: TimeAmount = DrainPlan.closing,
-        finishing: TimeAmount = .zero
+        finishing: TimeAmount = .zero, reload: (() -> Void)? = nil
     ) {
         let began = Deadline.now
         var gracePeriod = gracePeriod()
@@ -209,9 +217,13 @@ package struct ProcessFrame<Member: EndingLoop, Control: EndingControl> {
 
         loops.post { $0.announceStop() }
         poll(until: began + grace - min(closing, grace)) {
+            guard earlier() > 0 else { return true }
+            if let reload, mainThread.hangupCount > handledHangups || file?.hasChanged == true {
+                if prepareReload(signals: 1) { reload() }
+            }
             // If work takes longer than `closing`, the end of the grace period would abort what is accepted next.
             let isLate = Deadline.now >= began + grace - min(finishing, grace / 2)
-            return earlier() == 0 || isLate && hasLaterWork(begunBy: Deadline.now - closing)
+            return isLate && hasLaterWork(begunBy: Deadline.now - closing)
         }
         loops.post { $0.drain() }
         poll(until: min(Deadline.now + closing, began + grace), unless: isIdle)

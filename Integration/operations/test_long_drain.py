@@ -1,0 +1,38 @@
+# SPDX-License-Identifier: MIT
+# An agent that drains for a long time still obeys its configuration, and its sessions still resume.
+
+import signal
+import time
+
+import pytest
+from harness.customer import Customer, echoes, is_served, mirror, session
+from harness.usage import eventually
+from peer.link import Link
+from peer.service import Service
+
+pytestmark = [pytest.mark.plain("the agent's file has no TLS"), pytest.mark.tokenless("the agent's file has no token")]
+
+
+@pytest.fixture
+def database():
+    with Service(mirror, raw=True) as service:
+        yield service
+
+
+def drain(agent):
+    agent.signal(signal.SIGTERM)
+    agent.wait_line(lambda line: line["msg"] == "stopping")
+
+
+@pytest.mark.parametrize("change", [{"enabled": False}, {"endpoint_id": "new"}, {"allow": ["token"]}, {"timeout": "9s"}], ids=str)
+def test_a_draining_agent_applies_restrictions(piko, database, change):
+    node = piko.server("--proxy.queue-timeout", "0")
+    db, other = ({"endpoint_id": name, "addr": database.addr, "protocol": "tcp"} for name in ("db", "other"))
+    customer = Customer(piko, node.upstream_url, [db, other], grace_period="1h").start(node)
+    forward = piko.forward(node, "db")
+    with session(forward.addr) as earlier, session(piko.forward(node, "other").addr) as unrelated:
+        drain(customer.agent)
+        customer.reload([db | change, other])
+        eventually(lambda: is_served(forward.addr) == ("timeout" in change))
+        assert (echoes(earlier), echoes(unrelated), node.listeners("new")) == ("enabled" not in change, True, 0)
+    assert customer.agent.wait() == 0
