@@ -36,3 +36,38 @@ def test_a_draining_agent_applies_restrictions(piko, database, change):
         eventually(lambda: is_served(forward.addr) == ("timeout" in change))
         assert (echoes(earlier), echoes(unrelated), node.listeners("new")) == ("enabled" not in change, True, 0)
     assert customer.agent.wait() == 0
+
+
+@pytest.mark.parametrize(("grace", "resumes"), [("1h", True), ("1m", False), ("61s", False)])
+def test_earlier_sessions_resume_until_the_last_minute(piko, database, grace, resumes):
+    node = piko.server()
+    agent = piko.agent("tcp", node, "db", database.addr, "--grace-period", grace)
+    with Link(node.proxy) as link:
+        forward = piko.forward(f"http://{link.addr}", "db")
+        with session(forward.addr) as earlier:
+            drain(agent)
+            time.sleep(2)
+            with session(forward.addr) as later:
+                for _ in range(2):
+                    link.drop()
+                    assert (echoes(earlier), echoes(later)) == (resumes, False)
+        assert agent.wait(30) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("killed", ["agent", "forward"])
+def test_a_session_of_a_draining_agent_waits_15_seconds(piko, database, killed):
+    node = piko.server()
+    with Link(node.upstream) as ingress:
+        agent = piko.agent("tcp", f"http://{ingress.addr}", "db", database.addr, "--grace-period", "1h")
+        eventually(lambda: node.listeners("db"))
+        forward = piko.forward(node, "db")
+        with session(forward.addr) as client:
+            drain(agent)
+            time.sleep(1)
+            victim = agent if killed == "agent" else forward
+            victim.kill()
+            victim.check()
+            client.settimeout(18)
+            assert client.ends() == "reset"
+            database.ended.get(timeout=18)

@@ -35,6 +35,7 @@ void cw_resume_restart(cw_resume *end) {
     end->kind = 0;
     end->head_count = 0;
     end->is_ready = false;
+    end->skips_leave = false;
 }
 
 // The position after the last written byte, without the end.
@@ -83,7 +84,14 @@ static int take_value(cw_resume *end, cw_resume_event *event) {
     case CW_RESUME_CODECS:
         end->peer_decompresses = read_number(end->head + CW_RESUME_HEAD) & CW_RESUME_ZSTD;
         return 0;
-    case CW_RESUME_LEAVE: end->peer_leaves = true; return 0;
+    case CW_RESUME_DRAIN:
+        end->peer_drains = true;
+        end->skips_leave = true;
+        return 0;
+    case CW_RESUME_LEAVE:
+        if (!end->skips_leave) end->peer_leaves = true;
+        end->skips_leave = false;
+        return 0;
     case CW_RESUME_RESET:
     case CW_RESUME_DISCARD:
     case CW_RESUME_BACKLOG:
@@ -98,6 +106,7 @@ static uint32_t length_of(uint8_t kind) {
     switch (kind) {
     case CW_RESUME_ACK: return 16;
     case CW_RESUME_END:
+    case CW_RESUME_DRAIN:
     case CW_RESUME_LEAVE: return 0;
     case CW_RESUME_RESET:
     case CW_RESUME_DISCARD:
@@ -221,6 +230,7 @@ size_t cw_resume_put_ack(cw_resume *end, uint8_t out[CW_RESUME_ACK_SIZE]) {
 }
 
 size_t cw_resume_put_leave(uint8_t out[CW_RESUME_HEAD]) { return put_head(out, CW_RESUME_LEAVE, 0); }
+size_t cw_resume_put_drain(uint8_t out[CW_RESUME_HEAD]) { return put_head(out, CW_RESUME_DRAIN, 0); }
 
 size_t cw_resume_put_number(uint8_t out[CW_RESUME_NUMBER_SIZE], int kind, uint64_t number) {
     put_head(out, kind, 8);

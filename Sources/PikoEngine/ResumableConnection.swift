@@ -90,6 +90,11 @@ public final class ResumableConnection {
     /// Tells the peer that this process is about to end. From now on, the peer does not wait if the carrier breaks.
     public func leave() { connection.stream.map { cuv_resume_leave($0) } }
 
+    /// Announces that this process is draining, but that the connection still resumes. Older peers take it for `leave`.
+    public func drain() { connection.stream.map { cuv_resume_drain($0) } }
+
+    public var isPeerDraining: Bool { connection.stream.map { cuv_resume_peer_drains($0) } ?? false }
+
     /// Does not wait for the peer's direction once the peer has acknowledged the end of ours.
     public func endWithOwnDirection() { connection.stream.map { cuv_resume_end_with_own($0) } }
 

@@ -40,6 +40,9 @@ void cuv_resume_continue_shared(cuv_stream *stream, cuv_stream *carrier);
 /// Tells the peer that this process is about to end. If the carrier breaks from now on, the peer's stream fails at once
 /// instead of waiting. Loop thread only.
 void cuv_resume_leave(cuv_stream *stream);
+/// Announces a drain, in which the stream still resumes. Older peers take it for cuv_resume_leave. Loop thread only.
+void cuv_resume_drain(cuv_stream *stream);
+bool cuv_resume_peer_drains(const cuv_stream *stream);
 
 /// Resets the stream as soon as the peer has acknowledged the end of our direction, unless the peer has ended too. The
 /// peer's reader still gets all bytes and their end. Loop thread only.

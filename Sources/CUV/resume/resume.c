@@ -58,7 +58,8 @@ typedef struct resumable {
     bool is_closed;            // the user has closed the stream
     bool is_over;              // nothing more is exchanged with the peer
     bool leaves;               // this end is about to end
-    bool has_told;             // the peer knows that, if this carrier does not break before
+    bool drains;               // with `leaves`: it still takes another carrier
+    bool has_told;             // the peer knows both, if this carrier does not break before
     bool ends_with_own;        // the peer's direction is not awaited after the end of ours
 } resumable;
 
@@ -143,9 +144,11 @@ static bool send_batch(resumable *r, bool more) {
 // written would accept it.
 static void send_leave_frame(resumable *r) {
     if (!r->base.carrier || cuv_yamux_holds_ack(r->base.carrier)) return;
-    uint8_t out[CW_RESUME_HEAD];
+    uint8_t out[2 * CW_RESUME_HEAD];
+    size_t count = r->drains ? cw_resume_put_drain(out) : 0;
+    count += cw_resume_put_leave(out + count);
     r->has_told = true;
-    cuv_stream_write(r->base.carrier, out, cw_resume_put_leave(out), false);
+    cuv_stream_write(r->base.carrier, out, count, false);
 }
 
 static void send_ack(resumable *r) {
@@ -487,12 +490,16 @@ void cuv_resume_continue_shared(cuv_stream *stream, cuv_stream *carrier) {
     continue_on(resumable_of(stream), carrier, true);
 }
 
-void cuv_resume_leave(cuv_stream *stream) {
-    resumable *r = resumable_of(stream);
-    if (r->is_over || r->leaves) return;
+static void announce_exit(resumable *r, bool drains) {
+    if (r->is_over || (r->leaves && !r->drains)) return;
     r->leaves = true;
+    r->drains = drains;
     send_leave_frame(r);
 }
+
+void cuv_resume_leave(cuv_stream *stream) { announce_exit(resumable_of(stream), false); }
+void cuv_resume_drain(cuv_stream *stream) { announce_exit(resumable_of(stream), true); }
+bool cuv_resume_peer_drains(const cuv_stream *stream) { return resumable_of(stream)->end.peer_drains; }
 
 void cuv_resume_end_with_own(cuv_stream *stream) {
     resumable_of(stream)->ends_with_own = true;

@@ -275,7 +275,9 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     func announceStop() {
-        if tunnels?.announceStop() == false { drain() }
+        // Supervisors often kill an agent within the default grace period, and its forwards must not wait for it then.
+        let time = TimeAmount(owner.configuration.gracePeriod) - .minutes(1)
+        if tunnels?.announceStop(resumingFor: time) == false { drain() }
     }
 
     func drain() {

@@ -120,6 +120,8 @@ struct EndpointSessionStateMachine {
     private static let maxFarewellTime: TimeAmount = .seconds(1)
     /// A shorter interruption is not reported, and a shorter resumption does not end it.
     private static let settlingTime: TimeAmount = .seconds(1)
+    /// How long both ends wait for each other while the agent drains. Its supervisor may have killed it.
+    static let drainResumeTimeout: TimeAmount = .seconds(15)
 
     private var state: State
     private let timeout: TimeAmount
@@ -322,6 +324,7 @@ struct EndpointSessionStateMachine {
         case .interrupted(var interruption):
             guard resumeTimeout > .zero else { return abort(interruption.open, .expired) }
             interruption.isStalled = false
+            interruption.until = min(interruption.until, now + resumeTimeout)
             state = .interrupted(interruption)
             return []
         case .opening, .closing, .closed: return []
@@ -400,6 +403,9 @@ struct EndpointSessionStateMachine {
         guard case .opening = state else { return [] }
         return [.closeTransport] + finish(.cancelled)
     }
+
+    /// Call it before `transportLost`.
+    mutating func agentIsDraining() { resumeTimeout = min(resumeTimeout, Self.drainResumeTimeout) }
 
     /// The process is about to end, so the session ends if it is interrupted, now or later.
     mutating func stopResuming(now: Deadline) -> [Action] {

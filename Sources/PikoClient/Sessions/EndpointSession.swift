@@ -364,7 +364,10 @@ public final class EndpointSession: ConnectionHandler {
     /// The bytes that TCP retransmits in vain below the transport.
     private var stuckBytes: Int { shared?.session?.stuckBytes ?? resumable?.stuckBytes ?? 0 }
 
-    private func transportWasLost() { handle { $0.transportLost(silence: silence, now: $1) } }
+    private func transportWasLost() {
+        if resumable?.isPeerDraining == true { machine.agentIsDraining() }
+        handle { $0.transportLost(silence: silence, now: $1) }
+    }
 
     private func transportDidStall() {
         // In one run, so that the dial begins only after the clamp has its facts.

@@ -16,6 +16,8 @@ final class ResumableArrivals {
         var isLate = false
         /// A tunnel has fallen silent since it began.
         var hasMetSilence = false
+        /// Its forward will not return: the connection has begun during the drain, or has lasted until its end.
+        var isFinal = false
     }
 
     /// Time within which forwards return when a node restarts or fails. It loses all its connections at once.
@@ -38,8 +40,9 @@ final class ResumableArrivals {
     /// Connections that have ended in order. A forward that has missed the last frame must not report a loss.
     private var completed: RecentIDs = RecentIDs(generationSize: 1024)
     private var lateCount = 0
-    /// Whether no more streams arrive, so that lost connections cannot be continued.
-    private var isClosed = false
+    private var isDraining = false
+    /// Runs while the connections from before the drain still resume.
+    private var drainTimer: Timer?
     private let onNew: (Connection, StreamAuditHeader?) -> Void
 
     /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:) does.
@@ -104,7 +107,7 @@ final class ResumableArrivals {
             stream.abort()
             return nil
         }
-        entries[id] = Entry(connection: resumable)
+        entries[id] = Entry(connection: resumable, isFinal: isDraining)
         resumable.onLoss = { [weak self, unowned resumable] _ in
             if let self { wait(for: id) } else { resumable.giveUp(.expired) }
         }
@@ -114,7 +117,7 @@ final class ResumableArrivals {
             self?.stopWaiting(id)
             self?.entries[id] = nil
         }
-        if isClosed { resumable.leave() }
+        if isDraining { resumable.leave() }
         return resumable.connection
     }
 
@@ -150,7 +153,7 @@ final class ResumableArrivals {
 
     private func wait(for id: ResumptionID) {
         guard let connection = entries[id]?.connection else { return }
-        guard !isClosed, timeout > .zero else { return connection.giveUp(.expired) }
+        guard entries[id]?.isFinal == false, timeout > .zero else { return connection.giveUp(.expired) }
         let timer = Timer(on: loop) { [unowned self] in timerDidFire(id) }
         timer.arm(min(timeout, Self.pause))
         entries[id]?.timer = timer
@@ -158,6 +161,7 @@ final class ResumableArrivals {
 
     private func timerDidFire(_ id: ResumptionID) {
         guard let entry = entries[id] else { return }
+        let timeout = isDraining ? min(timeout, EndpointSessionStateMachine.drainResumeTimeout) : timeout
         // A forward that was never heard may not know that the agent has accepted its connection.
         guard timeout > Self.pause, !entry.isLate, entry.connection.hasHeardPeer else {
             return entry.connection.giveUp(.expired)
@@ -184,11 +188,24 @@ final class ResumableArrivals {
         entries[id]?.isLate = false
     }
 
+    /// The open connections resume for this much longer, with a short timeout. New ones do not.
+    func drain(for time: TimeAmount) {
+        guard time > .zero, !isDraining, !entries.isEmpty else { return close() }
+        isDraining = true
+        drainTimer = Timer(on: loop) { [unowned self] in close() }
+        drainTimer?.arm(time)
+        for entry in Array(entries.values) {
+            if entry.isLate { entry.connection.giveUp(.expired) } else { entry.connection.drain() }
+        }
+    }
+
     /// No more streams arrive. Ends the connections that wait for their forwards, and tells the other forwards that
     /// they cannot return.
     func close() {
-        isClosed = true
-        for entry in Array(entries.values) {
+        isDraining = true
+        drainTimer = nil
+        for (id, entry) in entries {
+            entries[id]?.isFinal = true
             if entry.timer == nil { entry.connection.leave() } else { entry.connection.giveUp(.expired) }
         }
     }

@@ -155,12 +155,12 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         tunnels.reduce(0) { $0 + max($1.session.streamCount, $1.saidGoAway && !$1.isServed ? 1 : 0) }
     }
 
-    /// Asks the nodes to send streams here only if the endpoint has no other agent. Connections no longer resume: a
-    /// supervisor may kill the process, and their forwards must not wait for it then.
+    /// Asks the nodes to send streams here only if the endpoint has no other agent.
+    /// - Parameter time: for how long the open connections still resume.
     /// - Returns: false if a node cannot prefer a replacement. The caller must drain the tunnels then.
-    public func announceStop() -> Bool {
+    public func announceStop(resumingFor time: TimeAmount) -> Bool {
         isStopAnnounced = true
-        resumables.close()
+        resumables.drain(for: time)
         guard tunnels.allSatisfy({ stopReport(for: $0) != nil }) else { return false }
         if stage == .running { tunnels.forEach(tellHealth) }
         return true
