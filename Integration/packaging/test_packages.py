@@ -222,7 +222,7 @@ def checkout_with_packages(commit):
 def debian(request, tmp_path_factory):
     """The files of a small Debian with systemd."""
     root = tmp_path_factory.mktemp("debian") / "root"
-    run("debootstrap", "--variant=minbase", "--include=systemd,curl,ca-certificates,openssl", request.param, root)
+    run("debootstrap", "--variant=minbase", "--include=systemd,curl,ca-certificates,openssl,ssh", request.param, root)
     (root / "usr/local/bin/sudo").write_text('#!/bin/sh\n[ "$1" != -u ] || shift 2\nexec "$@"\n')
     (root / "usr/local/bin/sudo").chmod(0o755)
     (root / "etc/hosts").write_text("127.0.0.1 localhost piko.example.com my-app.piko.example.com\n")
@@ -471,6 +471,52 @@ def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, 
             machine.sh(request)
             assert {"acme", tenant} <= set(re.findall(r"\w+", machine.sh("piko server tenant list")))
     remove(machine)
+
+
+REMOTE = """
+sh dist/install.sh
+piko server init
+systemctl start piko-server ssh
+piko token agent box > agent.token
+piko token client box > client.token
+piko agent install tcp box 22 --connect.token-file agent.token --grace-period 2s
+piko forward 2222 box --connect.token-file client.token </dev/null >forward.log 2>&1 &
+mkdir -p .ssh late/DEBIAN
+ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
+cp .ssh/id_ed25519.pub .ssh/authorized_keys
+# The forward reaches the same server before and after an upgrade.
+systemctl stop piko-server
+systemd-run --unit=vendor piko server --config.path /etc/piko/server.yaml
+printf 'Package: late\\nVersion: 1\\nArchitecture: all\\nDepends: piko\\nMaintainer: x\\nDescription: x\\n' > late/DEBIAN/control
+printf '#!/bin/sh\\nsleep 8; echo configured late\\n' > late/DEBIAN/postinst
+chmod +x late/DEBIAN/postinst
+dpkg-deb -b late
+"""
+
+
+@long
+def test_an_operator_keeps_the_tunnel_through_which_the_agent_is_upgraded(machine):
+    ssh = "ssh -o StrictHostKeyChecking=no -p 2222 127.0.0.1"
+    upgrade = f"{ssh} apt-get install -y --reinstall ./dist/*.deb ./late.deb"
+
+    def agent():
+        shown = machine.sh(f"{ssh} systemctl show -p MainPID --value piko-agent@box 2>/dev/null || true")
+        return int(shown or 0)
+
+    machine.sh(REMOTE)
+    for _ in range(2):
+        old = eventually(agent, 60)
+        machine.sh("echo 'log: {levle: debug}' >> /etc/piko/agent-box.yaml")
+        assert "piko-agent@box.service still runs the old version" in machine.sh(upgrade)
+        machine.sh("sed -i /levle/d /etc/piko/agent-box.yaml")
+
+        wrong = f"{ssh} piko agent install tcp box 22 --connect.token-file client.token"
+        assert "nothing was changed" in machine.sh(wrong, fails=True)
+        assert agent() == old
+
+        assert "configured late" in machine.sh(upgrade)
+        eventually(lambda old=old: agent() not in (0, old), 60, "the new agent")
+        assert machine.sh(f"readlink /proc/{agent()}/exe") == "/usr/bin/piko\n"
 
 
 @long

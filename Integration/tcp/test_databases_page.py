@@ -9,13 +9,15 @@ import re
 import subprocess
 from collections.abc import Iterator
 
+import psycopg
 import pytest
 from harness.certificates import Authority
 from harness.people import Office, Person
 from harness.piko import ROOT, Piko, binary
 from harness.real import Postgres, Redis
 from harness.real_servers import MariaDB, SSHServer
-from harness.usage import PATIENCE
+from harness.usage import PATIENCE, eventually
+from peer.link import Link
 
 pytestmark = pytest.mark.usefixtures("own_tokens")
 PAGE = (ROOT / "docs/use-cases/databases-and-ssh.md").read_text()
@@ -87,6 +89,24 @@ def test_mariadb(laptop: Laptop, tmp_path: pathlib.Path, request: pytest.Fixture
     laptop.serve("db-shop", database.addr)
     (out,) = laptop.run("MariaDB and MySQL", "select concat(database(), ' at ', @@port);\n")
     assert f"shop at {database.port}" in out
+
+
+@pytest.mark.slow
+@pytest.mark.plain("the link has no TLS")
+def test_the_recipe_for_pools_frees_the_locks_of_a_lost_session(piko, tmp_path, request):
+    resume = "--connect.resume", re.search(r"`connect.resume: (\w+)` on the forward \*\*and on the agent", PAGE)[1]
+    node, database = piko.server(), Postgres(tmp_path)
+    request.addfinalizer(database.kill)
+    with Link(node.upstream) as link:
+        piko.agent("tcp", f"http://{link.addr}", "db", database.addr, *resume)
+        eventually(lambda: node.listeners("db"))
+        url = f"postgres://postgres@{piko.forward(node, 'db', *resume).addr}"
+        lost = psycopg.connect(url)
+        lost.execute("select pg_advisory_lock(1)")
+        with link.outage(), psycopg.connect(f"postgres://postgres@{database.addr}") as retry:
+            with pytest.raises(psycopg.OperationalError):
+                lost.execute("select")
+            retry.execute("set lock_timeout = '20s'; select pg_advisory_lock(1)")
 
 
 def test_redis(laptop: Laptop, tmp_path: pathlib.Path, request: pytest.FixtureRequest) -> None:

@@ -21,7 +21,7 @@ listeners: []
 # $NAME stands for an environment variable, see extraEnv.
 config: {}
 
-# Number of agents. Each serves all endpoints, so with two, restarts have zero downtime.
+# Number of agents. Each serves all endpoints, so with two, new requests and sessions succeed during a restart.
 replicaCount: 2
 
 image:
@@ -57,7 +57,8 @@ initContainers: []
 # More objects, which are installed and removed with the release.
 extraObjects: []
 
-# Time that a pod has to stop. Running requests get 10 seconds less (grace_period in agent.yaml).
+# Time that a pod has to stop. Running requests get 10 seconds less (grace_period in agent.yaml). Then open sessions and
+# WebSockets are cut. With 3610, pools and dumps have an hour to finish.
 terminationGracePeriodSeconds: 70
 
 resources:
