@@ -213,7 +213,10 @@ final class ProblemMonitor {
         own.crashes = crashes.detectCrashLoops(now: now)
         if !times.isEmpty { own.crashes.append(.init(ids: [node.id], address: ownAddress, times: times)) }
 
-        own.links = check.links.broken
+        // A peer that has only paused is no problem.
+        own.links = check.links.broken.filter {
+            $0.port != "gossip" || now.distance(to: $0.since) >= NodeStatus.refutationTime
+        }
         for (index, link) in own.links.enumerated() where link.port == "gossip" {
             own.links[index].runsAt = check.hosts(ofUnreachableButRunningNode: link.node)
         }
