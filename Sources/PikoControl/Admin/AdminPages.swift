@@ -51,7 +51,7 @@ final class AdminPages {
         func order(_ root: String, _ page: @escaping AdminRoute.Page) {
             routes.append(AdminRoute([.put, .delete], [root, "*"], needs: .order, page: page))
         }
-        page("health", needs: nil) { $1(.text(200)) }
+        page("health", needs: nil) { [node] in $1(.text(node.readiness.isHealthy ? 200 : 503)) }
         page("ready", needs: nil) { [self] in $1(ready($0)) }
         page("metrics") { [self] in metrics($1) }
         page("login", needs: nil) { [self] in $1(operators.respondToLogin($0)) }
@@ -106,6 +106,7 @@ final class AdminPages {
     private func ready(_ request: AdminRequest) -> HTTPResponse {
         var answer = HTTPResponse.text(node.readiness.isReadyForClients(node.tokens) ? 200 : 503)
         answer.fields = MinorityPartitionMonitor.readinessFields(for: request.query, on: node)
+        if node.readiness.hasBlockedLoop { answer.fields += "x-piko-blocked: 1\r\n" }
         return answer
     }
 

@@ -75,12 +75,15 @@ package final class NodeDiagnosticsSource {
         return agents.count == 1 ? agents[0].label : nil
     }
 
-    /// Returns the outcomes of requests since the last call, one batch for each loop.
+    /// Returns the outcomes of requests since the last call, one batch for each loop. Call it once a second: it also
+    /// detects blocked loops.
     package func takeOutcomes(completion: @escaping ([LoopRequestOutcomes]) -> Void) {
         let take: @Sendable (ServerLoop) -> (batch: LoopRequestOutcomes, exhausted: UInt64) = { server in
             (server.outcomes.takeBatch(tunnels: server.tunnels), server.exhausted)
         }
+        node.readiness.unansweredQueries.add(1, ordering: .relaxed)
         queryLoops(take) { [self] parts in
+            node.readiness.unansweredQueries.subtract(1, ordering: .relaxed)
             limits.refusedByListeners = parts.reduce(0) { $0 &+ $1.exhausted }
             completion(parts.map { $0.batch })
         }

@@ -21,6 +21,9 @@ final class Readiness: Sendable {
     let hasLeft = Atomic<Bool>(false)
     /// A larger part of the cluster is ready, and this node cannot reach it.
     let isInMinority = Atomic<Bool>(false)
+    /// The queries, one each second, that some worker loop has not answered yet. A paused process sends none, and a
+    /// busy loop answers in its next iteration, so only a blocked loop lets them add up.
+    let unansweredQueries = Atomic<Int>(0)
     let startedAt = Deadline.now
 
     /// Time after which agents and requests no longer wait for a first peer: all may be offline.
@@ -56,10 +59,14 @@ final class Readiness: Sendable {
         return (!cluster.join.isEmpty || awaitsPeers) && !hasRunLonger(than: .hours(1))
     }
 
+    var hasBlockedLoop: Bool { unansweredQueries.load(ordering: .relaxed) > 10 }
+    /// False if a supervisor should restart the process.
+    var isHealthy: Bool { unansweredQueries.load(ordering: .relaxed) <= 60 }
+
     /// Whether a load balancer may send clients and agents.
     func isReadyForClients(_ tokens: NodeTokens) -> Bool {
         guard isServing.load(ordering: .relaxed), hasCluster.load(ordering: .relaxed) else { return false }
-        if isInMinority.load(ordering: .relaxed) { return false }
+        if isInMinority.load(ordering: .relaxed) || hasBlockedLoop { return false }
         return tokens.proxy.haveKeys && tokens.upstream.haveKeys || hasRunLonger(than: Self.keySetTimeout)
     }
 }
