@@ -125,6 +125,11 @@ package final class Cluster: Sendable {
         return view.withLock { $0.select(endpoint: endpoint, preferring: agents, excluding: tried, using: &random) }
     }
 
+    /// Selects these peers only if no other has the same rank.
+    package func avoid(_ peers: Set<String>) { view.withLock { $0.avoided = peers } }
+
+    package var avoidedPeers: Set<String> { view.withLock { $0.avoided } }
+
     /// Whether an active node, perhaps this one, has the endpoint.
     package func isServed(_ endpoint: String) -> Bool { view.withLock { $0.isServed(endpoint) } }
 

@@ -67,6 +67,8 @@ package struct ClusterView: Sendable {
     private var illCount = 0
     /// The IDs of the nodes that are shutting down.
     private(set) var draining: Set<String> = []
+    /// The peers that fail this node's probes. They come last among those of equal rank.
+    var avoided: Set<String> = []
 
     init(localID: String) { self.localID = localID }
 
@@ -216,6 +218,10 @@ package struct ClusterView: Sendable {
         if illCount > 0 || !draining.isEmpty || !agents.isEmpty {
             let best = rank(of: endpoint, preferring: agents, excluding: tried)
             ids.removeAll { rank($0, endpoint, agents) != best }
+        }
+        if !avoided.isEmpty {
+            let others = ids.filter { !avoided.contains($0) && !tried.contains($0) }
+            if others.contains(where: { known[$0].map { weight($0, endpoint) > 0 } == true }) { ids = others }
         }
         var choice: NodeChoice?
         var total = 0

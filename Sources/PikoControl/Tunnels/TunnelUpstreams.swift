@@ -199,7 +199,8 @@ extension TunnelUpstreams: UpstreamCandidates {
     }
 
     func isTurnOfPeers(for query: UpstreamQuery, excluding tunnels: [TunnelID], and peers: [String]) -> Bool {
-        let others = node.cluster.remoteListeners(query.endpoint, excluding: addingUnfit(to: peers))
+        let excluded = addingUnfit(to: peers) + node.cluster.avoidedPeers
+        let others = node.cluster.remoteListeners(query.endpoint, excluding: excluded)
         guard others > 0 else { return false }
         let here = node.registry.count(endpoint: query.endpoint, excluding: tunnels)
         return Int.random(in: 0..<(here + others), using: &random) < others

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Dials the ports of peers regularly, to detect a closed port, an untrusted certificate, or an address that leads to
-// another node, before a request has to be forwarded there. Control loop only.
+// Probes the ports of peers regularly, to detect a closed port, an MTU black hole, an untrusted certificate, or an
+// address that leads to another node, before a request has to be forwarded there. Control loop only.
 
 import PikoCluster
 import PikoControl
@@ -11,6 +11,8 @@ import PikoRuntime
 final class PeerProber {
     private static let interval: TimeAmount = .seconds(3)
     private static let timeout: TimeAmount = .seconds(2)
+    /// Fills three packets, and stays below a head limit of 4 KiB.
+    private static let padding: String = String(repeating: "0", count: 3500)
     /// A round probes so many peers in turn, and all that had a fault. Each node has its own order, so the cluster as a
     /// whole probes every node in nearly every round.
     private static let peersPerRound = 3
@@ -34,6 +36,10 @@ final class PeerProber {
     private var answeredAt: [String: Deadline] = [:]
     /// When each address conflict was first and last seen, by the subject of its `ProblemReport`.
     private var conflicts: [String: (first: Deadline, last: Deadline)] = [:]
+    /// The peers that report a blocked event loop. Their other loops may still answer a probe.
+    private var blocked: Set<String> = []
+    /// Whether a peer knows `/_piko/ready`. Others would log each request for it.
+    var answersProbes: (_ peer: String) -> Bool = { _ in false }
     var links = PeerReachabilityTracker()
     /// The number of dials that failed because this node had no free file descriptor. They are not the peer's fault.
     private(set) var exhaustedDials: UInt64 = 0
@@ -61,6 +67,7 @@ final class PeerProber {
         nextRound = now + Self.interval
         let known = missing.union(serving.map { $0.id })
         addresses = addresses.filter { known.contains($0.key) }
+        blocked.formIntersection(known)
         answeredAt = answeredAt.filter { missing.contains($0.key) && now - $0.value < Self.memory }
         conflicts = conflicts.filter { now - $0.value.last < Self.memory }
         for (address, nodes) in Dictionary(grouping: serving, by: { $0.proxyAddress }) where nodes.count > 1 {
@@ -71,7 +78,7 @@ final class PeerProber {
         if rotation.isEmpty { rotation = known.subtracting(missing + [host.nodeID]).shuffled() }
         let due = rotation.suffix(Self.peersPerRound) + missing.shuffled().prefix(Self.peersPerRound)
         rotation = rotation.dropLast(Self.peersPerRound)
-        let faulty = links.peersWithFailedDials.union(answeredAt.keys)
+        let faulty = links.peersWithFailedDials.union(answeredAt.keys).union(blocked)
         for (id, peer) in addresses
         where due.contains(id) || faulty.contains(id) || conflicts["admin \(peer.admin)"] != nil {
             if !missing.contains(id) { dial(port: "proxy", at: peer.proxy, of: id) }
@@ -88,7 +95,8 @@ final class PeerProber {
 
     private func dial(port: String, at text: String, of id: String, isRepeated: Bool = false) {
         let key = "\(port) \(id)"
-        guard dials[key] == nil, let address = HostPort(text), !address.host.isEmpty, address.port != 0 else { return }
+        guard dials[key] == nil, requests[key] == nil else { return }
+        guard let address = HostPort(text), !address.host.isEmpty, address.port != 0 else { return }
 
         let identity = port == "admin" ? tls.admin : tls.proxy
         dials[key] = Dialer.dial(
@@ -98,9 +106,11 @@ final class PeerProber {
             guard let self else { return }
             dials[key] = nil
             switch result {
+            case .success(let connection) where port == "proxy" && answersProbes(id):
+                sendPaddedRequest(to: id, at: address, on: connection)
             case .success(let connection):
                 links.recordDial(to: port, of: id, failure: nil, now: WallTime.now)
-                guard port == "admin", requests[id] == nil else { return connection.close() }
+                guard port == "admin" else { return connection.close() }
                 verifyNodeID(id, at: address, on: connection)
             case .failure(let error) where error.isExhaustion: exhaustedDials += 1
             case .failure(let error):
@@ -114,6 +124,26 @@ final class PeerProber {
         }
     }
 
+    /// A dial alone succeeds through an MTU black hole, and at a node whose loops are blocked. Any response counts.
+    private func sendPaddedRequest(to id: String, at address: HostPort, on connection: Connection) {
+        let url = ConfiguredURL(scheme: tls.proxy == nil ? .http : .https, host: address.host, port: address.port)
+        var request = HTTPClientRequest(url: url, target: "/_piko/ready", timeout: NodeStatus.maxSilence)
+        request.fields = [("x-padding", Self.padding)]
+        request.longest = 4096
+
+        let client = HTTPClient(request, on: host.loop) { [weak self] result in
+            guard let self else { return }
+            requests["proxy \(id)"] = nil
+            var reason: String? = blocked.contains(id) ? "one of its event loops has made no progress for 10 s" : nil
+            if case .failure(let error) = result, error.isTimeout {
+                reason = reason ?? "its port accepts connections, but a request of three packets gets no response"
+            }
+            links.recordDial(to: "proxy", of: id, failure: reason.map { ($0, "") }, now: WallTime.now)
+        }
+        requests["proxy \(id)"] = client
+        client.start(on: connection)
+    }
+
     private func verifyNodeID(_ id: String, at address: HostPort, on connection: Connection) {
         let url = ConfiguredURL(scheme: tls.admin == nil ? .http : .https, host: address.host, port: address.port)
         let expected = PercentEncoding.pathSegment(id)
@@ -122,9 +152,10 @@ final class PeerProber {
         request.longest = 4096
 
         let client = HTTPClient(request, on: host.loop) { [weak self] result in
-            self?.requests[id] = nil
+            self?.requests["admin \(id)"] = nil
             // The response of an older version has no node id.
             guard let self, case .success(let reply) = result, let found = reply.fields["x-piko-node"] else { return }
+            if reply.fields["x-piko-blocked"] == nil { blocked.remove(id) } else { blocked.insert(id) }
             if found != expected {
                 let other = FleetAgent.StableIdentity.truncatedToMaxLength(found)
                 recordAddressConflict("admin \(address)", detail: "\(other) answers there instead of \(id).")
@@ -132,7 +163,7 @@ final class PeerProber {
                 answeredAt[id] = host.loop.now
             }
         }
-        requests[id] = client
+        requests["admin \(id)"] = client
         client.start(on: connection)
     }
 

@@ -67,6 +67,9 @@ final class ProblemMonitor {
         check = PeerProber(host: host, tls: node.peerTLS)
         notifier = WebhookAlertSender(host: host, node: node)
         tokens = ExpiringTokenScanner(node, on: loop)
+        check.answersProbes = { peer in
+            problems.facts(of: peer).map { !["0.1.", "0.2.", "0.3."].contains($0.version.prefix(4)) } ?? false
+        }
     }
 
     func stop() {
@@ -217,6 +220,7 @@ final class ProblemMonitor {
         own.links = check.links.broken.filter {
             $0.port != "gossip" || now.distance(to: $0.since) >= NodeStatus.refutationTime
         }
+        node.cluster.avoid(Set(own.links.filter { $0.port == "proxy" }.map(\.node)))
         for (index, link) in own.links.enumerated() where link.port == "gossip" {
             own.links[index].runsAt = check.hosts(ofUnreachableButRunningNode: link.node)
         }

@@ -25,6 +25,7 @@ public struct HTTPClientError: Error, Sendable {
     package var status: UInt16?
     /// Whether the response was malformed or too large.
     package var isBadResponse = false
+    package var isTimeout = false
 }
 
 /// The answer to a request.
@@ -144,7 +145,9 @@ package final class HTTPClient: ConnectionHandler {
     }
 
     private func failWithTimeout() {
-        finish(.failure(HTTPClientError(reason: EngineError.timeout.description)))
+        var error = HTTPClientError(reason: EngineError.timeout.description)
+        error.isTimeout = true
+        finish(.failure(error))
         abortDialAndConnection()
     }
 
