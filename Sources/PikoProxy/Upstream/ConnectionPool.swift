@@ -264,11 +264,11 @@ package final class ConnectionPool {
         }
     }
 
-    /// Fails the connection when the service's machine has been silent for `vanishedTimeout`. That takes keep-alive
+    /// Fails the connection when the other machine has been silent for `vanishedTimeout`. That takes keep-alive
     /// probes within this time, so it does not apply if the user wants rarer ones.
     private func watchPeer(of connection: Connection) {
         if settings.probeIdle > .zero { connection.setProbeIdle(settings.probeIdle) }
-        if !isOfNode, settings.probeIdle <= Self.vanishedTimeout { connection.watchPeer(keepsProbeIdle: true) }
+        if settings.probeIdle <= Self.vanishedTimeout { connection.watchPeer(keepsProbeIdle: !isOfNode) }
     }
 
     /// Handles a dial that failed, or a connection that the peer refused after the TLS handshake.
