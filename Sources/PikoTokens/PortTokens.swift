@@ -113,6 +113,12 @@ package final class PortTokens: Sendable {
     /// False until every key set was read once.
     package var haveKeys: Bool { authorities.withLock { $0.all }.allSatisfy(\.hasKeys) }
 
+    /// The port's own key set, not that of a tenant; nil if it has none.
+    package var ownKeySet: (url: String, isRead: Bool)? {
+        guard let own = authorities.withLock({ $0.own }), !own.configuration.jwks.endpoint.isEmpty else { return nil }
+        return (own.configuration.jwks.endpoint, own.hasKeys)
+    }
+
     /// Counts a rejected request.
     package func count(_ fault: TokenFault) { counters.refused.increment(port, fault.label) }
 

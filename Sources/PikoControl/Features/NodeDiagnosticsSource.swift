@@ -18,6 +18,7 @@ package final class NodeDiagnosticsSource {
     private let adminRefusals: Counter?
     private var limits = LimitReporter()
     private var keySets = KeySetFailureReporter()
+    private var hasBeenReady: Bool = false
     private let refusedTokens: RefusedTokenScanner
     private lazy var publicReport = PublicEndpointReporter(on: loop)
 
@@ -73,6 +74,23 @@ package final class NodeDiagnosticsSource {
     package func soleLocalAgent(of endpoint: String) -> FleetAgent.StableIdentity? {
         let agents = node.directory.read { $0.local.agents(of: endpoint) }
         return agents.count == 1 ? agents[0].label : nil
+    }
+
+    /// Keeps a starting node unready while it lacks one of these key sets. Each is a digest of its port and its URL.
+    /// - Returns: the key sets that this node has; nil if there are none, or if it is not ready.
+    package func compareKeySets(withThoseOfReadyPeers peers: [String]) -> [String]? {
+        var read: [String] = []
+        var lacksOne: Bool = false
+        for port in [node.tokens.proxy, node.tokens.upstream] {
+            guard let own = port.ownKeySet else { continue }
+            let digest = TokenID.shortDigest(of: Array("\(port.port) \(own.url)".utf8), key: "piko key set")
+            if own.isRead { read.append(digest) } else if peers.contains(digest) { lacksOne = true }
+        }
+
+        node.readiness.lacksKeySetOfPeer.store(lacksOne && !hasBeenReady, ordering: .relaxed)
+        guard node.readiness.isReadyForClients(node.tokens) else { return nil }
+        hasBeenReady = true
+        return read.isEmpty ? nil : read
     }
 
     /// Returns the outcomes of requests since the last call, one batch for each loop. Call it once a second: it also

@@ -24,12 +24,16 @@ final class Readiness: Sendable {
     /// The queries, one each second, that some worker loop has not answered yet. A paused process sends none, and a
     /// busy loop answers in its next iteration, so only a blocked loop lets them add up.
     let unansweredQueries = Atomic<Int>(0)
+    /// The node has not been ready yet, and lacks a key set that a ready peer has.
+    let lacksKeySetOfPeer = Atomic<Bool>(false)
     let startedAt = Deadline.now
 
     /// Time after which agents and requests no longer wait for a first peer: all may be offline.
     private static let joinTimeout: TimeAmount = .seconds(10)
     /// Time after which clients are accepted although the keys of their tokens could not be read.
     private static let keySetTimeout: TimeAmount = .seconds(30)
+    /// The same with `lacksKeySetOfPeer`. It holds up a rolling restart, which would lose the last copy of the keys.
+    private static let peerKeySetTimeout: TimeAmount = .minutes(10)
 
     private func hasRunLonger(than time: TimeAmount) -> Bool { Deadline.now - startedAt >= time }
 
@@ -67,6 +71,7 @@ final class Readiness: Sendable {
     func isReadyForClients(_ tokens: NodeTokens) -> Bool {
         guard isServing.load(ordering: .relaxed), hasCluster.load(ordering: .relaxed) else { return false }
         if isInMinority.load(ordering: .relaxed) || hasBlockedLoop { return false }
-        return tokens.proxy.haveKeys && tokens.upstream.haveKeys || hasRunLonger(than: Self.keySetTimeout)
+        let timeout = lacksKeySetOfPeer.load(ordering: .relaxed) ? Self.peerKeySetTimeout : Self.keySetTimeout
+        return tokens.proxy.haveKeys && tokens.upstream.haveKeys || hasRunLonger(than: timeout)
     }
 }

@@ -157,6 +157,8 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
     var lead: ClockOffset?
     /// Whether the node is starting or stopping, so that its ports may be closed.
     var isAway: Bool?
+    /// Digests of the key sets that the node has read, while it is ready.
+    var keySets: [String]?
     /// The number of agent tunnels on this node and on the peers that it reaches; nil if it is not known yet.
     var tunnels: UInt64?
     /// The number of requests in the last minute, not counting those for unknown endpoints.
@@ -201,7 +203,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
     @DefaultEmpty var shortened: [String]
 
     private enum CodingKeys: String, CodingKey {
-        case id, version, time, started, lead, isAway, tunnels, requests, failed, failing, links, open, older
+        case id, version, time, started, lead, isAway, tunnels, requests, failed, failing, links, open, older, keySets
         case reports = "notices"
         case certificates, tokens, lost, offline, unstable, refused, crashes, dismissed, settings, differing
         case notifies, shortened, failingAgents, failingCallers, callers

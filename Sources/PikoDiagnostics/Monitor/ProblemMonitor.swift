@@ -117,6 +117,10 @@ final class ProblemMonitor {
         var own = NodeDiagnosticFacts(id: node.id, version: PikoVersion.text, time: now, started: started)
         addLocalState(to: &own)
         addPeerObservations(peers, to: &own)
+        // A peer that has only paused still has its keys.
+        let known = node.cluster.nodes.filter { $0.id != node.id && $0.status != .left }
+        own.keySets = node.compareKeySets(
+            withThoseOfReadyPeers: known.flatMap { problems.facts(of: $0.id)?.keySets ?? [] })
         own.add(directory)
         addAgentFacts(to: &own, owners: owners)
         tokens.addFacts(to: &own, peers: peers)
