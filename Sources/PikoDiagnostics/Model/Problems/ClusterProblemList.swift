@@ -70,6 +70,7 @@ struct ClusterProblemList: Sendable {
         let agents = AggregatedRequestCounts.aggregate(nodes, of: \.failingAgents) {
             isListed(.agentFails, subject: $0)
         }
+        Self.nameFailingAgents(agents, in: &causes, traffic: open)
         causes += Self.findFailingAgentProblems(agents, endpointsWithoutProblem: unlisted)
         for endpoint in causes.flatMap(\.endpoints) { unlisted[endpoint] = nil }
         let callers = AggregatedRequestCounts.aggregate(nodes, of: \.failingCallers) {

@@ -315,6 +315,23 @@ extension ClusterProblemList {
         }
     }
 
+    /// Names the failing agents in an endpoint's problem, if most of its successful requests went through others.
+    static func nameFailingAgents(
+        _ agents: [AggregatedRequestCounts], in problems: inout [Problem], traffic: [AggregatedRequestCounts]
+    ) {
+        func successes(_ sum: AggregatedRequestCounts) -> Double { Double(sum.count) - Double(sum.failed) }
+        let failing = Dictionary(grouping: agents.filter(\.isFailing), by: \.target)
+
+        for (index, problem) in problems.enumerated() where problem.kind == .requestsFail {
+            let names = traffic.filter { problem.endpoints.contains($0.endpoint) }.flatMap { sum -> [String] in
+                let rows = failing[sum.endpoint] ?? []
+                return successes(sum) > 2 * rows.map(successes).reduce(0, +) ? rows.compactMap(\.agent?.text) : []
+            }
+            guard !names.isEmpty else { continue }
+            problems[index].why += " They fail through the agent \(formatNameList(Set(names).sorted()))."
+        }
+    }
+
     /// Finds known callers whose requests fail or are refused. Such a problem is critical only if the caller made most
     /// of the cluster's successful requests before.
     static func findFailingCallerProblems(
