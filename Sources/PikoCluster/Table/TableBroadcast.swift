@@ -25,8 +25,10 @@ package final class TableBroadcast {
 
     private let completion: (WriteResult) -> Void
     private var outcome = DeliveryReport(reach: BroadcastReceipt())
-    /// The number of unfinished steps: one for each entry that is not saved yet, and one for the broadcast.
-    private var pendingSteps = 0
+    private var unsaved: Int = 0
+    /// Runs while the disk is awaited. Each saved entry restarts it.
+    private var diskTimer: Timer?
+    private var isBroadcast: Bool = false
     /// Keeps this object alive until it is done.
     private var mail: LoopBound<TableBroadcast>?
 
@@ -73,16 +75,15 @@ package final class TableBroadcast {
         let mail = LoopBound<TableBroadcast>(on: shell.loop)
         mail.value = self
         self.mail = mail
-        pendingSteps = texts.count + 1
+        unsaved = texts.count
+        diskTimer = texts.isEmpty ? nil : Timer(on: shell.loop) { [unowned self] in diskDidTimeOut() }
+        diskTimer?.arm(TableDiskWriter.writeTimeout)
 
         var entries: [TableEntry] = []
         do throws(TableWriteError) {
             for (name, value) in texts {
                 let entry = try table.write(kind, named: name, value: value) { failure in
-                    mail.post {
-                        $0.outcome.failure = $0.outcome.failure ?? failure
-                        $0.completePendingOperation()
-                    }
+                    mail.post { $0.didSave(failure: failure) }
                 }
                 outcome.versions.append(entry.version)
                 entries.append(entry)
@@ -90,21 +91,36 @@ package final class TableBroadcast {
 
             shell.broadcast(entries) { [self] in
                 outcome.reach = $0
-                completePendingOperation()
+                isBroadcast = true
+                finishIfDone()
             }
         } catch {
             finish(.failed(error))
         }
     }
 
-    private func completePendingOperation() {
-        assert(pendingSteps > 0, "a step has completed twice")
-        pendingSteps -= 1
-        if pendingSteps == 0 { finish(.written(outcome)) }
+    private func didSave(failure: String?) {
+        assert(unsaved > 0, "an entry was saved twice")
+        unsaved -= 1
+        outcome.failure = outcome.failure ?? failure
+        if unsaved == 0 { diskTimer = nil }
+        diskTimer?.arm(TableDiskWriter.writeTimeout)
+        finishIfDone()
+    }
+
+    private func diskDidTimeOut() {
+        outcome.failure = outcome.failure ?? TableDiskWriter.timeoutFault
+        diskTimer = nil
+        finishIfDone()
+    }
+
+    private func finishIfDone() {
+        if isBroadcast, diskTimer == nil { finish(.written(outcome)) }
     }
 
     private func finish(_ end: WriteResult) {
         guard mail != nil else { return }
+        diskTimer = nil
         mail?.value = nil
         mail = nil
         completion(end)

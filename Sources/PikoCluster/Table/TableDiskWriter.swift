@@ -22,14 +22,19 @@ package final class TableDiskWriter: Sendable {
         var order: (access: ArraySlice<String>, records: ArraySlice<String>) = ([], [])
         /// Entries whose callers wait for the write. They are written first.
         var awaited: [(name: EntryKey, completion: Completion)] = []
-        var isWriting = false
         /// The failed writes that will be retried, by the path of the file.
         var failed: [String: EntryKey] = [:]
         var hasWarned = false
         /// Why the last write has failed, or why the next one would fail, such as a full disk.
         var fault: String?
         var isCheckingSpace = false
+        /// When the write that is running has begun; nil while there is nothing to write.
+        var writingSince: Deadline?
     }
+
+    /// A write that takes longer counts as failed, although it may still succeed. Admin requests time out after 10 s.
+    static let writeTimeout: TimeAmount = .seconds(8)
+    static let timeoutFault: String = "a write has not finished within \(writeTimeout.wholeSeconds) s"
 
     /// Time until a failed write is tried again.
     private static let retryDelay: TimeAmount = .seconds(30)
@@ -61,8 +66,8 @@ package final class TableDiskWriter: Sendable {
                 }
             }
             if let completion, let last = names.last { pending.awaited.append((last, completion)) }
-            defer { pending.isWriting = true }
-            return !pending.isWriting
+            defer { pending.writingSince = pending.writingSince ?? Deadline.now }
+            return pending.writingSince == nil
         }
         if isIdle { queue.async { [self] in writePending(from: current) } }
     }
@@ -71,7 +76,8 @@ package final class TableDiskWriter: Sendable {
     var fault: String? {
         let (fault, isIdle) = pending.withLock { pending in
             defer { pending.isCheckingSpace = true }
-            return (pending.fault, !pending.isCheckingSpace)
+            let hangs = pending.writingSince.map { Deadline.now - $0 >= Self.writeTimeout } ?? false
+            return (hangs ? Self.timeoutFault : pending.fault, !pending.isCheckingSpace)
         }
         if isIdle { queue.async { [self] in checkDiskSpace() } }
         return fault
@@ -133,7 +139,8 @@ package final class TableDiskWriter: Sendable {
 
     private func dequeue() -> (EntryKey, Completion?)? {
         pending.withLock { pending in
-            assert(pending.isWriting)
+            assert(pending.writingSince != nil)
+            pending.writingSince = Deadline.now
 
             if !pending.awaited.isEmpty {
                 let (name, completion) = pending.awaited.removeFirst()
@@ -144,7 +151,7 @@ package final class TableDiskWriter: Sendable {
                 if let name = pending.changed.removeValue(forKey: path) { return (name, nil) }
             }
             pending.order = ([], [])
-            pending.isWriting = false
+            pending.writingSince = nil
             return nil
         }
     }

@@ -2,6 +2,7 @@
 // Lets a node count its own crashes, even without peers. A marker file in `state_dir` exists from the node's start
 // until its shutdown begins. Main thread; every call can block.
 
+import Dispatch
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -28,5 +29,13 @@ struct CrashMarkerFile {
         return times ?? []
     }
 
-    func recordShutdown() { FileSystem.remove(path) }
+    /// Waits for at most a second, so that a hanging disk does not hold up the shutdown.
+    func recordShutdown() {
+        let isDone = DispatchSemaphore(value: 0)
+        DispatchQueue(label: "piko.state.marker").async { [path] in
+            FileSystem.remove(path)
+            isDone.signal()
+        }
+        _ = isDone.wait(timeout: .now() + 1)
+    }
 }
