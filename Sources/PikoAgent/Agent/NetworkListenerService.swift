@@ -64,7 +64,7 @@ final class NetworkListenerService: AgentService {
         let (audited, isLogged) = sessions.beginSession(request.header)
         guard isLogged else {
             sessions.endSession(audited, error: "the audit log could not be written")
-            return request.refuse(.declined)
+            return request.refuse(.noAuditLog)
         }
 
         let session = NetworkSession(request, to: target, audited: audited, service: self)

@@ -73,9 +73,10 @@ public struct NetworkTarget: Hashable, Sendable, CustomStringConvertible {
 public enum TargetDialResult: UInt8, Sendable {
     case connected = 0
     case notListed, disabled
-    /// The agent could not write the audit line, or has failed in another way.
+    /// The agent has failed in another way.
     case declined
     case refused, unresolved, noRoute, timeout
+    case noAuditLog
 
     /// The error for a client whose stream begins with this byte; nil if the agent has connected.
     public static func error(of byte: UInt8) -> ProxyError? {
@@ -91,6 +92,7 @@ public enum TargetDialResult: UInt8, Sendable {
         case .unresolved: unreachable(.unresolved)
         case .noRoute: unreachable(.noRoute)
         case .timeout: unreachable(.dialTimeout)
+        case .noAuditLog: unreachable(.noAuditLog)
         }
     }
 }

@@ -88,6 +88,7 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case refused, unresolved, noRoute, dialTimeout, untrusted, tls, speaksTLS, closed, notHTTP
         /// The agent refused a TCP connection. It does not say why.
         case declined
+        case noAuditLog
         case noNode, nodesApart, noAgent, noEndpoint
         /// The next node or agent would share a connection on which a client has logged in.
         case sharesLogins
@@ -111,6 +112,7 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
             case .closed: "the connection closed before a response"
             case .notHTTP: "the response is not valid HTTP"
             case .declined: "the agent refused the connection"
+            case .noAuditLog: "the agent cannot write its audit log"
             case .noNode: "another node of the cluster could not be reached"
             case .nodesApart: "the servers cannot reach each other"
             case .noAgent: "no agent is connected for this endpoint"

@@ -83,7 +83,7 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
 
     /// Whether the error alone would mislead: it suggests an agent or a service that is not running.
     public var hasSurprisingCause: Bool {
-        [.noNode, .nodesApart, .closed, .unresolved, .noRoute, .dialTimeout].contains(cause)
+        [.noNode, .nodesApart, .closed, .unresolved, .noRoute, .dialTimeout, .noAuditLog].contains(cause)
     }
 
     public var description: String {

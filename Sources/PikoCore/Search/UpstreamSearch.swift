@@ -188,7 +188,7 @@ extension UpstreamSearch {
     private static func isFinal(_ error: ProxyError) -> Bool {
         switch error.cause {
         // The service is down. If only since a moment, the status of its tunnel says that it restarts.
-        case .refused, .unresolved, .noRoute, .dialTimeout, .declined: true
+        case .refused, .unresolved, .noRoute, .dialTimeout, .declined, .noAuditLog: true
         case .untrusted, .tls, .speaksTLS, .sharesLogins: true
         case .fairShare, .tenantLimit: true
         // A policy, a disabled listener, a limit, or an agent's refusal without a reason.
