@@ -5,23 +5,36 @@
 import PikoControl
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 package final class LoginFeature: ServerFeature {
     package static let name = FeatureName.login
 
     private let logins: LoginSessions
     private let loop: EventLoop
+    private let reports: ProblemReports
     private var check: OIDCClient?
 
     package init?(_ configuration: ServerConfiguration, host: any ServerFeatureContext) {
         guard let logins = LoginSessions(configuration.login, logouts: host.logouts, log: host.log) else { return nil }
         self.logins = logins
         loop = host.loop
+        reports = host.reports
     }
 
     package func register(in hooks: inout ServerHooks) {
         hooks.shared.authenticator = logins
         hooks.shared.policies.append(PolicyHook(at: .login) { [logins] in LoginPolicy(logins, context: $0) })
+        hooks.onHousekeeping.append { [weak self] _ in self?.checkProviderAgain() }
+    }
+
+    /// Lists a provider that has failed, and retries it, so that the problem ends without a login.
+    private func checkProviderAgain() {
+        guard let failure = logins.provider.failure else { return }
+        reports.add(.providerFails, subject: "", detail: String(failure.prefix(200)), for: .seconds(15))
+        check?.cancel()
+        check = OIDCClient(logins.provider, on: loop)
+        check?.fetchMetadata { _ in }
     }
 
     package func start() { check = LoginProviderCheck.start(logins.provider, on: loop) }

@@ -218,15 +218,20 @@ final class OIDCClient {
         // If a proxy variable in the environment is invalid, connect directly.
         request.proxy = (try? ProxyEnvironment.process.proxy(for: url)) ?? nil
 
+        let finish: Completion<Data> = { [provider] result in
+            provider.failure =
+                if case .failure(let failure) = result, failure.isTemporary { failure.reason } else { nil }
+            completion(result)
+        }
         let exchange = HTTPClient(request, on: loop) { [weak self] reply in
             self?.exchange = nil
             switch reply {
-            case .success(let reply) where reply.status == 200: completion(.success(Data(reply.body)))
+            case .success(let reply) where reply.status == 200: finish(.success(Data(reply.body)))
             case .success(let reply):
                 let reason = "\(url.host): status \(reply.status) \(Self.parseOAuthError(in: reply))"
-                completion(.failure(LoginFailure(reason: reason, isTemporary: reply.status >= 500)))
+                finish(.failure(LoginFailure(reason: reason, isTemporary: reply.status >= 500)))
             case .failure(let failure):
-                completion(.failure(LoginFailure(reason: "\(url.host): \(failure.reason)", isTemporary: true)))
+                finish(.failure(LoginFailure(reason: "\(url.host): \(failure.reason)", isTemporary: true)))
             }
         }
         self.exchange = exchange

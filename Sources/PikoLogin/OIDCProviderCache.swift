@@ -54,6 +54,7 @@ final class OIDCProviderCache: Sendable {
         var metadata: ProviderMetadata?
         var readAt: WallTime = .epoch
         var keys: SignatureKeys?
+        var failure: String?
     }
 
     /// How long the cached metadata is used before it is fetched again.
@@ -79,6 +80,12 @@ final class OIDCProviderCache: Sendable {
     var keys: SignatureKeys? {
         get { known.withLock { $0.keys } }
         set { known.withLock { $0.keys = newValue } }
+    }
+
+    /// Why the last request to the provider has failed; nil if it has got a response other than a 5xx.
+    var failure: String? {
+        get { known.withLock { $0.failure } }
+        set { known.withLock { $0.failure = newValue } }
     }
 
     func store(_ metadata: ProviderMetadata) {

@@ -48,6 +48,8 @@ public struct ProblemReport: Codable, Equatable, Sendable {
         public static let missingKeySet = Self(rawValue: "keys")
         /// Like `missingKeySet`, but the port has an earlier key set.
         public static let staleKeySet = Self(rawValue: "old keys")
+        /// Detail: the error of the SSO provider.
+        public static let providerFails = Self(rawValue: "sso")
         /// Detail: the TCP and UDP endpoints that are public by default.
         public static let publicEndpoints = Self(rawValue: "public")
         /// Agents need no token.

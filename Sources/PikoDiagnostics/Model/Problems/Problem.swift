@@ -22,6 +22,7 @@ struct Problem: Equatable, Sendable {
         case diskFull = "disk_full"
         case limitReached = "limit_reached"
         case tokenKeysMissing = "token_keys_missing"
+        case ssoUnavailable = "sso_unavailable"
         case deviceRefused = "device_refused"
         case agentsRefused = "agents_refused"
         case agentRestarts = "agent_restarts"

@@ -204,6 +204,11 @@ extension ClusterProblemList {
                 + (hasOld ? "tokens with newer keys are refused." : "all tokens are refused.")
             if !report.detail.isEmpty { problem.why += " The error: \(report.detail)." }
             return problem
+        case .providerFails:
+            var problem = Problem(
+                .ssoUnavailable, subject: "", level: .warning, what: "The SSO provider is unavailable.")
+            problem.why = "New logins fail at \(node). The error: \(report.detail)."
+            return problem
         case .gossipKeysDiffer:
             // Only a warning, because any host that reaches the gossip port can cause it.
             var problem = Problem(
