@@ -265,6 +265,8 @@ final class AgentLoop: EndingLoop {
         if listener.isLeaving, !isDraining {
             listener.end()
             listeners.removeAll { $0 === listener }
+            let endpoint = listener.configuration.endpointID
+            if !listeners.contains(where: { $0.configuration.endpointID == endpoint }) { metrics[endpoint] = nil }
         }
         mainThread.wake()
     }
