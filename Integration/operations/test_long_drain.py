@@ -7,6 +7,7 @@ import time
 import pytest
 from harness.customer import Customer, echoes, is_served, mirror, session
 from harness.usage import eventually
+from peer.client import fetch
 from peer.link import Link
 from peer.service import Service
 
@@ -35,6 +36,18 @@ def test_a_draining_agent_applies_restrictions(piko, database, change):
         customer.reload([db | change, other])
         eventually(lambda: is_served(forward.addr) == ("timeout" in change))
         assert (echoes(earlier), echoes(unrelated), node.listeners("new")) == ("enabled" not in change, True, 0)
+    assert customer.agent.wait() == 0
+
+
+def test_a_draining_agent_keeps_serving_if_a_rule_is_only_added(piko, database, service):
+    node = piko.server("--proxy.queue-timeout", "0")
+    db, web = {"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}, {"endpoint_id": "web", "addr": service.addr}
+    customer = Customer(piko, node.upstream_url, [db, web | {"allow_requests": ["GET /a"]}]).start(node)
+    with session(piko.forward(node, "db").addr):
+        drain(customer.agent)
+        for rules, status in ((["GET /a", "GET /b"], 200), (["GET /b"], 502)):
+            customer.reload([db, web | {"allow_requests": rules}])
+            eventually(lambda status=status: fetch(node.proxy, "web", "/b").status == status)
     assert customer.agent.wait() == 0
 
 

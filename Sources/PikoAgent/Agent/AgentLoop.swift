@@ -145,9 +145,7 @@ final class AgentLoop: EndingLoop {
             let all = wanted[old.endpointID] ?? []
             let new = all.first(where: old.isSame) ?? all.first { $0.protocol == old.protocol } ?? all.first
             if let new { listener.restrict(to: new) }
-            if new?.allow != old.allow || new?.allowRequests != old.allowRequests || new?.protocol != old.protocol {
-                listener.drain()
-            }
+            if new?.permitsAllClients(of: old) != true { listener.drain() }
         }
     }
 
@@ -279,4 +277,14 @@ final class AgentLoop: EndingLoop {
 
     /// The first dial of a listener failed permanently: ends the process.
     func fail() { mainThread.fail() }
+}
+
+extension ListenerConfiguration {
+    fileprivate func permitsAllClients(of old: Self) -> Bool {
+        // An empty list permits everything.
+        func covers(_ new: [String], _ old: [String]) -> Bool {
+            new.isEmpty || !old.isEmpty && Set(new).isSuperset(of: old)
+        }
+        return self.protocol == old.protocol && covers(allow, old.allow) && covers(allowRequests, old.allowRequests)
+    }
 }
