@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: MIT
 # `piko agent install` and `uninstall`: the service gets a tunnel or its error is shown, and a device keeps its name.
 
+import os
 import re
+import signal
 import types
 
 import pytest
@@ -98,6 +100,15 @@ def test_a_connected_agent_keeps_its_settings_unless_the_new_ones_work(machine, 
 
     with Service(reply(503)) as busy:
         assert "has no tunnel" in again(f"http://{busy.addr}", token()).stderr
+
+
+def test_a_device_keeps_its_url_even_while_it_does_not_respond(machine, node, service):
+    name = connected(install(machine, node.upstream_url, "device-*", service, "key"))
+    agent = int((machine.root / "piko-agent@device.pid").read_text())
+    for number in (signal.SIGSTOP, signal.SIGCONT):
+        os.kill(agent, number)
+        assert "nothing was changed" in install(machine, f"http://127.0.0.1:{free_port()}", "device-*", service, "key").stderr
+    assert connected(install(machine, node.upstream_url.replace("127.0.0.1", "localhost"), "device-*", service, "key")) == name
 
 
 def test_a_second_install_keeps_listeners_that_were_added_to_the_file(machine, node, service):

@@ -15,7 +15,7 @@ from .piko import binary
 SYSTEMCTL = """#!/bin/sh
 for unit; do :; done
 pid=$(cat "$MACHINE/$unit.pid" 2>/dev/null)
-runs() { grep -qs '^State:.[RSD]' "/proc/${pid:-none}/status"; }
+runs() { grep -qs '^State:.[RSDT]' "/proc/${pid:-none}/status"; }
 stop() { runs && kill "$pid"; while runs; do sleep 0.05; done; rm -f "$MACHINE/$unit.pid"; }
 case "$1 $2" in
 show*) if runs; then echo "$pid"; else echo 0; fi ;;

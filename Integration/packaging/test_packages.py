@@ -512,6 +512,8 @@ def test_an_operator_keeps_the_tunnel_through_which_the_agent_is_upgraded(machin
 
         wrong = f"{ssh} piko agent install tcp box 22 --connect.token-file client.token"
         assert "nothing was changed" in machine.sh(wrong, fails=True)
+        machine.sh("install -m 600 agent.token /etc/agent.token")
+        assert "piko cannot read" in machine.sh(wrong.replace("client.token", "/etc/agent.token"), fails=True)
         assert agent() == old
 
         assert "configured late" in machine.sh(upgrade)

@@ -14,7 +14,10 @@ public final class ServerCheck: Sendable {
     private let done: DispatchSemaphore = DispatchSemaphore(value: 0)
 
     /// Why an agent with these settings could not serve one of the endpoints; nil if nothing shows that.
-    public static func obstacle(to endpoints: [String], with connect: AgentConnectConfiguration) throws -> String? {
+    /// - Parameter checksToken: if false, no token is sent, and a 401 shows that the server was reached.
+    public static func obstacle(to endpoints: [String], with connect: AgentConnectConfiguration, checksToken: Bool)
+        throws -> String?
+    {
         let tls = try TLSStore(log: .quiet).client(connect.tls, "connect.tls", towards: [connect.url])
         let loop = try EventLoop(name: "check")
         try loop.start()
@@ -26,11 +29,12 @@ public final class ServerCheck: Sendable {
         for endpoint in endpoints {
             var settings = UpstreamTunnelSettings(endpointID: endpoint, ServerDialSettings(connect, tls: tls?.source))
             settings.tenantID = connect.tenantID
+            if !checksToken { settings.server.tokenFile = "" }
 
             let check = ServerCheck()
             loop.post { [settings] in check.dial(settings, on: loop) }
             check.done.wait()
-            if let failure = check.failure.withLock({ $0 }), isObstacle(failure) {
+            if let failure = check.failure.withLock({ $0 }), isObstacle(failure), checksToken || failure.status != 401 {
                 return "\(endpoint): \(failure.summary)"
             }
         }

@@ -19,29 +19,45 @@ extension InstalledService {
             if setting.path == "connect.proxy_url" { connect.proxyURL = OutboundProxy(setting.texts.last ?? "") }
             if setting.path == "connect.tls.root_cas" { connect.tls.rootCAs = setting.texts.last ?? "" }
         }
-        // Trying an enrolment key would enrol a device.
-        guard exists, !writesFiles, origin == .inPlace || mayChange(to: connect) else { return }
+        guard exists, origin == .inPlace || mayChange(to: connect) else { return }
 
-        let connected: [String] = try SystemdServiceStarter(unit).connectedEndpoints()
+        let service: SystemdServiceStarter = SystemdServiceStarter(unit)
+        let connected: [String] = try service.connectedEndpoints() ?? listeners.compactMap { $0["endpoint_id"]?.text }
         guard !connected.isEmpty else { return }
+        if let name = service.dialVariable { return print("the new settings are not checked: \(unit) sets \(name)") }
+
         // Flags keep the other listeners, and a file replaces them.
         let wanted: [String] = agent.listeners.map(\.endpointID)
         let kept: [String] = connected.filter { wanted.contains($0) || origin == .flags && hasListener(for: $0) }
         let endpoints: [String] = Array((kept.isEmpty ? wanted : kept).prefix(Self.maxCheckedEndpoints))
 
-        guard let obstacle = try ServerCheck.obstacle(to: endpoints, with: connect) else { return }
+        // A dial with a device's token would count as that device's own.
+        let obstacle: String? =
+            try unreadableFile(in: connect).map { "the user piko cannot read \($0)" }
+            ?? ServerCheck.obstacle(to: endpoints, with: connect, checksToken: !writesFiles)
+        guard let obstacle else { return }
         throw CommandExit.failure(
-            "nothing was changed, because the new settings get no tunnel from \(connect.url) for "
+            "nothing was changed, because the new settings get no tunnel from \(connect.url): "
                 + "\(UntrustedText.escaped(obstacle, for: .terminal)). "
-                + "To install them anyway, first run 'systemctl stop \(unit)'")
+                + "To install them anyway, first run 'systemctl stop \(unit)', but not through its own tunnel")
+    }
+
+    /// Files in /etc are not copied, so they keep their permissions.
+    private func unreadableFile(in connect: AgentConnectConfiguration) -> String? {
+        let user: String? = SystemCommand.runCapturingOutput(["systemctl", "show", "-p", "User", "--value", unit])
+        guard user == "piko\n" else { return nil }
+        return [connect.tokenFile, connect.tls.rootCAs, connect.tls.cert, connect.tls.key].first { path in
+            let words: [String] = ["runuser", "-u", "piko", "--", "sh", "-c", #"test -r "$0" || echo no"#, path]
+            return path.hasPrefix("/etc/") && SystemCommand.runCapturingOutput(words) == "no\n"
+        }
     }
 
     private func mayChange(to new: AgentConnectConfiguration) -> Bool {
         let old: YAMLNode? = stored?["connect"]
         func text(_ path: String) -> String { old?.value(at: path)?.text ?? "" }
         func mayDiffer(_ path: String, _ file: String) -> Bool {
-            // The installed file itself may have been overwritten since the agent read it.
-            FileSystem.isSameFile(text(path), file)
+            // Such a file is used in place, and may have been overwritten since the agent read it.
+            file.hasPrefix("/etc/")
                 || FileSystem.contentsIfReadable(of: text(path)) != FileSystem.contentsIfReadable(of: file)
         }
 
@@ -50,5 +66,6 @@ extension InstalledService {
             || OutboundProxy(text("proxy_url"))?.text != new.proxyURL?.text
             || text("tls.server_name") != new.tls.serverName || mayDiffer("token_file", new.tokenFile)
             || mayDiffer("tls.root_cas", new.tls.rootCAs) || mayDiffer("tls.cert", new.tls.cert)
+            || !text("tls.insecure_skip_verify").isEmpty && !new.tls.insecureSkipVerify || old?["headers"] != nil
     }
 }

@@ -39,16 +39,31 @@ struct SystemdServiceStarter {
         try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first?.state == ProcessStatus.ready
     }
 
-    /// The endpoints for which the unit's agent has a tunnel, from the lines of `piko agent status`.
-    func connectedEndpoints() throws -> [String] {
+    /// The endpoints for which the unit's agent has a tunnel, from the lines of `piko agent status`; nil if it runs
+    /// but does not respond.
+    func connectedEndpoints() throws -> [String]? {
         let agent = mainProcessID
         guard agent != 0 else { return [] }
-        let lines = try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first?.details ?? []
-        return lines.compactMap { line in
+        let reply = try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first
+        guard let reply, reply.page != nil else { return nil }
+        return reply.details.compactMap { line in
             let words = line.split(separator: " ")
             guard words.count > 4, words[2] == "→", words[4].hasPrefix("connected") else { return nil }
             return String(words[0])
         }
+    }
+
+    /// A variable of the unit that affects its dials, as from a drop-in; nil if it has none.
+    var dialVariable: String? {
+        func show(_ words: String...) -> String { SystemCommand.runCapturingOutput(["systemctl"] + words) ?? "" }
+        let files = show("show", "-p", "EnvironmentFiles", "--value", unit).split(whereSeparator: \.isWhitespace)
+        let texts = files.filter { $0.hasPrefix("/") }.compactMap { FileSystem.readLeadingText(of: String($0)) }
+        let lines = (texts + [show("show-environment")]).flatMap { $0.split(whereSeparator: \.isNewline) }
+        let own = show("show", "-p", "Environment", "--value", unit).split { " \"".contains($0) }
+
+        let names = (lines + own).map { $0.prefix { $0 != "=" } }
+        let prefixes = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "SSL_CERT_", "PIKO_CONNECT_"]
+        return names.first { prefixes.contains(where: $0.uppercased().hasPrefix) }.map(String.init)
     }
 
     /// Restarts a server or a forward, and waits until its ports are open.
