@@ -23,7 +23,8 @@ final class TenantRoutes {
     private var delayed: [UInt64: Timer] = [:]
     private var lastDelayed: UInt64 = 0
     /// The tenant ids with a table write in progress, so that only one of two concurrent sign-ups succeeds.
-    private var pending: Set<String> = []
+    /// Each has the retries that wait for its result, which is nil if nothing was written.
+    private var pending: [String: [(TableBroadcast.DeliveryReport?) -> Void]] = [:]
 
     init(host: any ServerFeatureContext, store: TenantStore) {
         self.host = host
@@ -90,25 +91,29 @@ final class TenantRoutes {
         }
 
         // Do not write an unchanged tenant again. If this node's table is stale, the write would undo newer limits.
-        guard tenant != old else {
-            // Still contact the peers: the caller may be retrying a write that some of them did not confirm.
-            return host.broadcastTableChanges(since: host.table.revision) {
-                respond(TableBroadcast.DeliveryReport(reach: $0))
-            }
-        }
+        guard tenant != old else { return confirmUnchangedTenant(id, completion: respond) }
 
-        pending.insert(id)
+        pending[id] = pending[id] ?? []
         writeAndBroadcastEntry(.tenant, named: tenant.entryName, value: tenant.entryValue) { [self] refusal in
-            pending.remove(id)
+            for retry in pending.removeValue(forKey: id) ?? [] { retry(nil) }
             answer(refusal)
         } then: { [self] outcome in
-            pending.remove(id)
+            for retry in pending.removeValue(forKey: id) ?? [] { retry(outcome) }
             respond(outcome)
         }
     }
 
+    /// The caller may be retrying a write that some peers did not confirm, or that is not on the disk yet.
+    private func confirmUnchangedTenant(_ id: String, completion: @escaping (TableBroadcast.DeliveryReport) -> Void) {
+        host.broadcastTableChanges(since: host.table.revision) { [self] reach in
+            let report = TableBroadcast.DeliveryReport(reach: reach)
+            guard pending[id] != nil else { return completion(report) }
+            pending[id]?.append { completion($0 ?? report) }
+        }
+    }
+
     private func isTenantIDReserved(_ id: String) -> Bool {
-        pending.contains(id) || host.configuration.upstream.tenants.contains { $0.id == id }
+        pending[id] != nil || host.configuration.upstream.tenants.contains { $0.id == id }
     }
 
     /// Why the cluster's configuration does not allow this tenant, whether or not it exists.
