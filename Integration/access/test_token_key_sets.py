@@ -316,15 +316,21 @@ def test_agents_and_operators_are_verified_by_sets_too(piko):
 
 
 @pytest.mark.slow
-def test_a_starting_node_stays_unready_while_only_its_peer_has_the_key_set(piko):
+@pytest.mark.parametrize("end", ["the issuer returns", "the peer dies"])
+def test_a_starting_node_stays_unready_while_only_its_peer_has_the_key_set(piko, end):
     piko.tokens = None
     with Issuer(key_set(a=A)) as issuer:
-        join = "--cluster.join", piko.server("--proxy.auth.jwks.endpoint", issuer.url).gossip
+        peer = piko.server("--proxy.auth.jwks.endpoint", issuer.url)
+        join = "--cluster.join", peer.gossip
         issuer.status = 500
         same = piko.server("--proxy.auth.jwks.endpoint", issuer.url, *join, wait=False)
         piko.until(same, lambda: same.alive)
         other = piko.server("--proxy.auth.jwks.endpoint", f"{issuer.url}?other", *join, wait=False)
         eventually(lambda: other.ready, 60)
         assert not same.ready
-        issuer.status = 200
+        if end == "the peer dies":
+            peer.kill()
+            peer.check()
+        else:
+            issuer.status = 200
         eventually(lambda: same.ready, 30)

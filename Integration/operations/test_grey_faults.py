@@ -3,6 +3,7 @@
 
 import json
 import signal
+import time
 
 import pytest
 from harness.customer import AS_ANN, AUTH, Customer, is_served
@@ -49,9 +50,18 @@ def test_a_hanging_state_disk_is_reported_and_holds_neither_a_revocation_nor_the
     assert is_kept("bob")
 
     with disk.hanging("state"):
-        assert not is_kept("eve")
+        with pytest.raises(TimeoutError):
+            fetch(node.admin, "admin", "/tenants/acme", "PUT", [operator()], b"{}", timeout=2)
+        assert b"has not finished" in fetch(node.admin, "admin", "/tenants/acme", "PUT", [operator()], b"{}", timeout=15).body
         node.signal(signal.SIGTERM)
         assert node.wait(10) == 0
+
+
+@pytest.mark.slow
+def test_the_probes_of_peers_fit_into_a_small_head_limit(piko):
+    nodes = piko.servers(2, ["--proxy.http.max-header-bytes", "1024"])
+    time.sleep(10)
+    assert not any("proxy.access" in node.log or problem(node, "port_closed") for node in nodes)
 
 
 @pytest.mark.slow

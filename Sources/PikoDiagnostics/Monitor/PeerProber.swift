@@ -11,8 +11,8 @@ import PikoRuntime
 final class PeerProber {
     private static let interval: TimeAmount = .seconds(3)
     private static let timeout: TimeAmount = .seconds(2)
-    /// Fills three packets, and stays below a head limit of 4 KiB.
-    private static let padding: String = String(repeating: "0", count: 3500)
+    /// Fills three packets.
+    private static let padding: Int = 3500
     /// A round probes so many peers in turn, and all that had a fault. Each node has its own order, so the cluster as a
     /// whole probes every node in nearly every round.
     private static let peersPerRound = 3
@@ -114,6 +114,7 @@ final class PeerProber {
                 verifyNodeID(id, at: address, on: connection)
             case .failure(let error) where error.isExhaustion: exhaustedDials += 1
             case .failure(let error):
+                if port == "admin" { blocked.remove(id) }
                 guard !missing.contains(id) else { return }
                 let failure = (error.description, error.nodeHint(port) ?? "")
                 links.recordDial(to: port, of: id, failure: failure, now: WallTime.now)
@@ -128,7 +129,9 @@ final class PeerProber {
     private func sendPaddedRequest(to id: String, at address: HostPort, on connection: Connection) {
         let url = ConfiguredURL(scheme: tls.proxy == nil ? .http : .https, host: address.host, port: address.port)
         var request = HTTPClientRequest(url: url, target: "/_piko/ready", timeout: NodeStatus.maxSilence)
-        request.fields = [("x-padding", Self.padding)]
+        // The peer probably has the same limit, and would log a longer head.
+        let count = min(Self.padding, host.configuration.proxy.http.maxHeaderBytes - 400)
+        request.fields = [("x-padding", String(repeating: "0", count: count))]
         request.longest = 4096
 
         let client = HTTPClient(request, on: host.loop) { [weak self] result in
@@ -136,7 +139,7 @@ final class PeerProber {
             requests["proxy \(id)"] = nil
             var reason: String? = blocked.contains(id) ? "one of its event loops has made no progress for 10 s" : nil
             if case .failure(let error) = result, error.isTimeout {
-                reason = reason ?? "its port accepts connections, but a request of three packets gets no response"
+                reason = reason ?? "its port accepts connections, but a padded request gets no response"
             }
             links.recordDial(to: "proxy", of: id, failure: reason.map { ($0, "") }, now: WallTime.now)
         }

@@ -118,7 +118,8 @@ final class ProblemMonitor {
         addLocalState(to: &own)
         addPeerObservations(peers, to: &own)
         // A peer that has only paused still has its keys.
-        let known = node.cluster.nodes.filter { $0.id != node.id && $0.status != .left }
+        let lost = own.links.filter { $0.port == "gossip" }.map(\.node)
+        let known = node.cluster.nodes.filter { $0.id != node.id && $0.status != .left && !lost.contains($0.id) }
         own.keySets = node.compareKeySets(
             withThoseOfReadyPeers: known.flatMap { problems.facts(of: $0.id)?.keySets ?? [] })
         own.add(directory)
