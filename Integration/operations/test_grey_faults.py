@@ -36,7 +36,8 @@ def test_the_problem_of_an_endpoint_names_the_replica_that_fails(piko, service):
 @pytest.mark.slow
 def test_a_hanging_state_disk_is_reported_and_holds_neither_a_revocation_nor_the_exit(piko, tmp_path):
     disk = Disk(tmp_path)
-    node = piko.server(*GUARDS, "--state-dir", tmp_path / "state", "--grace-period", "2s", env=disk.env)
+    node = piko.server(*GUARDS, "--proxy.auth.hmac-secret-key", SECRET[::-1], "--state-dir", tmp_path / "state",
+                       "--grace-period", "2s", env=disk.env)
 
     def is_kept(name):
         return json.loads(fetch(node.admin, "admin", f"/revoked/{name}", "PUT", [operator()], b"", timeout=15).body)["kept"]
@@ -48,11 +49,14 @@ def test_a_hanging_state_disk_is_reported_and_holds_neither_a_revocation_nor_the
         assert "has not finished" in eventually(lambda: problem(node, "disk_full"))["why"]
     eventually(lambda: not problem(node, "disk_full"), 30)
     assert is_kept("bob")
+    backend = [operator(sub="backend", piko={"endpoints": [], "scope": "tenants"})]
+    added = fetch(node.admin, "admin", "/tenants/globex", "PUT", backend, b"{}")
+    assert added.status == 200, added.body
 
     with disk.hanging("state"):
         with pytest.raises(TimeoutError):
-            fetch(node.admin, "admin", "/tenants/acme", "PUT", [operator()], b"{}", timeout=2)
-        assert b"has not finished" in fetch(node.admin, "admin", "/tenants/acme", "PUT", [operator()], b"{}", timeout=15).body
+            fetch(node.admin, "admin", "/tenants/acme", "PUT", backend, b"{}", timeout=2)
+        assert b"has not finished" in fetch(node.admin, "admin", "/tenants/acme", "PUT", backend, b"{}", timeout=15).body
         node.signal(signal.SIGTERM)
         assert node.wait(10) == 0
 
