@@ -102,6 +102,7 @@ def test_a_connected_agent_keeps_its_settings_unless_the_new_ones_work(machine, 
         assert "has no tunnel" in again(f"http://{busy.addr}", token()).stderr
 
 
+@pytest.mark.alone  # a paused agent can fail the `agent disable` of other tests
 def test_a_device_keeps_its_url_even_while_it_does_not_respond(machine, node, service):
     name = connected(install(machine, node.upstream_url, "device-*", service, "key"))
     agent = int((machine.root / "piko-agent@device.pid").read_text())
