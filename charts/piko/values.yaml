@@ -2,7 +2,7 @@
 # Default values of the chart, with all names of the chart of Piko 0.9. See docs/use-cases/kubernetes.md.
 # RELEASE is the release name if that contains "piko". Otherwise it is the release name with "-piko" appended.
 
-# Number of nodes. With two or more, a rolling upgrade cuts only WebSockets and the like, after the grace period.
+# Number of nodes. With two or more, a rolling upgrade cuts only long-lived streams, after the grace period.
 replicaCount: 3
 
 image:
