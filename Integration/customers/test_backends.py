@@ -48,7 +48,7 @@ def require_library(*paths):
     require(*(str(path) for path in paths if not os.path.exists(path)))
 
 
-def build(language, folder):
+def build(language, folder, timeout=30):
     """Returns the program's command. The libraries are those of `scripts/install-deps apps`."""
     if language == "python":
         return [sys.executable, EXAMPLES / "python/backend.py"]
@@ -61,7 +61,11 @@ def build(language, folder):
         require("go")
         require_library("/usr/share/gocode/src/github.com/jackc/pgx")
         env = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": str(ROOT / ".build/go")}
-        subprocess.run(["go", "build", "-o", folder / "backend"], cwd=EXAMPLES / "go", env=os.environ | env, check=True)
+        code = (EXAMPLES / "go/backend.go").read_text().replace("30*time.Second", f"{timeout}*time.Second")
+        if not os.path.exists("/usr/share/gocode/src/github.com/jackc/pgx/v5"):  # Debian 12 has only pgx 4
+            code = code.replace("pgx/v5", "pgx/v4").replace("NewWithConfig", "ConnectConfig")
+        (folder / "backend.go").write_text(code)
+        subprocess.run(["go", "build", "-o", "backend", "backend.go"], cwd=folder, env=os.environ | env, check=True)
         return [folder / "backend"]
     require("javac")
     jars = ":".join(f"/usr/share/java/{name}.jar" for name in ("postgresql", "HikariCP", "slf4j-api", "gson"))
@@ -81,6 +85,7 @@ class Vendor:
 
     def __init__(self, piko: Piko, stack: contextlib.ExitStack) -> None:
         self.piko, self.stack, self.folder = piko, stack, piko.directory
+        self.databases = {}
         self.server = Server(piko, "one", proxy=signed_with(OLD))
         self.doomed = Server(piko, "two", self.server, proxy=signed_with(OLD))
         self.ingress = stack.enter_context(Link(self.doomed.node.proxy))
@@ -118,6 +123,7 @@ class Vendor:
         (files / "password").write_text("secret\n")
         database = Postgres(files, authority.identity(f"DNS:{certified}"))
         self.stack.callback(database.kill)
+        self.databases[name] = database
         statements = "create user vendor superuser", "create database orders", r"\c orders", (
             f"create table orders as select 'rows of {name}'::text as item")
         command = [postgres_tools() / "psql", "-q", f"postgres://postgres@{database.addr}"]
@@ -224,3 +230,20 @@ def test_the_sidecar_mounts_only_the_secrets_that_it_reads():
 def test_kubernetes_accepts_the_pod():
     require("kubernetes-validate")
     pytest.importorskip("kubernetes_validate").validate(POD, "1.36", strict=True)
+
+
+def test_the_go_example_cancels_a_query_that_times_out(vendor, tmp_path):
+    command = build("go", tmp_path, timeout=4)
+    vendor.start_forward("pod", 63440)
+
+    def run(line):
+        done = subprocess.run(command, input=line, capture_output=True, text=True, cwd=tmp_path, env=os.environ | vendor.env, check=True)
+        return done.stdout.splitlines()
+
+    vendor.start_customer("acme", run("add acme\n")[0])
+    with psycopg.connect(f"postgres://postgres@{vendor.databases['acme'].addr}/orders", autocommit=True) as admin:
+        admin.execute("drop table orders; create view orders as select pg_sleep(600)::text as item")
+        # The program exits without waiting for the cancel request of its last query.
+        assert ["timeout" in line for line in run("query acme\n" * 3)] == [True] * 3
+        sleeping = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'"
+        eventually(lambda: admin.execute(sleeping).fetchone()[0] <= 1)

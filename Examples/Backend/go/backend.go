@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A vendor's backend with net/http and pgx. See docs/use-cases/connect-your-backend.md.
+// A vendor's backend with net/http and pgx 5. See docs/use-cases/connect-your-backend.md.
 
 package main
 
@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -16,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v4/pgxpool"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/net/proxy"
 )
 
@@ -85,10 +86,14 @@ func newPool(ctx context.Context, customer string) (*pgxpool.Pool, error) {
 	}
 
 	config.ConnConfig.Password = strings.TrimSpace(string(password))
-	config.ConnConfig.DialFunc = socks.(proxy.ContextDialer).DialContext
+	// For a cancel request, pgx asks for the connection's remote address, which is the forward's. So ignore that argument.
+	database := net.JoinHostPort(config.ConnConfig.Host, fmt.Sprint(config.ConnConfig.Port))
+	config.ConnConfig.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return socks.(proxy.ContextDialer).DialContext(ctx, "tcp", database)
+	}
 	// The agent resolves the name, in the customer's network.
 	config.ConnConfig.LookupFunc = func(_ context.Context, host string) ([]string, error) { return []string{host}, nil }
-	return pgxpool.ConnectConfig(ctx, config) // NewWithConfig in pgx 5
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 var pools sync.Map // one for each customer
