@@ -139,7 +139,7 @@ import Testing
         script.start()
         _ = script.connect(1, "a", of: 3)
         var waits: [TimeAmount] = []
-        for _ in 0..<32 {
+        for _ in 0..<47 {
             #expect(script.take(.due, after: 1_800_000) == [.dial])
             guard case .wait(let wait)? = script.take(.alreadyConnected(AnsweringNode(id: "a", nodes: 3))).first else {
                 continue
@@ -148,7 +148,8 @@ import Testing
         }
         #expect(waits[..<4] == [500, 1000, 2000, 4000])
         #expect(waits[4..<30].allSatisfy { $0 == 4000 })
-        #expect(waits[30...] == [1_800_000, 1_800_000])
+        #expect(waits[30..<33] == [6000, 9000, 13_500])
+        #expect(waits[45...] == [1_800_000, 1_800_000])
         #expect(script.take(.due, after: 1_800_000) == [.dial])
         #expect(script.take(.alreadyConnected(AnsweringNode(id: "a", nodes: 4))) == [.wait(500)])  // a node has joined
     }

@@ -75,7 +75,8 @@ struct TunnelPlan: Sendable {
     /// of agents may have lost a tunnel at the same moment.
     static let calmCeiling: TimeAmount = .seconds(1)
     /// Retry delays after a dial reached a node that already has a tunnel. Load balancers rotate, so the next dial may
-    /// reach another node. After `rotations` such dials in a row, the load balancer is assumed to be sticky.
+    /// reach another node. After `rotations` such dials in a row, the load balancer may be sticky, or its other nodes
+    /// may be down. So the delay grows by half with each further dial, up to `stickyCeiling`.
     static let rotationFloor: TimeAmount = .milliseconds(500)
     static let rotationCeiling: TimeAmount = .seconds(4)
     static let rotations = 30
@@ -301,10 +302,11 @@ struct TunnelPlan: Sendable {
     private var hurryCeiling: TimeAmount { nodes <= 1 && count(.leaving) > 0 ? Self.loneCeiling : Self.hurryCeiling }
 
     private mutating func rotate(_ random: Double) -> TimeAmount {
-        let isSticky = rotated >= Self.rotations
-        let ceiling =
-            isSticky ? Self.stickyCeiling : min(Self.rotationFloor * (1 << min(rotated, 8)), Self.rotationCeiling)
-        rotated = min(rotated + 1, Self.rotations)
+        var ceiling = min(Self.rotationFloor * (1 << min(rotated, 8)), Self.rotationCeiling)
+        for _ in stride(from: Self.rotations, through: rotated, by: 1) { ceiling += ceiling / 2 }
+        guard ceiling < Self.stickyCeiling else { return Self.stickyCeiling.scaled(by: random) }
+
+        rotated += 1
         return ceiling.scaled(by: random)
     }
 }
