@@ -50,6 +50,9 @@ public final class Flow {
     private let editTrailer: EditTrailer?
     private var editedTrailer: UnsafeMutableBufferPointer<UInt8>?
     private var finalBytes: UInt64 = 0
+    /// Keeps the bucket alive for C.
+    private var limiter: BandwidthLimiter?
+    private var endedThrottled = false
     /// Whether the chunked body was malformed and was repaired for the sink. Valid after the flow has ended.
     public private(set) var wasRepaired = false
     private var unansweredBytes: UInt32 = 0
@@ -120,6 +123,16 @@ public final class Flow {
         Unmanaged.passUnretained(self).release()
     }
 
+    /// Call it at most once, right after `start`.
+    package func limit(with limiter: BandwidthLimiter?) {
+        guard let raw, let limiter else { return }
+        self.limiter = limiter
+        cuv_flow_set_bucket(raw, limiter.raw)
+    }
+
+    /// Whether bytes wait for the limiter, or did so at the end.
+    package var isThrottled: Bool { raw.map { cuv_flow_is_throttled($0) } ?? endedThrottled }
+
     /// The number of bytes copied so far.
     public var bytes: UInt64 { raw.map { cuv_flow_bytes($0) } ?? finalBytes }
 
@@ -135,6 +148,7 @@ public final class Flow {
         raw = nil
         finalBytes = result.bytes
         wasRepaired = result.repaired
+        endedThrottled = result.throttled
         unansweredBytes = result.unanswered_bytes
         unansweredMilliseconds = result.unanswered_ms
         let last = handler

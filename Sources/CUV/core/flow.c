@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "bucket.h"
 #include "cuv_timer.h"
 #include "cw_chunked.h"
 #include "cw_resume.h"
@@ -23,6 +24,7 @@ struct cuv_flow {
     bool keep_open;
     bool repaired;           // the sink got other bytes than the source sent
     bool paused;             // the source's reading is off because the sink's queue is full
+    bool was_throttled;      // it waited for the bucket when it detached
     bool had_manual_grant;   // the source's value before the flow started
     uint64_t remaining;      // LENGTH: bytes still to copy; with an envelope: those of the current frame
     uint64_t bytes;          // bytes written to the sink
@@ -37,6 +39,8 @@ struct cuv_flow {
     cuv_span (*edit_trailer)(void *ctx, const uint8_t *bytes, size_t count);
     cuv_timer *timer;        // NULL if there is no idle timeout
     cuv_timer *admission;    // exists while the flow waits for memory
+    cuv_bucket *bucket;      // NULL if the flow is not paced
+    cuv_turn bucket_turn;    // the source's reading is off while this waits
     cuv_hook hook;           // calls on_done later, when it must not run inside the current call
     cuv_flow_result result;
     void (*on_done)(void *ctx, cuv_flow *flow, cuv_flow_result result);
@@ -265,6 +269,8 @@ static void detach_streams(cuv_flow *flow) {
     flow->source = NULL;
     flow->sink = NULL;
     flow->ungranted = 0;
+    flow->was_throttled = cuv_flow_is_throttled(flow);
+    cuv_link_remove(&flow->bucket_turn.link);
 
     if (source && source->reader == &flow_reader && source->reader_ctx == flow) {
         cuv_stream_grant(source, (size_t)ungranted);
@@ -291,6 +297,7 @@ static void free_flow(cuv_flow *flow) {
 static void report_result(cuv_flow *flow) {
     flow->result.bytes = flow->bytes;
     flow->result.repaired = flow->repaired;
+    flow->result.throttled = flow->was_throttled;
     flow->on_done(flow->ctx, flow, flow->result);
     free_flow(flow);
 }
@@ -345,12 +352,29 @@ static size_t sink_room(const cuv_flow *flow) {
     return queued < most ? most - queued : 0;
 }
 
+// Returns how many of the bytes the flow may copy now. If the bucket allows none, reading stops until on_turn.
+static size_t copy_allowance(cuv_flow *flow, size_t count) {
+    count = cuv_smaller(count, sink_room(flow));
+    if (!flow->bucket) return count;
+    count = cuv_bucket_allowance(flow->bucket, &flow->bucket_turn, count, cuv_loop_now_ms(flow->loop));
+    if (cuv_flow_is_throttled(flow)) cuv_stream_read_stop(flow->source);
+    return count;
+}
+
+static void on_turn(cuv_turn *turn) {
+    cuv_flow *flow = CUV_CONTAINER(turn, cuv_flow, bucket_turn);
+    if (!flow->paused) cuv_stream_read_start(flow->source);
+}
+
 static size_t on_read(void *ctx, cuv_stream *source, const uint8_t *bytes, size_t count) {
     cuv_flow *flow = ctx;
     // A broken source offers its last bytes only once, so they are taken even if the sink's queue is full.
-    size_t taken, space = source->flags & CUV_S_REST ? count : sink_room(flow);
+    size_t taken, allowed = source->flags & CUV_S_REST ? count : copy_allowance(flow, count);
+    if (allowed == 0 && cuv_flow_is_throttled(flow)) return 0;
+
     int error;
-    flow_step step = copy_message_bytes(flow, bytes, count < space ? count : space, &taken, &error);
+    flow_step step = copy_message_bytes(flow, bytes, allowed, &taken, &error);
+    if (flow->bucket) cuv_bucket_spend(flow->bucket, &flow->bucket_turn, taken);
     flow->ungranted += taken;
 
     switch (step) {
@@ -512,6 +536,14 @@ void cuv_flow_stop(cuv_flow *flow) {
     detach_streams(flow);
     free_flow(flow);
 }
+
+void cuv_flow_set_bucket(cuv_flow *flow, cuv_bucket *bucket) {
+    CUV_ASSERT(!flow->bucket);
+    flow->bucket = bucket;
+    flow->bucket_turn.on_turn = on_turn;
+}
+
+bool cuv_flow_is_throttled(const cuv_flow *flow) { return flow->bucket_turn.link.next != NULL; }
 
 uint64_t cuv_flow_bytes(const cuv_flow *flow) {
     return flow->bytes;

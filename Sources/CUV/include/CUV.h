@@ -26,6 +26,7 @@
 #include "cuv_channel.h"
 #include "cuv_resolve.h"
 #include "cuv_signal.h"
+#include "cuv_bucket.h"
 #include "cuv_flow.h"
 #include "cuv_tls.h"
 #include "cuv_memory.h"

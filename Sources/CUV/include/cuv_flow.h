@@ -5,6 +5,7 @@
 #ifndef CUV_FLOW_H
 #define CUV_FLOW_H
 
+#include "cuv_bucket.h"
 #include "cuv_stream.h"
 
 /// A running copy. cuv_flow_start allocates it. It is freed after on_done, or by cuv_flow_stop.
@@ -43,6 +44,7 @@ typedef struct cuv_flow_result {
     int error;          ///< 0 for MESSAGE_END and STREAM_END
     uint64_t bytes;     ///< bytes that the flow wrote to the sink
     bool repaired;      ///< the chunked body was malformed and the sink got a repaired one
+    bool throttled;     ///< bytes were waiting for the bucket
     /// RAW: the bytes that the flow wrote since the sink last delivered one, and the time since the first of them.
     uint32_t unanswered_bytes;
     uint32_t unanswered_ms;
@@ -80,6 +82,12 @@ cuv_flow *cuv_flow_start(const cuv_flow_config *config);
 /// Stops a flow and frees it. on_done is not called. Do not call this function during or after on_done.
 /// Loop thread only.
 void cuv_flow_stop(cuv_flow *flow);
+
+/// Paces the flow with a bucket, which must outlive it. Call it at most once. Loop thread only.
+void cuv_flow_set_bucket(cuv_flow *flow, cuv_bucket *bucket);
+
+/// Returns whether bytes of the source wait for the bucket. Loop thread only.
+bool cuv_flow_is_throttled(const cuv_flow *flow);
 
 /// Returns how many bytes the flow has written to the sink. Loop thread only.
 uint64_t cuv_flow_bytes(const cuv_flow *flow);

@@ -23,6 +23,8 @@ public struct RelayEnd: Sendable {
     public var secondEndedFirst = false
     /// The bytes that the second connection sent after the last byte of the first, before it ended.
     public var lastReply: UInt64 = 0
+    /// Bytes of the second connection were waiting for a bandwidth limit when the relay failed.
+    package var wasThrottled = false
 }
 
 /// Copies between two connections, which it owns until both have closed.
@@ -75,6 +77,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
     /// nil while both are open.
     private var secondEndedFirst: Bool?
     private var lastReply: UInt64 = 0
+    private var wasThrottled = false
     /// Called if the first connection ends its direction after bytes that have got no reply, with their number and age.
     package var onUnansweredEnd: ((_ bytes: UInt64, _ age: TimeAmount) -> Void)?
     /// Called for the first error, before the relay closes its connections.
@@ -112,6 +115,12 @@ public final class Relay: ConnectionHandler, FlowHandler {
             from: second, to: first, framing: .untilEnd, envelope: envelope, tag: Self.back, handler: self)
         if flows[Self.forth] == nil || flows[Self.back] == nil { abort() }
     }
+
+    /// Paces what the second connection sends.
+    package func limitSecond(with limiter: BandwidthLimiter) { flows[Self.back]?.limit(with: limiter) }
+
+    /// Whether bytes of the second connection wait for that limit.
+    package var isThrottled: Bool { flows[Self.back]?.isThrottled ?? false }
 
     /// The bytes so far, as in `RelayEnd`.
     public var bytes: (sent: UInt64, received: UInt64) {
@@ -167,6 +176,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private func stopFlow(_ index: Int) {
         guard let flow = flows[index] else { return }
         moved[index] = flow.bytes
+        if flow.isThrottled { wasThrottled = true }
         flow.stop()
         flows[index] = nil
     }
@@ -176,6 +186,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
             if tag == Self.back { lastReply = unanswered.bytes }
             if tag == Self.forth, end == .complete { onUnansweredEnd?(unanswered.bytes, unanswered.age) }
         }
+        if tag == Self.back, flows[tag]?.isThrottled == true { wasThrottled = true }
         flows[tag] = nil
         moved[tag] = bytes
         if secondEndedFirst == nil {
@@ -251,6 +262,6 @@ public final class Relay: ConnectionHandler, FlowHandler {
             RelayEnd(
                 error: leftUnread ? nil : failure, leftUnread: leftUnread, sent: bytes.sent,
                 received: bytes.received, nanoseconds: EventLoop.nanoseconds &- startedAt,
-                secondEndedFirst: secondEndedFirst == true, lastReply: lastReply))
+                secondEndedFirst: secondEndedFirst == true, lastReply: lastReply, wasThrottled: wasThrottled))
     }
 }

@@ -90,6 +90,8 @@ package final class ConnectionPool {
     package var onUnreached: (() -> Void)?
     /// nil for a node.
     package var outages: OutageMonitor?
+    /// Paces the responses of a service; nil for a node, and for health checks.
+    package var bandwidth: BandwidthLimiter?
     /// Returns what the user can do about a failed dial.
     package var hint: ((DialFailure) -> String?)?
     /// Whether to find out if a service that fails speaks TLS.
