@@ -26,7 +26,8 @@ struct StatusAgents: KeyedCommand {
                 open requests, round-trip time, node, and the token's subject and id. With --forward ID: only
                 the tunnels of node ID.
                 """,
-            page: "agents", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey], format: .table
+            page: "agents?with=standby", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey],
+            format: .table
         ).run(arguments) { $1.showsAll ? $0 : $0.connectedAgents }
     }
 }

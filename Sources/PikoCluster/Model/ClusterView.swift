@@ -200,8 +200,12 @@ package struct ClusterView: Sendable {
     private func rank(_ id: String, _ endpoint: String, _ agents: [StickyAgentID]) -> UpstreamRank {
         let own: UpstreamHealthTier = draining.contains(id) ? .stopping : .healthy
         guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(own) }
-        let fitness: UpstreamHealthTier =
+        var fitness: UpstreamHealthTier =
             !marks.contains(.unhealthy) ? own : marks.contains(.draining) ? .stopping : .unhealthy
+        if fitness == .stopping, marks.contains(.standby) {
+            fitness = own == .stopping || marks.contains(.stopping) ? .stoppingStandby : .standby
+        }
+
         var best = UpstreamRank(fitness)
         for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
         return best

@@ -13,7 +13,9 @@ extension AgentListHandler {
         for request: AdminRequest, query list: ListQuery, completion answer: @escaping (HTTPResponse) -> Void
     ) {
         collectLocalTunnels(of: request.query["endpoint_id"]) { [node] parts in
-            builder.run({ Self.makePage(of: parts.flatMap { $0 }, query: list, for: request, on: node) }, then: answer)
+            builder.run(
+                { Self.makePage(of: parts.flatMap { $0 }, query: list, showsStandby: true, for: request, on: node) },
+                then: answer)
         }
     }
 
@@ -48,7 +50,10 @@ extension AgentListHandler {
                             row in silent.isEmpty || !node.directory.read { $0.isConnected(row.fleetPart, to: silent) }
                         }
                         let rest = (count: omitted, follows: replies.contains { $0.answer.hasNextPage })
-                        return Self.makePage(of: rows, rest: rest, query: list, for: request, on: node)
+                        // Clients generated from openapi.json may reject a new field, so they have to ask for it.
+                        return Self.makePage(
+                            of: rows, rest: rest, query: list, showsStandby: request.query["with"] == "standby",
+                            for: request, on: node)
                     }, then: answer)
             }
         }
@@ -84,7 +89,7 @@ extension AgentListHandler {
     /// - Parameter rest: the matching rows that peers have left out, and whether some follow those that they sent.
     private static func makePage(
         of rows: [TunnelStatusRow], rest: (count: Int, follows: Bool) = (0, false), query list: ListQuery,
-        for request: AdminRequest, on node: ServerNode
+        showsStandby: Bool, for request: AdminRequest, on node: ServerNode
     ) -> HTTPResponse {
         func cursor(of row: TunnelStatusRow) -> String {
             "\(row.endpoint)\n\(row.since ?? "~")\n\(row.node ?? "")\n\(row.addr ?? "")\n\(row.name ?? "")"
@@ -98,7 +103,8 @@ extension AgentListHandler {
         if rest.follows { page.next = page.rows.last.map(cursor) }
 
         let marked = EndpointExposureSnapshot(node).markingPublicRows(node.markingAgentsThatNeedOldKeys(page.rows))
-        return .paginated(page, for: request.query) { _ in .list(marked.map { $0.withStatus(in: node.directory).json })
+        return .paginated(page, for: request.query) { _ in
+            .list(marked.map { $0.withStatus(in: node.directory).json(showsStandby: showsStandby) })
         }
     }
 

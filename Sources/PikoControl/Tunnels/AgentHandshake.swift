@@ -42,6 +42,7 @@ package struct AgentHandshake: Sendable {
     var isUDP = false
     /// The agent refuses to share its endpoint.
     var isExclusive = false
+    var isStandby = false
     /// Whether the agent understands notifications that are sent in yamux GoAway frames.
     var acceptsNotes = false
     /// Whether the agent understands notifications about missing certificates.
@@ -76,6 +77,7 @@ package struct AgentHandshake: Sendable {
         if grant?.identity == nil { tenant = grant?.bearer.tenant ?? request.tenant }
         isUDP = request.service == .udp
         isExclusive = request.isExclusive
+        isStandby = request.isStandby
         acceptsNotes = request.takesNotes
         acceptsCertificateNotes = request.takesCertificateNotes
         acceptsKeyNotes = request.takesKeyNotes

@@ -215,8 +215,8 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     /// Tells the agent that another one serves the endpoint, too.
-    func noteSharing() {
-        session?.note(code: GoAwayCode.shared.rawValue)
+    func noteSharing(withStandby isStandby: Bool) {
+        if isStandby == agent.isStandby { session?.note(code: GoAwayCode.shared.rawValue) }
         // The answer shows that this agent has outlived the other one's start, which is then no replacement.
         if streamCount > 0 { session?.checkPeer() }
     }
@@ -311,7 +311,7 @@ final class ServerTunnel: TunnelSessionHandler {
             id, endpoint: endpoint, service: service.speaks, agent: service.mark,
             claim: agent.ownershipAttribute(for: endpoint),
             offers: ServiceAdvertisement.offers(for: service.speaks, allowed: permit.allowed), owner: owner,
-            listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest,
+            listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest, isStandby: agent.isStandby,
             isUnhealthy: condition.isUnhealthy, isRestarting: condition.isRestarting)
         if condition.health == .isSilent { registry.set(id, dialsTimeOut: true) }
         if condition.isStopping { registry.setStopping(id) }

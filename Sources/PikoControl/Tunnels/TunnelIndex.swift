@@ -144,11 +144,13 @@ final class TunnelIndex: Sendable {
     /// Another agent that serves the same clients; nil if this node knows none. UDP agents share with UDP agents only.
     func otherAgent(than agent: AgentHandshake, at endpoint: String, on node: ServerNode) -> OtherAgent? {
         if let other = tunnelsOfOtherAgents(than: agent, at: endpoint, on: node).first(where: {
-            $0.agent.isUDP == agent.isUDP
+            $0.agent.isUDP == agent.isUDP && $0.agent.isStandby == agent.isStandby
         }
         )?.agent {
             return OtherAgent(address: other.tenant == agent.tenant ? other.client.host?.description : nil)
         }
+        // Gossip does not show the role of each agent, so with a standby it proves no sharing.
+        if agent.isStandby || node.cluster.has(endpoint, .standby) { return nil }
         let isElsewhere = isServedByPeer(endpoint, besides: agent, on: node)
         return isElsewhere && node.cluster.has(endpoint, .speaks(.udp)) == agent.isUDP ? OtherAgent() : nil
     }

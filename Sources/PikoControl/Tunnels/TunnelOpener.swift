@@ -84,7 +84,9 @@ struct TunnelOpener {
             let entry = TunnelIndex.IndexedTunnel(
                 id: tunnelID, agent: agent, listener: listener, resumes: resumes, connection: shared?.name)
             let others = server.node.agents.add(entry, at: endpoint)
-            if let alone = others.alone { server.node.post(to: alone) { $0.noteSharing() } }
+            if let alone = others.alone {
+                server.node.post(to: alone) { [isStandby = agent.isStandby] in $0.noteSharing(withStandby: isStandby) }
+            }
 
             try tunnel.start(on: carrier, settings: settings)
             server.didOpen(tunnel)

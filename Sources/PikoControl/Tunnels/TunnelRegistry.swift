@@ -124,12 +124,13 @@ public final class TunnelRegistry: Sendable {
     public func open(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
-        listener: String? = nil, digest: AgentDigest? = nil, isUnhealthy: Bool = false, isRestarting: Bool = false
+        listener: String? = nil, digest: AgentDigest? = nil, isStandby: Bool = false, isUnhealthy: Bool = false,
+        isRestarting: Bool = false
     ) {
         change { state in
             state.table.add(
                 id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers, owner: owner,
-                listener: listener, digest: digest)
+                listener: listener, digest: digest, isStandby: isStandby)
             if isUnhealthy { _ = state.table.set(id, isUnhealthy: true, isRestarting: isRestarting) }
             return endpoint
         }
@@ -148,7 +149,7 @@ public final class TunnelRegistry: Sendable {
         state.withLock { $0.table.protocolMismatch(of: endpoint, filter: filter) }
     }
 
-    /// Whether a service of any endpoint is unhealthy, or an agent waits to stop.
+    /// Whether a service of any endpoint is unhealthy, or an agent is a standby or waits to stop.
     var hasUnfit: Bool { unfitCount.load(ordering: .relaxed) > 0 }
 
     /// Removes the tunnel from selection. Its slot stays taken until `leave`.

@@ -54,6 +54,8 @@ struct TunnelStatusRow: Decodable, Sendable {
     private var status: EndpointStatus?
     /// Whether any host can connect to its TCP or UDP endpoint.
     var isPublic = false
+    /// nil unless the agent is a standby. It is not stored.
+    var standby: Bool?
 
     /// The value of `signedBy` for tokens that a public key or a key set has verified, and for logins.
     static let otherSigner = "other"
@@ -68,7 +70,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         case name, key
         case lastSeen = "last_seen"
         case tenant = "tenant_id"
-        case packets
+        case packets, standby
         case signedBy = "signed_by"
     }
 
@@ -89,6 +91,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         name = tunnel.agent.bearer?.name
         key = tunnel.agent.bearer.flatMap { $0.firstKey.isEmpty ? nil : $0.firstKey }
         tenant = tunnel.permit.tenant
+        standby = tunnel.agent.isStandby ? true : nil
         signedBy = tunnel.agent.bearer.map { $0.signer ?? Self.otherSigner }
     }
 
@@ -105,9 +108,10 @@ struct TunnelStatusRow: Decodable, Sendable {
     }
 
     /// The row as JSON. An online endpoint gets only the first status field, so that the usual table fits a terminal.
-    var json: JSONValue {
+    func json(showsStandby: Bool) -> JSONValue {
+        let role: [(String, JSONValue)] = showsStandby && standby == true ? [("standby", .flag(true))] : []
         let state = status?.jsonFields { .text(ISO8601.format($0)) } ?? []
-        return .object(fields + state.prefix(status?.state == .online ? 1 : state.count))
+        return .object(fields + role + state.prefix(status?.state == .online ? 1 : state.count))
     }
 
     var storedJSON: JSONValue { .object(fields + (process.map { [("agent_id", JSONValue.text($0))] } ?? [])) }

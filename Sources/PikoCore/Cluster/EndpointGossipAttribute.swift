@@ -11,8 +11,12 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
     case stopping
     /// Set together with `unhealthy`: an agent that is shutting down still has a healthy service.
     case draining
+    /// Set together with `unhealthy` and `draining`, which older nodes rank second: only standbys are healthy.
+    case standby
     /// This sticky agent is connected to the node, and its service is healthy.
     case agent(StickyAgentID)
+    /// Set together with `agent`, if that agent is a standby.
+    case standbyAgent(StickyAgentID)
     /// The `ClusterListenerID` id of the endpoint's only agent on this node, if that agent can resume TCP sessions.
     /// Empty if there are several agents.
     case listener(String)
@@ -39,6 +43,10 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
             self = .stopping
         } else if text == "draining" {
             self = .draining
+        } else if text == "standby" {
+            self = .standby
+        } else if text.hasPrefix("standby-"), let agent = StickyAgentID(text.dropFirst(8)) {
+            self = .standbyAgent(agent)
         } else if text.hasPrefix("process-"), let agent = AgentFingerprint(text: text.dropFirst(8)) {
             self = .process(agent)
         } else if text.hasPrefix("agent-"), let agent = StickyAgentID(text.dropFirst(6)) {
@@ -64,6 +72,16 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         }
     }
 
+    /// The attributes from which peers read the tier of a node's best tunnel.
+    static func marks(announcing tier: UpstreamHealthTier) -> [Self] {
+        switch tier {
+        case .healthy: []
+        case .stopping: [.unhealthy, .draining]
+        case .standby, .stoppingStandby: [.unhealthy, .draining, .standby]
+        case .unhealthy: [.unhealthy]
+        }
+    }
+
     /// Takes the attributes that all nodes announce for one endpoint, and returns the id of its only listener. Returns
     /// nil if the endpoint has several listeners, or if no listener supports TCP session resumption.
     public static func soleResumableListenerID(in marks: some Sequence<EndpointGossipAttribute>) -> String? {
@@ -81,6 +99,8 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         case .unhealthy: "ill"
         case .stopping: "stopping"
         case .draining: "draining"
+        case .standby: "standby"
+        case .standbyAgent(let agent): "standby-\(agent)"
         case .agent(let agent): "agent-\(agent)"
         case .listener(let id): "listener-\(id)"
         case .exclusive(let owner): "exclusive-\(owner)"

@@ -54,6 +54,7 @@ struct HandshakeField {
     static let service = Self("x-piko-protocol")
     static let session = Self("x-piko-session")
     static let shared = Self("x-piko-shared")
+    static let standby = Self("x-piko-standby")
     static let sticky = Self("x-piko-sticky")
     static let streams = Self("x-piko-streams")
     static let tenant = Self("x-piko-tenant-id")

@@ -36,6 +36,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var machineID: String?
     /// The agent refuses to share its endpoint.
     public var isExclusive = false
+    /// The agent gets new work only if no other agent of the endpoint can take it.
+    public var isStandby = false
     /// The ID of the service if the listener has sticky sessions; otherwise nil.
     public var stickyService: String?
     /// The field value of AllowedClients; nil: all clients that the node's rules allow.
@@ -97,6 +99,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         renewsToken = fields.has(.renewal)
         machineID = fields.text(.machineID)
         isExclusive = fields.text(.exclusive) == "1"
+        isStandby = fields.text(.standby) == "1"
         stickyService = fields.text(.sticky, limit: 64)
         allow = fields.text(.allow, limit: .max)
         visited = fields.text(.visited)?.split(separator: ",").map(String.init) ?? []
@@ -145,6 +148,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.renewal, if: renewsToken)
         writer.add(.machineID, value: machineID)
         writer.add(.exclusive, if: isExclusive)
+        writer.add(.standby, if: isStandby)
         writer.add(.sticky, value: stickyService)
         writer.add(.allow, value: allow)
         writer.add(.visited, list: visited)

@@ -59,6 +59,8 @@ public struct HandshakeResponse: Equatable, Sendable {
     public var namesCallers = false
     /// The node supports network listeners, and requires their clients to have a token or a login.
     public var confirmsNetwork = false
+    /// The node ranks the tunnel as a standby.
+    public var confirmsStandby = false
     /// The node's confirmation of the agent's `allow` list (see `AllowedClients`); nil if the node does not enforce the
     /// agent's list.
     public var allow: String?
@@ -122,6 +124,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         hasChannels = fields.printableText(.channel) != nil
         namesCallers = fields.printableText(.callers) != nil
         confirmsNetwork = namesCallers && fields.printableText(.service) == ServiceProtocol.network.rawValue
+        confirmsStandby = fields.has(.standby)
         allow = fields.printableText(.allow)
         laneSecret = fields.printableText(.lanes)
         confirmsLane = fields.printableText(.lane) != nil
@@ -152,6 +155,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         writer.add(.channel, if: hasChannels)
         writer.add(.callers, if: namesCallers)
         writer.add(.service, value: confirmsNetwork ? ServiceProtocol.network.rawValue : nil)
+        writer.add(.standby, if: confirmsStandby)
         writer.add(.allow, value: allow)
         writer.add(.lanes, value: laneSecret)
         writer.add(.lane, if: confirmsLane)
@@ -182,6 +186,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         hasChannels = isOurAgent && request.usesChannel
         namesCallers = isOurAgent && request.getsCallers
         confirmsNetwork = namesCallers && request.service == .network
+        confirmsStandby = request.isStandby
     }
 
     public var takesHealth: Bool { healthVersion != nil }

@@ -24,12 +24,13 @@ public struct StickyAgentPreference: Equatable, Sendable {
 
     /// Selects the agent that the forward used last, if that agent or a restarted one for the same service is
     /// available. Otherwise it uses rendezvous hashing on the seed, so that all nodes select the same agent for the
-    /// connections that a pool opens at once.
-    public func selectAgent(among marks: some Sequence<EndpointGossipAttribute>) -> StickyAgentID? {
+    /// connections that a pool opens at once. A standby keeps its forwards, but is not chosen for new ones.
+    public func selectAgent(among marks: some Collection<EndpointGossipAttribute>) -> StickyAgentID? {
         let agents = marks.compactMap { mark -> StickyAgentID? in
             if case .agent(let agent) = mark { agent } else { nil }
         }
         if let last, agents.contains(where: last.hasSameService) { return last }
-        return agents.max { StableHash.of("\(seed) \($0)") < StableHash.of("\(seed) \($1)") }
+        let primaries = agents.filter { !marks.contains(.standbyAgent($0)) }
+        return primaries.max { StableHash.of("\(seed) \($0)") < StableHash.of("\(seed) \($1)") }
     }
 }

@@ -6,6 +6,10 @@ public enum UpstreamHealthTier: Comparable, Sendable {
     case healthy
     /// The service is healthy, but its agent or its node is shutting down.
     case stopping
+    /// The service is healthy, and its agent serves only if no other can.
+    case standby
+    /// A standby that is shutting down, or whose node is.
+    case stoppingStandby
     /// The service fails its health check, or has not passed its first one.
     case unhealthy
 }

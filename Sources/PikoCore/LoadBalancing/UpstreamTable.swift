@@ -32,6 +32,7 @@ public struct UpstreamTable: Sendable {
         /// nil unless the agent resumes TCP sessions.
         let listener: String?
         let digest: AgentDigest?
+        let isStandby: Bool
         var isUnhealthy = false
         var isRestarting = false
         var isStopping = false
@@ -39,7 +40,11 @@ public struct UpstreamTable: Sendable {
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
 
-        var fitness: UpstreamHealthTier { isUnhealthy ? .unhealthy : isStopping ? .stopping : .healthy }
+        var fitness: UpstreamHealthTier {
+            if isUnhealthy { return .unhealthy }
+            if isStandby { return isStopping ? .stoppingStandby : .standby }
+            return isStopping ? .stopping : .healthy
+        }
 
         func rank(for agents: [StickyAgentID]) -> UpstreamRank {
             UpstreamRank(fitness, agent: agent, preferred: agents)
@@ -48,7 +53,7 @@ public struct UpstreamTable: Sendable {
 
     private var endpoints: [String: [Tunnel]] = [:]
     private var owners: [TunnelID: String] = [:]
-    /// The number of tunnels whose services are unhealthy, or whose agents wait to stop.
+    /// The number of tunnels whose services are unhealthy, or whose agents are standbys or wait to stop.
     public private(set) var unfitCount = 0
 
     /// When a connection has served requests before, a tunnel on its own event loop is preferred as long as it is fewer
@@ -62,15 +67,17 @@ public struct UpstreamTable: Sendable {
     public mutating func add(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
-        listener: String? = nil, digest: AgentDigest? = nil
+        listener: String? = nil, digest: AgentDigest? = nil, isStandby: Bool = false
     ) {
         precondition(owners[id] == nil, "a tunnel is added once")
         owners[id] = endpoint
-        let level = endpoints[endpoint]?.map(\.served).min() ?? 0
+        // An idle standby's count stays behind, and must not give a new primary all requests.
+        let level = endpoints[endpoint]?.filter { $0.isStandby == isStandby }.map(\.served).min() ?? 0
         endpoints[endpoint, default: []].append(
             Tunnel(
                 id: id, service: service, agent: agent, claim: claim, offers: offers, owner: owner, listener: listener,
-                digest: digest, served: level))
+                digest: digest, isStandby: isStandby, served: level))
+        if isStandby { unfitCount += 1 }
     }
 
     /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
@@ -82,7 +89,8 @@ public struct UpstreamTable: Sendable {
             return nil
         }
         // A service that recovers would otherwise get all requests until it had caught up with the others.
-        let level = endpoints[endpoint]?.filter { $0.id != id && !$0.isUnhealthy }.map(\.served).min() ?? 0
+        let others = endpoints[endpoint]?.filter { $0.id != id && !$0.isUnhealthy && $0.isStandby == tunnel.isStandby }
+        let level = others?.map(\.served).min() ?? 0
         return change(id) {
             $0.isUnhealthy = isUnhealthy
             $0.isRestarting = isRestarting
@@ -132,7 +140,7 @@ public struct UpstreamTable: Sendable {
     /// Removes a tunnel. Returns false if it is not in the table.
     @discardableResult
     public mutating func remove(_ id: TunnelID) -> Bool {
-        _ = change(id) { ($0.isUnhealthy, $0.isStopping) = (false, false) }
+        if let status = status(of: id), status.fitness != .healthy { unfitCount -= 1 }
         guard let endpoint = owners.removeValue(forKey: id) else { return false }
         endpoints[endpoint]?.removeAll { $0.id == id }
         if endpoints[endpoint]?.isEmpty == true { endpoints[endpoint] = nil }
@@ -228,12 +236,16 @@ public struct UpstreamTable: Sendable {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let spoken = tunnels.compactMap(\.service).filter(ServiceProtocol.announced.contains)
         let agents = tunnels.filter { !$0.isUnhealthy }.compactMap(\.agent)
-        let best = tunnels.map(\.fitness).min()
+        let best = tunnels.map(\.fitness).min() ?? .unhealthy
         var marks = Set(
             spoken.map(EndpointGossipAttribute.speaks) + agents.map(EndpointGossipAttribute.agent)
                 + tunnels.compactMap(\.claim))
         if let listener = listenerMark(of: endpoint) { marks.insert(listener) }
-        return marks.union(best == .healthy ? [] : best == .stopping ? [.unhealthy, .draining] : [.unhealthy])
+        for tunnel in tunnels where tunnel.isStandby && !tunnel.isUnhealthy {
+            if let agent = tunnel.agent { marks.insert(.standbyAgent(agent)) }
+        }
+
+        return marks.union(EndpointGossipAttribute.marks(announcing: best))
             .union(tunnels.flatMap(\.offers).map(EndpointGossipAttribute.offer))
             .union(tunnels.map(\.owner).filter { $0 != .unknown }.map(EndpointGossipAttribute.owner))
             .union(tunnels.allSatisfy(\.isStopping) ? [.stopping] : [])

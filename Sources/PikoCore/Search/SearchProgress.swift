@@ -19,7 +19,7 @@ public struct SearchProgress: Equatable, Sendable {
     var waited: TimeAmount = .zero
     /// The agents that could not reach their services. Their other tunnels would only repeat the dial.
     private(set) var failedAgents: [AgentDigest] = []
-    /// The sender has no better choice, even if the receiver's services are unhealthy.
+    /// The sender has no better choice, even if the receiver's services are unhealthy or standbys.
     var isLastResort: Bool = false
     /// How many failed attempts a service may have seen.
     public internal(set) var deliveries: UInt8 = 0

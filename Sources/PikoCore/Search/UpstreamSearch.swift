@@ -320,7 +320,7 @@ extension UpstreamSearch {
         progress.isLastResort =
             !failed.entries.isEmpty
             && (failed.includes(.peer(peer.id))
-                || candidates.status(ofPeer: peer.id, for: query)?.fitness == .unhealthy)
+                || candidates.status(ofPeer: peer.id, for: query)?.fitness ?? .healthy >= .standby)
         return .forward(peer)
     }
 
@@ -335,7 +335,8 @@ extension UpstreamSearch {
 
         if query.isFromPeer {
             let canGoOn = query.isBuffered ? !progress.isLastResort : mayForward(query)
-            return canGoOn && here.fitness == .unhealthy && there.fitness != .unhealthy
+            if here.fitness == .unhealthy { return canGoOn && there.fitness != .unhealthy }
+            return canGoOn && here.fitness >= .standby && !here.isSticky && there.fitness < .standby
         }
         guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }
         return candidates.isTurnOfPeers(for: query, excluding: excludedTunnels, and: excludedPeers(for: query))

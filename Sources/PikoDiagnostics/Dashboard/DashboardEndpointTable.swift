@@ -94,6 +94,8 @@ struct DashboardEndpointTable: Sendable {
 
         fields.append(("hour", hour.timeSeriesJSON(of: name)))
         fields.append(("protocols", .list(Set(parts.flatMap(\.protocols)).sorted().map { .text($0) })))
+        let standbyTunnels = parts.reduce(0) { $0 + $1.standbyTunnels }
+        if standbyTunnels > 0 { fields.append(("standby_tunnels", .number(UInt64(standbyTunnels)))) }
         let roundTrip = TunnelLoad.roundTrip(among: parts.map { ($0.load, $0.roundTrip) })
         fields.append(("round_trip_us", roundTrip.map { .number($0) } ?? .null))
         return .object(fields + parts.reduce(into: TunnelLoad()) { $0.add($1.load) }.fields)

@@ -68,7 +68,7 @@ export const sum = (numbers) => numbers.reduce((total, number) => total + (numbe
 
 /** A node counts the requests of its own clients, and the traffic of its own tunnels. */
 function addUp(row, parts) {
-  const totals = ['requests', 'errors', 'open', 'bytes', 'bytes_per_second'].map((field) => [field, sum(parts.map((part) => part[field]))]);
+  const totals = ['requests', 'errors', 'open', 'bytes', 'bytes_per_second', 'standby_tunnels'].map((field) => [field, sum(parts.map((part) => part[field]))]);
   const roundTrips = parts.map((part) => part.round_trip_us).filter(Number.isFinite);
   return {
     ...row, ...Object.fromEntries(totals),

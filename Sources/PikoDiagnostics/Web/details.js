@@ -203,12 +203,19 @@ async function udpTransport(endpoint) {
   return [...new Set(tunnels.map(({packets}) => ({udp: 'By UDP', tunnel: 'In the tunnel'})[packets]).filter(Boolean))].join(', ');
 }
 
+/** The names and addresses of an endpoint's standby agents. */
+async function standbyAgents(endpoint) {
+  const tunnels = await ask('status/agents', {endpoint_id: endpoint, with: 'standby'});
+  return [...new Set(tunnels.filter(({standby}) => standby).map(({name, addr}) => `${name ?? ''} ${addr.replace(/(\.\d+|\]):\d+$/, '$1')}`.trim()))].join(', ');
+}
+
 export function endpointView(id) {
   const scope = {endpoint_id: id};
   const sources = sourcesOf(scope);
   const withTransport = async () => {
     const cluster = await sources.cluster();
-    return {...cluster, transport: cluster.endpoints[0]?.protocols.includes('udp') && await udpTransport(id)};
+    const standby = cluster.endpoints[0]?.standby_tunnels > 0 && await standbyAgents(id);
+    return {...cluster, standby, transport: cluster.endpoints[0]?.protocols.includes('udp') && await udpTransport(id)};
   };
   return {
     sources: {...sources, cluster: withTransport},
@@ -221,7 +228,7 @@ export function endpointView(id) {
         head('endpoints', id, status(row)), ownProblems(problems),
         facts({
           Tenant: row.tenant_id && linkTo('tenants', row.tenant_id), Protocol: protocols(row), Tunnels: figure(row.tunnels), 'Round trip': roundTrip(row),
-          'Open connections': figure(row.open), Traffic: traffic(row), Packets: cluster.transport,
+          'Open connections': figure(row.open), Traffic: traffic(row), Packets: cluster.transport, Standby: cluster.standby,
           'Requests/min': row.requests > 0 && [figure(row.requests), row.errors > 0 && make('small', {className: 'bad'}, ` ${figure(row.errors)} failed`)],
           Median: duration(row.median_ms), 'Custom domains': cluster.connect.hosts.join(', '), 'Public ports': ports.join(', '),
         }),

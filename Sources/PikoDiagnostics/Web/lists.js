@@ -91,7 +91,7 @@ function sortable(column, parameters) {
 export const accessMark = ({access}) => make('span', {className: `access ${access}`}, capital(access));
 
 const endpointColumns = [
-  {title: 'Endpoint', className: 'name', cell: (row) => linkTo('endpoints', row.endpoint_id)},
+  {title: 'Endpoint', className: 'name', cell: (row) => [linkTo('endpoints', row.endpoint_id), below(row.standby_tunnels > 0 && count(row.standby_tunnels, 'standby tunnel'))]},
   tenantColumn,
   {title: 'State', className: 'status', cell: status},
   {title: 'Access', cell: (row) => [accessMark(row), below(row.public_paths && count(row.public_paths.length, 'public path'))]},

@@ -82,6 +82,7 @@ extension RequestSimulation {
             let homes = oneIn(3) ? [index(below: nodes.count)] : nil
             let agent = SimulatedAgent(of: endpoint, speaks: oneIn(30) ? .udp : speaks, at: homes, in: self)
             agent.allowsClients = !oneIn(30)
+            agent.isStandby = self.agents.count % 4 == 0
             if oneIn(8) {
                 agent.outages = [(0..<number(10_000...60_000), oneIn(2) ? .refuses : .dropsPackets)]
                 after(1) { agent.dial(isProbe: true) { _ in } }
@@ -125,7 +126,7 @@ extension RequestSimulation {
 }
 
 @Suite(.blocking) struct RandomRequestTests {
-    @Test func theThreeAssertionsHold() {
+    @Test func theAssertionsHold() {
         let environment = ProcessInfo.processInfo.environment
         let first = environment["PIKO_SEED"].flatMap { UInt64($0) }
         let wanted = environment["PIKO_SCENARIOS"].flatMap { Int($0) } ?? (first == nil ? 400 : 1)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Named scenarios for `RequestSimulation`. Each also checks its three assertions. Faults begin at 8 s.
+// Named scenarios for `RequestSimulation`. Each also checks its assertions. Faults begin at 8 s.
 
 import TestSupport
 import Testing

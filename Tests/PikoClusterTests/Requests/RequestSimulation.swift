@@ -115,7 +115,7 @@ final class RequestSimulation {
         }
     }
 
-    // MARK: The three assertions
+    // MARK: The assertions
 
     private func violations(of request: SimulatedRequest, agents: [SimulatedAgent]) -> [String] {
         var found: [String] = []
@@ -140,7 +140,27 @@ final class RequestSimulation {
         {
             found.append("3: failed beside a healthy agent")
         }
+        if usedStandby(request), !request.crashesService, hadPrimary(request, until: ending.time, among: agents) {
+            found.append("4: sent to a standby beside a healthy primary")
+        }
         return found
+    }
+
+    func usedStandby(_ request: SimulatedRequest) -> Bool {
+        let standbys = agents.filter { $0.isStandby && $0.endpoint == request.endpoint }.flatMap(\.tunnels)
+        return request.trace.contains { step in standbys.contains { step.action == .open($0.id) } }
+    }
+
+    /// Whether all nodes on the request's way have had time to learn of a primary that worked throughout.
+    private func hadPrimary(_ request: SimulatedRequest, until end: UInt64, among agents: [SimulatedAgent]) -> Bool {
+        let time = request.start - Self.settlingTime..<end + 1
+        let primaries = agents.filter { !$0.isStandby && $0.mayServe(request) && $0.outages.isEmpty }
+        return primaries.flatMap(\.tunnels).contains { tunnel in
+            tunnel.worked(during: time)
+                && request.trace.allSatisfy {
+                    nodes[$0.node].startedAt <= time.lowerBound && areConnected($0.node, tunnel.home, during: time)
+                }
+        }
     }
 
     private func hadHealthyAgent(_ request: SimulatedRequest, until end: UInt64, among agents: [SimulatedAgent]) -> Bool
@@ -180,6 +200,7 @@ final class SimulatedNode {
     var isUp = true
     var isDraining = false
     private var suspectedAt: [String: UInt64] = [:]
+    private var announced: [String: Set<EndpointGossipAttribute>] = [:]
 
     init(_ index: Int, in simulation: RequestSimulation) {
         self.simulation = simulation
@@ -210,8 +231,12 @@ final class SimulatedNode {
             guard isUp, simulation.unfinished > 0 else { return }
             simulation.cluster.set(index, endpoint, table.listenerCount(endpoint))
             // A set of several marks has another order in each process, so a seed would not repeat the run.
-            let marks = table.marks(of: endpoint).intersection([.unhealthy])
-            simulation.cluster.hand(index, .marks(endpoint: endpoint, marks))
+            let marks = table.marks(of: endpoint)
+            for mark in [EndpointGossipAttribute.unhealthy, .draining, .standby] {
+                let others = announced[endpoint, default: []].subtracting([mark])
+                announced[endpoint] = others.union(marks.intersection([mark]))
+                simulation.cluster.hand(index, .marks(endpoint: endpoint, announced[endpoint] ?? []))
+            }
         }
     }
 

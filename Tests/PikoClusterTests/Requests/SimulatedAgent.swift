@@ -13,6 +13,7 @@ final class SimulatedAgent {
     let name: String
     let speaks: ServiceProtocol
     var allowsClients = true
+    var isStandby = false
     /// The nodes that it dials. Behind a load balancer (nil), it has tunnels to any two.
     var homes: [Int]?
     /// Including the closed ones.
@@ -206,7 +207,9 @@ final class SimulatedTunnel {
         if !isOpen { node.tunnels[id] = nil }
         if isOpen, !isSilent {
             if node.table.endpoint(of: id) == nil {
-                node.table.add(id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process)
+                node.table.add(
+                    id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process,
+                    isStandby: agent.isStandby)
             }
             _ = node.table.set(id, isUnhealthy: dialHealth != .healthy || hasOutage, isRestarting: isRestarting)
             node.table.set(id, dialsTimeOut: dialHealth == .isSilent)
