@@ -32,6 +32,7 @@ struct ConfigEveryKeyTests {
         "ENDPOINT": ("my-endpoint", ["", "a//b", "..", "a b", "ü"]),
         "NUMBER": ("1", ["", "x", "-2", "1e999", "99999999999999999999"]),
         "DURATION": ("7s", ["", "7", "s", "-1s", "1.s.", "7 x", "99999999h"]),
+        "RATE": ("5Mbit", ["", "5M", "fast", "-1Mbit"]),
         "VERSION": ("V2", ["3", "v3"]),
         "PATTERN": ("https://*.h:1", ["https://h", "*.h", "ftp://*.h"]),
         "LEVEL": ("Warn", ["", "loud"]),

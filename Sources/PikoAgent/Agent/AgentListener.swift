@@ -23,6 +23,9 @@ final class AgentListener: UpstreamTunnelsHandler {
     private unowned let owner: AgentLoop
     private(set) var tunnels: UpstreamTunnels?
     private let service: AgentService
+    /// A successor takes it over, so that both listeners together keep one limit.
+    let bandwidth: BandwidthLimiter
+    private var ownsBandwidth = true
     private var health: HealthCheck?
     /// Why the last dial to the server failed; nil once a tunnel has opened.
     private var lastFailure: DialFailure?
@@ -57,14 +60,18 @@ final class AgentListener: UpstreamTunnelsHandler {
         sessions = ListenerAuditLog(
             endpoint: configuration.endpointID, serviceProtocol: configuration.protocol, log: owner.log,
             lost: owner.faults.lostAuditLines, on: owner.loop)
-        service = Self.service(configuration, sessions, owner: owner)
+        let predecessor = configuration.protocol == .udp ? nil : old
+        predecessor?.ownsBandwidth = false
+        bandwidth = predecessor?.bandwidth ?? BandwidthLimiter(on: owner.loop)
+        service = Self.service(configuration, sessions, bandwidth: bandwidth, owner: owner)
         // The first position is compared with this one.
         self.configuration.enabled = true
     }
 
-    private static func service(_ configuration: ListenerConfiguration, _ sessions: ListenerAuditLog, owner: AgentLoop)
-        -> any AgentService
-    {
+    private static func service(
+        _ configuration: ListenerConfiguration, _ sessions: ListenerAuditLog, bandwidth: BandwidthLimiter,
+        owner: AgentLoop
+    ) -> any AgentService {
         var url: ConfiguredURL {
             guard let url = configuration.service else {
                 preconditionFailure("the configuration's check admits no such address")
@@ -74,12 +81,13 @@ final class AgentListener: UpstreamTunnelsHandler {
         return switch configuration.protocol {
         case .http:
             HTTPService(
-                configuration, url: url, tls: owner.tls.service(of: configuration), sessions: sessions, owner: owner)
-        case .tcp, .tls: TCPService(configuration, url: url, sessions: sessions, owner: owner)
+                configuration, url: url, tls: owner.tls.service(of: configuration), sessions: sessions,
+                bandwidth: bandwidth, owner: owner)
+        case .tcp, .tls: TCPService(configuration, url: url, sessions: sessions, bandwidth: bandwidth, owner: owner)
         case .udp: UDPService(configuration, url: url, sessions: sessions, owner: owner)
         case .network:
             NetworkListenerService(
-                configuration, sessions: sessions, openConnections: owner.openConnections,
+                configuration, sessions: sessions, bandwidth: bandwidth, openConnections: owner.openConnections,
                 log: owner.log.named("agent.tcp"), on: owner.loop)
         }
     }
@@ -122,7 +130,8 @@ final class AgentListener: UpstreamTunnelsHandler {
         var requests: HTTPService?
         if target != .tcp, let url = listener.service {
             let tls = owner.tls.service(of: listener)
-            requests = HTTPService(listener, url: url, tls: tls, sessions: sessions, owner: owner, isForChecks: true)
+            requests = HTTPService(
+                listener, url: url, tls: tls, sessions: sessions, bandwidth: nil, owner: owner, isForChecks: true)
             if url.hostPort == configuration.service?.hostPort { requests?.outages = service.outages }
         }
         health = HealthCheck(listener, from: known, through: requests, on: owner.loop) { [unowned self] in
@@ -174,6 +183,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
         service.configure(configuration)
+        if ownsBandwidth { bandwidth.limit = configuration.bandwidthLimit }
         service.outages?.isPaused = !configuration.enabled
         // The nodes get this report before the resets, so their clients get the reason.
         if old != configuration { checkHealth(from: old.enabled ? tunnels?.health ?? .unchecked : .unchecked) }
@@ -212,6 +222,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         settings.lanes = connect.lanes
         settings.listeners = connect.share ? 1 : owner.configuration.listeners.count
         settings.isExclusive = configuration.exclusive
+        settings.isStandby = configuration.standby
         settings.allow = configuration.allow
         settings.wantsCallers = true
         settings.isSticky = configuration.sticky
@@ -247,7 +258,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         let title = "\(configuration.endpointID) (\(configuration.protocol.rawValue)) → \(configuration.shownService)"
         // All UDP clients share one stream.
         let open = configuration.protocol == .udp ? "" : ", \(ProcessStatus.openConnectionsText(busyCount))"
-        return ["\(title): \(state)\(switchState)\(open)"] + failureLines.map { "  \($0)" } + accessLines
+        return ["\(title): \(state)\(switchState)\(trafficState)\(open)"] + failureLines.map { "  \($0)" } + accessLines
     }
 
     private var failureLines: [String] {
@@ -373,6 +384,13 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
         if configuration.protocol.hasConnections, owner.configuration.connect.resume > .zero, !node.sendsPreambles {
             log.reportNoResumption(of: configuration.endpointID, missingHeader: "x-piko-resume")
+        }
+        if configuration.standby, !node.confirmsStandby {
+            log.warn("this node does not support standby, so the listener gets traffic like any other") {
+                $0.add("endpoint_id", configuration.endpointID)
+                if let id = node.id { $0.add("node_id", id) }
+                $0.add("hint", "upgrade the server, and let proxies pass the header x-piko-standby")
+            }
         }
         if node.id == nil, configuration.protocol != .http, let version = configuration.proxyProtocol {
             log.warn("this server does not support proxy_protocol, so the service gets no header") {

@@ -171,6 +171,12 @@ final class AgentLoop: EndingLoop {
         return counters
     }
 
+    /// For how long the endpoints that have or had a bandwidth limit have waited for it.
+    var bandwidthWaits: [(endpoint: String, time: TimeAmount)] {
+        listeners.filter { $0.bandwidth.isLimited || $0.bandwidth.waitTime > .zero }
+            .map { ($0.configuration.endpointID, $0.bandwidth.waitTime) }
+    }
+
     /// Passes a stream to the listener with this tap label. Returns the id of its record; nil if this loop has no such
     /// listener.
     func inject(into tap: UInt32, as label: UInt32, open: (EventLoop) -> Connection?) -> UInt64? {

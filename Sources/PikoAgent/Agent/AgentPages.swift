@@ -39,15 +39,15 @@ final class AgentPages: MetricsPortPages {
 
     func collectMetrics(_ completion: @escaping (PrometheusText) -> Void) {
         LoopQuery.start(from: loops, to: loop) {
-            ($0.metrics.mapValues(\.snapshot), $0.faults)
+            ($0.metrics.mapValues(\.snapshot), $0.faults, $0.bandwidthWaits)
         } completion: { [self] parts in
             completion(page(parts))
         }
     }
 
-    private func page(_ parts: [([String: ProxySnapshot], AgentFaults)]) -> PrometheusText {
+    private func page(_ parts: [([String: ProxySnapshot], AgentFaults, [(String, TimeAmount)])]) -> PrometheusText {
         var sum: [String: ProxySnapshot] = [:]
-        for (snapshots, _) in parts {
+        for (snapshots, _, _) in parts {
             for (endpoint, snapshot) in snapshots { sum[endpoint, default: ProxySnapshot()].add(snapshot) }
         }
         var page = PrometheusText()
@@ -56,6 +56,13 @@ final class AgentPages: MetricsPortPages {
             prefix: "piko_agent")
         // All loops share these counters.
         page.add(parts.first?.1.all ?? [])
+
+        page.begin(
+            "piko_agent_bandwidth_wait_seconds_total", .counter,
+            "Time in which connections have waited for bandwidth_limit, by endpoint.")
+        for (endpoint, time) in Dictionary(parts.flatMap(\.2), uniquingKeysWith: max).sorted(by: { $0.key < $1.key }) {
+            page.sample([("endpoint", endpoint)], seconds: Double(time.milliseconds) / 1000)
+        }
         return page
     }
 }

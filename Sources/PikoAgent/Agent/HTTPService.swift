@@ -21,6 +21,8 @@ final class HTTPService: AgentService {
     private let tls: TLSIdentity?
     private unowned let owner: AgentLoop
     private let sessions: ListenerAuditLog
+    /// nil for health checks.
+    private let bandwidth: BandwidthLimiter?
     var outages: OutageMonitor?
     private var parts: Parts?
     private let tap: StreamTap?
@@ -30,9 +32,10 @@ final class HTTPService: AgentService {
     /// `isForChecks`: it serves health checks instead of clients.
     init(
         _ configuration: ListenerConfiguration, url: ConfiguredURL, tls: TLSIdentity?, sessions: ListenerAuditLog,
-        owner: AgentLoop, isForChecks: Bool = false
+        bandwidth: BandwidthLimiter?, owner: AgentLoop, isForChecks: Bool = false
     ) {
         self.sessions = sessions
+        self.bandwidth = bandwidth
         self.tls = tls
         self.configuration = configuration
         self.url = url
@@ -69,6 +72,7 @@ final class HTTPService: AgentService {
         pool.detectsTLS = true
         pool.hint = { [names = owner.names, url] in $0.serviceHint(names, url: url) }
         pool.outages = outages
+        pool.bandwidth = bandwidth
         pool.onUnreached = { [unowned owner, endpoint = configuration.endpointID] in
             owner.faults.countService(of: endpoint)
         }

@@ -16,6 +16,11 @@ extension AgentListener {
         return windowEnd.map { ", enabled until \(ISO8601.format($0.rounded(.down)))" } ?? ""
     }
 
+    /// The text to append if the listener is a standby, or has a bandwidth limit.
+    var trafficState: String {
+        (configuration.standby ? ", standby" : "") + (bandwidth.isLimited ? ", limited to \(bandwidth.limit)" : "")
+    }
+
     /// One line for each caller and target. Callers' names come from the server, so the lines are escaped.
     var accessLines: [String] {
         let now = EventLoop.nanoseconds

@@ -12,6 +12,7 @@ final class NetworkListenerService: AgentService {
     fileprivate private(set) var list: TargetAllowList
     fileprivate private(set) var configuration: ListenerConfiguration
     fileprivate let sessions: ListenerAuditLog
+    fileprivate let bandwidth: BandwidthLimiter
     private let loop: EventLoop
     /// The loop's open connections. A shutdown waits for them.
     private let openConnections: OpenConnections
@@ -23,12 +24,13 @@ final class NetworkListenerService: AgentService {
     private var lastFailure: (target: NetworkTarget, failure: DialFailure)?
 
     init(
-        _ configuration: ListenerConfiguration, sessions: ListenerAuditLog, openConnections: OpenConnections,
-        log: Log, on loop: EventLoop
+        _ configuration: ListenerConfiguration, sessions: ListenerAuditLog, bandwidth: BandwidthLimiter,
+        openConnections: OpenConnections, log: Log, on loop: EventLoop
     ) {
         list = TargetAllowList(configuration.addr)
         self.configuration = configuration
         self.sessions = sessions
+        self.bandwidth = bandwidth
         self.openConnections = openConnections
         self.log = log
         self.loop = loop
@@ -191,6 +193,7 @@ private final class NetworkSession: ConnectionHandler {
             }
             service.remove(self)
         }
+        relay?.limitSecond(with: service.bandwidth)
     }
 
     private func dialDidFail(_ answer: TargetDialResult, error: EngineError) {

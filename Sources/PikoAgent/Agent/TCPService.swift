@@ -21,12 +21,17 @@ final class TCPService: AgentService {
     private var accessLevel: LogLevel?
     private unowned let owner: AgentLoop
     private let sessions: ListenerAuditLog
+    fileprivate let bandwidth: BandwidthLimiter
     /// The service, for the audit log.
     private let target: String
     private var streams: [ObjectIdentifier: ServedStream] = [:]
     var outages: OutageMonitor?
 
-    init(_ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerAuditLog, owner: AgentLoop) {
+    init(
+        _ configuration: ListenerConfiguration, url: ConfiguredURL, sessions: ListenerAuditLog,
+        bandwidth: BandwidthLimiter, owner: AgentLoop
+    ) {
+        self.bandwidth = bandwidth
         self.sessions = sessions
         target = configuration.shownService
         self.url = url
@@ -82,7 +87,8 @@ final class TCPService: AgentService {
     fileprivate func didEnd(_ served: ServedStream, _ end: RelayEnd, compressed: CompressedSizes?) {
         owner.openConnections.remove(served)
         streams[ObjectIdentifier(served)] = nil
-        if !served.hasStalled {
+        // A reply that still waited for the bandwidth limit is not a missing one.
+        if !served.hasStalled, end.received > 0 || !end.wasThrottled {
             outages?.sessionDidEnd(end) { streams.values.reduce(0) { $0 + $1.bytesFromService } }
         }
         sessions.endSession(served.session, relay: end, compressed: compressed)
@@ -150,6 +156,7 @@ private final class ServedStream: ConnectionHandler {
             stallTimer = nil
             service.didEnd(self, end, compressed: compressed)
         }
+        relay?.limitSecond(with: service.bandwidth)
         relay?.onUnansweredEnd = { [unowned self] in watchForStall(bytes: $0, age: $1) }
     }
 
@@ -162,7 +169,7 @@ private final class ServedStream: ConnectionHandler {
         else { return }
 
         stallTimer = Timer(on: stream.loop) { [unowned self] in
-            guard let relay, !relay.hasSecondEnded, relay.bytes.received == received else { return }
+            guard let relay, !relay.hasSecondEnded, !relay.isThrottled, relay.bytes.received == received else { return }
             hasStalled = true
             service.outages?.onError(AgentError(.sessionStalled))
         }

@@ -10,7 +10,8 @@ import PikoCore
 extension InstalledService {
     private static let restrictingKeys: Set<String> = [
         "enabled", "allow_requests", "allow", "exclusive", "host_header", "tls.root_cas", "set_request_headers",
-        "remove_request_headers", "set_response_headers", "remove_response_headers", "proxy_protocol",
+        "remove_request_headers", "set_response_headers", "remove_response_headers", "proxy_protocol", "standby",
+        "bandwidth_limit",
     ]
 
     /// Returns the installed listeners, with `listener` in place of the installed one for the same endpoint. The new
@@ -29,8 +30,15 @@ extension InstalledService {
                 "\(lost.path): a \(Self.protocolName(of: listener)) listener cannot keep it; \(adviceToLift)")
         }
 
-        for leaf in kept { print("kept \(leaf.path) of the installed service") }
         let updated = YAMLNode.mapping(leaves: listener.leaves + kept)
+        let roles = ["standby", "exclusive"]
+        if roles.allSatisfy({ updated[$0]?.text.flatMap { ValueType<Bool>.boolean.read([$0]) } == true }),
+            let role = kept.first(where: { roles.contains($0.path) })
+        {
+            throw CommandExit.failure("\(role.path): a standby cannot be exclusive; \(adviceToLift)")
+        }
+
+        for leaf in kept { print("kept \(leaf.path) of the installed service") }
         Self.printChanges(from: old, to: updated)
         return [updated] + others
     }
@@ -105,7 +113,7 @@ extension InstalledService {
     }
 
     private static func restrictions(of old: YAMLNode, missingIn new: YAMLNode) -> [YAMLNode.Leaf] {
-        let defaults = ["enabled": "true", "exclusive": "false"]
+        let defaults = ["enabled": "true", "exclusive": "false", "standby": "false", "bandwidth_limit": "0"]
         return old.leaves.filter {
             restrictingKeys.contains($0.path) && text(of: $0.node) != defaults[$0.path, default: ""]
                 && new.value(at: $0.path) == nil

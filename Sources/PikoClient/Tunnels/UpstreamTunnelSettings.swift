@@ -37,6 +37,8 @@ public struct UpstreamTunnelSettings: Sendable {
     /// Whether to refuse to share the endpoint with agents of other processes. The first dial then fails permanently if
     /// there is one.
     public var isExclusive = false
+    /// Whether nodes send new work only if no other agent of the endpoint can take it.
+    public var isStandby = false
     /// Whether browsers return to this agent.
     public var isSticky = false
     /// Identifies the service beyond the life of this process, so that its clients also return after a restart.
@@ -157,6 +159,7 @@ public struct UpstreamTunnelSettings: Sendable {
         handshake.lock = ProcessLifetimeLock.own
         if !machineID.isEmpty { handshake.machineID = machineID }
         handshake.isExclusive = isExclusive
+        handshake.isStandby = isStandby
         if isSticky { handshake.stickyService = serviceID }
         if !allow.isEmpty { handshake.allow = AllowedClients.encodeHeaderValue(allow) }
         handshake.serviceName = service.rawValue

@@ -202,6 +202,7 @@ extension ListenerConfiguration {
         self.protocol = serviceProtocol
         try checkPart("ENDPOINT", "--strip-path")
         try checkHTTP { "--\($0)" }
+        try checkStandby("--standby")
         try checkService("ADDR")
         try checkPortPair("ADDR")
         try accessLog.check("--access-log")
@@ -230,6 +231,10 @@ extension ListenerConfiguration {
         if compress, `protocol` != .tcp, `protocol` != .network {
             throw .expected("false: only tcp and network listeners compress", at: "\(name).compress", got: "true")
         }
+        if `protocol` == .udp, bandwidthLimit != .unlimited {
+            throw .expected("0: udp listeners have no limit", at: "\(name).bandwidth_limit", got: "\(bandwidthLimit)")
+        }
+        try checkStandby("\(name).standby")
         try checkService("\(name).addr")
         try accessLog.check("\(name).access_log")
         try tls.check("\(name).tls")
@@ -241,8 +246,17 @@ extension ListenerConfiguration {
         throw .expected("one port or host:port, not two ports", at: name, got: addr)
     }
 
+    private func checkStandby(_ name: String) throws(ConfigurationError) {
+        guard standby, exclusive else { return }
+        let expected = "false: a listener that is exclusive or has a random name has no other agent"
+        throw .expected(expected, at: name, got: "true")
+    }
+
     /// Some settings need a service that speaks HTTP.
     private func checkHTTP(_ name: (String) -> String) throws(ConfigurationError) {
+        if `protocol` == .http, bandwidthLimit != .unlimited {
+            throw .expected("0: http listeners have no limit", at: name("bandwidth_limit"), got: "\(bandwidthLimit)")
+        }
         guard `protocol` != .http else { return }
         if `protocol` == .udp || `protocol` == .network, !health.isEmpty {
             throw .expected("nothing: only HTTP and TCP services have a health check", at: name("health"), got: health)

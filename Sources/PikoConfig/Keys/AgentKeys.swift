@@ -168,7 +168,7 @@ extension ListenerConfiguration {
             "sticky", \Self.sticky, .boolean,
             "Sticky sessions: all traffic of one browser or forward goes to the same agent.")
         return [exclusiveKey, allowKey, upstreamProtocol, hostHeader.live(), stripPath.live(), healthKey, sticky]
-            + [allowRequestsKey, mapCookies.live()] + headers.live()
+            + [standbyKey, bandwidthLimitKey, allowRequestsKey, mapCookies.live()] + headers.live()
             + SharedKeys.accessLog.under("access_log", \.accessLog) + [timeout.live()]
             + httpClientKeys.live().under("http_client", \.httpClient)
             + SharedKeys.clientTLS(towards: "service").under("tls", \.tls)
@@ -207,6 +207,17 @@ extension ListenerConfiguration {
         ConfigurationKey(
             "exclusive", \.exclusive, .boolean,
             "Be the endpoint's only agent. Exit if another agent already serves the endpoint."
+        ).live()
+    }
+
+    private static var standbyKey: ConfigurationKey<Self> {
+        .init("standby", \.standby, .boolean, "Get new traffic only if no other agent of the endpoint can take it.")
+    }
+
+    private static var bandwidthLimitKey: ConfigurationKey<Self> {
+        ConfigurationKey(
+            "bandwidth_limit", \.bandwidthLimit, .bandwidth,
+            "The most that the listener sends over all its connections, such as 5Mbit or 500kB/s. 0 disables the limit."
         ).live()
     }
 
@@ -250,7 +261,7 @@ extension ListenerConfiguration {
         ].under("access_log", \.accessLog)
             + [
                 .init("timeout", \.timeout, .duration, "Timeout for connecting to the service. 0 means 10s."),
-                proxyProtocolKey, exclusiveKey, allowKey, healthKey,
+                proxyProtocolKey, exclusiveKey, allowKey, healthKey, standbyKey, bandwidthLimitKey,
                 .init(
                     "sticky", \.sticky, .boolean,
                     "Sticky sessions: all connections of one forward go to the same agent."),
@@ -259,12 +270,13 @@ extension ListenerConfiguration {
 
     /// The flags of `piko agent network`.
     public static var networkFlags: [ConfigurationKey<Self>] {
-        tcpFlags.filter { ["timeout", "exclusive", "allow", "compress"].contains($0.path) }
+        let paths = ["timeout", "exclusive", "allow", "standby", "bandwidth_limit", "compress"]
+        return tcpFlags.filter { paths.contains($0.path) }
     }
 
     /// The flags of `piko agent udp`.
     public static var udpFlags: [ConfigurationKey<Self>] {
-        tcpFlags.filter { !["timeout", "health", "sticky", "compress"].contains($0.path) }
+        tcpFlags.filter { !["timeout", "health", "sticky", "bandwidth_limit", "compress"].contains($0.path) }
     }
 
     private static var httpClientKeys: [ConfigurationKey<HTTPClientConfiguration>] {

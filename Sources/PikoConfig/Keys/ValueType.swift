@@ -93,7 +93,7 @@ extension ValueType<ConnectHeaders> {
 }
 
 extension ValueType<Bool> {
-    static var boolean: Self {
+    public static var boolean: Self {
         Self("", "true or false", read: Self.parse) { $0 ? "true" : "false" }
     }
 
@@ -418,6 +418,19 @@ extension ValueType<Duration?> {
         return Self(
             type.placeholder, type.expected, read: { type.read([$0]).map(Optional.some) },
             write: { $0?.configured ?? "" })
+    }
+}
+
+extension ValueType<Bandwidth> {
+    static var bandwidth: Self {
+        let expected = "a rate such as 5Mbit or 500kB/s, from 8kbit to 1000Gbit, or 0 for no limit"
+        var type = Self("RATE", expected, read: { Bandwidth($0) }, write: \.description).neverEmpty()
+        type.objection = { text in
+            Bandwidth.readings(ofAmbiguous: text).map {
+                "\(ConfigurationError.quoted(text)), which can mean \($0.bits) or \($0.bytes)"
+            }
+        }
+        return type
     }
 }
 

@@ -59,6 +59,10 @@ public struct ListenerConfiguration: Equatable, Sendable {
     public var allowRequests: [String] = []
     /// Refuse to share the endpoint with other agents.
     public var exclusive = false
+    /// Get new work only if no other agent of the endpoint can take it.
+    public var standby = false
+    /// The most payload that the listener sends, over all its connections.
+    public var bandwidthLimit = Bandwidth.unlimited
     /// Who can open the endpoint, of those whom the server's rules let in. Empty: all of them.
     public var allow: [String] = []
     public var upstreamProtocol = UpstreamProtocol.http1
@@ -88,14 +92,15 @@ public struct ListenerConfiguration: Equatable, Sendable {
         endpointID == other.endpointID && (addr == other.addr || `protocol` == .network)
             && `protocol` == other.protocol && tls == other.tls
             && proxyProtocol == other.proxyProtocol && upstreamProtocol == other.upstreamProtocol
-            && allow == other.allow && sticky == other.sticky
+            && allow == other.allow && sticky == other.sticky && standby == other.standby
     }
 
-    /// This listener with the allow lists of the one that replaces it.
+    /// This listener with the allow lists and the bandwidth limit of the one that replaces it.
     public func restricted(to successor: Self) -> Self {
         var old = self
         if `protocol` == .http, !successor.allowRequests.isEmpty { old.allowRequests = successor.allowRequests }
         if `protocol` == .network, successor.protocol == .network { old.addr = successor.addr }
+        if successor.protocol != .udp { old.bandwidthLimit = successor.bandwidthLimit }
         return old
     }
 
