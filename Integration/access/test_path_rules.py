@@ -51,6 +51,19 @@ def test_an_open_path_accepts_ordinary_escapes(piko, tmp_path):
             assert fetch(node.proxy, "shop", "/public/x", headers=[(name, "/admin")]).status == 401, name
 
 
+def test_an_open_path_accepts_a_header_that_repeats_its_url_and_passes_it_on(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, proxy=AUTH, access=[rule("shop/public"), rule("*", "token")]))
+
+    def get(*values):
+        return fetch(node.proxy, "shop", "/public/x?a", headers=[("X-Original-URL", value) for value in values])
+
+    with agent(node, "shop", handler=lambda conn, head: conn.reply(200, head.get("x-original-url"))):
+        for value in ("/public/x?a", "https://shop.example.com/public/x?a"):
+            assert get(value).body == value.encode()
+            assert get(value, "/admin").status == 401
+        assert get("https://shop.example.com/admin/public/x?a").status == 401
+
+
 def test_an_open_route_accepts_every_path_that_stays_in_it(piko, tmp_path):
     node = piko.server(*configured(piko, tmp_path, proxy=AUTH, access=[rule("shop/api"), rule("*", "token")]))
     with agent(node, "shop"), agent(node, "shop/api"):

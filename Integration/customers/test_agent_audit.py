@@ -251,6 +251,20 @@ def test_allow_requests_forwards_the_listed_requests_only(piko):
             assert client.response().body == b"a=1"
 
 
+def test_allow_requests_removes_a_repeat_of_the_request_and_names_another_override(piko):
+    node = piko.server(*AUTH)
+    with Service(echo) as service:
+        listener = {"endpoint_id": "web", "addr": service.addr, "allow_requests": ["GET /*"]}
+        customer = Customer(piko, node.upstream_url, [listener]).start(node)
+        repeats = [("X-Original-URL", "https://web.example.com/a?b"), ("X-Forwarded-Uri", "/a?b"), ("X-Original-Method", "GET")]
+        assert fetch(node.proxy, "web", "/a?b", headers=[BEARER, *repeats, ("X-Other", "1")]).status == 200
+        request = service.request()
+        assert [request.get(name) for name, _ in repeats] == [None] * 3 and request.get("x-other") == b"1"
+
+        assert fetch(node.proxy, "web", "/a?b", headers=[BEARER, *repeats, ("X-Rewrite-URL", "/c")]).status == 403
+        assert customer.wait("session refused", 1)[0]["header"] == "X-Rewrite-URL"
+
+
 def test_allow_requests_isolates_a_body_that_the_service_may_not_read(piko):
     node, methods = piko.server(*AUTH), ["GET", "HEAD", "DELETE", "OPTIONS"]
     rules = {"allow_requests": [f"{method} /" for method in methods]}

@@ -97,7 +97,10 @@ final class ListenerAuditLog {
         }
     }
 
-    func recordRefusal(_ header: StreamAuditHeader, reason: StaticString, cause: StaticString? = nil) {
+    func recordRefusal(
+        _ header: StreamAuditHeader, reason: StaticString, cause: StaticString? = nil,
+        extraFields more: (inout LogLine) -> Void = { _ in }
+    ) {
         if summaryTimer == nil {
             summaryTimer = Timer(on: loop) { [unowned self] in flushRefusalSummary() }
             summaryTimer?.arm(RefusalLogThrottle.interval)
@@ -109,6 +112,7 @@ final class ListenerAuditLog {
             addSessionFields(header, to: &$0)
             $0.add("error", refusal.reason)
             if let cause { $0.add("cause", String(describing: cause)) }
+            more(&$0)
         }
     }
 

@@ -26,7 +26,13 @@ struct RequestAuditLogger {
 
     /// Logs a refused request. Call it while the request's head is being read.
     func recordRefusal(of client: ClientConnection, error: StaticString) {
-        sessions.recordRefusal(makeSessionHeader(of: client), reason: error, cause: client.request.record.cause)
+        let cause: StaticString? = client.request.record.cause
+        sessions.recordRefusal(makeSessionHeader(of: client), reason: error, cause: cause) {
+            guard cause?.description == ProxyError.Cause.overridingHeader.text.description,
+                let name = client.head.overridingHeader
+            else { return }
+            $0.add("header", String(decoding: name, as: UTF8.self))
+        }
     }
 
     /// Describes the request without its query, which can contain secrets.

@@ -44,6 +44,8 @@ public struct RequestRewrite {
     public var connection = ConnectionOption.implied
     /// Removes `TE: trailers`, and with it `TE` from the Connection line.
     public var removesTE = false
+    /// Removes every `OverrideHeader`. Even a repeat of the request's own URL may name another path for the service.
+    public var removesOverrides = false
     /// Removes `x-piko-no-length`, because the next hop does not speak HTTP/2.
     public var removesNoLength = false
     /// Inserted before the path: empty, or with a leading slash and without a trailing one. Must stay valid during
@@ -117,7 +119,7 @@ extension RequestHead {
 
     private func writeFields(_ rewrite: RequestRewrite, _ changes: HeaderChanges?, to writer: HeadWriter) -> Seen {
         var seen = Seen()
-        memory.writeFields(changes, to: writer) {
+        memory.writeFields(changes, to: writer, checksAll: rewrite.removesOverrides) {
             stays($0, rewrite, &seen)
         } replace: { index in
             let known = memory.fields[index].known
@@ -151,6 +153,9 @@ extension RequestHead {
         case .xRequestID: return rewrite.requestID.isEmpty
         case .expect: return traits.version == .http11 && !(traits.expectsLogin && isExpectedLogin(field))
         case .xPikoNoLength: return !rewrite.removesNoLength
+        case .other where rewrite.removesOverrides:
+            let name = memory.slice(Int(field.name), Int(field.nameCount))
+            return !field.isNominated && OverrideHeader(name: name) == nil
         default: return !field.known.isHopByHop && !field.isNominated
         }
         return true

@@ -78,8 +78,7 @@ public struct RequestAllowList: Sendable {
         if MethodOverrideScanner.hasOverride(inParameters: target.dropFirst(path.count + 1)) {
             return .notListed(because: .overridingParameter)
         }
-        let hasOverride = (0..<head.fields.count).contains { Self.isOverride(header: head.fields[$0].name) }
-        return hasOverride ? .notListed(because: .overridingHeader) : nil
+        return head.overridingHeader == nil ? nil : .notListed(because: .overridingHeader)
     }
 
     /// Whether the request has a body that many services do not read. On a keep-alive connection, they would parse it
@@ -113,16 +112,5 @@ public struct RequestAllowList: Sendable {
         // A segment with a leading or trailing space is ambiguous, because some services trim it.
         let isPadded = segments.contains { $0.first == ByteClass.space || $0.last == ByteClass.space }
         return isPadded ? nil : segments.map { Array($0) }
-    }
-
-    /// Headers with which frameworks override the method or the path. `Destination` of WebDAV is a second path.
-    private static let overrides: Set<String> = [
-        "x-http-method-override", "x-http-method", "x-method-override", "x-original-method", "x-forwarded-method",
-        "x-original-url", "x-original-uri", "x-rewrite-url", "x-override-url", "x-forwarded-uri",
-        "x-http-destinationurl", "destination",
-    ]
-
-    private static func isOverride(header name: UnsafeRawBufferPointer) -> Bool {
-        overrides.contains(String(decoding: name.map(KnownField.folded), as: UTF8.self))
     }
 }

@@ -20,7 +20,8 @@ enum DecodedPath: Sendable {
         let fields = head.fields
         var overrides: [UnsafeRawBufferPointer] = []
         for index in 0..<fields.count where Self.isPathOverrideHeader(fields[index].name) {
-            overrides.append(fields[index].value)
+            let value = fields[index].value
+            if !OverrideHeader.path.isRepeat(value, of: head) { overrides.append(value) }
         }
 
         if overrides.isEmpty, let plain = UnambiguousPath(target, keeping: length) {

@@ -152,7 +152,10 @@ extension ClientConnection {
         var rewrite = RequestRewrite()
         if let edits = proxy.edits { rewrite = edits }
         proxy.phases.complete(&rewrite, for: self)
-        if proxy.settings.checksForms { disableKeepAliveIfUnsafe(&rewrite) }
+        if proxy.settings.checksForms {
+            rewrite.removesOverrides = true
+            disableKeepAliveIfUnsafe(&rewrite)
+        }
         let common = head.write(rewrite, changes(for: head), to: message)
         request.message.hopPart = common..<message.count
         if buffered > 0 {

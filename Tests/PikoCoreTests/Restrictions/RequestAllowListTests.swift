@@ -44,9 +44,17 @@ import Testing
         "allow_requests: upgrades and overriding headers are refused",
         arguments: [
             "Connection: Upgrade\r\nUpgrade: websocket", "X-HTTP-Method-Override: PUT", "X_HTTP_Method: PUT",
-            "X-Original-URL: /admin", "x.rewrite.url: /admin", "Destination: /admin",
+            "X-Original-URL: /admin", "x.rewrite.url: /admin", "Destination: /admin", "Destination: /api/x",
+            "X-Original-URL: /api/x\r\nX-Original-URL: /admin", "X-Original-URL: /admin/api/x", "X-Original-URL: /API/x",
+            "X-Original-URL: https://b/api/x", "X-Original-URL: https://a/admin/api/x", "X-Original-URL: GET",
+            "X-Original-Method: get", "X-Original-Method: /api/x", "X-Original-URL:",
         ])
     func headers(field: String) { #expect(list.refusal(of: head("GET /api/x", "\(field)\r\n")) != nil) }
+
+    @Test(
+        "allow_requests: a header that repeats the request's own method, target or URL overrides nothing",
+        arguments: ["X-Original-URL: /api/x?a", "X-Original-URL: https://a/api/x?a", "X-Forwarded-Method: GET"])
+    func repeats(field: String) { #expect(list.refusal(of: head("GET /api/x?a", "\(field)\r\n")) == nil) }
 
     @Test("allow_requests: a path passes only if servers that decode it zero, one and two times stay within one rule")
     func readings() {
