@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# PIKO_CONNECT_URL and PIKO_CONNECT_TOKEN: which server gets which token.
+# PIKO_CONNECT_URL, PIKO_CONNECT_TOKEN and PIKO_CONNECT_TOKEN_FILE: which server gets which token.
 
 import json
 
@@ -8,6 +8,7 @@ from harness.needs import require
 from harness.process import PikoProcess
 from harness.systemd import Machine
 from harness.tokens import SECRET, token
+from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service, reply
 
@@ -40,6 +41,28 @@ def test_the_variables_fill_in_what_flags_and_file_leave_open(piko, tmp_path, co
             process.checked = True
             try:
                 assert server.request().get("authorization") == expected, (url, held, flags)
+            finally:
+                process.kill()
+
+
+@pytest.mark.parametrize("command", ["agent tcp db 1", "forward list"])
+def test_the_token_file_ranks_last_and_a_refused_dial_names_an_ignored_variable(piko, tmp_path, command):
+    (tmp_path / "token").write_text("stored\n")
+    ignored = "PIKO_CONNECT_TOKEN_FILE is ignored, because "
+    for variables, flags, expected, hint in [
+        ({}, "", b"Bearer stored", ""),
+        ({"PIKO_CONNECT_TOKEN": "variable"}, "", b"Bearer variable", ""),
+        ({}, "--connect.token flag", b"Bearer flag", ignored + "--connect.token is set"),
+        ({"PIKO_CONNECT_URL": "http://127.0.0.1:1"}, "", None, ignored + "PIKO_CONNECT_URL names another server"),
+    ]:
+        with Service(reply(401, b'{"error":"invalid token"}', [("Content-Type", "application/json")])) as server:
+            env = {"PIKO_CONNECT_TOKEN_FILE": str(tmp_path / "token"), "HOME": str(tmp_path), **variables}
+            process = piko.start(PikoProcess, "run", f"{command} --connect.url http://{server.addr} {flags}".split(), env=env)
+            process.checked = True
+            try:
+                assert server.request().get("authorization") == expected
+                eventually(lambda process=process: "invalid token" in process.log)
+                assert hint in process.log and ("is ignored" in process.log) == bool(hint)
             finally:
                 process.kill()
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: MIT
-// PIKO_CONNECT_URL and PIKO_CONNECT_TOKEN, for platforms that have only environment variables. Main thread.
+// PIKO_CONNECT_URL, PIKO_CONNECT_TOKEN and PIKO_CONNECT_TOKEN_FILE, for containers and other platforms that are
+// configured with environment variables. Main thread.
 
 import PikoConfig
 import PikoCore
@@ -25,19 +26,30 @@ extension Loaded {
         for part: WritableKeyPath<Configuration, some ServerConnectionSettings>, keys: [ConfigurationKey<Configuration>]
     ) throws {
         let connect = configuration[keyPath: part]
+        let token: ConnectVariable? =
+            ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token")
+            ?? ConnectVariable("PIKO_CONNECT_TOKEN_FILE", path: "connect.token_file")
         if let url = ConnectVariable("PIKO_CONNECT_URL", path: "connect.url") {
             if setsURL(part) {
                 // The token belongs to the variable's server, and no other server may get it.
                 var other = self
                 guard (try? other.apply(url, keys: keys)) != nil, other.configuration[keyPath: part].url == connect.url
-                else { return }
+                else {
+                    ignoredToken = token.map { "\($0.name) is ignored, because \(url.name) names another server" }
+                    return
+                }
             } else {
                 try apply(url, keys: keys)
             }
         }
 
-        guard connect.token.isEmpty, connect.tokenFile.isEmpty else { return }
-        if let token = ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token") { try apply(token, keys: keys) }
+        guard let token else { return }
+        if connect.token.isEmpty, connect.tokenFile.isEmpty {
+            try apply(token, keys: keys)
+        } else {
+            let setting: String = names[connect.token.isEmpty ? "connect.token_file" : "connect.token"]
+            ignoredToken = "\(token.name) is ignored, because \(setting) is set"
+        }
     }
 
     private mutating func apply(_ variable: ConnectVariable, keys: [ConfigurationKey<Configuration>]) throws {

@@ -19,6 +19,8 @@ struct Loaded<Configuration> {
     var settings: [FlagSetting] = []
     /// The names of the environment variables that have added to `settings`, by path.
     var variables: [String: String] = [:]
+    /// Which variable has a token that is not used, and why.
+    var ignoredToken: String?
     /// What works, but probably not as the user wants.
     var warnings: [ConfigurationWarning] = []
     /// Further lines for the output of `--config.check`.
@@ -61,7 +63,8 @@ struct Loaded<Configuration> {
 
     /// How the user names the settings.
     var names: SettingNameFormatter {
-        SettingNameFormatter(hasFile: !file.path.isEmpty, flags: settings.map(\.path), variables: variables)
+        SettingNameFormatter(
+            hasFile: !file.path.isEmpty, flags: settings.map(\.path), variables: variables, ignoredToken: ignoredToken)
     }
 
     /// Returns the same command line with another configuration.
@@ -71,6 +74,7 @@ struct Loaded<Configuration> {
         other.rest = rest
         other.settings = settings
         other.variables = variables
+        other.ignoredToken = ignoredToken
         other.warnings = warnings
         other.usage = usage
         return other

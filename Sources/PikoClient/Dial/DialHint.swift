@@ -53,8 +53,12 @@ extension DialFailure {
         if let host = refusal?.receivedHost, (HostPort(host)?.host ?? host).lowercased() != url.host.lowercased() {
             return "the node received the Host header \(host), but piko sent \(url.authority)"
         }
-        if let fault = refusal?.reason.tokenFault { return hint.text(fault, token: token(), endpoint: endpoint) }
-        return hint.text(self)
+
+        let fault: TokenFault? = refusal?.reason.tokenFault
+        let text: String? =
+            if let fault { hint.text(fault, token: token(), endpoint: endpoint) } else { hint.text(self) }
+        guard fault != nil || refusal?.reason == .loginRequired, let ignored = names.ignoredToken else { return text }
+        return ignored + (text.map { "; \($0)" } ?? "")
     }
 }
 

@@ -5,15 +5,18 @@ public struct SettingNameFormatter: Sendable {
     private let hasFile: Bool
     private let flags: Set<String>
     private let variables: [String: String]
+    /// Which environment variable has a token that is not used, and why.
+    public let ignoredToken: String?
 
     /// - Parameters:
     ///   - hasFile: whether the command was started with a configuration file.
     ///   - flags: the paths of the keys that were given as flags.
     ///   - variables: the names of the environment variables that have set keys, by path.
-    public init(hasFile: Bool, flags: [String] = [], variables: [String: String] = [:]) {
+    public init(hasFile: Bool, flags: [String] = [], variables: [String: String] = [:], ignoredToken: String? = nil) {
         self.hasFile = hasFile
         self.flags = Set(flags)
         self.variables = variables
+        self.ignoredToken = ignoredToken
     }
 
     /// Returns the name of a key: "connect.url" in a file, or "--connect.url".
