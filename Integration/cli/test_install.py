@@ -112,6 +112,22 @@ def test_a_device_keeps_its_url_even_while_it_does_not_respond(machine, node, se
     assert connected(install(machine, node.upstream_url.replace("127.0.0.1", "localhost"), "device-*", service, "key")) == name
 
 
+def test_install_names_each_listener_and_a_url_only_for_http(piko, machine, service, tmp_path):
+    node = piko.server("--proxy.public-url", "https://*.piko.example.com", "--proxy.auth.hmac-secret-key", SECRET)
+    listeners = "".join(
+        f"- {{endpoint_id: {name}, addr: '{service.addr}', protocol: {name}}}\n" for name in ("tcp", "http", "network"))
+    (tmp_path / "agent.yaml").write_text(f"connect: {{url: '{node.upstream_url}'}}\nlisteners:\n{listeners}")
+    done = machine.piko("agent", "install", "--config.path", "agent.yaml")
+    expected = ["tcp", "http at https://http.piko.example.com", "network"]
+    assert re.findall("^connected as (.*)", done.stdout, re.MULTILINE) == expected, done.stderr
+
+
+def test_a_second_install_names_the_settings_that_it_drops(machine, node, service):
+    connected(install(machine, node.upstream_url, "web", service, "token", "--grace-period", "1h", "--connect.resume", "15s"))
+    done = install(machine, node.upstream_url, "web", service, "token", "--connect.resume", "20s")
+    assert re.findall(r"^dropped (\S+)", done.stdout, re.MULTILINE) == ["grace_period"], done.stderr
+
+
 def test_a_second_install_keeps_listeners_that_were_added_to_the_file(machine, node, service):
     connected(install(machine, node.upstream_url, "web", service, "token"))
     with (machine.files / "agent-web.yaml").open("a") as file:

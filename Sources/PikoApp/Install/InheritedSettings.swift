@@ -19,6 +19,14 @@ extension InstalledService {
         return settings + inheritedMetricsAddress(beside: given)
     }
 
+    /// Names the installed settings, such as `grace_period`, that no flag repeats. They return to their defaults.
+    func printDroppedSettings(beside given: [FlagSetting]) {
+        let known: [String] = given.map(\.path) + ["listeners", "connect.token", "connect.token_file"]
+        for leaf in stored?.leaves ?? [] where !known.contains(leaf.path) && !leaf.path.hasPrefix("listeners.") {
+            print("dropped \(UntrustedText.escaped(leaf.path, for: .terminal)) of the installed service")
+        }
+    }
+
     /// Returns the settings that the flags lack, from the environment or else from the installed file.
     /// - Parameter proxy: the outbound proxy of the flags or of the environment.
     func inheritedSettings(

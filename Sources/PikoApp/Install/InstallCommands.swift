@@ -60,6 +60,7 @@ struct AgentInstall: KeyedCommand {
             let listeners = try service.listeners(updatedWith: own, supportedKeys: listenerPaths)
             try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .flags)
             try service.inheritDisableAll()
+            service.printDroppedSettings(beside: settings)
             return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
                 .adding("listeners", YAMLNode(content: .sequence(listeners)))
         }

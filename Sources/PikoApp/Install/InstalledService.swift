@@ -102,7 +102,11 @@ struct InstalledService {
         if text != previous || origin == .inPlace { try write(text) }
         try run(["systemctl", "enable", unit])
         let start = SystemdServiceStarter(unit)
-        if let endpoint { try start.restartAgent(serving: endpoint) } else { try start.restart() }
+        if let endpoint {
+            try start.restartAgent(serving: endpoint, listeners: Set(listeners.map { $0["endpoint_id"]?.text }).count)
+        } else {
+            try start.restart()
+        }
         print("\(unit) runs now and after each boot. Its log: journalctl -u \(unit) -f")
     }
 

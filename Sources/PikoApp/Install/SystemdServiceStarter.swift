@@ -76,14 +76,14 @@ struct SystemdServiceStarter {
         }
     }
 
-    /// Restarts an agent, waits for its tunnel, and prints its endpoint.
-    func restartAgent(serving endpoint: String) throws {
+    /// Restarts an agent, waits for its tunnels, and prints their endpoints, beginning with `endpoint`.
+    func restartAgent(serving endpoint: String, listeners count: Int) throws {
         let previous = mainProcessID
         // Use `--no-block`, because systemctl would otherwise wait for 90 seconds if a device cannot get its token.
         try SystemCommand.run(["systemctl", "restart", "--no-block", unit])
 
         let start = ContinuousClock.now
-        var readyPolls = 0
+        var connectedPolls = 0
         while true {
             ThisProcess.sleep(.milliseconds(200))
             let log = self.log
@@ -92,16 +92,24 @@ struct SystemdServiceStarter {
 
             // With another log level or format, the log does not show the tunnel, but the status socket does.
             let isReady = try current != previous && Self.isAgentReady(processID: current)
-            readyPolls = isReady ? readyPolls + 1 : 0
-            if log.endpoint != nil || readyPolls == 5 { return print("connected as \(log.endpoint ?? endpoint)") }
+            connectedPolls = isReady || !log.endpoints.isEmpty ? connectedPolls + 1 : 0
+            if log.endpoints.count >= count || connectedPolls == 5 {
+                return Self.printEndpoints(log.endpoints.isEmpty ? [endpoint: ""] : log.endpoints, first: endpoint)
+            }
 
-            guard waited >= (log.error == nil ? Self.timeout : Self.retryTime), !isReady else { continue }
+            guard waited >= (log.error == nil ? Self.timeout : Self.retryTime), connectedPolls == 0 else { continue }
             if current == previous, current != 0 {
                 return print("the previous agent finishes its open connections; then the new one starts")
             }
             throw CommandExit.failure(
                 "\(unit) has no tunnel: \(log.error ?? "timed out"). It keeps retrying; to change it, run "
                     + "'install' again. Its log: journalctl -u \(unit)")
+        }
+    }
+
+    private static func printEndpoints(_ urls: [String: String], first: String) {
+        for (name, url) in urls.sorted(by: { $1.key != first && ($0.key == first || $0.key < $1.key) }) {
+            print("connected as \(name)\(url.isEmpty ? "" : " at \(url)")")
         }
     }
 }
