@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Something hangs or half works, and piko passes on the cause that it knows.
 
+import contextlib
 import json
 import signal
 import time
@@ -8,6 +9,7 @@ import time
 import pytest
 from harness.customer import AS_ANN, AUTH, Customer, is_served
 from harness.disk import Disk
+from harness.people import Office, Person
 from harness.ports import free_port
 from harness.tokens import SECRET, token
 from harness.usage import eventually
@@ -79,6 +81,20 @@ def test_a_provider_that_fails_is_listed_until_it_responds(piko, tmp_path):
         metadata = dict.fromkeys(["issuer", "authorization_endpoint", "token_endpoint", "jwks_uri"], url)
         provider.fresh(reply(200, json.dumps(metadata).encode()))
         eventually(lambda: not problem(node, "sso_unavailable"), 40)
+
+
+@pytest.mark.slow
+def test_a_token_endpoint_that_fails_stays_listed_although_discovery_works(piko):
+    with contextlib.closing(Office(piko, 'access: [{endpoints: ["*"], allow: ["*@example.com"]}]')) as office:
+        provider, get = office.provider, office.provider.get
+        provider.token = lambda request, _: provider.answer(request, {}, 503)
+        provider.get = lambda request, path, query: (provider.token(request, {}) if path == "/token" else get(request, path, query))
+        assert Person(office, "ann").browser.open(f"http://web.{office.domain}/").status >= 500
+        eventually(lambda: problem(office.node, "sso_unavailable"), 30)
+        time.sleep(25)
+        assert problem(office.node, "sso_unavailable")
+        provider.get = get
+        eventually(lambda: not problem(office.node, "sso_unavailable"), 40)
 
 
 def test_a_forward_learns_that_the_agent_cannot_write_its_audit_log(piko, service):

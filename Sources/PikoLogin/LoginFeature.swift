@@ -31,10 +31,10 @@ package final class LoginFeature: ServerFeature {
     /// Lists a provider that has failed, and retries it, so that the problem ends without a login.
     private func checkProviderAgain() {
         guard let failure = logins.provider.failure else { return }
-        reports.add(.providerFails, subject: "", detail: String(failure.prefix(200)), for: .seconds(15))
+        reports.add(.providerFails, subject: "", detail: String(failure.reason.prefix(200)), for: .seconds(15))
         check?.cancel()
         check = OIDCClient(logins.provider, on: loop)
-        check?.fetchMetadata { _ in }
+        check?.probe(failure.url)
     }
 
     package func start() { check = LoginProviderCheck.start(logins.provider, on: loop) }

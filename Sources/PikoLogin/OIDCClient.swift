@@ -205,6 +205,9 @@ final class OIDCClient {
 
     // MARK: Requests
 
+    /// Checks whether a URL that has failed responds again. The result is the provider's `failure`.
+    func probe(_ url: String) { fetch(url) { _ in } }
+
     private func fetch(
         _ text: String, form: QueryFields? = nil, fields: [(name: String, value: String)] = [],
         completion: @escaping Completion<Data>
@@ -220,7 +223,7 @@ final class OIDCClient {
 
         let finish: Completion<Data> = { [provider] result in
             provider.failure =
-                if case .failure(let failure) = result, failure.isTemporary { failure.reason } else { nil }
+                if case .failure(let failure) = result, failure.isTemporary { (text, failure.reason) } else { nil }
             completion(result)
         }
         let exchange = HTTPClient(request, on: loop) { [weak self] reply in

@@ -54,7 +54,7 @@ final class OIDCProviderCache: Sendable {
         var metadata: ProviderMetadata?
         var readAt: WallTime = .epoch
         var keys: SignatureKeys?
-        var failure: String?
+        var failure: (url: String, reason: String)?
     }
 
     /// How long the cached metadata is used before it is fetched again.
@@ -83,7 +83,7 @@ final class OIDCProviderCache: Sendable {
     }
 
     /// Why the last request to the provider has failed; nil if it has got a response other than a 5xx.
-    var failure: String? {
+    var failure: (url: String, reason: String)? {
         get { known.withLock { $0.failure } }
         set { known.withLock { $0.failure = newValue } }
     }
