@@ -9,10 +9,11 @@ import PikoCore
 /// A lost tunnel proves nothing: the agent may reconnect, perhaps to another node. So forwards wait until their own
 /// timeout, unless `exitTracker` has proof of the exit. There is one shortcut: if the agent's direct connection was
 /// closed, its process has probably exited. A node that looks for the agent publishes `misses`, and a node that has its
-/// tunnel, or gets a dial from it, publishes `has`. If no node publishes `has` for 2.5 s, the agent counts as exited.
+/// tunnel, or gets a dial from it, publishes `has`. If none does so within 5 s, the agent counts as exited.
 package struct MissingAgentTracker: Sendable {
-    /// How long after a closed connection an agent counts as exited. A running agent redials within 2 s.
-    static let exitTimeout: TimeAmount = .milliseconds(2500)
+    /// How long a search lasts before the agent counts as exited. With `announceDelay` and the polls, that is 5 s after
+    /// the close: a running agent redials within 2 s, but it may have paused for 3 s.
+    static let exitTimeout: TimeAmount = .milliseconds(3800)
     /// How long a node remembers that a direct connection was closed.
     private static let closeRetention: TimeAmount = .seconds(30)
     /// A forward usually finds its agent at once through another node, so peers are asked only after this delay.

@@ -75,6 +75,15 @@ private struct Nodes {
         #expect((2500...5000).contains(nodes.ask([0, 1], milliseconds: 60_000) ?? 0))
     }
 
+    @Test("search: an agent whose connection was reset keeps its sessions if it pauses for 3 s before it redials")
+    func pause() {
+        var nodes = Nodes()
+        nodes.searches[0].recordClose(of: name, now: .at(nodes.now))
+        #expect(nodes.ask([0], milliseconds: 4900) == nil)
+        nodes.holders = [0]
+        #expect(nodes.ask([0], milliseconds: 60_000) == nil)
+    }
+
     @Test("search: the shortcut does not apply to an agent with a tunnel to another node")
     func elsewhere() {
         var nodes = Nodes()
