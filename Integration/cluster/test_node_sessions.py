@@ -2,6 +2,7 @@
 # Requests of many clients share one session between two nodes. These tests check which requests use it, who may open
 # one, and what happens to requests when a session is refused, lost or drained.
 
+import functools
 import itertools
 import signal
 import threading
@@ -447,6 +448,31 @@ def test_a_node_that_pauses_for_three_seconds_loses_no_forwarded_post(piko, paus
         for client, body in zip(clients, bodies, strict=True):
             with client:
                 assert client.response().body == body
+
+
+@pytest.mark.slow
+def test_a_get_at_a_paused_node_is_hedged_and_keeps_its_first_attempt(three):  # noqa: F811
+    front, others, services, _ = three
+    gate, arrivals = threading.Event(), []
+
+    def hold(number, conn, _):
+        arrivals.append(number)
+        gate.wait(60)
+        if number == arrivals[0]:
+            conn.reply(200, b"first")
+        else:
+            conn.read_some()
+
+    for number, service in enumerate(services):
+        service.fresh(functools.partial(hold, number))
+    with Client(front.proxy, 20).request("web") as client:
+        eventually(lambda: len(arrivals) == 1)
+        home = others[arrivals[0]]
+        home.signal(signal.SIGSTOP)
+        eventually(lambda: len(arrivals) == 2)
+        home.signal(signal.SIGCONT)
+        gate.set()
+        assert client.response().body == b"first"
 
 
 def test_a_leaving_node_announces_it_on_its_sessions_and_finishes_pending_requests(pair, service, loops):  # noqa: F811

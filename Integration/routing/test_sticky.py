@@ -11,6 +11,7 @@ from harness.ports import free_port
 from harness.usage import eventually
 from peer import http1
 from peer.client import Client, fetch
+from peer.link import Link
 from peer.service import Connection, Service, reply
 from support.health import Patient
 from support.sticky import Jar
@@ -33,6 +34,23 @@ def test_a_browser_stays_with_the_service_that_has_answered_first(piko: Piko) ->
             again = fetch(node.proxy, "shop", headers=jar.fields)
             assert again.body == b"first" and not again.head.all("Set-Cookie")
             assert first.request().get("Cookie") == b"a=b"
+
+
+@pytest.mark.plain("the relay has no certificate")
+def test_a_browser_stays_if_one_dial_to_the_node_of_its_agent_fails(piko):
+    port, front = free_port(), piko.server()
+    home = piko.server("--cluster.join", front.gossip, "--proxy.advertise-addr", f"127.0.0.1:{port}")
+    with Service(reply(200, b"first")) as first, Service(reply(200, b"second")) as second:
+        piko.agent("http", home, "shop", first.addr, *STICKY)
+        jar = Jar()
+        assert jar.get(home) == b"first"
+        piko.agent("http", front, "shop", second.addr, *STICKY)
+        eventually(lambda: sum(node["upstreams"] for node in front.nodes) == 2)
+
+        with Client(front.proxy).request("shop", headers=jar.fields) as client:
+            front.wait_line(lambda line: line["msg"] == "node not reached")
+            with Link(home.proxy) as link, Service(link.relay, raw=True, port=port, record=False):
+                assert client.response().body == b"first"
 
 
 def test_after_a_failover_the_newest_choice_wins_for_its_route_alone(piko: Piko) -> None:

@@ -158,12 +158,12 @@ package final class HTTPProxy {
         for connection in connections { connection.giveUp(on: pool) }
     }
 
-    /// The node behind a pool may only have paused: retries the safe requests that wait for it. The others stay.
+    /// The node behind a pool may only have paused: hedges the safe requests that wait for it. The others stay.
     /// - Parameter isSessionOnly: just a session is silent, so a new connection to the same node may work.
     package func retrySafeRequests(on pool: ConnectionPool, isSessionOnly: Bool) {
-        for client in connections where client.upstream.pool === pool && client.request.exchange.phase == .waiting {
-            guard client.request.exchange.mayLeaveSuspect, client.upstream.isShared || !isSessionOnly else { continue }
-            if isSessionOnly { client.loseUpstream() } else { client.giveUp(on: pool) }
+        pool.closeIdle()
+        for client in connections where client.upstream.pool === pool && (client.upstream.isShared || !isSessionOnly) {
+            client.handle(.peerSilent)
         }
     }
 

@@ -303,6 +303,20 @@ import Testing
         }
     }
 
+    @Test("silence of a peer: a GET is hedged, and an upgrade starts over unless a service may have its first bytes")
+    func silentPeer() {
+        let cases: [(request: RequestTraits, hasEarlyBytes: Bool, expected: [Directive])] = [
+            (get(), false, [.setAside, .select]), (post(), false, []),
+            (upgrade(), false, [.abortUpstream, .select]), (upgrade(), true, []),
+        ]
+        for (request, hasEarlyBytes, expected) in cases {
+            var run = Run(request)
+            run.on(.upstreamOpened(confirmed: true, isLast: false))
+            if hasEarlyBytes { run.search.didSendEarlyBytes() }
+            #expect(run.on(.peerSilent) == expected)
+        }
+    }
+
     // MARK: Early responses
 
     @Test("early response: the client's connection is kept if the body is finished later")

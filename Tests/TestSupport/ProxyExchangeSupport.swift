@@ -25,7 +25,7 @@ struct Run {
         switch event {
         case .upstreamOpened(let confirmed, _) where !said.isEmpty: isConfirmed = confirmed
         case .upstreamConfirmed: isConfirmed = true
-        case .upstreamClosed where isConfirmed, .upstreamSilent: break
+        case .upstreamClosed where isConfirmed, .upstreamSilent, .peerSilent: break
         default: if said.contains(.select) { unseenFailures += 1 }
         }
         events.append(event)
@@ -52,7 +52,7 @@ let everyEvent: [ExchangeEvent] = [
     .upstreamOpened(confirmed: true, isLast: true), .upstreamOpened(confirmed: false, isLast: false),
     .upstreamConfirmed, .refused(.noUpstreams),
     .dialFailed(.unreachable), .upstreamDeclined(.declined), .upstreamClosed, .responseHead(response()),
-    .upstreamSilent, .silentHeard, .silentClosed,
+    .upstreamSilent, .peerSilent, .silentHeard, .silentClosed,
     .responseHead(interimHead(103)), .responseHead(switching()), .badResponse,
     .uploadEnded(.complete), .uploadEnded(.sourceBroke), .uploadEnded(.sinkBroke), .uploadEnded(.malformed),
     .downloadEnded(.complete), .downloadEnded(.sourceBroke), .downloadEnded(.sinkBroke), .clientGone,

@@ -22,6 +22,8 @@ public enum ExchangeEvent: Equatable, Sendable {
     case upstreamClosed
     /// Nothing is heard from the upstream any more. It may come back.
     case upstreamSilent
+    /// The node that has the request leaves a probe unanswered. It may only have paused.
+    case peerSilent
     /// The upstream that was set aside sends its response.
     case silentHeard
     /// The upstream that was set aside is gone.

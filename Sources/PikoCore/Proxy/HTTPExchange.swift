@@ -95,9 +95,6 @@ public struct HTTPExchange: Sendable {
     /// Whether the request can be sent again even if a service may have acted on it.
     public var isRepeatable: Bool { isBuffered && request.method.isIdempotent }
 
-    /// Whether the request can leave an upstream that may still carry it out: it changes nothing, and can be replayed.
-    public var mayLeaveSuspect: Bool { request.method.isSafe && replay == .always }
-
     /// Whether the client waits for 100 (Continue) before it sends the body, and has not received it yet.
     public var awaitsContinue: Bool { request.expectsContinue && !sawContinue }
 
@@ -123,7 +120,9 @@ public struct HTTPExchange: Sendable {
         case .upstreamDeclined(let error): return phase == .waiting ? lost(error, search: &search) : Directives()
         case .uploadUntouched: return takeBackUpload()
         case .upstreamClosed: return upstreamClosed(search: &search)
-        case .upstreamSilent: return mayLeaveSilent && search.upstreamDidFallSilent() ? upstreamSilent() : Directives()
+        case .peerSilent where request.isUpgrade: return leaveSilentPeer(search: &search)
+        case .upstreamSilent, .peerSilent:
+            return mayLeaveSilent && search.upstreamDidFallSilent() ? upstreamSilent() : Directives()
         case .silentHeard: return hasSilent ? takeBack(search: &search) : Directives()
         case .silentClosed:
             hasSilent = false
@@ -225,6 +224,14 @@ extension HTTPExchange {
     private var mayLeaveSilent: Bool {
         phase == .waiting && heads == 0 && upload == .complete && isBuffered && request.method.isSafe
             && !request.isUpgrade && !request.logsIn && !endsWithUpstream && !isLastUpstream
+    }
+
+    /// An upgrade cannot wait at two upstreams. It leaves the silent one only if it can start over.
+    private mutating func leaveSilentPeer(search: inout UpstreamSearch) -> Directives {
+        guard phase == .waiting, request.method.isSafe, replay == .always, search.mayDeliverAgain else {
+            return Directives()
+        }
+        return lost(.lost, search: &search)
     }
 
     /// Keeps the first silent upstream only.

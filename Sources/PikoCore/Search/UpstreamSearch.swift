@@ -159,9 +159,14 @@ extension UpstreamSearch {
         return upstreamDidFail(error, replay: .ifUnseen)
     }
 
+    /// Whether the search would go on after the loss of the current upstream.
+    var mayDeliverAgain: Bool {
+        progress.deliveries + 1 < Self.maxDeliveries && !hasReportedSilence && !mayHaveDeliveredEarlyBytes
+    }
+
     /// Returns whether the request is sent elsewhere, too. Only the first silent upstream stays open.
     mutating func upstreamDidFallSilent() -> Bool {
-        guard progress.deliveries + 1 < Self.maxDeliveries, !hasReportedSilence else { return false }
+        guard mayDeliverAgain else { return false }
         if silent == nil, case .sent(let attempt) = state { silent = attempt }
         return upstreamDidFail(.lost, replay: .always) == nil
     }
@@ -358,7 +363,12 @@ extension UpstreamSearch {
 
         let end = stickyEnd ?? seen + min(RecentlyLostStickyAgents.maxWait, candidates.queueTimeout)
         stickyEnd = end
-        return now < end ? end : nil
+        guard now < end else { return nil }
+        guard !wasLost else { return end }
+
+        // A moment of packet loss may have failed the dial to the agent's node, which gossip does not show.
+        if failed.readmitNextDue(now: now) { return stickyWait(for: query, among: candidates, now: now) }
+        return min(end, failed.nextRetry)
     }
 
     private mutating func waitOrFail(

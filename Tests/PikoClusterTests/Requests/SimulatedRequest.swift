@@ -370,7 +370,13 @@ final class SimulatedHop {
         handle(request.kind.speaks == .tcp ? .upstreamDeclined(.declined) : .upstreamSilent)
     }
 
-    func retryIfSafe(on peer: String) { if leg?.peer == peer, exchange.mayLeaveSuspect { giveUp(on: peer) } }
+    func retryIfSafe(on peer: String) {
+        guard let leg, leg.peer == peer, leg.isSent else { return }
+        handle(.peerSilent)
+        guard self.leg !== leg else { return }
+        request.hasLostPeer = true
+        request.mayHaveBeenSeen = true
+    }
 
     func giveUp(on peer: String) {
         for case let leg? in [silent, leg] where leg.peer == peer && leg.isSent { receive(.disconnected, on: leg) }
