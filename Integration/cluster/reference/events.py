@@ -132,7 +132,8 @@ def short_losses(deployment, shop):
     for link in deployment.network.links():
         with deployment.network.losing(link, 1):
             time.sleep(2)
-        time.sleep(4)
+        # TCP's backoff can last 4 s more. A slow request that it has delayed must not meet the next loss, too.
+        time.sleep(8)
 
 
 def lossy_minute(deployment, shop):
