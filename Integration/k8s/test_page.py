@@ -320,6 +320,38 @@ def test_a_rolling_restart_behind_a_gateway_loses_nothing(kubernetes, reader):
     assert OUTSIDE in reader.shell("admin server status agents -o json"), "piko sees the address behind the gateway"
 
 
+def test_agents_with_the_long_grace_period_keep_a_session_through_rollouts_of_agents_and_servers(kubernetes, reader):
+    seconds = re.search(r"chart.*`terminationGracePeriodSeconds: (\d+)`", (ROOT / "docs/operations/upgrades.md").read_text())[1]
+    upgrade, agents = "helm upgrade piko-agent ./charts/piko-agent --reuse-values --wait", "app.kubernetes.io/instance=piko-agent"
+    listeners = json.dumps([{"endpoint_id": "pooled", "addr": "shop:8080", "protocol": "tcp"}])
+    reader.shell(f"{upgrade} --set terminationGracePeriodSeconds={seconds} --set-json 'listeners={listeners}'")
+
+    def grace_periods():
+        return {pod["spec"]["terminationGracePeriodSeconds"] for pod in kubernetes.pods("piko", agents)}
+
+    eventually(lambda: grace_periods() == {int(seconds)}, 90, "the earlier agents exit")
+    old = {pod["metadata"]["uid"] for pod in kubernetes.pods("piko", agents)}
+    reader.shell("""
+        timeout 400 piko forward tcp 3003 pooled --connect.url https://piko.example.com --connect.token-file ann.token &
+        curl -f --retry 10 --retry-connrefused http://127.0.0.1:3003/""")
+    with kubernetes.outside.within(lambda: socket.create_connection(("127.0.0.1", 3003), 20)) as session:
+
+        def use_until(is_done):
+            while not is_done():
+                session.sendall(b"HEAD / HTTP/1.1\r\nHost: shop\r\n\r\n")
+                assert session.recv(4096).startswith(b"HTTP/1.1 200")
+                time.sleep(1)
+
+        restart = "for each in deployment/piko-agent statefulset/piko; do kubectl rollout restart $each; kubectl rollout status $each; done"
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            rollouts, end = pool.submit(reader.shell, restart), time.time() + 100  # beyond the default grace period
+            use_until(lambda: rollouts.done() and time.time() > end)
+            rollouts.result()
+    eventually(lambda: not old & {pod["metadata"]["uid"] for pod in kubernetes.pods("piko", agents)}, 30, "the old agents exit")
+    reader.shell(f"{upgrade} --set terminationGracePeriodSeconds=70")
+    eventually(lambda: grace_periods() == {70}, 60, "the default applies again")
+
+
 def test_a_customer_switches_off_a_listener_and_then_the_agents(kubernetes, reader):
     def set_listener(**more):
         listeners = [{"endpoint_id": "wiki", "addr": "shop:8080", **more}]
