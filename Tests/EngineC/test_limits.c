@@ -26,7 +26,8 @@ static void remove_file(char *path, size_t kept) {
 }
 
 // `files` has paths and their texts in turn, up to a NULL.
-static void expect(uint64_t expected_memory, uint32_t expected_processors, const char *files[]) {
+// Returns whether the limit counts sockets.
+static bool expect(uint64_t expected_memory, uint32_t expected_processors, const char *files[]) {
     char root[] = "/tmp/piko-limits-XXXXXX", path[PATH_MAX];
     CHECK(mkdtemp(root));
     for (const char **file = files; *file; file += 2) {
@@ -36,7 +37,7 @@ static void expect(uint64_t expected_memory, uint32_t expected_processors, const
 
     uint64_t memory = MACHINE_MEMORY;
     uint32_t processors = MACHINE_PROCESSORS;
-    cuv_clamp_to_cgroup_limits(root, &memory, &processors);
+    bool counts_sockets = cuv_clamp_to_cgroup_limits(root, &memory, &processors);
 
     for (const char **file = files; *file; file += 2) {
         snprintf(path, sizeof path, "%s%s", root, file[0]);
@@ -45,6 +46,7 @@ static void expect(uint64_t expected_memory, uint32_t expected_processors, const
     rmdir(root);
     CHECK_EQUAL(memory, expected_memory);
     CHECK_EQUAL(processors, expected_processors);
+    return counts_sockets;
 }
 
 int main(void) {
@@ -52,10 +54,11 @@ int main(void) {
     expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){NULL});
 
     // A container with cgroup v2 sees its limits at the root.
-    expect(64 << 20, 1, (const char *[]){
+    bool counts_sockets = expect(64 << 20, 1, (const char *[]){
         "/proc/self/cgroup", "0::/\n",
         "/sys/fs/cgroup/memory.max", "67108864\n",
         "/sys/fs/cgroup/cpu.max", "10000 100000\n", NULL});
+    CHECK(counts_sockets);
 
     // A service with cgroup v2 has the lowest limit of all groups around it.
     expect(1 << 30, 3, (const char *[]){
@@ -66,11 +69,17 @@ int main(void) {
         "/sys/fs/cgroup/system.slice/cpu.max", "250000 100000\n", NULL});
 
     // A container with cgroup v1 sees its limits at the root, though its path names the host's group.
-    expect(128 << 20, 2, (const char *[]){
+    counts_sockets = expect(128 << 20, 2, (const char *[]){
         "/proc/self/cgroup", "5:memory:/docker/abc\n3:cpu,cpuacct:/docker/abc\n0::/docker/abc\n",
         "/sys/fs/cgroup/memory/memory.limit_in_bytes", "134217728\n",
         "/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "200000\n",
         "/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n", NULL});
+    CHECK(!counts_sockets);
+
+    // cgroup v2 without a limit leaves sockets alone.
+    counts_sockets = expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){
+        "/proc/self/cgroup", "0::/\n", "/sys/fs/cgroup/memory.max", "max\n", NULL});
+    CHECK(!counts_sockets);
 
     // cgroup v1 without limits changes nothing.
     expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){

@@ -7,6 +7,7 @@
 
 #include "loop_uv.h"
 #include "stream_core.h"
+#include "system/system.h"
 
 // Slow readers make streams buffer bytes, and one tenant's streams could use up the memory of all. So each stream with
 // a backlog, or with fresh window credit, registers a claim under its account. Short requests have no claim, and take
@@ -19,12 +20,24 @@
 //   3/2 of the budget   long transfers lose the extra allowance that keeps them fast beside stalled ones
 //   7/4 of the budget   new streams of heavy accounts wait
 //   twice the budget    (buffers alone) the largest backlog of the largest account is aborted, on whichever loop it is
+//
+// Under cgroups v2, socket buffers count against the memory limit too. Each TCP stream then charges its socket to its
+// claim (net/tcp_memory.c). The budget is a quarter of the memory limit, so half of the memory never holds buffers.
+// Sockets may use nearly one budget of that half; their excess adds to the load. Both stay below 3/4 of the memory.
+// Sockets are tight once they hold half a budget, and a whole one together with the load. Only then do they count for
+// their account, and stalled streams are aborted first. With an excess, that begins at 3/2 of the budget, after a few
+// seconds, so that stalled streams do not keep new ones waiting.
 
 enum {
     STALL_MS = 30000,
+    SHORT_STALL_MS = 5000,
+    GRACE_MS = 2000,              // what each tick with progress adds to that: slow readers progress in large steps
     TICK_MS = 1000,
+    FILLING_TICK_MS = 100,
     MIN_BACKLOG = CUV_SMALL_BUFFER / 4,
     PROVEN_BYTES = 1024 * 1024,   // more than socket buffers hold, so a stream that moved this much has a live reader
+    NEW_CONNECTION_BYTES = 4 * CUV_SCRATCH,   // what a first read and a growing receive buffer can take
+    PROGRAM_BYTES = 8 * 1024 * 1024,          // what a small memory limit must leave for everything else
     BUCKETS = 256,
 };
 #define UNLIMITED (INT64_MAX / 8)
@@ -34,8 +47,9 @@ typedef struct budget_account {
     struct budget_account *next;  // in its bucket
     uint64_t id;
     cuv_link claims;
-    _Atomic int64_t claim_count;
+    _Atomic int64_t claim_count;   // those that are buffering
     _Atomic int64_t backlog;
+    _Atomic int64_t socket_bytes;
 } budget_account;
 
 // The memory that one stream holds, or has allowed its peer to send.
@@ -46,36 +60,49 @@ typedef struct cuv_memory_claim {
     cuv_loop *loop;
     bool is_session;
     _Atomic int64_t backlog;
-    _Atomic int64_t doomed;    // the backlog when it was chosen for an abort; otherwise 0
+    _Atomic int64_t socket_bytes;
+    _Atomic int64_t doomed;    // its size when it was chosen for an abort; otherwise 0
+    _Atomic uint32_t staleness;  // 0: the stream is live; otherwise 1 plus its seconds without progress
 
     cuv_link in_loop;
     cuv_stream *stream;
+    bool is_buffering;         // false: the claim is for a socket only, and takes no share from other streams
+    bool is_filling;           // see cuv_memory_set_socket_bytes
+    void (*measure)(cuv_stream *stream);
     size_t held;               // see cuv_memory_set_extra_bytes
     int64_t credit;
     uint64_t credit_end;       // the stream's bytes_read when the credit is used up
     uint64_t progress;         // a sum of positions; only its changes matter
     uint64_t progress_ms;
+    uint32_t progress_ticks;   // ticks at which `progress` had changed; the first tick is always one
 } cuv_memory_claim;
 
 static struct {
     _Atomic int64_t limit;
+    _Atomic bool counts_sockets;
     _Atomic uint64_t stalled_aborts;
     _Atomic uint64_t ceiling_aborts;
     void (*_Atomic on_abort)(void);
     budget_account *accounts[BUCKETS];
     pthread_mutex_t lock;      // for the accounts and their lists
-    _Atomic int64_t account_count;
-    _Atomic int64_t peak;      // the largest backlog of an account since the last tick
+    _Atomic int64_t account_count;   // those with a claim that is buffering
+    _Atomic int64_t peak;      // the largest size of an account since the last tick
     // Sums over all claims.
     _Atomic int64_t backlog;
+    _Atomic int64_t socket_bytes;
     _Atomic int64_t credit;
     _Atomic int64_t doomed;
+    _Atomic int64_t pending;   // see cuv_memory_add_pending
 } budget = {.limit = UNLIMITED, .lock = PTHREAD_MUTEX_INITIALIZER};
 
 void cuv_memory_set_limit(int64_t bytes) {
     budget.limit = bytes > 0 ? bytes : UNLIMITED;
     cuv_buf_set_plentiful_limit(budget.limit / 4);
+    budget.counts_sockets = bytes > 0 && cuv_memory_limit_counts_sockets();
 }
+
+bool cuv_memory_counts_sockets(void) { return budget.counts_sockets; }
+void cuv_memory_set_counts_sockets(bool counts) { budget.counts_sockets = counts; }
 
 void cuv_memory_set_abort_handler(void (*handler)(void)) { budget.on_abort = handler; }
 
@@ -83,9 +110,24 @@ cuv_memory_usage cuv_memory_read_usage(void) {
     return (cuv_memory_usage){cuv_buf_allocated(), budget.stalled_aborts, budget.ceiling_aborts};
 }
 
-static int64_t committed_bytes(void) { return cuv_buf_allocated() + budget.credit - budget.doomed; }
+static int64_t socket_excess(int64_t socket_bytes) {
+    int64_t allowance = budget.limit - (int64_t)cuv_smaller(PROGRAM_BYTES, (uint64_t)budget.limit / 2);
+    return socket_bytes > allowance ? socket_bytes - allowance : 0;
+}
+
+static int64_t held_bytes(void) { return cuv_buf_allocated() + socket_excess(budget.socket_bytes) - budget.doomed; }
+static int64_t committed_bytes(void) { return held_bytes() + budget.credit; }
 static bool is_memory_short(void) { return committed_bytes() >= budget.limit / 2; }
-static bool is_over_ceiling(void) { return cuv_buf_allocated() - budget.doomed > 2 * budget.limit; }
+static bool is_over_ceiling(void) { return held_bytes() > 2 * budget.limit; }
+
+static bool is_tight_with(int64_t socket_bytes) {
+    return socket_bytes >= budget.limit / 2 && socket_bytes + cuv_buf_allocated() + budget.credit >= budget.limit;
+}
+
+static bool are_sockets_tight(void) { return is_tight_with(budget.socket_bytes); }
+
+// The size of a claim, an account or the whole budget.
+#define SIZE_OF(holder, with_sockets) ((holder)->backlog + ((with_sockets) ? (holder)->socket_bytes : 0))
 
 static const cuv_stream *lowest_carrier(const cuv_stream *stream) {
     while (stream->carrier) stream = stream->carrier;
@@ -112,14 +154,18 @@ static budget_share share_of_account(const budget_account *owner) {
     if (!owner) return (budget_share){.per_stream = budget.limit / 2 / (accounts + 1)};
 
     // Compares with 7/8 of the average, because other loops can change the backlogs between the two reads.
-    int64_t total = budget.backlog;
-    bool is_heavy = owner->backlog >= total / accounts / 8 * 7;
+    bool is_tight = are_sockets_tight();
+    int64_t total = SIZE_OF(&budget, is_tight);
+    int64_t size = SIZE_OF(owner, is_tight);
+    int64_t claims = owner->claim_count;
+    if (claims == 0 || accounts == 0) accounts += 1;
+    bool is_heavy = (claims > 0 || size > 0) && size >= total / accounts / 8 * 7;
 
     // Many small accounts lower the average. A modest account must not count as heavy while another one takes half of
     // the budget.
     int64_t largest = budget.peak < total ? budget.peak : total;
-    if (largest >= budget.limit / 2 && owner->backlog < largest / 2) is_heavy = false;
-    return (budget_share){budget.limit / 2 / accounts / owner->claim_count, is_heavy};
+    if (largest >= budget.limit / 2 && size < largest / 2) is_heavy = false;
+    return (budget_share){budget.limit / 2 / accounts / (claims > 0 ? claims : 1), is_heavy};
 }
 
 static budget_share share_of_stream(const cuv_stream *stream) {
@@ -140,7 +186,9 @@ uint32_t cuv_memory_fair_share(const cuv_stream *stream) {
 
     budget_share own = share_of_stream(stream);
     int64_t bytes = own.is_heavy && committed_bytes() >= budget.limit ? 0 : own.per_stream;
-    int64_t reserve = (budget.limit / 2 * 3 - committed_bytes()) / 32;
+    // Stalled sockets must not take the allowance of the tunnel, which the other streams need.
+    int64_t ignored = stream->flags & CUV_S_SHARED ? socket_excess(budget.socket_bytes) : 0;
+    int64_t reserve = (budget.limit / 2 * 3 - committed_bytes() + ignored) / 32;
     if (stream->bytes_read + stream->bytes_written >= PROVEN_BYTES && reserve > bytes) bytes = reserve;
     return bytes < CUV_SMALL_BUFFER ? CUV_SMALL_BUFFER : (uint32_t)cuv_smaller((uint64_t)bytes, UINT32_MAX);
 }
@@ -162,15 +210,35 @@ bool cuv_memory_admits_stream(const cuv_stream *stream) {
     return committed_bytes() < budget.limit / 4 * 7 || !share_of_stream(stream).is_heavy;
 }
 
+cuv_socket_pressure cuv_memory_socket_pressure(const cuv_stream *stream, size_t bytes) {
+    int64_t growth = (int64_t)bytes - (stream->claim ? stream->claim->socket_bytes : 0);
+    int64_t socket_bytes = budget.socket_bytes + growth;
+    if (!is_tight_with(socket_bytes)) return CUV_PRESSURE_NONE;
+    if (growth < budget.limit / 4 && !share_of_stream(stream).is_heavy) return CUV_PRESSURE_NONE;
+    return socket_bytes + cuv_buf_allocated() >= 2 * budget.limit ? CUV_PRESSURE_CRITICAL : CUV_PRESSURE_TIGHT;
+}
+
+bool cuv_memory_has_room_for_sockets(int64_t bytes) { return bytes < budget.limit && !are_sockets_tight(); }
+
+void cuv_memory_add_pending(int64_t bytes) { budget.pending += bytes; }
+
+// The kernel charges a connection only when it is accepted. So listeners wait until earlier connections are measured,
+// and until other loops have carried out their aborts.
+bool cuv_memory_admits_connection(int count) {
+    if (!budget.counts_sockets) return true;
+    int64_t unfreed = are_sockets_tight() ? budget.doomed : 0;
+    return budget.pending + unfreed + (int64_t)count * NEW_CONNECTION_BYTES < budget.limit / 2;
+}
+
 // Aborts. The backlog of a stream that is marked for an abort (doomed) counts as free already, so that one shortage
 // does not abort more streams than needed.
 
 // The caller holds the lock.
 static void mark_for_abort(cuv_memory_claim *claim, _Atomic uint64_t *counter) {
-    int64_t backlog = claim->backlog;
-    if (claim->doomed || backlog == 0) return;
-    claim->doomed = backlog;
-    budget.doomed += backlog;
+    int64_t size = SIZE_OF(claim, are_sockets_tight());
+    if (claim->doomed || size == 0) return;
+    claim->doomed = size;
+    budget.doomed += size;
     *counter += 1;
 }
 
@@ -189,31 +257,37 @@ static void abort_marked_streams(void *ctx) {
     if (report) report();
 }
 
-static cuv_memory_claim *largest_claim(budget_account *owner, bool is_session) {
-    cuv_memory_claim *largest = NULL;
+static bool is_worse(const cuv_memory_claim *claim, const cuv_memory_claim *other, bool is_tight) {
+    if (is_tight && claim->staleness != other->staleness) return claim->staleness > other->staleness;
+    return SIZE_OF(claim, is_tight) > SIZE_OF(other, is_tight);
+}
+
+static cuv_memory_claim *worst_claim(budget_account *owner, bool is_session, bool is_tight) {
+    cuv_memory_claim *worst = NULL;
     for (cuv_link *at = owner->claims.next; at != &owner->claims; at = at->next) {
         cuv_memory_claim *claim = CUV_CONTAINER(at, cuv_memory_claim, in_account);
-        if (claim->doomed || claim->is_session != is_session || claim->backlog < MIN_BACKLOG) continue;
-        if (!largest || claim->backlog > largest->backlog) largest = claim;
+        if (claim->doomed || claim->is_session != is_session || SIZE_OF(claim, is_tight) < MIN_BACKLOG) continue;
+        if (!worst || is_worse(claim, worst, is_tight)) worst = claim;
     }
-    return largest;
+    return worst;
 }
 
 // Chooses the claim to abort, and prefers that of a single stream. A whole session is aborted only if the account fills
 // half of the budget even without its single streams, which means that the sessions' peers do not read.
-static cuv_memory_claim *victim_in_account(budget_account *owner) {
-    cuv_memory_claim *victim = largest_claim(owner, false);
-    if (victim || owner->backlog - budget.doomed < budget.limit / 2) return victim;
-    return largest_claim(owner, true);
+static cuv_memory_claim *victim_in_account(budget_account *owner, bool is_tight) {
+    cuv_memory_claim *victim = worst_claim(owner, false, is_tight);
+    if (victim || SIZE_OF(owner, is_tight) - budget.doomed < budget.limit / 2) return victim;
+    return worst_claim(owner, true, is_tight);
 }
 
 // Returns the claim to abort next, from the account with the largest backlog that has a candidate; or NULL.
 static cuv_memory_claim *choose_claim_to_abort(void) {
+    bool is_tight = are_sockets_tight();
     cuv_memory_claim *victim = NULL;
     for (int i = 0; i < BUCKETS; i++) {
         for (budget_account *at = budget.accounts[i]; at; at = at->next) {
-            cuv_memory_claim *candidate =
-                !victim || at->backlog > victim->account->backlog ? victim_in_account(at) : NULL;
+            bool is_larger = !victim || SIZE_OF(at, is_tight) > SIZE_OF(victim->account, is_tight);
+            cuv_memory_claim *candidate = is_larger ? victim_in_account(at, is_tight) : NULL;
             if (candidate) victim = candidate;
         }
     }
@@ -238,6 +312,28 @@ static int64_t backlog_of(const cuv_stream *stream, size_t held) {
     return (int64_t)(stream->queued + held + (stream->kept ? stream->kept->capacity : 0));
 }
 
+static void update_peak(const budget_account *owner) {
+    int64_t size = SIZE_OF(owner, are_sockets_tight());
+    if (size > budget.peak) budget.peak = size;
+}
+
+static void update_socket_totals(cuv_memory_claim *claim, int64_t bytes) {
+    int64_t change = bytes - claim->socket_bytes;
+    if (change == 0) return;
+    claim->socket_bytes = bytes;
+    claim->account->socket_bytes += change;
+    budget.socket_bytes += change;
+    update_peak(claim->account);
+}
+
+// The caller holds the lock.
+static void set_buffering(cuv_memory_claim *claim, bool is_buffering) {
+    if (claim->is_buffering == is_buffering) return;
+    claim->is_buffering = is_buffering;
+    if (is_buffering && claim->account->claim_count++ == 0) budget.account_count += 1;
+    if (!is_buffering && --claim->account->claim_count == 0) budget.account_count -= 1;
+}
+
 static void update_totals(cuv_memory_claim *claim, int64_t backlog, int64_t credit) {
     CUV_ASSERT(backlog >= 0 && credit >= 0);
     if (credit != claim->credit) budget.credit += credit - claim->credit;
@@ -248,10 +344,11 @@ static void update_totals(cuv_memory_claim *claim, int64_t backlog, int64_t cred
     claim->backlog = backlog;
     claim->account->backlog += change;
     budget.backlog += change;
-    if (claim->account->backlog > budget.peak) budget.peak = claim->account->backlog;
+    update_peak(claim->account);
 }
 
 static void recompute_claim(cuv_memory_claim *claim) {
+    if (!claim->is_buffering) return;
     const cuv_stream *stream = claim->stream;
     uint64_t credit = claim->credit_end > stream->bytes_read ? claim->credit_end - stream->bytes_read : 0;
     update_totals(claim, backlog_of(stream, claim->held), (int64_t)credit);
@@ -263,39 +360,70 @@ static uint64_t sent_position(const cuv_stream *stream) {
     if (!stream) return 0;
     const cuv_stream *bottom = lowest_carrier(stream);
     bool has_socket = !stream->ops->grant && bottom->ops->acknowledged;
-    uint64_t acknowledged = stream->queued > 0 && has_socket ? bottom->ops->acknowledged(bottom) : 0;
+    bool may_wait = stream->queued > 0 || (bottom->claim && bottom->claim->socket_bytes > 0);
+    uint64_t acknowledged = may_wait && has_socket ? bottom->ops->acknowledged(bottom) : 0;
     return stream->bytes_written - stream->queued + acknowledged;
+}
+
+static bool is_stalled_briefly(const cuv_memory_claim *claim, uint64_t now_ms) {
+    uint64_t grace_ms = claim->progress_ticks > 1 ? (uint64_t)(claim->progress_ticks - 1) * GRACE_MS : 0;
+    return now_ms - claim->progress_ms >= cuv_smaller(SHORT_STALL_MS + grace_ms, STALL_MS);
+}
+
+static void record_progress(cuv_memory_claim *claim, uint64_t now_ms) {
+    const cuv_stream *stream = claim->stream;
+    uint64_t consumed = stream->bytes_read - (stream->kept ? cuv_buf_count(stream->kept) : 0);
+    bool has_unread = stream->kept || claim->socket_bytes > 0;
+    uint64_t progress = consumed + sent_position(stream) + (has_unread ? sent_position(stream->sink) : 0);
+    if (progress != claim->progress || claim->progress_ticks == 0) claim->progress_ticks += 1;
+    if (progress != claim->progress) claim->progress_ms = now_ms;
+    claim->progress = progress;
+
+    // Filling the queues on the way to a stalled reader looks like progress, but not for long.
+    bool is_live = claim->progress_ticks > 2 && !is_stalled_briefly(claim, now_ms);
+    claim->staleness = is_live ? 0 : 1 + (uint32_t)((now_ms - claim->progress_ms) / 1000);
+}
+
+static bool has_stalled_too_long(const cuv_memory_claim *claim, uint64_t now_ms) {
+    if (claim->is_session || SIZE_OF(claim, are_sockets_tight()) < MIN_BACKLOG) return false;
+    if (now_ms - claim->progress_ms >= STALL_MS) return committed_bytes() >= budget.limit;
+    bool has_excess = socket_excess(budget.socket_bytes) > 0;
+    return has_excess && is_stalled_briefly(claim, now_ms) && held_bytes() >= budget.limit / 2 * 3;
+}
+
+static void stop_buffering(cuv_memory_claim *claim) {
+    if (claim->socket_bytes == 0) return cuv_memory_release_claim(claim->stream);
+    if (!claim->is_buffering) return;
+    claim->held = 0;
+    update_totals(claim, 0, 0);
+    pthread_mutex_lock(&budget.lock);
+    set_buffering(claim, false);
+    pthread_mutex_unlock(&budget.lock);
 }
 
 static void check_claim(cuv_memory_claim *claim, uint64_t now_ms) {
     cuv_stream *stream = claim->stream;
-    uint64_t consumed = stream->bytes_read - (stream->kept ? cuv_buf_count(stream->kept) : 0);
-    uint64_t progress = consumed + sent_position(stream) + (stream->kept ? sent_position(stream->sink) : 0);
-    if (progress != claim->progress) claim->progress_ms = now_ms;
-    claim->progress = progress;
+    record_progress(claim, now_ms);
 
     // Credit expires with each tick. Otherwise idle connections would fill the budget.
     bool had_credit = claim->credit_end > 0;
     recompute_claim(claim);
     claim->credit_end = 0;
-    if (claim->backlog < MIN_BACKLOG) {
-        if (!had_credit && !claim->doomed) cuv_memory_release_claim(stream);
-        return;
-    }
+    if (claim->backlog < MIN_BACKLOG && !had_credit && !claim->doomed) stop_buffering(claim);
 
-    bool is_stalled = now_ms - claim->progress_ms >= STALL_MS && !claim->is_session;
-    if (!is_stalled || committed_bytes() < budget.limit || !share_of_stream(stream).is_heavy) return;
+    if (!stream->claim || !has_stalled_too_long(claim, now_ms) || !share_of_stream(stream).is_heavy) return;
     pthread_mutex_lock(&budget.lock);
     mark_for_abort(claim, &budget.stalled_aborts);
     pthread_mutex_unlock(&budget.lock);
 }
 
 static void reset_peak_backlog(void) {
+    bool is_tight = are_sockets_tight();
     int64_t largest = 0;
     pthread_mutex_lock(&budget.lock);
     for (int i = 0; i < BUCKETS; i++) {
         for (budget_account *at = budget.accounts[i]; at; at = at->next)
-            if (at->backlog > largest) largest = at->backlog;
+            if (SIZE_OF(at, is_tight) > largest) largest = SIZE_OF(at, is_tight);
     }
     budget.peak = largest;
     pthread_mutex_unlock(&budget.lock);
@@ -303,10 +431,19 @@ static void reset_peak_backlog(void) {
 
 static void check_claims_on_timer(uv_timer_t *timer) {
     cuv_loop *loop = timer->data;
+    uint64_t now_ms = cuv_loop_now_ms(loop);
+    bool is_due = now_ms >= loop->claims_due_ms;
+    for (cuv_link *at = loop->claims.next; budget.counts_sockets && at != &loop->claims; at = at->next) {
+        cuv_memory_claim *claim = CUV_CONTAINER(at, cuv_memory_claim, in_loop);
+        if (claim->socket_bytes > 0 && (is_due || claim->is_filling)) claim->measure(claim->stream);
+    }
+    if (!is_due) return;
+
+    loop->claims_due_ms = now_ms + TICK_MS;
     reset_peak_backlog();
     for (cuv_link *at = loop->claims.next, *next; at != &loop->claims; at = next) {
         next = at->next;
-        check_claim(CUV_CONTAINER(at, cuv_memory_claim, in_loop), cuv_loop_now_ms(loop));
+        check_claim(CUV_CONTAINER(at, cuv_memory_claim, in_loop), now_ms);
     }
     abort_marked_streams(loop);
     if (!cuv_list_is_empty(&loop->claims)) return;
@@ -324,20 +461,15 @@ static bool add_claim_to_account(cuv_memory_claim *claim, uint64_t id) {
         if (!*slot) return false;
         (*slot)->id = id;
         cuv_list_init(&(*slot)->claims);
-        budget.account_count += 1;
     }
 
     claim->account = *slot;
-    claim->account->claim_count += 1;
     cuv_list_add(&claim->account->claims, &claim->in_account);
     return true;
 }
 
-// Returns NULL when out of memory, or if the stream is not charged to the budget, such as a carrier whose bytes are
-// charged to the stream on top of it.
-static cuv_memory_claim *find_or_create_claim(cuv_stream *stream) {
-    if (stream->claim) return stream->claim;
-    if (!(stream->flags & CUV_S_ACCOUNTED) || (stream->flags & CUV_S_BROKEN) || budget.limit == UNLIMITED) return NULL;
+// Returns NULL when out of memory.
+static cuv_memory_claim *create_claim(cuv_stream *stream, bool is_buffering) {
     cuv_loop *loop = stream->loop;
     cuv_memory_claim *claim = cuv_object_take(loop, sizeof *claim);
     if (!claim) return NULL;
@@ -345,9 +477,11 @@ static cuv_memory_claim *find_or_create_claim(cuv_stream *stream) {
     claim->stream = stream;
     claim->is_session = stream->flags & CUV_S_SHARED;
     claim->progress_ms = cuv_loop_now_ms(loop);
+    claim->staleness = 1;
 
     pthread_mutex_lock(&budget.lock);
     bool has_joined = add_claim_to_account(claim, cuv_stream_account(stream));
+    if (has_joined) set_buffering(claim, is_buffering);
     pthread_mutex_unlock(&budget.lock);
     if (!has_joined) {
         cuv_object_give(loop, claim, sizeof *claim);
@@ -355,10 +489,30 @@ static cuv_memory_claim *find_or_create_claim(cuv_stream *stream) {
     }
 
     cuv_list_add(&loop->claims, &claim->in_loop);
-    if (!uv_is_active((uv_handle_t *)&loop->claim_timer))
-        uv_timer_start(&loop->claim_timer, check_claims_on_timer, TICK_MS, TICK_MS);
+    if (!uv_is_active((uv_handle_t *)&loop->claim_timer)) {
+        uint64_t interval_ms = budget.counts_sockets ? FILLING_TICK_MS : TICK_MS;
+        loop->claims_due_ms = cuv_loop_now_ms(loop) + TICK_MS;
+        uv_timer_start(&loop->claim_timer, check_claims_on_timer, interval_ms, interval_ms);
+    }
     stream->claim = claim;
     return claim;
+}
+
+static cuv_memory_claim *buffering_claim(const cuv_stream *stream) {
+    return stream->claim && stream->claim->is_buffering ? stream->claim : NULL;
+}
+
+// Returns NULL when out of memory, or if the stream's buffers are not charged to it, such as those of a carrier, which
+// are charged to the stream on top of it.
+static cuv_memory_claim *find_or_create_claim(cuv_stream *stream) {
+    if (buffering_claim(stream)) return stream->claim;
+    if (!(stream->flags & CUV_S_ACCOUNTED) || (stream->flags & CUV_S_BROKEN) || budget.limit == UNLIMITED) return NULL;
+    if (!stream->claim) return create_claim(stream, true);
+
+    pthread_mutex_lock(&budget.lock);
+    set_buffering(stream->claim, true);
+    pthread_mutex_unlock(&budget.lock);
+    return stream->claim;
 }
 
 void cuv_memory_release_claim(cuv_stream *stream) {
@@ -366,15 +520,15 @@ void cuv_memory_release_claim(cuv_stream *stream) {
     if (!claim) return;
     budget_account *owner = claim->account;
     update_totals(claim, 0, 0);
+    update_socket_totals(claim, 0);
 
     pthread_mutex_lock(&budget.lock);
-    CUV_ASSERT(owner->claim_count > 0);
+    set_buffering(claim, false);
     budget.doomed -= claim->doomed;
     cuv_link_remove(&claim->in_account);
-    if (--owner->claim_count == 0) {
-        CUV_ASSERT(owner->backlog == 0);
+    if (cuv_list_is_empty(&owner->claims)) {
+        CUV_ASSERT(owner->claim_count == 0 && owner->backlog == 0 && owner->socket_bytes == 0);
         *find_account_slot(owner->id) = owner->next;
-        budget.account_count -= 1;
         free(owner);
     }
     pthread_mutex_unlock(&budget.lock);
@@ -389,7 +543,8 @@ static bool needs_claim(int64_t backlog) {
 }
 
 void cuv_memory_set_extra_bytes(cuv_stream *stream, size_t bytes) {
-    cuv_memory_claim *claim = needs_claim(backlog_of(stream, bytes)) ? find_or_create_claim(stream) : stream->claim;
+    bool is_needed = needs_claim(backlog_of(stream, bytes));
+    cuv_memory_claim *claim = is_needed ? find_or_create_claim(stream) : buffering_claim(stream);
     if (!claim) return;
     claim->held = bytes;
     recompute_claim(claim);
@@ -398,6 +553,17 @@ void cuv_memory_set_extra_bytes(cuv_stream *stream, size_t bytes) {
 
 void cuv_memory_update_backlog(cuv_stream *stream) {
     cuv_memory_set_extra_bytes(stream, stream->claim ? stream->claim->held : 0);
+}
+
+void cuv_memory_set_socket_bytes(cuv_stream *stream, size_t bytes, bool is_filling, void (*measure)(cuv_stream *)) {
+    cuv_memory_claim *claim = stream->claim || bytes == 0 ? stream->claim : create_claim(stream, false);
+    if (!claim) return;
+    claim->is_filling = is_filling;
+    claim->measure = measure;
+    // Sockets cannot reuse what the heap has freed.
+    if ((int64_t)bytes > claim->socket_bytes && socket_excess(budget.socket_bytes) > 0) cuv_buf_return_freed_memory();
+    update_socket_totals(claim, (int64_t)bytes);
+    if (is_over_ceiling()) abort_streams_over_ceiling();
 }
 
 void cuv_memory_record_window_credit(cuv_stream *stream, uint32_t credit) {
@@ -419,7 +585,11 @@ uint64_t cuv_stream_account(const cuv_stream *stream) { return lowest_carrier(st
 
 void cuv_stream_set_account(cuv_stream *stream, uint64_t id) {
     for (cuv_stream *at = stream; at; at = at->carrier) at->account = id;
-    if (!stream->claim || stream->claim->account->id == id) return;
-    cuv_memory_release_claim(stream);
-    cuv_memory_update_backlog(stream);
+    for (cuv_stream *at = stream; at; at = at->carrier) {
+        if (!at->claim || at->claim->account->id == id) continue;
+        void (*measure)(cuv_stream *) = at->claim->measure;
+        cuv_memory_release_claim(at);
+        cuv_memory_update_backlog(at);
+        if (measure) measure(at);
+    }
 }

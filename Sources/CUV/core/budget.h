@@ -17,6 +17,9 @@ void cuv_memory_update_backlog(cuv_stream *stream);
 void cuv_memory_set_extra_bytes(cuv_stream *stream, size_t bytes);
 /// Records that a window update lets the peer send `credit` more bytes.
 void cuv_memory_record_window_credit(cuv_stream *stream, uint32_t credit);
+/// Sets how much kernel memory the stream's socket holds. While that is not 0, the budget calls `measure` each second,
+/// and ten times as often if the socket `is_filling`. `measure` calls this function again.
+void cuv_memory_set_socket_bytes(cuv_stream *stream, size_t bytes, bool is_filling, void (*measure)(cuv_stream *));
 /// Removes the stream's claim on the budget. Call it before the stream is freed.
 void cuv_memory_release_claim(cuv_stream *stream);
 /// Marks a stream as the carrier of a session or a lane. Such a carrier serves many streams, so it is never throttled.
@@ -34,5 +37,25 @@ bool cuv_memory_has_budget_for(const cuv_stream *stream, uint32_t count, uint32_
 bool cuv_memory_has_headroom(const cuv_stream *stream);
 /// Returns whether the stream's account may begin another stream.
 bool cuv_memory_admits_stream(const cuv_stream *stream);
+
+/// Returns whether socket buffers count against the memory limit. cuv_memory_set_limit finds that out.
+bool cuv_memory_counts_sockets(void);
+/// Overrides that, for tests. Call it before a socket is opened.
+void cuv_memory_set_counts_sockets(bool counts);
+
+typedef enum cuv_socket_pressure {
+    CUV_PRESSURE_NONE,
+    CUV_PRESSURE_TIGHT,      ///< the socket's buffers should not grow
+    CUV_PRESSURE_CRITICAL,   ///< they should shrink
+} cuv_socket_pressure;
+
+/// Returns the pressure on the stream's account, if its socket held `bytes`.
+cuv_socket_pressure cuv_memory_socket_pressure(const cuv_stream *stream, size_t bytes);
+/// Returns whether the budget could afford it if further sockets filled up with `bytes` in total.
+bool cuv_memory_has_room_for_sockets(int64_t bytes);
+/// Adds to the bytes that new connections may hold before they can be charged, or subtracts from them.
+void cuv_memory_add_pending(int64_t bytes);
+/// Returns whether a listener may accept another connection at full speed, after `count` in this loop iteration.
+bool cuv_memory_admits_connection(int count);
 
 #endif

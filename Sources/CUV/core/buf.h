@@ -31,6 +31,8 @@ int64_t cuv_buf_allocated(void);
 void cuv_buf_set_plentiful_limit(int64_t bytes);
 /// Returns whether so little memory is allocated that loops may keep free lists and oversized buffers. Any thread.
 bool cuv_buf_is_plentiful(void);
+/// Returns the memory of freed buffers to the system, if that is much. Any thread.
+void cuv_buf_return_freed_memory(void);
 
 /// Returns the first scratch buffer of a loop. It is not counted. Returns NULL when out of memory.
 cuv_buf *cuv_scratch_new(void);

@@ -56,6 +56,7 @@ struct cuv_loop {
     cuv_link at_stop;           // hooks that run when the loop is asked to stop
     cuv_link claims;            // the claims of its streams on the buffer budget (budget.c)
     uv_timer_t claim_timer;
+    uint64_t claims_due_ms;     // when all claims are checked next
     cuv_counts counts;
     uint32_t turn;              // number of the current iteration
     int64_t signals;            // signal and folder watchers, which `counts` does not include

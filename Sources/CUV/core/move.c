@@ -29,6 +29,7 @@ typedef struct stream_state {
 
 struct cuv_moving {
     int fd;
+    int64_t pending;           // what it has added with cuv_memory_add_pending
     cuv_abort_flag *pair;            // NULL unless the stream is an end of cuv_unix_pair
     stream_state *tcp;
     stream_state *tls;         // NULL: plain TCP, and the fields below are not set
@@ -94,6 +95,11 @@ static int detach_tcp(cuv_stream *stream, cuv_moving *moving, size_t skip, const
     if (!moving->tcp) return CUV_E_NO_MEMORY;
     moving->fd = fcntl(cuv_tcp_fd(tcp), F_DUPFD_CLOEXEC, 0);
     if (moving->fd < 0) return -errno;
+
+    if (tcp->memory.is_charged) {
+        moving->pending = (int64_t)(cuv_tcp_fd_read_memory(moving->fd).receive_buffer + moving->tcp->count);
+        cuv_memory_add_pending(moving->pending);
+    }
 
     tcp->moving = true;
     moving->pair = tcp->pair;
@@ -211,6 +217,7 @@ cuv_stream *cuv_attach(cuv_loop *loop, cuv_moving *moving, const cuv_owner *owne
 
 void cuv_moving_free(cuv_moving *moving) {
     if (moving->fd >= 0) close(moving->fd);
+    if (moving->pending > 0) cuv_memory_add_pending(-moving->pending);
     cuv_abort_flag_set(moving->pair);
     cuv_abort_flag_release(moving->pair);
     SSL_free(moving->ssl);

@@ -48,6 +48,13 @@ static cuv_buf *buf_new(size_t capacity) {
 static _Atomic int64_t retained;
 static _Atomic uint32_t trim_count;
 
+void cuv_buf_return_freed_memory(void) {
+    if (retained < plenty) return;
+    trim_count += 1;
+    retained = 0;
+    cuv_trim_heap();
+}
+
 static void count_allocation(cuv_pool *pool, int64_t change) {
     allocated += change;
     if (pool->trim_count != trim_count) {
@@ -57,11 +64,7 @@ static void count_allocation(cuv_pool *pool, int64_t change) {
     int64_t reused = change < pool->retained ? change : pool->retained;
     pool->retained -= reused;
     retained -= reused;
-    if (reused == change || retained < plenty) return;
-
-    trim_count += 1;
-    retained = 0;
-    cuv_trim_heap();
+    if (reused != change) cuv_buf_return_freed_memory();
 }
 
 static void count_bytes_in_use(cuv_pool *pool, int64_t bytes) {

@@ -19,6 +19,7 @@ enum {
     ACCEPTS = 64,      // maximum number of connections that are accepted per loop iteration
     LAST = 4096,       // maximum number of connections that are accepted when the listener closes
     PAUSE_MS = 100,    // pause after accept has failed
+    MEMORY_MS = 10,    // pause after each connection while the buffer budget is behind
     TURN_MS = 1,       // time between two turns of a listener with a line
     PER_TURN = 2,      // connections that pass in each
     LONGEST_MS = 10,   // time after which one passes although the loop is busy with handshakes
@@ -67,9 +68,9 @@ static void on_pause_over(uv_timer_t *timer) {
     uv_poll_start(&listener->poll, UV_READABLE, on_readable);
 }
 
-static void pause_accepting(cuv_listener *listener) {
+static void pause_accepting(cuv_listener *listener, uint64_t milliseconds) {
     uv_poll_stop(&listener->poll);
-    uv_timer_start(&listener->pause, on_pause_over, PAUSE_MS, 0);
+    uv_timer_start(&listener->pause, on_pause_over, milliseconds, 0);
 }
 
 // Called when no file descriptor is left. Closes the spare one to accept a waiting connection, and closes that
@@ -171,7 +172,7 @@ static bool accept_next(cuv_listener *listener) {
     if (is_passing(errno)) return true;
     bool exhausted = errno == EMFILE || errno == ENFILE;
     if (exhausted && refuse_one(listener)) return true;
-    pause_accepting(listener);
+    pause_accepting(listener, PAUSE_MS);
     return false;
 }
 
@@ -179,7 +180,11 @@ static void on_readable(uv_poll_t *poll, int status, int events) {
     (void)status;
     (void)events;
     cuv_listener *listener = poll->data;
-    for (int i = 0; i < ACCEPTS && accept_next(listener); i++) {}
+    for (int count = 1; accept_next(listener) && count < ACCEPTS; count++) {
+        if (cuv_memory_admits_connection(count)) continue;
+        if (!cuv_memory_admits_connection(0)) pause_accepting(listener, MEMORY_MS);
+        return;
+    }
 }
 
 // Accepts the connections that the system has already established. Closing the socket would reset them.

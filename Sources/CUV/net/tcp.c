@@ -13,12 +13,7 @@
 
 #include "core/pair.h"
 #include "tcp.h"
-
-int cuv_tcp_fd(const cuv_tcp *tcp) {
-    uv_os_fd_t fd = -1;
-    uv_fileno((const uv_handle_t *)&tcp->handle, &fd);
-    return fd;
-}
+#include "tcp_memory.h"
 
 // Converts the different errors of a reset connection to CUV_E_RESET. Returns other errors unchanged.
 static int normalize_reset_error(int error) {
@@ -64,50 +59,20 @@ void cuv_tcp_set_lost_timeout(cuv_stream *stream, uint32_t milliseconds) {
     if (tcp) cuv_tcp_fd_set_user_timeout(cuv_tcp_fd(tcp), milliseconds);
 }
 
-// The kernel's buffers for a connection stay small until 1 MiB was transferred in that direction, which proves that the
-// other side reads. All connections of the machine share the kernel's TCP memory (net.ipv4.tcp_mem), so thousands of
-// peers that request much and read nothing would slow down all others. The limit for unsent bytes slows down no path.
-// The limit for the receive buffer slows down long paths, so callers choose whether to set it.
-enum {
-    PROVEN_BYTES = 1024 * 1024,   // more than all queues between two connections hold if the reader has stalled
-    // Limit for the unsent bytes in the kernel until PROVEN_BYTES were sent; then it is CUV_TCP_UNSENT. In many small
-    // pieces, these bytes take 2.4 times as much memory. More would only delay the other streams of a tunnel.
-    UNSENT_FIRST = 32 * 1024,
-};
-
-static void limit_unsent_bytes(int fd, int bytes) { set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, bytes); }
-
-// Call this only after the TCP handshake, in which the window scale is negotiated: the size of a locked buffer would
-// limit the window forever.
 void cuv_tcp_bound_receiving(cuv_stream *stream) {
-    const cuv_tcp *tcp = open_tcp_below(stream);
-    if (tcp && tcp->stream.bytes_read < PROVEN_BYTES) cuv_tcp_fd_lock_receive_buffer(cuv_tcp_fd(tcp), true);
-}
-
-static void raise_send_limit(cuv_tcp *tcp) {
-    if (tcp->sends_much || tcp->stream.bytes_written < PROVEN_BYTES) return;
-    tcp->sends_much = true;
-    limit_unsent_bytes(cuv_tcp_fd(tcp), CUV_TCP_UNSENT);
+    cuv_tcp *tcp = open_tcp_below(stream);
+    if (tcp) cuv_tcp_memory_bound_receiving(tcp);
 }
 
 void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes) {
     cuv_tcp *tcp = open_tcp_below(stream);
-    if (!tcp) return;
-    tcp->sends_much = true;   // keeps raise_send_limit from replacing this limit
-    limit_unsent_bytes(cuv_tcp_fd(tcp), bytes);
-}
-
-// Unlocks the receive buffer even if this loop has not locked it: the connection may have moved here from another loop.
-static void lift_receive_limit(cuv_tcp *tcp) {
-    if (tcp->receives_much || tcp->stream.bytes_read < PROVEN_BYTES) return;
-    tcp->receives_much = true;
-    cuv_tcp_fd_lock_receive_buffer(cuv_tcp_fd(tcp), false);
+    if (tcp) cuv_tcp_memory_bound_unsent(tcp, bytes);
 }
 
 void cuv_tcp_set_options(int fd) {
     set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
     set_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1);
-    limit_unsent_bytes(fd, UNSENT_FIRST);
+    set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, CUV_TCP_UNSENT_FIRST);
     cuv_tcp_fd_set_keepalive_idle(fd, PROBE_IDLE_S);
     set_option(fd, IPPROTO_TCP, TCP_KEEPINTVL, PROBE_INTERVAL_S);
     set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, PROBES);
@@ -185,6 +150,7 @@ static void destroy(cuv_tcp *tcp) {
     cuv_hook_cancel(&tcp->flush);
     cuv_timer_free(tcp->timer);
     tcp->timer = NULL;
+    if (tcp->memory.is_charged) cuv_tcp_memory_close(tcp);
     uv_close((uv_handle_t *)&tcp->handle, on_handle_closed);
 }
 
@@ -284,14 +250,22 @@ static bool check_ready_to_reset(cuv_tcp *tcp) {
     return is_incomplete(tcp) && (arrived || cuv_abort_flag_is_set(tcp->pair) || is_reset(tcp));
 }
 
+// Returns whether a complete stream can be closed because the peer has closed its side. A socket that is charged to the
+// budget first waits for the peer to take its bytes.
+static bool is_done_lingering(const cuv_tcp *tcp) {
+    return !is_incomplete(tcp) && !tcp->reading && !cuv_tcp_memory_holds_unsent(tcp);
+}
+
 // Checks the timeouts of a graceful close. If the loop is stopping, connections do not linger, and sending the queue
 // times out after LINGER_MS without progress.
 static void check_close_timeouts(cuv_tcp *tcp) {
     cuv_loop *loop = tcp->stream.loop;
     bool stopping = cuv_loop_is_stopping(loop);
-    bool done = tcp->lingering && check_ready_to_reset(tcp);
+    bool done = tcp->lingering && (check_ready_to_reset(tcp) || is_done_lingering(tcp));
     bool late = uv_now(&loop->uv) + (stopping ? FLUSH_MS - LINGER_MS : 0) >= tcp->deadline;
-    if (tcp->lingering && (done || late || stopping)) {
+    // The kernel would keep the bytes of a closed socket for minutes, where the budget does not see them.
+    bool keeps_bytes = late && !done && !stopping && cuv_tcp_memory_is_needed(tcp);
+    if (tcp->lingering && (done || late || stopping) && !keeps_bytes) {
         end_lingering(tcp);
     } else if (late) {
         cuv_stream_break(&tcp->stream, CUV_E_TIMEOUT);
@@ -322,6 +296,9 @@ static void restart_close_timeout(cuv_tcp *tcp) {
 enum { TURN_BYTES = 4 * CUV_SCRATCH };
 
 static size_t read_size(const cuv_tcp *tcp) {
+    // Until its head is read, a client has no account that could be throttled.
+    bool is_new = tcp->memory.is_charged && tcp->stream.bytes_read == 0;
+    if (is_new && !cuv_memory_has_room_for_sockets(0)) return CUV_SMALL_BUFFER / 2;
     return cuv_smaller(cuv_memory_buffer_limit(&tcp->stream) / 2, CUV_SCRATCH);
 }
 
@@ -340,6 +317,7 @@ static void on_alloc(uv_handle_t *handle, size_t suggested, uv_buf_t *buf) {
 static void stop_socket_reads(cuv_tcp *tcp) {
     if (tcp->reading) uv_read_stop((uv_stream_t *)&tcp->handle);
     tcp->reading = false;
+    if (tcp->memory.is_charged) cuv_tcp_memory_pause(tcp);
 }
 
 static bool wants_bytes(const cuv_tcp *tcp) {
@@ -373,7 +351,7 @@ static void avoid_nagle_stall(cuv_tcp *tcp, size_t count) {
 static void deliver_bytes(cuv_tcp *tcp, const uint8_t *bytes, size_t count, bool is_bulk) {
     bool was_off = !wants_bytes(tcp);
     avoid_nagle_stall(tcp, count);
-    lift_receive_limit(tcp);
+    cuv_tcp_memory_record_read(tcp, count);
     if (cuv_stream_deliver(&tcp->stream, bytes, count) < 0) {
         cuv_stream_abort(&tcp->stream);
         return;
@@ -394,11 +372,11 @@ static void fail_after_delivery(cuv_tcp *tcp, int error) {
 }
 
 static void on_eof(cuv_tcp *tcp) {
-    stop_socket_reads(tcp);
     tcp->eof = true;
+    stop_socket_reads(tcp);
     if (tcp->lingering) {
         // A stream that is marked as incomplete stays open until the peer has received all its bytes.
-        if (!(tcp->stream.flags & CUV_S_INCOMPLETE)) destroy(tcp);
+        if (is_done_lingering(tcp)) destroy(tcp);
         return;
     }
     int error = error_at_eof(tcp);
@@ -431,6 +409,7 @@ static void start_socket_reads(cuv_tcp *tcp) {
     if (tcp->reading || tcp->connecting || tcp->eof || tcp->destroyed) return;
     int error = uv_read_start((uv_stream_t *)&tcp->handle, on_alloc, on_read);
     tcp->reading = error == 0;
+    if (tcp->memory.is_charged) cuv_tcp_memory_resume(tcp);
 }
 
 static void read_start(cuv_stream *stream) { start_socket_reads(cuv_tcp_of(stream)); }
@@ -513,7 +492,7 @@ static void start_lingering(cuv_tcp *tcp) {
     tcp->last_deadline = uv_now(&loop->uv) + MAX_LINGER_MS;
     start_socket_reads(tcp);
 
-    bool is_over = is_incomplete(tcp) ? check_ready_to_reset(tcp) : !tcp->reading;
+    bool is_over = is_incomplete(tcp) ? check_ready_to_reset(tcp) : is_done_lingering(tcp);
     if (is_over || cuv_loop_is_stopping(loop)) end_lingering(tcp);
     else if (is_incomplete(tcp) && uv_timer_get_due_in(&loop->closing_timer) > SOON_MS)
         uv_timer_start(&loop->closing_timer, on_closing_tick, SOON_MS, TICK_MS);
@@ -542,6 +521,7 @@ static void on_written(uv_write_t *request, int status) {
     }
 
     restart_close_timeout(tcp);
+    cuv_tcp_memory_record_write(tcp, count);
     if (tcp->queue.count > 0) start_write(tcp);
     cuv_stream_dequeue(&tcp->stream, count);
     continue_shutdown(tcp);
@@ -584,6 +564,7 @@ static int send_all(cuv_tcp *tcp, const cuv_span *spans, int count, void (*left)
         return error;
     }
 
+    cuv_tcp_memory_record_write(tcp, (size_t)sent);
     size_t of_queue = (size_t)sent < queued ? (size_t)sent : queued;
     cuv_queue_drop(tcp->stream.loop, &tcp->queue, of_queue);
     left(&tcp->stream, of_queue);
@@ -600,8 +581,6 @@ void cuv_tcp_uncork(cuv_tcp *tcp) {
 
 static int write_spans(cuv_stream *stream, const cuv_span *spans, int count, bool more) {
     cuv_tcp *tcp = cuv_tcp_of(stream);
-    raise_send_limit(tcp);
-
     size_t total = tcp->queue.count + cuv_spans_total(spans, count);
     bool wait = is_busy(tcp) || (more && total <= CORK);
     // If there are too many pieces for one system call, all of them go through the queue.
@@ -618,6 +597,7 @@ static int write_spans(cuv_stream *stream, const cuv_span *spans, int count, boo
 static void on_flush(cuv_hook *hook) {
     cuv_tcp *tcp = CUV_CONTAINER(hook, cuv_tcp, flush);
     if (tcp->destroyed) return;
+    if (tcp->memory.is_charged && tcp->memory.paused_at == 0) cuv_tcp_memory_pause(tcp);
     cuv_tcp_uncork(tcp);
     continue_shutdown(tcp);
 }
@@ -692,6 +672,9 @@ cuv_tcp *cuv_tcp_new(cuv_loop *loop, int fd, const cuv_owner *owner, void *ctx, 
 
     cuv_socket_suppress_sigpipe(fd);
     cuv_loop_tally(loop)->connections++;
+    // Bytes can arrive before anything reads them. on_flush charges those.
+    tcp->memory.is_charged = cuv_memory_counts_sockets();
+    if (tcp->memory.is_charged) cuv_loop_flush(loop, &tcp->flush);
     return tcp;
 }
 
@@ -774,6 +757,7 @@ cuv_stream *cuv_tcp_dial_clamped(
         return NULL;
     }
 
+    if (tcp->memory.is_charged) cuv_tcp_memory_will_dial(tcp);
     int failed = start_dial(tcp, to, timeout_ms);
     if (failed < 0) cuv_tcp_fail(tcp, failed);
     return &tcp->stream;

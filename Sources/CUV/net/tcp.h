@@ -12,6 +12,22 @@
 #include "cuv_timer.h"
 #include "system/tcp_system.h"
 
+/// The state of tcp_memory.c.
+typedef struct cuv_tcp_memory {
+    bool sends_much : 1;           // the system's limit for unsent bytes was raised
+    bool receives_much : 1;        // enough was read to remove the limit for received bytes
+    bool is_bounded : 1;           // cuv_tcp_bound_receiving was called
+    bool is_charged : 1;           // the socket counts for the budget; otherwise the fields below stay 0
+    bool is_dialled : 1;
+    bool is_held : 1;              // the receive buffer is locked because memory is tight
+    bool sends_little : 1;         // the limit for unsent bytes is lowered because memory is tight
+    bool expects_more : 1;         // the charge includes the empty part of the receive buffer
+    bool is_pending : 1;           // it is new and not read, and has added a buffer with cuv_memory_add_pending
+    uint32_t unmeasured;           // bytes that were read or sent since the last measurement
+    uint32_t step;                 // the value of `unmeasured` that causes the next one
+    uint32_t paused_at;            // when reading stopped, in milliseconds of the loop's clock
+} cuv_tcp_memory;
+
 typedef struct cuv_tcp {
     cuv_stream stream;
     uv_tcp_t handle;
@@ -29,8 +45,7 @@ typedef struct cuv_tcp {
     bool moving;                   // the connection continues with a duplicate of the descriptor
     bool resets_if_killed;         // the system resets the connection unless this side has ended it
     bool destroyed;                // the libuv handle is closing
-    bool sends_much;               // the system's limit for unsent bytes was raised
-    bool receives_much;            // the system's limit for received bytes was removed
+    cuv_tcp_memory memory;
     uint32_t turn;                 // loop iteration of the last read
     uint32_t turn_bytes;           // bytes read in that iteration
     uint8_t pieces;                // while above 0, pieces are acknowledged at once (avoid_nagle_stall)
@@ -45,12 +60,19 @@ typedef struct cuv_tcp {
     cuv_link closing;              // in the loop's list of graceful closes
 } cuv_tcp;
 
-/// The limit for the unsent bytes that the system buffers for a fast connection.
-enum { CUV_TCP_UNSENT = 128 * 1024 };
+/// The limits for the unsent bytes that the system buffers for a new connection and for a fast one. In many small
+/// pieces, these bytes take 2.4 times as much memory. More would only delay the other streams of a tunnel.
+enum { CUV_TCP_UNSENT_FIRST = 32 * 1024, CUV_TCP_UNSENT = 128 * 1024 };
 
 extern const cuv_stream_ops cuv_tcp_ops;
 
 static inline cuv_tcp *cuv_tcp_of(const cuv_stream *stream) { return (cuv_tcp *)(uintptr_t)stream; }
+
+static inline int cuv_tcp_fd(const cuv_tcp *tcp) {
+    uv_os_fd_t fd = -1;
+    uv_fileno((const uv_handle_t *)&tcp->handle, &fd);
+    return fd;
+}
 
 /// Returns the TCP stream that `stream` is or runs on, or NULL if it is closing or there is none.
 static inline cuv_tcp *open_tcp_below(const cuv_stream *stream) {
@@ -67,7 +89,6 @@ cuv_tcp *cuv_tcp_new(cuv_loop *loop, int fd, const cuv_owner *owner, void *ctx, 
 /// Sets TCP_NODELAY, keep-alive and a limit for the unsent bytes that the system buffers. On Linux, accepted sockets
 /// inherit these options from their listening socket.
 void cuv_tcp_set_options(int fd);
-int cuv_tcp_fd(const cuv_tcp *tcp);
 /// Sends the corked bytes now. Does not call on_drain inside this call.
 void cuv_tcp_uncork(cuv_tcp *tcp);
 /// Fails the stream, resets the connection and closes the libuv handle.

@@ -110,13 +110,14 @@ static void clamp_to_one_cgroup(
     if (share < *processors) *processors = (uint32_t)share;
 }
 
-void cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *processors) {
+bool cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *processors) {
     char line[PATH_MAX];
     snprintf(line, sizeof line, "%s/proc/self/cgroup", root);
     FILE *file = fopen(line, "re");
-    if (!file) return;
+    if (!file) return false;
 
     // "0::/path" for version 2, "4:cpu,cpuacct:/path" for version 1.
+    bool is_limited_by_v2 = false;
     while (fgets(line, sizeof line, file)) {
         char *rest = line;
         strsep(&rest, ":");
@@ -127,18 +128,25 @@ void cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *pr
         // visible.
         for (char *end = group + strlen(group); end; end = strrchr(group, '/')) {
             *end = 0;
+            uint64_t before = *memory;
             clamp_to_one_cgroup(root, controllers, group, memory, processors);
+            if (*memory < before) is_limited_by_v2 = !*controllers;
         }
     }
     fclose(file);
+    return is_limited_by_v2;
 }
 
-void cuv_process_limits(uint64_t *memory, uint32_t *processors) {
+static bool read_limits(uint64_t *memory, uint32_t *processors) {
     long pages = sysconf(_SC_PHYS_PAGES);
     *memory = pages > 256 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 1 << 20;
     *processors = (uint32_t)cuv_processor_count();
-    cuv_clamp_to_cgroup_limits("", memory, processors);
+    return cuv_clamp_to_cgroup_limits("", memory, processors);
 }
+
+void cuv_process_limits(uint64_t *memory, uint32_t *processors) { read_limits(memory, processors); }
+
+bool cuv_memory_limit_counts_sockets(void) { return read_limits(&(uint64_t){0}, &(uint32_t){0}); }
 
 // Statistics.
 

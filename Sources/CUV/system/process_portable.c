@@ -28,6 +28,8 @@ void cuv_process_limits(uint64_t *memory, uint32_t *processors) {
     *processors = (uint32_t)cuv_processor_count();
 }
 
+bool cuv_memory_limit_counts_sockets(void) { return false; }
+
 int cuv_process_executable_path(cuv_item_collector out) {
     char path[PATH_MAX];
     size_t length = sizeof path;

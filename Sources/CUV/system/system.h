@@ -18,6 +18,9 @@
 /// Sends a state to the service manager, with a descriptor unless `fd` is negative. Returns whether it was sent.
 bool cuv_notify_systemd_with_fd(const char *state, int fd);
 
+/// Returns whether this process has a memory limit that also counts its socket buffers, as that of cgroups v2 does.
+bool cuv_memory_limit_counts_sockets(void);
+
 /// Returns free memory of the heap to the system.
 void cuv_trim_heap(void);
 
@@ -33,8 +36,8 @@ extern const char *const cuv_ca_bundle_paths[];
 
 #if CUV_LINUX
 /// Lowers the limits to those of the process's control group (v1 or v2), and of its ancestors. `root` is
-/// prepended to /proc and /sys; it is empty except in tests.
-void cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *processors);
+/// prepended to /proc and /sys; it is empty except in tests. Returns whether a group of v2 has lowered the memory.
+bool cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *processors);
 #endif
 
 #endif

@@ -9,6 +9,7 @@
 #if CUV_LINUX
 #include <errno.h>
 #include <linux/in.h>
+#include <linux/sock_diag.h>
 #include <linux/tcp.h>
 #include <poll.h>
 #include <sys/ioctl.h>
@@ -50,6 +51,23 @@ void cuv_tcp_fd_set_user_timeout(int fd, uint32_t milliseconds) {
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked) {
     enum { LOCK_RECEIVING = 2 };   // SOCK_RCVBUF_LOCK of <linux/socket.h>
     set_option(fd, SOL_SOCKET, SO_BUF_LOCK, is_locked ? LOCK_RECEIVING : 0);
+}
+
+// Linux doubles the value of SO_RCVBUF. The clamp of the window does not follow a larger buffer by itself; before the
+// handshake, it would limit the window scale forever.
+void cuv_tcp_fd_resize_receive_buffer(int fd, int bytes, bool is_connected) {
+    if (!is_connected && setsockopt(fd, SOL_SOCKET, SO_BUF_LOCK, &(int){0}, sizeof(int)) < 0) return;
+    set_option(fd, SOL_SOCKET, SO_RCVBUF, bytes / 2);
+    if (is_connected) set_option(fd, IPPROTO_TCP, TCP_WINDOW_CLAMP, bytes);
+}
+
+cuv_socket_memory cuv_tcp_fd_read_memory(int fd) {
+    uint32_t values[SK_MEMINFO_VARS] = {0};
+    socklen_t length = sizeof values;
+    getsockopt(fd, SOL_SOCKET, SO_MEMINFO, values, &length);
+    return (cuv_socket_memory){
+        .received = values[SK_MEMINFO_RMEM_ALLOC], .receive_buffer = values[SK_MEMINFO_RCVBUF],
+        .other = values[SK_MEMINFO_WMEM_QUEUED] + values[SK_MEMINFO_FWD_ALLOC]};
 }
 
 // Any maximum rate turns pacing on.

@@ -58,9 +58,12 @@ size_t cuv_tcp_fd_unacknowledged(int fd) {
 }
 #endif
 
-// These four only tune latency and memory. The system's own timers and buffer sizes apply instead.
+// These five only tune latency and memory. The system's own timers and buffer sizes apply instead.
 void cuv_tcp_fd_limit_retransmit_delay(int fd, int max_interval_ms) { (void)fd, (void)max_interval_ms; }
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked) { (void)fd, (void)is_locked; }
+void cuv_tcp_fd_resize_receive_buffer(int fd, int bytes, bool is_connected) {
+    (void)fd, (void)bytes, (void)is_connected;
+}
 void cuv_tcp_fd_enable_pacing(int fd) { (void)fd; }
 void cuv_tcp_fd_send_ack_now(int fd) { (void)fd; }
 
@@ -79,6 +82,11 @@ bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged) {
 cuv_path_stats cuv_tcp_fd_read_path_stats(int fd) {
     (void)fd;
     return (cuv_path_stats){0};
+}
+
+cuv_socket_memory cuv_tcp_fd_read_memory(int fd) {
+    (void)fd;
+    return (cuv_socket_memory){0};
 }
 
 cuv_peer_silence cuv_tcp_fd_read_peer_silence(int fd) {

@@ -43,6 +43,9 @@ void cuv_tcp_fd_set_keepalive_idle(int fd, int seconds);
 void cuv_tcp_fd_set_user_timeout(int fd, uint32_t milliseconds);
 /// Stops or resumes the growth of the receive buffer, where the system can.
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked);
+/// Sets the size of the receive buffer, which the system may cap (net.core.rmem_max), and locks it. Before the
+/// handshake, it does nothing if the system could not unlock the buffer again.
+void cuv_tcp_fd_resize_receive_buffer(int fd, int bytes, bool is_connected);
 /// Spreads the packets of a burst over the round trip, where the system can.
 void cuv_tcp_fd_enable_pacing(int fd);
 /// Sends a TCP acknowledgement now. Otherwise the kernel delays it by 40 ms, to send it with a response.
@@ -57,6 +60,15 @@ bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged);
 size_t cuv_tcp_fd_unacknowledged(int fd);
 /// Returns the kernel's measurements of the connection's path; all 0 if they are not available.
 cuv_path_stats cuv_tcp_fd_read_path_stats(int fd);
+
+/// The kernel memory of a socket in bytes, with its overhead. All fields are 0 on a system that does not report it.
+typedef struct cuv_socket_memory {
+    uint32_t received;
+    uint32_t receive_buffer;   ///< the limit for `received`
+    uint32_t other;            ///< unsent, unacknowledged or reserved
+} cuv_socket_memory;
+
+cuv_socket_memory cuv_tcp_fd_read_memory(int fd);
 
 /// How long a peer has been silent at the TCP level. All fields are 0 on a system that does not report it.
 typedef struct cuv_peer_silence {

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: MIT
+// The buffer budget where the memory limit counts sockets. The sockets are real, the peers are plain ones, and the test
+// moves the time.
+#include "tunnel_support.h"
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+
+#include "net/tcp.h"
+
+enum { BUDGET = 4 << 20, MAX_LINKS = 200, SMALL_BUFFER = 32 * 1024, PIECE = 16 * 1024 };
+
+typedef struct link_state {
+    cuv_stream *stream;   // NULL after it has closed
+    int fd, peer, status;
+    bool is_open;
+    size_t allowed;       // bytes that the reader will take
+} link_state;
+
+static cuv_loop *loop;
+static cuv_address address;
+static int listening, link_count;
+static link_state links[MAX_LINKS];
+static const uint8_t zeroes[64 * 1024];
+
+static void on_open(void *ctx, cuv_stream *stream) {
+    cuv_tcp_bound_receiving(stream);
+    ((link_state *)ctx)->is_open = true;
+}
+
+static void on_closed(void *ctx, cuv_stream *stream, int status) {
+    (void)stream;
+    link_state *link = ctx;
+    link->stream = NULL;
+    link->status = status;
+}
+
+static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_t count) {
+    (void)bytes;
+    link_state *link = ctx;
+    link->allowed -= cuv_smaller(count, link->allowed);
+    if (link->allowed == 0) cuv_stream_read_stop(stream);
+    return count;
+}
+
+static void on_end(void *ctx, cuv_stream *stream) { (void)ctx, (void)stream; }
+
+static const cuv_owner owner = {on_open, on_closed};
+static const cuv_reader reader = {.on_read = on_read, .on_end = on_end};
+
+static void settle(void) {
+    for (int i = 0; i < 4; i++) turn(loop);
+}
+
+static void begin(bool counts_sockets) {
+    cuv_memory_set_counts_sockets(counts_sockets);
+    loop = cuv_loop_new();
+    listening = peer_listen(&address);
+}
+
+static void end(void) {
+    for (; link_count > 0; link_count--) {
+        if (links[link_count - 1].stream) cuv_stream_abort(links[link_count - 1].stream);
+        close(links[link_count - 1].peer);
+    }
+    close(listening);
+    end_loop(loop);
+}
+
+static link_state *dial(uint64_t account) {
+    CHECK(link_count < MAX_LINKS);
+    link_state *link = &links[link_count++];
+    *link = (link_state){.stream = cuv_tcp_dial(loop, &address, 0, &owner, link, &(int){0})};
+    link->fd = cuv_tcp_fd(cuv_tcp_of(link->stream));
+    cuv_stream_set_account(link->stream, account);
+    cuv_stream_set_reader(link->stream, &reader, link);
+    link->peer = peer_accept(listening);
+    peer_set_buffers(link->peer, 128 * 1024);
+    while (!link->is_open) turn(loop);
+    return link;
+}
+
+static void fill(link_state *link) {
+    while (send(link->peer, zeroes, sizeof zeroes, MSG_DONTWAIT | MSG_NOSIGNAL) > 0) continue;
+}
+
+// Reads at least `count` bytes. The peer sends more than that, so the socket is full afterwards.
+static void read_some(link_state *link, size_t count) {
+    link->allowed = count;
+    if (link->stream) cuv_stream_read_start(link->stream);
+    while (link->stream && link->allowed > 0) {
+        fill(link);
+        turn(loop);
+    }
+    fill(link);
+    settle();
+}
+
+static link_state *stall(uint64_t account) {
+    link_state *link = dial(account);
+    read_some(link, 1);
+    return link;
+}
+
+static void pass_seconds(int seconds) {
+    for (int i = 0; i < seconds * 10; i++) {
+        advance_time(100);
+        settle();
+    }
+}
+
+static int count_aborted(void) {
+    int count = 0;
+    for (int i = 0; i < link_count; i++) count += links[i].status == CUV_E_NO_MEMORY;
+    return count;
+}
+
+static size_t total_bytes(void) {
+    size_t bytes = (size_t)cuv_memory_read_usage().bytes;
+    for (int i = 0; i < link_count; i++)
+        if (links[i].stream) bytes += cuv_tcp_fd_read_memory(links[i].fd).received;
+    return bytes;
+}
+
+static uint32_t receive_buffer(const link_state *link) { return cuv_tcp_fd_read_memory(link->fd).receive_buffer; }
+
+static int window_scale(const link_state *link) {
+    struct tcp_info info;
+    CHECK_EQUAL(getsockopt(link->fd, IPPROTO_TCP, TCP_INFO, &info, &(socklen_t){sizeof info}), 0);
+    return info.tcpi_rcv_wscale;
+}
+
+// All stall before the first tick.
+static void a_burst_aborts_only_streams_of_the_heavy_account(bool counts_sockets) {
+    cuv_memory_set_limit(BUDGET / 4);
+    begin(counts_sockets);
+    link_state *light = stall(2);
+    for (int i = 0; i < 150; i++) stall(1);
+    CHECK_EQUAL(total_bytes() <= BUDGET / 4 * 3, counts_sockets);
+    CHECK_EQUAL(count_aborted() > 0, counts_sockets);
+    CHECK(light->stream);
+    end();
+}
+
+static void stalled_streams_go_before_a_slow_one_with_a_larger_buffer(void) {
+    cuv_memory_set_limit(BUDGET / 4);
+    begin(true);
+    link_state *slow = stall(1);
+    for (int second = 0; second < 4; second++) {
+        read_some(slow, PIECE);
+        pass_seconds(1);
+    }
+    for (int i = 0; i < 150; i++) stall(1);
+    CHECK(count_aborted() > 0 && slow->stream);
+
+    // A short pause aborts nothing more. A longer one makes room for new streams.
+    pass_seconds(1);
+    while (cuv_memory_admits_stream(slow->stream)) stall(1);
+    int aborted = count_aborted();
+    pass_seconds(2);
+    CHECK_EQUAL(count_aborted(), aborted);
+    read_some(slow, PIECE);
+    pass_seconds(5);
+    CHECK(count_aborted() > aborted);
+    CHECK(slow->stream && cuv_memory_admits_stream(slow->stream));
+    end();
+}
+
+static void far_from_the_limit_nothing_changes(void) {
+    cuv_memory_set_limit(BUDGET);
+    begin(true);
+    for (int i = 0; i < 8; i++) CHECK(receive_buffer(stall(1)) > SMALL_BUFFER);
+    pass_seconds(60);
+    CHECK_EQUAL(count_aborted(), 0);
+    end();
+}
+
+static void a_small_buffer_grows_again_when_memory_is_free(void) {
+    cuv_memory_set_limit(BUDGET);
+    begin(true);
+    for (int i = 0; i < 50; i++) stall(1);
+    link_state *late = stall(1);
+    CHECK_EQUAL(receive_buffer(late), SMALL_BUFFER);
+    CHECK_EQUAL(window_scale(late), window_scale(&links[0]));
+
+    for (int i = 0; i < 50; i++) cuv_stream_abort(links[i].stream);
+    read_some(late, 2 << 20);
+    CHECK(receive_buffer(late) >= 4 * SMALL_BUFFER);
+    end();
+}
+
+// The kernel keeps the unsent bytes of a closed socket, and charges them to the process.
+static void a_socket_stays_charged_until_its_peer_has_read(void) {
+    cuv_memory_set_limit(BUDGET);
+    begin(true);
+    link_state *link = dial(1);
+    size_t written = 0;
+    shutdown(link->peer, SHUT_WR);
+    for (; cuv_tcp_unacknowledged(link->stream) < PIECE; written += PIECE) {
+        CHECK_EQUAL(cuv_stream_write(link->stream, zeroes, PIECE, false), 0);
+        usleep(50000);   // acknowledgements are delayed
+    }
+    cuv_stream_close(link->stream);
+    pass_seconds(3);
+    CHECK(link->stream);
+
+    for (; written > 0; written -= PIECE) peer_expect(link->peer, zeroes, PIECE);
+    while (link->stream) pass_seconds(1);
+    CHECK_EQUAL(link->status, 0);
+    end();
+}
+
+int main(void) {
+    freeze_time();
+    a_burst_aborts_only_streams_of_the_heavy_account(true);
+    a_burst_aborts_only_streams_of_the_heavy_account(false);
+    stalled_streams_go_before_a_slow_one_with_a_larger_buffer();
+    far_from_the_limit_nothing_changes();
+    a_small_buffer_grows_again_when_memory_is_free();
+    a_socket_stays_charged_until_its_peer_has_read();
+    return 0;
+}
