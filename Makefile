@@ -41,7 +41,7 @@ compile = @bash -o pipefail -c '$(BUILD) --quiet $(DEBUG) $(TESTS) --product $(1
 
 .PHONY: help run build programs processes test test-processes test-unit test-check compiled changed \
 	test-all portable check unit engine integration fuzz sanitizers asan tsan player docs bench dist dist-program \
-	arm64 emulated clean
+	arm64 emulated cgroups clean
 
 help:
 	@echo "make run        install what is missing, build, show a request through a tunnel"
@@ -230,6 +230,11 @@ emulated: arm64
 	scripts/arm64/boot
 	PIKO_AGENT_BIN=.build/arm64/emulated $(PYTEST)$(EMULATED) -n 2
 	PIKO_SERVER_BIN=.build/arm64/emulated $(PYTEST)$(EMULATED) -n 2
+
+# Stalled clients on a kernel with cgroups v2, against the program of `make dist`, or PIKO_BIN.
+cgroups:
+	@scripts/install-deps sysroot emulator
+	scripts/cgroups/boot $${PIKO_BIN:-$(DIST)/piko}
 
 clean:
 	rm -rf .build .build-* .venv

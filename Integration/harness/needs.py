@@ -54,6 +54,7 @@ NEEDS = {
     "asan": ("AddressSanitizer", lambda: has_sanitizer("address")),
     "tsan": ("ThreadSanitizer", lambda: has_sanitizer("thread")),
     "cgroups-v1": ("cgroups v1", lambda: os.path.exists("/sys/fs/cgroup/memory/memory.limit_in_bytes")),
+    "x86-64": ("an x86-64 processor", lambda: os.uname().machine == "x86_64"),
     "gateway-api": ("the Gateway API's CRDs in PIKO_GATEWAY_API", lambda: bool(os.environ.get("PIKO_GATEWAY_API"))),
 }
 

@@ -281,6 +281,8 @@ def test_a_warm_pool_fetches_large_results_at_once(group, piko):
 @tokenless
 @pytest.mark.alone
 def test_only_the_owner_that_has_used_up_the_budget_waits(group, piko):
+    require("cgroups-v1")  # under v2, sockets fill the budget first, and stalled streams make room after seconds
+
     with Service(download(BODY), record=False) as service, contextlib.ExitStack() as stack:
         node = piko.server("--upstream.auth.hmac-secret-key", SECRET, prefix=group("server").prefix)
         for name in ("web", "quiet"):
