@@ -252,7 +252,8 @@ def commands(page, heading, source=ROOT):
 def test_two_builds_give_the_same_bytes(release, tmp_path):
     again = dist(tmp_path / "again", TZ="Asia/Tokyo")
     names = sorted(path.name for path in release.iterdir())
-    assert [name.rpartition(".")[2] for name in names] == ["SHA256SUMS", "sh", "tar", "deb", "rpm", "json", "gz", "gz"]
+    assert [name.rpartition(".")[2] for name in names] == [
+        "SHA256SUMS", "sh", "tar", "deb", "rpm", "json", "gz", "gz", "debug"]
     assert [name for name in names if (again / name).read_bytes() != (release / name).read_bytes()] == []
 
 
