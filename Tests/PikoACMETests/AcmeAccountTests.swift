@@ -64,7 +64,8 @@ import Testing
         let path = folder.appending(path: "hook").path()
         let script = "#!/bin/sh\necho \"$@\" >>\(folder.path())/words\n[ $1 = present ] || { echo no zone; exit 3; }\n"
         // Another process writes it: a child of a parallel test could inherit the open file, and it would be busy.
-        #expect(system("cat >'\(path)' <<'END'\n\(script)END\nchmod 755 '\(path)'") == 0)
+        let writer = try ChildProcess.run(["sh", "-c", "cat >'\(path)' <<'END'\n\(script)END\nchmod 755 '\(path)'"])
+        #expect(writer.collect(waiting: true) == 0)
         let record = DNSHook.Record(name: "_acme-challenge.a.b.", value: "v")
         let answers = Mutex<[String]>([])
         let done = DispatchSemaphore(value: 0)

@@ -33,16 +33,8 @@ struct TestCertificates {
 
     // Not with Foundation's Process, which the leak sanitizer reports as a leak.
     private func run(_ arguments: [String]) {
-        let words = (["openssl"] + arguments).map { strdup($0) } + [nil]
-        defer { words.forEach { free($0) } }
-        var actions = posix_spawn_file_actions_t()
-        posix_spawn_file_actions_init(&actions)
-        defer { posix_spawn_file_actions_destroy(&actions) }
-        posix_spawn_file_actions_addopen(&actions, STDERR_FILENO, "/dev/null", O_WRONLY, 0)
-        var id = pid_t()
-        var status: Int32 = -1
-        precondition(posix_spawnp(&id, "openssl", &actions, nil, words, environ) == 0, "no openssl")
-        precondition(waitpid(id, &status, 0) == id && status == 0, "openssl \(arguments)")
+        let child = try? ChildProcess.run(["openssl"] + arguments, output: .nowhere)
+        precondition(child?.collect(waiting: true) == 0, "openssl \(arguments)")
     }
 }
 

@@ -15,7 +15,8 @@ import Testing
     private func made() throws -> String {
         let path = NSTemporaryDirectory() + "ticket-keys-\(UUID().uuidString)"
         let keys = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout \(path).key -out \(path).pem"
-        try #require(system("openssl req -x509 -days 2 -subj /CN=a \(keys) 2>/dev/null") == 0)
+        let openssl = try ChildProcess.run(["sh", "-c", "openssl req -x509 -days 2 -subj /CN=a \(keys) 2>/dev/null"])
+        try #require(openssl.collect(waiting: true) == 0)
         return path
     }
 

@@ -22,7 +22,8 @@ import Testing
         init(_ name: String) throws {
             let made = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout \(path).key -out \(path)"
             let words = "req -x509 -days 2 -subj /CN=a -addext subjectAltName=DNS:\(name) \(made)"
-            try #require(system("openssl \(words) 2>/dev/null") == 0)
+            let openssl = try ChildProcess.run(["sh", "-c", "openssl \(words) 2>/dev/null"])
+            try #require(openssl.collect(waiting: true) == 0)
             context = try .server(
                 certificatePEM: try String(contentsOfFile: path, encoding: .utf8),
                 keyPEM: try String(contentsOfFile: path + ".key", encoding: .utf8))

@@ -45,7 +45,9 @@ import Testing
             guard count == 16 else { continue }
             text[Int.random(in: text.indices, using: &random)] = Array("0aF:g%".utf8).randomElement(using: &random)!
             let mutated = String(decoding: text, as: UTF8.self)
-            let expected = inet_pton(AF_INET6, mutated, &bytes) == 1 ? NumericAddress(bytes: bytes) : nil
+            // Darwin's parser accepts a zone.
+            let isValid = !text.contains(UInt8(ascii: "%")) && inet_pton(AF_INET6, mutated, &bytes) == 1
+            let expected = isValid ? NumericAddress(bytes: bytes) : nil
             #expect(NumericAddress(mutated) == expected, "\(mutated)")
         }
     }
