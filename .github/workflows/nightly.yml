@@ -28,12 +28,19 @@ jobs:
         # `program` builds what the other parts of its job start.
         parts: >-
           ${{ fromJSON(inputs.parts || '["program slow everywhere restarts budgets", "program long", "program endurance",
-          "program builds", "program arm64 emulated", "portable year simulation pages", "sanitizers", "player fuzz"]') }}
+          "program builds", "program arm64 emulated", "program cgroups",
+          "portable year simulation pages", "sanitizers", "player fuzz"]') }}
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           fetch-depth: 0 # tests build earlier releases
           persist-credentials: false
+      # The profiles attach by path, also in a privileged container, and deny these programs the tests' files.
+      - name: Unload the AppArmor profiles of chronyd and rsyslogd
+        run: |
+          for profile in /etc/apparmor.d/usr.sbin.chronyd /etc/apparmor.d/usr.sbin.rsyslogd; do
+            [ ! -e "$profile" ] || sudo apparmor_parser --remove "$profile" || echo "::warning::$profile was not unloaded"
+          done
       - name: Test
         env:
           PARTS: ${{ matrix.parts }}
@@ -45,3 +52,17 @@ jobs:
         with:
           name: logs-${{ strategy.job-index }}
           path: out
+
+  # As the manual says it, with the official base image. The tests build it with a stand-in.
+  docker-build:
+    if: ${{ !inputs.parts }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          persist-credentials: false
+      - name: Build and run the image
+        run: |
+          docker build -f docker/Dockerfile -t piko .
+          docker run --rm piko --version

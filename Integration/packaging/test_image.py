@@ -120,15 +120,18 @@ def swift(containers):
     container = containers.run("buildah", "from", "scratch")
     root = containers.run("buildah", "mount", container)
     containers.run("debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", "bookworm", root, timeout=900)
-    mounts = {str(toolchain)}
+    # The official image has its toolchain in /usr, where a mount would hide the stand-in's own files.
+    inside = pathlib.Path("/opt/swift") if toolchain == pathlib.Path("/") else toolchain
+    mounts = {str(toolchain / "usr"): str(inside / "usr")}
     command = ["git", "config", "--get-regexp", r"^url\..*\.insteadof$"]
     rewrites = subprocess.run(command, capture_output=True, text=True).stdout.splitlines()
     for key, _, value in (line.partition(" ") for line in rewrites):
         containers.run("git", "config", "--file", f"{root}/etc/gitconfig", "--add", key, value)
-        mounts.add(key.removeprefix("url.").removesuffix(".insteadof").rstrip("/"))
-    containers.run("buildah", "config", "--env", f"PATH={toolchain}/usr/bin:/usr/sbin:/usr/bin:/sbin:/bin", container)
+        copies = key.removeprefix("url.").removesuffix(".insteadof").rstrip("/")
+        mounts[copies] = copies
+    containers.run("buildah", "config", "--env", f"PATH=/usr/sbin:/usr/bin:/sbin:/bin:{inside}/usr/bin", container)
     containers.run("buildah", "commit", "--rm", container, "localhost/swift", timeout=300)
-    yield "localhost/swift", [f"--volume={path}:{path}:ro" for path in mounts]
+    yield "localhost/swift", [f"--volume={source}:{target}:ro" for source, target in mounts.items()]
     containers.run("podman", "image", "rm", "--ignore", "localhost/swift", "localhost/piko:source")
 
 
