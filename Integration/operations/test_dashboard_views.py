@@ -29,6 +29,18 @@ def agents():
 
 
 @pytest.mark.slow
+def test_an_endpoint_shows_its_standby(piko, browser, agents):
+    page = Vendor(piko, browser, agents)
+    page.connect(token({"sub": "main-site"}, OLD), "shop")
+    page.connect(token({"sub": "second-site"}, OLD), "shop", fields=[("x-piko-standby", "1")])
+    page.log_in("all")
+    page.visit("endpoints")
+    page.row("shop", "1 standby tunnel", "Online")
+    page.visit("endpoints/shop")
+    page.find(".facts", "Standby\nsecond-site 127.0.0.1")
+
+
+@pytest.mark.slow
 def test_the_views_show_what_is_wrong_and_for_whom(piko, browser, agents):
     page = Vendor(piko, browser, agents)
     page.log_in("all")
