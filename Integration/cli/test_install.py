@@ -159,6 +159,21 @@ def test_a_second_install_keeps_the_restrictions_of_the_listener(machine, node, 
         assert done.returncode == 1 and error in done.stderr and file.read_text() == text
 
 
+def test_a_second_install_keeps_standby_and_the_bandwidth_limit(machine, node, service):
+    def again(*flags):
+        return install(machine, node.upstream_url, "web", service, "token", *flags)
+
+    connected(again("--standby", "--bandwidth-limit", "5Mbit"))
+    done = again()
+    assert connected(done) and "kept standby" in done.stdout and "kept bandwidth_limit" in done.stdout
+    text = (machine.files / "agent-web.yaml").read_text()
+    assert "standby: true" in text and "bandwidth_limit: 5Mbit" in text
+
+    done = again("--exclusive")
+    assert done.returncode == 1 and "a standby cannot be exclusive" in done.stderr
+    assert (machine.files / "agent-web.yaml").read_text() == text
+
+
 def test_a_new_service_is_no_way_around_an_installed_one(machine, node, service):
     connected(install(machine, node.upstream_url, "web", service, "token"))
     nameless = machine.piko("agent", "install", "http", service.addr, "--connect.url", node.upstream_url)

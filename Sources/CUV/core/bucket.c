@@ -14,6 +14,7 @@ enum {
     TURN_MS = 4,
     MIN_TURN = 500,   // in bytes; smaller pieces would be mostly frame and packet headers
     BURST_MS = 40,    // a loop that wakes this late still reaches the rate
+    CREDIT_MS = 10000,
 };
 
 struct cuv_bucket {
@@ -50,6 +51,11 @@ size_t cuv_bucket_allowance(cuv_bucket *bucket, cuv_turn *turn, size_t wanted, u
     cuv_list_add(&bucket->queue, &turn->link);
     if (!cuv_timer_is_armed(bucket->timer)) cuv_timer_arm(bucket->timer, 1);
     return 0;
+}
+
+bool cuv_bucket_has_credit(cuv_bucket *bucket, uint64_t now_ms) {
+    refill(bucket, now_ms);
+    return bucket->tokens >= -CREDIT_MS * bucket->rate;
 }
 
 void cuv_bucket_spend(cuv_bucket *bucket, cuv_turn *turn, size_t count) {

@@ -17,6 +17,8 @@ typedef struct cuv_turn {
 
 /// Returns how many of `wanted` bytes the user may send now. If none, it is queued, and on_turn follows.
 size_t cuv_bucket_allowance(cuv_bucket *bucket, cuv_turn *turn, size_t wanted, uint64_t now_ms);
+/// Returns whether bytes that cannot wait may be sent on credit.
+bool cuv_bucket_has_credit(cuv_bucket *bucket, uint64_t now_ms);
 /// Counts the bytes that the user has sent.
 void cuv_bucket_spend(cuv_bucket *bucket, cuv_turn *turn, size_t count);
 /// Ends the waits that the tokens suffice for. The bucket's timer calls it. Returns the milliseconds until the next

@@ -354,6 +354,11 @@ static size_t sink_room(const cuv_flow *flow) {
 
 // Returns how many of the bytes the flow may copy now. If the bucket allows none, reading stops until on_turn.
 static size_t copy_allowance(cuv_flow *flow, size_t count) {
+    // A broken source offers its last bytes only once, so they are taken even if the sink's queue is full, or the
+    // bucket is empty. But a peer that provokes one reset after another must not get around the bucket.
+    if (flow->source->flags & CUV_S_REST)
+        return !flow->bucket || cuv_bucket_has_credit(flow->bucket, cuv_loop_now_ms(flow->loop)) ? count : 0;
+
     count = cuv_smaller(count, sink_room(flow));
     if (!flow->bucket) return count;
     count = cuv_bucket_allowance(flow->bucket, &flow->bucket_turn, count, cuv_loop_now_ms(flow->loop));
@@ -368,9 +373,8 @@ static void on_turn(cuv_turn *turn) {
 
 static size_t on_read(void *ctx, cuv_stream *source, const uint8_t *bytes, size_t count) {
     cuv_flow *flow = ctx;
-    // A broken source offers its last bytes only once, so they are taken even if the sink's queue is full.
-    size_t taken, allowed = source->flags & CUV_S_REST ? count : copy_allowance(flow, count);
-    if (allowed == 0 && cuv_flow_is_throttled(flow)) return 0;
+    size_t taken, allowed = copy_allowance(flow, count);
+    if (allowed == 0 && (cuv_flow_is_throttled(flow) || source->flags & CUV_S_REST)) return 0;
 
     int error;
     flow_step step = copy_message_bytes(flow, bytes, allowed, &taken, &error);

@@ -254,9 +254,6 @@ extension ListenerConfiguration {
 
     /// Some settings need a service that speaks HTTP.
     private func checkHTTP(_ name: (String) -> String) throws(ConfigurationError) {
-        if `protocol` == .http, bandwidthLimit != .unlimited {
-            throw .expected("0: http listeners have no limit", at: name("bandwidth_limit"), got: "\(bandwidthLimit)")
-        }
         guard `protocol` != .http else { return }
         if `protocol` == .udp || `protocol` == .network, !health.isEmpty {
             throw .expected("nothing: only HTTP and TCP services have a health check", at: name("health"), got: health)

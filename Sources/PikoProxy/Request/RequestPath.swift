@@ -519,6 +519,8 @@ extension ClientConnection {
         if let length { writer.append(verbatim: UnsafeRawBufferPointer(rebasing: behindHead.body[..<length])) }
         writeResponseFrameHeader(count: writer.count)
         downstream.write(writer.bytes, more: length == nil && !response.isUpgrade)
+        // A head never waits for the limit, or the wait would count against the timeouts for a response.
+        upstream.pool?.bandwidth?.charge(writer.count)
     }
 
     /// The service has not switched protocols. Over HTTP/2, any 2xx would tell the client that its WebSocket is open
@@ -552,6 +554,7 @@ extension ClientConnection {
         switch upstream.response.framing {
         case .empty: return upstream.response.isUpgrade ? nil : 0
         case .length(let length):
+            if length > 0, upstream.pool?.bandwidth?.isLimited == true { return nil }
             return length <= Self.inlineLimit && length <= UInt64(behindHead.body.count) ? Int(length) : nil
         case .chunked, .untilClose: return nil
         }
@@ -575,6 +578,7 @@ extension ClientConnection {
                 editTrailer: changes?.edit(trailer:), tag: Self.downloadTag, handler: self)
         else { return handle(.downloadEnded(.sourceBroke)) }
         download = flow
+        flow.limit(with: upstream.pool?.bandwidth)
         if behindHead.body.isEmpty { connection.askForMore() }
     }
 
@@ -598,6 +602,7 @@ extension ClientConnection {
         upload = up
         download = Flow.start(
             from: connection, to: downstream, framing: .untilEnd, tag: Self.downloadTag, handler: self)
+        download?.limit(with: upstream.pool?.bandwidth)
         if download == nil { handle(.downloadEnded(.sourceBroke)) }
     }
 
