@@ -36,11 +36,11 @@ def send_noise(conn, head):
 class Limited:
     """An agent with one listener, whose limit a reload changes. Clients connect to `addr`."""
 
-    def __init__(self, piko, node, service, limit, protocol="http", url=None, **keys):
+    def __init__(self, piko, node, service, limit, protocol="http", url=None, grace="1s", **keys):
         self.file, self.metrics = piko.directory / "agent.yaml", f"127.0.0.1:{free_port()}"
         self.listener = {"endpoint_id": "web", "addr": service, "protocol": protocol, **keys}
         self.write(limit)
-        flags = ["--config.path", self.file, "--connect.url", url or node.upstream_url, "--grace-period", "1s",
+        flags = ["--config.path", self.file, "--connect.url", url or node.upstream_url, "--grace-period", grace,
                  "--server.enabled", "--server.bind-addr", self.metrics, *piko.dialling]
         self.agent = piko.start(PikoProcess, "agent", piko.looped("agent", "start", *flags))
         piko.until(self.agent, lambda: node.listeners("web"))
@@ -159,6 +159,14 @@ def test_a_reload_sets_and_lifts_the_limit_of_an_open_connection(piko, noise, pr
             eventually(lambda: 0 < rate(received, 0.5) < 2 * MBIT)
             limited.change(None)
             eventually(lambda: rate(received, 0.5) > 10 * MBIT)
+
+
+def test_a_replaced_listener_follows_the_limit_of_its_successor(piko, noise):
+    limited = Limited(piko, piko.server(), noise, None, grace="1m")
+    with limited.dumps(1) as received:
+        limited.listener["standby"] = True
+        limited.change("1Mbit")
+        eventually(lambda: 0 < rate(received, 0.25) < 2 * MBIT)
 
 
 def test_a_session_keeps_every_byte_when_its_node_crashes(piko, noise):

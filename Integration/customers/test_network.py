@@ -8,6 +8,7 @@ import json
 import queue
 import signal
 import struct
+import time
 import urllib.parse
 
 import pytest
@@ -87,6 +88,18 @@ def test_a_client_reaches_a_listed_target_through_any_node(piko, listed, unliste
     joined = holder.wait_line(lambda line: line["msg"] == "connected")
     (ended,) = (line for line in customer.wait("session ended", 4) if line["request_id"] == joined["request_id"])
     assert (ended["addr"], ended["sent"]) == (joined["target"], 4)
+
+
+def test_a_bandwidth_limit_applies_to_the_targets(piko):
+    node, sent = piko.server(*AUTH), bytes(range(250)) * 500
+    with Service(lambda conn: conn.send(sent), raw=True) as service:
+        listeners = [network("acme", service.addr)[0] | {"bandwidth_limit": "1Mbit"}]
+        Customer(piko, node.upstream_url, listeners).start(node)
+        start, received = time.monotonic(), b""
+        with dial(node, "acme", service.addr) as socket:
+            while len(received) < len(sent):
+                received += socket.recv()
+        assert received == sent and time.monotonic() - start > 0.9
 
 
 def test_bytes_of_a_service_that_speaks_first_arrive(piko):
