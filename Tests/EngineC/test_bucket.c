@@ -64,18 +64,22 @@ static void keeps_the_rate_and_shares_it(int dumps, uint64_t step_ms) {
     end();
 }
 
-static void a_small_message_waits_for_one_round_at_most(void) {
+static void small_messages_do_not_wait_and_larger_ones_take_turns(void) {
     begin(8);
     run(1000, 1);
-    int delayed = 0;
     for (int query = 0; query < 500; query++) {
         users[8].left = 100;
         run(1, 1);
-        delayed += users[8].left > 0;
-        run(40, 1);
         CHECK_EQUAL(users[8].left, 0);
+        run(10, 1);
     }
-    CHECK(delayed <= 500 * 100 / TURN);
+
+    run(40, 1);
+    users[8].left = 2 * TURN;
+    run(1, 1);
+    CHECK_EQUAL(users[8].left, TURN);
+    run(40, 1);
+    CHECK_EQUAL(users[8].left, 0);
     end();
 }
 
@@ -103,7 +107,7 @@ static void all(void *ctx) {
     keeps_the_rate_and_shares_it(200, 1);
     keeps_the_rate_and_shares_it(1, 25);   // a busy loop
     keeps_the_rate_and_shares_it(8, 25);
-    a_small_message_waits_for_one_round_at_most();
+    small_messages_do_not_wait_and_larger_ones_take_turns();
     idle_time_is_not_saved_up();
     lifting_the_limit_ends_all_waits();
 }

@@ -2,8 +2,8 @@
 // A token bucket with round robin. Loop thread only.
 // A user sends in turns of TURN_MS at the bucket's rate. After a turn, it queues behind the others, and the timer gives
 // the next turn as soon as there are tokens. Bytes are paid for when they are sent, so the tokens can fall below zero.
-// A new user begins with a turn, and an idle one keeps the rest of its own. So small messages rarely wait at all, and
-// bulk transfers repay the debt. Once the debt is as large as a burst, all users queue.
+// A new user begins with a turn, and one that has not used up its turn in BURST_MS gets a new one. So small messages do
+// not wait, and bulk transfers repay the debt. Once the debt is as large as a burst, all users queue.
 #include "bucket.h"
 
 #include "buf.h"
@@ -38,12 +38,19 @@ static void refill(cuv_bucket *bucket, uint64_t now_ms) {
     if (bucket->tokens > bucket->burst) bucket->tokens = bucket->burst;
 }
 
+static void begin_turn(cuv_turn *turn, uint64_t now_ms) {
+    turn->used = 0;
+    turn->began_ms = now_ms;
+}
+
 size_t cuv_bucket_allowance(cuv_bucket *bucket, cuv_turn *turn, size_t wanted, uint64_t now_ms) {
     if (turn->link.next) return 0;
     if (bucket->rate == 0 || wanted == 0) return wanted;
 
     refill(bucket, now_ms);
-    if (turn->used >= bucket->turn_bytes && bucket->tokens > 0 && cuv_list_is_empty(&bucket->queue)) turn->used = 0;
+    bool is_used_up = turn->used >= bucket->turn_bytes;
+    bool is_uncontended = bucket->tokens > 0 && cuv_list_is_empty(&bucket->queue);
+    if (is_used_up ? is_uncontended : now_ms - turn->began_ms >= BURST_MS) begin_turn(turn, now_ms);
     if (turn->used < bucket->turn_bytes && bucket->tokens > -bucket->burst)
         return cuv_smaller(wanted, bucket->turn_bytes - turn->used);
 
@@ -73,7 +80,7 @@ uint64_t cuv_bucket_serve(cuv_bucket *bucket, uint64_t now_ms) {
         cuv_turn *turn = CUV_CONTAINER(bucket->queue.next, cuv_turn, link);
         cuv_link_remove(&turn->link);
         left -= (double)cuv_smaller(turn->wanted, bucket->turn_bytes);
-        turn->used = 0;
+        begin_turn(turn, now_ms);
         turn->on_turn(turn);
     }
     return 0;

@@ -11,6 +11,7 @@ typedef struct cuv_turn {
     cuv_link link;     // in the bucket's queue while the user waits
     size_t wanted;     // the bytes with which it waits
     size_t used;       // the bytes of its current turn so far
+    uint64_t began_ms; // when that turn began
     /// The wait is over. Must not use the bucket inside the call.
     void (*on_turn)(struct cuv_turn *turn);
 } cuv_turn;
