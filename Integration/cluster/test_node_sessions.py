@@ -15,6 +15,7 @@ from harness.usage import eventually
 from peer import http1
 from peer.agent import FakeAgent
 from peer.client import Client, fetch
+from peer.link import Link
 from peer.service import Connection, Service, echo, reply
 from peer.websocket import Refused, WebSocket
 from peer.wire import Ended
@@ -473,6 +474,20 @@ def test_a_get_at_a_paused_node_is_hedged_and_keeps_its_first_attempt(three):  #
         home.signal(signal.SIGCONT)
         gate.set()
         assert client.response().body == b"first"
+
+
+@pytest.mark.slow
+@pytest.mark.plain("the relay has no certificate")
+def test_a_get_on_a_dropped_session_dials_the_same_peer_again(piko, service):
+    with Link(None) as link:
+        front = piko.server(*KEYS, "--proxy.queue-timeout", "0")
+        home = piko.server(*KEYS, "--cluster.join", front.gossip, "--proxy.advertise-addr", link.addr)
+        link.behind = home.proxy
+        piko.agent("http", home, "web", service.addr)
+        piko.until(front, knows(front, 1))
+        warm(front)
+        link.forget()
+        assert fetch(front.proxy, "web", timeout=20).status == 200
 
 
 def test_a_leaving_node_announces_it_on_its_sessions_and_finishes_pending_requests(pair, service, loops):  # noqa: F811

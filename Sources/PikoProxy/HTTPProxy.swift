@@ -163,7 +163,7 @@ package final class HTTPProxy {
     package func retrySafeRequests(on pool: ConnectionPool, isSessionOnly: Bool) {
         pool.closeIdle()
         for client in connections where client.upstream.pool === pool && (client.upstream.isShared || !isSessionOnly) {
-            client.handle(.peerSilent)
+            client.handle(.peerSilent(isSessionOnly: isSessionOnly))
         }
     }
 

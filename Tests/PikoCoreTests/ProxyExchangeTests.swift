@@ -313,7 +313,7 @@ import Testing
             var run = Run(request)
             run.on(.upstreamOpened(confirmed: true, isLast: false))
             if hasEarlyBytes { run.search.didSendEarlyBytes() }
-            #expect(run.on(.peerSilent) == expected)
+            #expect(run.on(.peerSilent(isSessionOnly: false)) == expected)
         }
     }
 

@@ -52,7 +52,7 @@ let everyEvent: [ExchangeEvent] = [
     .upstreamOpened(confirmed: true, isLast: true), .upstreamOpened(confirmed: false, isLast: false),
     .upstreamConfirmed, .refused(.noUpstreams),
     .dialFailed(.unreachable), .upstreamDeclined(.declined), .upstreamClosed, .responseHead(response()),
-    .upstreamSilent, .peerSilent, .silentHeard, .silentClosed,
+    .upstreamSilent, .peerSilent(isSessionOnly: true), .silentHeard, .silentClosed,
     .responseHead(interimHead(103)), .responseHead(switching()), .badResponse,
     .uploadEnded(.complete), .uploadEnded(.sourceBroke), .uploadEnded(.sinkBroke), .uploadEnded(.malformed),
     .downloadEnded(.complete), .downloadEnded(.sourceBroke), .downloadEnded(.sinkBroke), .clientGone,

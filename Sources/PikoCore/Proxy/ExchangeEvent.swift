@@ -22,8 +22,9 @@ public enum ExchangeEvent: Equatable, Sendable {
     case upstreamClosed
     /// Nothing is heard from the upstream any more. It may come back.
     case upstreamSilent
-    /// The node that has the request leaves a probe unanswered. It may only have paused.
-    case peerSilent
+    /// The node that has the request leaves a probe unanswered. It may only have paused. `isSessionOnly`: the probe was
+    /// a session's ping, so a new connection to the same node may work.
+    case peerSilent(isSessionOnly: Bool)
     /// The upstream that was set aside sends its response.
     case silentHeard
     /// The upstream that was set aside is gone.

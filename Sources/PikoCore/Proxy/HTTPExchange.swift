@@ -120,9 +120,8 @@ public struct HTTPExchange: Sendable {
         case .upstreamDeclined(let error): return phase == .waiting ? lost(error, search: &search) : Directives()
         case .uploadUntouched: return takeBackUpload()
         case .upstreamClosed: return upstreamClosed(search: &search)
-        case .peerSilent where request.isUpgrade: return leaveSilentPeer(search: &search)
-        case .upstreamSilent, .peerSilent:
-            return mayLeaveSilent && search.upstreamDidFallSilent() ? upstreamSilent() : Directives()
+        case .upstreamSilent: return mayLeaveSilent && search.upstreamDidFallSilent() ? upstreamSilent() : Directives()
+        case .peerSilent(let isSessionOnly): return peerSilent(isSessionOnly: isSessionOnly, search: &search)
         case .silentHeard: return hasSilent ? takeBack(search: &search) : Directives()
         case .silentClosed:
             hasSilent = false
@@ -226,12 +225,15 @@ extension HTTPExchange {
             && !request.isUpgrade && !request.logsIn && !endsWithUpstream && !isLastUpstream
     }
 
-    /// An upgrade cannot wait at two upstreams. It leaves the silent one only if it can start over.
-    private mutating func leaveSilentPeer(search: inout UpstreamSearch) -> Directives {
+    /// Hedges a safe request. An upgrade cannot wait at two upstreams, so it starts over if it can.
+    private mutating func peerSilent(isSessionOnly: Bool, search: inout UpstreamSearch) -> Directives {
         guard phase == .waiting, request.method.isSafe, replay == .always, search.mayDeliverAgain else {
             return Directives()
         }
-        return lost(.lost, search: &search)
+
+        let list = request.isUpgrade ? lost(.lost, search: &search) : handle(.upstreamSilent, search: &search)
+        if isSessionOnly, phase == .selecting { search.connectionWasStale() }
+        return list
     }
 
     /// Keeps the first silent upstream only.

@@ -117,9 +117,12 @@ extension UpstreamSearch {
         stickyEnd = .distantPast
     }
 
-    /// The next failure says nothing about the peer: the connection was dead already, or led to the wrong loop.
+    /// This attempt's failure says nothing about the peer: the connection was dead already, or led to the wrong loop.
     public mutating func connectionWasStale() {
-        if case .sent = state { state = .idle }
+        switch state {
+        case .sent, .failed: state = .idle
+        case .idle, .opening, .waiting: break
+        }
     }
 
     public mutating func didSendEarlyBytes() { mayHaveDeliveredEarlyBytes = true }

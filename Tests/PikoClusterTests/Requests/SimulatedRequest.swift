@@ -372,7 +372,7 @@ final class SimulatedHop {
 
     func retryIfSafe(on peer: String) {
         guard let leg, leg.peer == peer, leg.isSent else { return }
-        handle(.peerSilent)
+        handle(.peerSilent(isSessionOnly: false))
         guard self.leg !== leg else { return }
         request.hasLostPeer = true
         request.mayHaveBeenSeen = true
