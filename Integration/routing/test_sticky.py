@@ -53,6 +53,24 @@ def test_a_browser_stays_if_one_dial_to_the_node_of_its_agent_fails(piko):
                 assert client.response().body == b"first"
 
 
+@pytest.mark.slow
+def test_a_browser_stays_while_the_node_of_its_agent_pauses(piko):
+    front, home = piko.servers(2)
+    with Service(reply(200, b"first")) as first, Service(reply(200, b"second")) as second:
+        piko.agent("http", home, "shop", first.addr, *STICKY)
+        jar = Jar()
+        assert jar.get(home) == b"first"
+        piko.agent("http", front, "shop", second.addr, *STICKY)
+        eventually(lambda: sum(node["upstreams"] for node in front.nodes) == 2)
+
+        home.signal(signal.SIGSTOP)
+        eventually(lambda: front.active == 1)
+        with Client(front.proxy).request("shop", headers=jar.fields) as client:
+            time.sleep(0.5)
+            home.signal(signal.SIGCONT)
+            assert client.response().body == b"first"
+
+
 def test_after_a_failover_the_newest_choice_wins_for_its_route_alone(piko: Piko) -> None:
     node = piko.server()
     with Patient("a", port=free_port()) as a, Patient("b", port=free_port()) as b:

@@ -75,6 +75,14 @@ package final class Cluster: Sendable {
         }
         view.withLock { view in
             let endpoints = view.endpoints(in: change)
+            if case .status(let id, .unreachable) = change, hasStickyAgents {
+                // The node may only have paused, so the clients of its sticky agents wait a moment.
+                departed.withLock { departed in
+                    for (endpoint, marks) in view.marks(of: id) {
+                        for case .agent(let agent) in marks { departed.recordDeparture(agent, of: endpoint, now: .now) }
+                    }
+                }
+            }
             view.apply(change)
             if !endpoints.isEmpty { onEndpoints(view, endpoints) }
         }

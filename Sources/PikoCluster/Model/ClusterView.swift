@@ -172,6 +172,9 @@ package struct ClusterView: Sendable {
         holders[endpoint]?.reduce(0) { tried.contains($1) ? $0 : $0 &+ weight($1, endpoint) } ?? 0
     }
 
+    /// What a node announces, by endpoint.
+    func marks(of id: String) -> [String: Set<EndpointGossipAttribute>] { known[id]?.marks ?? [:] }
+
     /// Whether an active node, perhaps this one, announces the service of one of these agents.
     func hasService(of agents: [StickyAgentID], at endpoint: String) -> Bool {
         holders[endpoint]?.contains { known[$0]?.status == .active && rank($0, endpoint, agents).isSticky } ?? false
