@@ -52,6 +52,7 @@ def test_the_token_file_ranks_last_and_a_refused_dial_names_an_ignored_variable(
     for variables, flags, expected, hint in [
         ({}, "", b"Bearer stored", ""),
         ({"PIKO_CONNECT_TOKEN": "variable"}, "", b"Bearer variable", ""),
+        ({"PIKO_CONNECT_TOKEN": "same"}, "--connect.token same", b"Bearer same", ""),
         ({}, "--connect.token flag", b"Bearer flag", ignored + "--connect.token is set"),
         ({"PIKO_CONNECT_URL": "http://127.0.0.1:1"}, "", None, ignored + "PIKO_CONNECT_URL names another server"),
     ]:

@@ -29,13 +29,16 @@ extension Loaded {
         let token: ConnectVariable? =
             ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token")
             ?? ConnectVariable("PIKO_CONNECT_TOKEN_FILE", path: "connect.token_file")
+        // The file or a flag may have taken its token from the variable.
+        let isUnused: Bool = !file.expandEnv && token?.text != connect.token && token?.text != connect.tokenFile
         if let url = ConnectVariable("PIKO_CONNECT_URL", path: "connect.url") {
             if setsURL(part) {
                 // The token belongs to the variable's server, and no other server may get it.
                 var other = self
                 guard (try? other.apply(url, keys: keys)) != nil, other.configuration[keyPath: part].url == connect.url
                 else {
-                    ignoredToken = token.map { "\($0.name) is ignored, because \(url.name) names another server" }
+                    guard let token, isUnused else { return }
+                    ignoredToken = "\(token.name) is ignored, because \(url.name) names another server"
                     return
                 }
             } else {
@@ -46,7 +49,7 @@ extension Loaded {
         guard let token else { return }
         if connect.token.isEmpty, connect.tokenFile.isEmpty {
             try apply(token, keys: keys)
-        } else {
+        } else if isUnused {
             let setting: String = names[connect.token.isEmpty ? "connect.token_file" : "connect.token"]
             ignoredToken = "\(token.name) is ignored, because \(setting) is set"
         }
