@@ -25,7 +25,7 @@
 // claim (net/tcp_memory.c). The budget is a quarter of the memory limit, so half of the memory never holds buffers.
 // Sockets may use nearly one budget of that half; their excess adds to the load. Both stay below 3/4 of the memory.
 // Sockets are tight once they hold half a budget, and a whole one together with the load. Only then do they count for
-// their account, and stalled streams are aborted first. With an excess, that begins at 3/2 of the budget, after a few
+// their account, and stalled streams are aborted first. With an excess, that begins at 7/4 of the budget, after a few
 // seconds, so that stalled streams do not keep new ones waiting.
 
 enum {
@@ -388,7 +388,7 @@ static bool has_stalled_too_long(const cuv_memory_claim *claim, uint64_t now_ms)
     if (claim->is_session || SIZE_OF(claim, are_sockets_tight()) < MIN_BACKLOG) return false;
     if (now_ms - claim->progress_ms >= STALL_MS) return committed_bytes() >= budget.limit;
     bool has_excess = socket_excess(budget.socket_bytes) > 0;
-    return has_excess && is_stalled_briefly(claim, now_ms) && held_bytes() >= budget.limit / 2 * 3;
+    return has_excess && is_stalled_briefly(claim, now_ms) && committed_bytes() >= budget.limit / 4 * 7;
 }
 
 static void stop_buffering(cuv_memory_claim *claim) {
