@@ -159,7 +159,6 @@ static void die(int ignored) {
 }
 
 static void report_crash(int number, siginfo_t *info, void *context) {
-    (void)info;
     if (end_of_walk) siglongjmp(*end_of_walk, 1);
     // If several threads crash, the first one ends the process.
     if (!atomic_compare_exchange_strong(&crash_signal, &(int){0}, number))
@@ -181,7 +180,10 @@ static void report_crash(int number, siginfo_t *info, void *context) {
     put_offsets(&((const ucontext_t *)context)->uc_mcontext);
     put_text("\"}\n");
     (void)!write(STDERR_FILENO, line, line_length);
-    die(0);
+
+    // A fault that repeats also kills the first process of a container, with a core dump.
+    if (info->si_code <= 0 || number == SIGTRAP || number == SIGSYS) die(0);
+    signal(number, SIG_DFL);
 }
 
 static void report_crashes(void) {
