@@ -45,9 +45,9 @@ import Testing
         arguments: [
             "Connection: Upgrade\r\nUpgrade: websocket", "X-HTTP-Method-Override: PUT", "X_HTTP_Method: PUT",
             "X-Original-URL: /admin", "x.rewrite.url: /admin", "Destination: /admin", "Destination: /api/x",
-            "X-Original-URL: /api/x\r\nX-Original-URL: /admin", "X-Original-URL: /admin/api/x", "X-Original-URL: /API/x",
+            "X-Original-URL: /api/x\r\nX-Original-URL: /admin", "X-Original-URL: /admin/api/x",
             "X-Original-URL: https://b/api/x", "X-Original-URL: https://a/admin/api/x", "X-Original-URL: GET",
-            "X-Original-Method: get", "X-Original-Method: /api/x", "X-Original-URL:",
+            "X-Original-Method: get", "X-Original-Method: /api/x", "X-Original-URL:", "X-Original-URL: /API/x",
         ])
     func headers(field: String) { #expect(list.refusal(of: head("GET /api/x", "\(field)\r\n")) != nil) }
 
