@@ -154,11 +154,15 @@ static void stalled_streams_go_before_a_slow_one_with_a_larger_buffer(void) {
     CHECK(count_aborted() > 0 && slow->stream);
 
     // A short pause aborts nothing more. A longer one makes room for new streams.
-    pass_seconds(1);
-    while (cuv_memory_admits_stream(slow->stream)) stall(1);
+    // A new socket counts as full for a moment, so the second round replaces what the first one has overestimated.
+    for (int round = 0; round < 2; round++) {
+        pass_seconds(1);
+        while (cuv_memory_admits_stream(slow->stream)) stall(1);
+    }
+    for (int i = 0; i < 4; i++) stall(1);
     int aborted = count_aborted();
-    pass_seconds(2);
-    CHECK_EQUAL(count_aborted(), aborted);
+    pass_seconds(1);
+    CHECK(count_aborted() == aborted && !cuv_memory_admits_stream(slow->stream));
     read_some(slow, PIECE);
     pass_seconds(5);
     CHECK(count_aborted() > aborted);
