@@ -67,9 +67,9 @@ def test_a_crash_does_not_hang_on_a_full_pipe(crashing):
 
 
 @pytest.mark.namespaces
-def test_the_first_process_of_a_container_ends_after_a_crash(crashing):
+def test_the_first_process_of_a_container_dies_by_the_signal(crashing):
     done = subprocess.run(["unshare", "--pid", "--fork", crashing, "null"], capture_output=True, timeout=30, check=False)
-    assert done.returncode == 128 + signal.SIGSEGV and json.loads(done.stderr)["signal"] == "SIGSEGV"
+    assert done.returncode == -signal.SIGSEGV and json.loads(done.stderr)["signal"] == "SIGSEGV"
 
 
 @pytest.mark.slow
