@@ -105,6 +105,36 @@ def test_the_forward_exits_when_the_agent_has_the_last_bytes(piko: Piko, size: i
         assert "error" not in process.wait_line(lambda line, message=message: line["msg"] == message)
 
 
+def test_an_unread_reply_is_no_lost_upload(piko: Piko) -> None:
+    """The session has closed, but the connection of the command's child is still open when the forward exits."""
+    has_replied = threading.Event()
+
+    def respond(conn) -> None:
+        assert conn.read_exact(3) + conn.sock.recv(1) == b"ask"
+        conn.sock.sendall(b"x" * 120_000)
+        has_replied.set()
+
+    script = (
+        "import os, socket\n"
+        "client = socket.socket()\n"
+        "client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)\n"
+        "client.connect((os.environ['PIKO_HOST'], int(os.environ['PIKO_PORT'])))\n"
+        "client.sendall(b'ask')\n"
+        "client.shutdown(socket.SHUT_WR)\n"
+        "print('started', flush=True)\n"
+        "input()\n"
+        "if os.fork() == 0: os.read(0, 1)\n"
+    )
+    with Service(respond, raw=True) as service:
+        node = piko.server()
+        agent = piko.agent("tcp", node, "db", service.addr)
+        flags = ["--connect.url", node.proxy_url, *piko.dialling, "--grace-period", "1s"]
+        with started(binary("forward"), "forward", "db", *flags, "--", sys.executable, "-c", script) as process:
+            agent.wait_line(lambda line: line["msg"] == "session ended")
+            print(file=process.stdin, flush=True)
+            assert process.wait(PATIENCE) == 0 and has_replied.is_set()
+
+
 UPLOAD = 600_000
 
 

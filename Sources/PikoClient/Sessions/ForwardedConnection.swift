@@ -136,7 +136,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     public func abort() {
-        upload?.sessionDidFail()
+        upload?.willAbort()
         if let relay { return relay.abort() }
         opening?.cancel()
         client.abort()

@@ -109,6 +109,12 @@ package final class UploadTracker {
         }
     }
 
+    /// A session that has closed loses nothing more, even if the client's connection or the farewell outlasts it.
+    func willAbort() {
+        if case .relaying(let relay) = state, relay.second.unacknowledged == nil { state = .finished }
+        sessionDidFail()
+    }
+
     /// Call it before the client's connection is reset.
     func sessionDidFail(hasClientEnded: Bool = false) {
         switch state {
