@@ -386,9 +386,9 @@ static void record_progress(cuv_memory_claim *claim, uint64_t now_ms) {
 
 static bool has_stalled_too_long(const cuv_memory_claim *claim, uint64_t now_ms) {
     if (claim->is_session || SIZE_OF(claim, are_sockets_tight()) < MIN_BACKLOG) return false;
-    if (now_ms - claim->progress_ms >= STALL_MS) return committed_bytes() >= budget.limit;
-    bool has_excess = socket_excess(budget.socket_bytes) > 0;
-    return has_excess && is_stalled_briefly(claim, now_ms) && committed_bytes() >= budget.limit / 4 * 7;
+    int64_t excess = socket_excess(budget.socket_bytes);
+    if (now_ms - claim->progress_ms >= STALL_MS && committed_bytes() - excess >= budget.limit) return true;
+    return excess > 0 && is_stalled_briefly(claim, now_ms) && committed_bytes() >= budget.limit / 4 * 7;
 }
 
 static void stop_buffering(cuv_memory_claim *claim) {
