@@ -25,7 +25,7 @@ http:
       retry: {attempts: 3}  # only if a node does not accept the connection
   serversTransports:
     nodes:
-      forwardingTimeouts: {dialTimeout: 1s}
+      forwardingTimeouts: {dialTimeout: 1200ms}  # a lost SYN is retransmitted after 1 s
   services:
     agents:
       loadBalancer:
