@@ -68,10 +68,11 @@ ROWS = {
     "the agent restarts by systemd": replace(AGENT_RESTART, supervisor="systemd"),
     "the forward restarts by Docker": FORWARD_RESTART,
     "the forward restarts by systemd": replace(FORWARD_RESTART, supervisor="systemd"),
-    "kill -9 of a node": Row(events.node_crash, pause=5, detection=1, **NODE_FAULT),
+    # HAProxy marks a node down after five failed checks, and then ends the requests that are connecting to it.
+    "kill -9 of a node": Row(events.node_crash, pause=5, detection=2, **NODE_FAULT),
     "kill -9 of the agent": Row(events.agent_crash, pause=10, detection=1, breaks=("websocket", *RESUMABLE)),
     "a node loses power": Row(
-        events.power_loss, pause=10, paused=RESUMABLE, detection=5, **NODE_FAULT
+        events.power_loss, pause=10, paused=RESUMABLE, detection=7, **NODE_FAULT
     ),
     "a node freezes": Row(events.freeze, pause=15, detection=12, **NODE_FAULT),
     # The node cannot tell a partition from the loss of its peers, so it stays ready.
@@ -92,6 +93,8 @@ ROWS = {
 }
 # nginx has no health checks, so it keeps using a node that is not ready.
 BEHIND_NGINX = {
+    "kill -9 of a node": {"detection": 1},
+    "a node loses power": {"detection": 5},
     "a node's gossip is blocked": {"detection": events.OUTAGE + 5},
     "a node freezes": {"detection": events.OUTAGE + 5, "paused": RESUMABLE},
 }
