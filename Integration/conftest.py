@@ -8,6 +8,7 @@ import os
 import resource
 import signal
 import sys
+import tempfile
 import threading
 
 import pytest
@@ -64,7 +65,11 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # do not pass nohup's ignored SIGHUP on to the tested programs
     os.environ["XDG_STATE_HOME"] = "/dev/null"  # agents keep no names in the home of the tester
-    os.environ["XDG_CONFIG_HOME"] = "/nonexistent"  # and the login of the tester is not used
+    # The login of the tester is not used. Chromium creates this directory, and helm fails if it cannot enter it.
+    configuration = tempfile.TemporaryDirectory(prefix="piko-config-", ignore_cleanup_errors=True)
+    config.add_cleanup(configuration.cleanup)
+    os.chmod(configuration.name, 0o755)
+    os.environ["XDG_CONFIG_HOME"] = configuration.name
     needs.extend_path()
     sys.addaudithook(needs.require_started_program)
     # Some tests open thousands of connections, and a login shell permits 1,024.
