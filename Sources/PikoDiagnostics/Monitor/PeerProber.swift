@@ -137,9 +137,10 @@ final class PeerProber {
         let client = HTTPClient(request, on: host.loop) { [weak self] result in
             guard let self else { return }
             requests["proxy \(id)"] = nil
-            var reason: String? = blocked.contains(id) ? "one of its event loops has made no progress for 10 s" : nil
+            guard !blocked.contains(id) else { return recordBlockedLoop(of: id) }
+            var reason: String?
             if case .failure(let error) = result, error.isTimeout {
-                reason = reason ?? "its port accepts connections, but a padded request gets no response"
+                reason = "its port accepts connections, but a padded request gets no response"
             }
             links.recordDial(to: "proxy", of: id, failure: reason.map { ($0, "") }, now: WallTime.now)
         }
@@ -158,7 +159,7 @@ final class PeerProber {
             self?.requests["admin \(id)"] = nil
             // The response of an older version has no node id.
             guard let self, case .success(let reply) = result, let found = reply.fields["x-piko-node"] else { return }
-            if reply.fields["x-piko-blocked"] == nil { blocked.remove(id) } else { blocked.insert(id) }
+            if reply.fields["x-piko-blocked"] == nil { blocked.remove(id) } else { recordBlockedLoop(of: id) }
             if found != expected {
                 let other = FleetAgent.StableIdentity.truncatedToMaxLength(found)
                 recordAddressConflict("admin \(address)", detail: "\(other) answers there instead of \(id).")
@@ -168,6 +169,13 @@ final class PeerProber {
         }
         requests["admin \(id)"] = client
         client.start(on: connection)
+    }
+
+    /// The peer's own report counts as a failed probe, because a probe that reaches the blocked loop fails only later.
+    private func recordBlockedLoop(of id: String) {
+        blocked.insert(id)
+        let failure = ("one of its event loops has made no progress for 10 s", "")
+        links.recordDial(to: "proxy", of: id, failure: failure, now: WallTime.now)
     }
 
     private func recordAddressConflict(_ subject: String, detail: String) {
