@@ -155,8 +155,9 @@ def test_sticky_users_stay_with_the_standby_and_new_ones_get_the_primary(piko):
 
     with Patient("primary") as primary, Patient("standby") as standby:
         start(two, standby, "--standby")
+        eventually(lambda: fetch(one.proxy, "shop").body == b"standby" == fetch(one.proxy, "db").body)
         browser, forward = Jar(), piko.forward(one, "db")
-        eventually(lambda: browser.get(one) == b"standby" == fetch(forward.addr, "db").body)
+        assert browser.get(one) == b"standby" == fetch(forward.addr, "db").body
 
         start(one, primary)
         eventually(lambda: Jar().get(two) == b"primary" == fetch(two.proxy, "db").body)
@@ -230,6 +231,7 @@ def test_nodes_agents_and_forwards_of_0_5_0_prefer_the_primary(piko, mode):
 
     with Patient("primary") as primary, Patient("standby") as standby:
         piko.agent("tcp", new, "web", standby.addr, "--standby")
+        eventually(lambda: fetch(empty.proxy, "web").body == b"standby")
         forwards = [piko.forward(node, "web", prefix=older.prefix(program)) for node in (new, empty)]
         addrs = [node.proxy for node in (new, home, empty)] + [forward.addr for forward in forwards]
         eventually(lambda: answers() == {b"standby"})
