@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Sticky sessions: a browser stays with its service on every node, through failovers and restarts of the agent.
 
+import contextlib
 import signal
 import time
 
@@ -36,33 +37,35 @@ def test_a_browser_stays_with_the_service_that_has_answered_first(piko: Piko) ->
             assert first.request().get("Cookie") == b"a=b"
 
 
-@pytest.mark.plain("the relay has no certificate")
-def test_a_browser_stays_if_one_dial_to_the_node_of_its_agent_fails(piko):
-    port, front = free_port(), piko.server()
-    home = piko.server("--cluster.join", front.gossip, "--proxy.advertise-addr", f"127.0.0.1:{port}")
+@contextlib.contextmanager
+def pinned_to_remote_agent(piko, front, home):
+    """A browser that is pinned to the agent at `home`, while `front` has an agent of its own."""
     with Service(reply(200, b"first")) as first, Service(reply(200, b"second")) as second:
         piko.agent("http", home, "shop", first.addr, *STICKY)
         jar = Jar()
         assert jar.get(home) == b"first"
         piko.agent("http", front, "shop", second.addr, *STICKY)
         eventually(lambda: sum(node["upstreams"] for node in front.nodes) == 2)
+        yield jar
 
-        with Client(front.proxy).request("shop", headers=jar.fields) as client:
-            front.wait_line(lambda line: line["msg"] == "node not reached")
-            with Link(home.proxy) as link, Service(link.relay, raw=True, port=port, record=False):
-                assert client.response().body == b"first"
+
+@pytest.mark.plain("the relay has no certificate")
+def test_a_browser_stays_if_one_dial_to_the_node_of_its_agent_fails(piko):
+    port, front = free_port(), piko.server()
+    home = piko.server("--cluster.join", front.gossip, "--proxy.advertise-addr", f"127.0.0.1:{port}")
+    with (
+        pinned_to_remote_agent(piko, front, home) as jar,
+        Client(front.proxy).request("shop", headers=jar.fields) as client,
+    ):
+        front.wait_line(lambda line: line["msg"] == "node not reached")
+        with Link(home.proxy) as link, Service(link.relay, raw=True, port=port, record=False):
+            assert client.response().body == b"first"
 
 
 @pytest.mark.slow
 def test_a_browser_stays_while_the_node_of_its_agent_pauses(piko):
     front, home = piko.servers(2)
-    with Service(reply(200, b"first")) as first, Service(reply(200, b"second")) as second:
-        piko.agent("http", home, "shop", first.addr, *STICKY)
-        jar = Jar()
-        assert jar.get(home) == b"first"
-        piko.agent("http", front, "shop", second.addr, *STICKY)
-        eventually(lambda: sum(node["upstreams"] for node in front.nodes) == 2)
-
+    with pinned_to_remote_agent(piko, front, home) as jar:
         home.signal(signal.SIGSTOP)
         eventually(lambda: front.active == 1)
         with Client(front.proxy).request("shop", headers=jar.fields) as client:
