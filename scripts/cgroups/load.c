@@ -4,8 +4,11 @@
 //   load PORT COUNT download|upload FAST
 //       COUNT clients of the endpoint `web` stall, the first FAST of them after a fast start. Meanwhile, a slow client
 //       downloads from the endpoint `quiet`. Succeeds if that download and 20 further requests to `web` are complete.
+//   load PORT COUNT slow 0
+//       COUNT clients of `web` read 8 KiB a second, for longer than a stream may stall. Succeeds if none is cut.
 #define _GNU_SOURCE 1
 #include <arpa/inet.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdbool.h>
@@ -16,7 +19,7 @@
 #include <unistd.h>
 
 enum { SERVICE_PORT = 3000, PROXY_PORT = 8000, PIECE = 64 * 1024, REQUESTS = 20, TIMEOUT_S = 20, MAX_CLIENTS = 5000 };
-enum { ENDLESS = 1 << 30, FAST_START = 3 << 20, RESPONSE = 200000, SLOW_DOWNLOAD = 4 << 20 };
+enum { ENDLESS = 1 << 30, FAST_START = 3 << 20, RESPONSE = 200000, SLOW_DOWNLOAD = 4 << 20, SLOW_S = 60 };
 
 static const char zeroes[PIECE];
 static _Atomic bool is_hurried;
@@ -152,9 +155,23 @@ static int run_clients(int port, int count, bool is_upload, int fast_count) {
     return served == REQUESTS && is_complete ? 0 : 1;
 }
 
+static int run_slow_readers(int port, int count) {
+    static struct pollfd clients[MAX_CLIENTS];
+    for (int i = 0; i < count; i++) clients[i] = (struct pollfd){request(port, "web", false, ENDLESS, 0), POLLRDHUP, 0};
+    for (int second = 0; second < SLOW_S; second++) {
+        sleep(1);
+        for (int i = 0; i < count; i++) recv(clients[i].fd, NULL, PIECE / 8, MSG_TRUNC | MSG_DONTWAIT);
+    }
+
+    int cut = poll(clients, count, 0);
+    printf("%d of %d slow readers were cut\n", cut, count);
+    return cut == 0 ? 0 : 1;
+}
+
 int main(int count, char **words) {
     signal(SIGPIPE, SIG_IGN);
     if (count == 2) return run_service();
     if (count != 5 || atoi(words[2]) > MAX_CLIENTS) return 2;
+    if (strcmp(words[3], "slow") == 0) return run_slow_readers(atoi(words[1]), atoi(words[2]));
     return run_clients(atoi(words[1]), atoi(words[2]), strcmp(words[3], "upload") == 0, atoi(words[4]));
 }
