@@ -5,7 +5,7 @@
 import subprocess
 
 from .process import free_ports
-from .subjects import Chain, ENDPOINT, nginx, piko, server_ports
+from .subjects import ACCESS_LOG, Chain, ENDPOINT, nginx, piko, server_ports
 
 SHIELD = """
     ssl_certificate {cert}; ssl_certificate_key {key}; ssl_protocols TLSv1.2 TLSv1.3; ssl_session_tickets on;
@@ -14,10 +14,10 @@ SHIELD = """
     proxy_max_temp_file_size 0;
     server {{
         listen 127.0.0.1:{port} ssl backlog=1024;
-        location / {{
-            proxy_pass {scheme}://next; proxy_http_version 1.1; proxy_set_header Connection "";
-            proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
-        }}
+        proxy_http_version 1.1; proxy_set_header Connection "";
+        proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+        location / {{ proxy_pass {scheme}://next; }}
+        location = /1m {{ proxy_pass {scheme}://next; proxy_buffering off; proxy_buffer_size 128k; proxy_buffers 8 128k; }}
     }}
 """
 
@@ -57,7 +57,7 @@ def nginx_hop(stage, name, to, scheme, logs=False):
     (port,) = free_ports(1)
     http = SHIELD.format(cert=cert, key=key, to=to, port=port, scheme=scheme)
     if logs:
-        http = http.replace("location / {", f"access_log {stage.path(name)}.access; location / {{")
+        http = http.replace("location / {", ACCESS_LOG.format(path=stage.path(name)) + " location / {")
     return nginx(stage, name, http, port), port
 
 

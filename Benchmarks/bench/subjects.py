@@ -33,6 +33,7 @@ daemon off; master_process off; worker_processes 1; pid {dir}/{name}.pid; error_
 events {{ worker_connections 4096; }}
 http {{
     access_log off; keepalive_requests 1000000000; keepalive_timeout 600s; default_type text/plain;
+    http2_chunk_size 16k;
     client_body_temp_path {dir}/{name}.body; proxy_temp_path {dir}/{name}.proxy; fastcgi_temp_path {dir}/{name}.fcgi;
     uwsgi_temp_path {dir}/{name}.uwsgi; scgi_temp_path {dir}/{name}.scgi;
     {http}
@@ -47,23 +48,29 @@ SERVICE = """
     }}
 """
 
-# Without temporary files, because nginx should not wait for a disk.
+# Without temporary files, because nginx should not wait for a disk. Large responses are streamed through large buffers,
+# as in piko: with the default of 4 KiB, they would cost nginx more than twice the CPU.
 HOP = """
     upstream next {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
     proxy_max_temp_file_size 0;
     server {{
         listen 127.0.0.1:{port} backlog=1024;
-        location / {{
-            proxy_pass http://next; proxy_http_version 1.1; proxy_set_header Connection "";
-            proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
-        }}
+        proxy_http_version 1.1; proxy_set_header Connection "";
+        proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+        location / {{ proxy_pass http://next; }}
+        location = /1m {{ proxy_pass http://next; proxy_buffering off; proxy_buffer_size 128k; proxy_buffers 8 128k; }}
     }}
 """
 
+# Batched, as piko's access log is.
+ACCESS_LOG = "access_log {path}.access combined buffer=64k flush=1s;"
+
+# The buffer is as large as a read of piko.
 HAPROXY = """
 global
     nbthread 1
     maxconn 4096
+    tune.bufsize 131072
 defaults
     mode tcp
     timeout connect 5s
@@ -119,7 +126,8 @@ def nginx_logging_chain(stage, service):
     hops, to = [], service
     for name in ("nginx-back", "nginx-front"):
         (port,) = free_ports(1)
-        hop = HOP.format(port=port, to=to).replace("location / {", f"access_log {stage.path(name)}.access; location / {{")
+        log = ACCESS_LOG.format(path=stage.path(name))
+        hop = HOP.format(port=port, to=to).replace("location / {", log + " location / {")
         hops.append(nginx(stage, name, hop, port))
         to = port
     return Chain("nginx", to, hops)

@@ -16,7 +16,7 @@ from .subjects import ENDPOINT, REPOSITORY, Chain, piko_agent, piko_server
 
 NGINX = """daemon off; master_process off; pid {dir}/{name}.pid; error_log {dir}/{name}.err;
 load_module /usr/lib/nginx/modules/ngx_stream_module.so;
-events {{ worker_connections 4096; }}
+events {{ worker_connections 4096; multi_accept on; }}
 stream {{
     server {{ listen 127.0.0.1:{port} udp rcvbuf=1m; proxy_pass 127.0.0.1:{to}; }}
 }}
