@@ -39,6 +39,7 @@ NGINX = """
 daemon off; master_process off; pid nginx.pid; events {}
 http {
   access_log off; proxy_http_version 1.1;
+  client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
   proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; proxy_set_header Host $http_host;
   server { listen 127.0.0.1:%d %s }
 }

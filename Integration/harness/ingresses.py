@@ -29,6 +29,7 @@ NGINX = """
 daemon off; master_process off; pid {folder}/nginx.pid; events {{}}
 http {{
   access_log off; proxy_http_version 1.1; proxy_buffering off; proxy_request_buffering off;
+  client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
   server {{
     listen {addr} ssl http2; ssl_certificate {folder}/both.pem; ssl_certificate_key {folder}/both.pem;
     location / {{ proxy_pass http://{backend}; }}

@@ -45,7 +45,8 @@ def apply_nginx_sysctls(namespace):
 
 def nginx(directory, port, identity, *nodes):
     require("nginx")
-    own = f"access_log off; client_body_temp_path {directory}/body; proxy_temp_path {directory}/proxy;"
+    kinds = "client_body", "proxy", "fastcgi", "uwsgi", "scgi"
+    own = "access_log off;" + "".join(f" {kind}_temp_path {directory}/{kind};" for kind in kinds)
     changes = {"/etc/nginx/piko.pem": identity.cert, "/etc/nginx/piko.key": identity.key,
                "listen 443": f"listen 127.0.0.1:{port}", "http {": f"http {{ {own}"}
     settings = f"daemon off; pid {directory}/pid;"
