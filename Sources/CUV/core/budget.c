@@ -223,11 +223,11 @@ bool cuv_memory_has_room_for_sockets(int64_t bytes) { return bytes < budget.limi
 void cuv_memory_add_pending(int64_t bytes) { budget.pending += bytes; }
 
 // The kernel charges a connection only when it is accepted. So listeners wait until earlier connections are measured,
-// and until other loops have carried out their aborts.
+// and until other loops have carried out their aborts. Both come on top of the ceiling, which leaves little room.
 bool cuv_memory_admits_connection(int count) {
     if (!budget.counts_sockets) return true;
-    int64_t unfreed = are_sockets_tight() ? budget.doomed : 0;
-    return budget.pending + unfreed + (int64_t)count * NEW_CONNECTION_BYTES < budget.limit / 2;
+    int64_t unmeasured = budget.pending + (int64_t)count * NEW_CONNECTION_BYTES;
+    return are_sockets_tight() ? unmeasured + budget.doomed < budget.limit / 8 : unmeasured < budget.limit / 2;
 }
 
 // Aborts. The backlog of a stream that is marked for an abort (doomed) counts as free already, so that one shortage

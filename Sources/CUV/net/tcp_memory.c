@@ -27,7 +27,7 @@ enum {
     SHRUNK_BUFFER = 256 * 1024,   // a loopback peer that has seen a large window sends only whole segments of 64 KiB
     SMALL_UNSENT = 8 * 1024,
     MIN_CHARGE = 4 * 1024,
-    OVERHEAD = 8 * 1024,          // the objects of a connection, in the kernel and in this process
+    OVERHEAD = 14 * 1024,         // the objects of a connection, in the kernel and in this process
     MIN_STEP = 8 * 1024,
     MAX_STEP = 256 * 1024,
     EXPECTED_MS = 300,            // how long after a pause the receive buffer counts as full
