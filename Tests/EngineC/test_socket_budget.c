@@ -8,7 +8,7 @@
 
 #include "net/tcp.h"
 
-enum { BUDGET = 4 << 20, MAX_LINKS = 200, SMALL_BUFFER = 32 * 1024, PIECE = 16 * 1024 };
+enum { BUDGET = 4 << 20, MAX_LINKS = 200, SMALL_BUFFER = 32 * 1024, SHRUNK_BUFFER = 256 * 1024, PIECE = 16 * 1024 };
 
 typedef struct link_state {
     cuv_stream *stream;   // NULL after it has closed
@@ -193,6 +193,34 @@ static void a_small_buffer_grows_again_when_memory_is_free(void) {
     end();
 }
 
+// Reads until the kernel has allowed a large window, and leaves the socket empty.
+static link_state *start_fast(uint64_t account, bool is_paused) {
+    link_state *link = dial(account);
+    read_some(link, 2 << 20);
+    cuv_tcp_fd_resize_receive_buffer(link->fd, 2 * SHRUNK_BUFFER, true);
+    link->allowed = SIZE_MAX;
+    cuv_stream_read_start(link->stream);
+    pass_seconds(3);
+    if (is_paused) cuv_stream_read_stop(link->stream);
+    pass_seconds(3);
+    CHECK(receive_buffer(link) > SHRUNK_BUFFER);
+    return link;
+}
+
+static void empty_buffers_of_the_heavy_account_shrink_before_a_burst_can_fill_them(void) {
+    cuv_memory_set_limit(BUDGET / 2);
+    begin(true);
+    link_state *idle = start_fast(1, false);
+    link_state *paused = start_fast(1, true);
+    link_state *light = start_fast(2, false);
+    for (int i = 0; i < 150; i++) stall(1);
+    pass_seconds(2);
+    CHECK(idle->stream && receive_buffer(idle) <= SHRUNK_BUFFER);
+    CHECK(paused->stream && receive_buffer(paused) <= SHRUNK_BUFFER);
+    CHECK(receive_buffer(light) > SHRUNK_BUFFER);
+    end();
+}
+
 // The kernel keeps the unsent bytes of a closed socket, and charges them to the process.
 static void a_socket_stays_charged_until_its_peer_has_read(void) {
     cuv_memory_set_limit(BUDGET);
@@ -221,6 +249,7 @@ int main(void) {
     stalled_streams_go_before_a_slow_one_with_a_larger_buffer();
     far_from_the_limit_nothing_changes();
     a_small_buffer_grows_again_when_memory_is_free();
+    empty_buffers_of_the_heavy_account_shrink_before_a_burst_can_fill_them();
     a_socket_stays_charged_until_its_peer_has_read();
     return 0;
 }

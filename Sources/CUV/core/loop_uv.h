@@ -57,6 +57,7 @@ struct cuv_loop {
     cuv_link claims;            // the claims of its streams on the buffer budget (budget.c)
     uv_timer_t claim_timer;
     uint64_t claims_due_ms;     // when all claims are checked next
+    uint64_t sweep_due_ms;      // when its idle sockets may be measured again (net/tcp_memory.c)
     cuv_counts counts;
     uint32_t turn;              // number of the current iteration
     int64_t signals;            // signal and folder watchers, which `counts` does not include

@@ -16,7 +16,8 @@
 // then fills without an event, so for a moment it counts as full. Under pressure, the sockets of heavy accounts change:
 //
 //   tight      new ones begin with a small receive buffer, those that are not read stop growing, fewer bytes are unsent
-//   critical   receive buffers that have grown and are not read shrink; the kernel may never grow them again
+//   critical   grown receive buffers that are idle or not read shrink, because their peers could fill all of them at
+//              once; the kernel may never grow them again
 //
 // The carriers of sessions are only measured.
 
@@ -33,6 +34,7 @@ enum {
     EXPECTED_MS = 300,            // how long after a pause the receive buffer counts as full
     PENDING_MS = 50,              // how long an accepted socket that is still empty slows down the listeners
     FILLING_MS = 2000,            // how long after a pause it is measured often
+    SWEEP_MS = 1000,              // how often a loop looks for idle sockets while the pressure is critical
 };
 
 static _Atomic int64_t dialled_count;
@@ -76,11 +78,13 @@ static bool has_outgrown_small_buffer(const cuv_tcp *tcp, cuv_socket_pressure pr
 static uint32_t adjust_receiving(cuv_tcp *tcp, uint32_t size, cuv_socket_pressure pressure) {
     uint32_t wanted = size;
     if (size == SMALL_BUFFER && has_outgrown_small_buffer(tcp, pressure)) wanted = USUAL_BUFFER;
-    if (size > SHRUNK_BUFFER && pressure == CUV_PRESSURE_CRITICAL && tcp->memory.expects_more) wanted = SHRUNK_BUFFER;
+    bool is_idle = !tcp->stream.claim && tcp->memory.unmeasured < MIN_STEP;
+    bool shrinks = size > SHRUNK_BUFFER && pressure == CUV_PRESSURE_CRITICAL && (is_idle || !tcp->reading);
+    if (shrinks) wanted = SHRUNK_BUFFER;
     if (wanted != size) cuv_tcp_fd_resize_receive_buffer(cuv_tcp_fd(tcp), (int)wanted, true);
 
     // A buffer that is always read holds little, and its size may be what limits the speed.
-    bool is_held = pressure != CUV_PRESSURE_NONE && (tcp->memory.is_held || !tcp->reading);
+    bool is_held = pressure != CUV_PRESSURE_NONE && (tcp->memory.is_held || !tcp->reading || shrinks);
     if (is_held == tcp->memory.is_held && wanted == size) return size;
     tcp->memory.is_held = is_held;
     update_receive_lock(tcp);
@@ -106,6 +110,22 @@ static void set_pending(cuv_tcp *tcp, bool is_pending) {
     tcp->memory.is_pending = is_pending;
 }
 
+static void measure(cuv_stream *stream);
+
+static void measure_if_idle(uv_handle_t *handle, void *unused) {
+    (void)unused;
+    if (handle->type != UV_TCP || uv_is_closing(handle)) return;
+    cuv_tcp *tcp = handle->data;
+    if (tcp->memory.receives_much && !tcp->stream.claim) measure(&tcp->stream);
+}
+
+// Idle sockets have no claim, so no tick measures them.
+static void sweep_idle_sockets(cuv_loop *loop) {
+    if (cuv_loop_now_ms(loop) < loop->sweep_due_ms) return;
+    loop->sweep_due_ms = cuv_loop_now_ms(loop) + SWEEP_MS;
+    uv_walk(&loop->uv, measure_if_idle, NULL);
+}
+
 static void measure(cuv_stream *stream) {
     cuv_tcp *tcp = cuv_tcp_of(stream);
     cuv_tcp_memory *memory = &tcp->memory;
@@ -128,6 +148,7 @@ static void measure(cuv_stream *stream) {
     memory->step = is_relaxed ? (uint32_t)cuv_smaller((stream->bytes_read + stream->bytes_written) / 8, MAX_STEP) : 0;
     memory->unmeasured = 0;
     cuv_memory_set_socket_bytes(stream, charge, paused_ms < FILLING_MS, measure);
+    if (pressure == CUV_PRESSURE_CRITICAL) sweep_idle_sockets(stream->loop);
 }
 
 static void count_bytes(cuv_tcp *tcp, size_t count) {
