@@ -68,6 +68,29 @@ def test_the_token_file_ranks_last_and_a_refused_dial_names_an_ignored_variable(
                 process.kill()
 
 
+@pytest.mark.parametrize("command", ["agent tcp db 1", "forward list"])
+def test_the_token_file_replaces_neither_a_login_nor_an_empty_optional_secret(piko, tmp_path, command):
+    login = tmp_path / ".config/piko/login"
+    login.parent.mkdir(parents=True)
+    for has_login, held, flags, expected in [
+        (True, "stored", "", b"Bearer login_saved"),
+        (True, "stored", "--connect.url {url}", b"Bearer login_saved"),
+        (False, "\n", "--config.path piko.yaml --config.expand-env", None),
+    ]:
+        with Service(reply(503)) as server:
+            url = f"http://{server.addr}"
+            login.write_text(f"{url}\n{url}\nlogin_saved\n" if has_login else "")
+            (tmp_path / "token").write_text(held)
+            (tmp_path / "piko.yaml").write_text(json.dumps({"connect": {"url": url, "token": "${PIKO_CONNECT_TOKEN:}"}}))
+            env = {"PIKO_CONNECT_TOKEN_FILE": str(tmp_path / "token"), "HOME": str(tmp_path), "XDG_CONFIG_HOME": ""}
+            process = piko.start(PikoProcess, "run", f"{command} {flags}".format(url=url).split(), env=env, cwd=tmp_path)
+            process.checked = True
+            try:
+                assert server.request().get("authorization") == expected, flags
+            finally:
+                process.kill()
+
+
 @pytest.mark.parametrize("name", ["PIKO_CONNECT_URL", "PIKO_CONNECT_TOKEN"])
 def test_an_error_names_the_variable_and_hides_the_token(piko, name):
     ended = piko.run("forward", "0", "db", "--config.check", env={name: "two words"})

@@ -47,12 +47,25 @@ extension Loaded {
         }
 
         guard let token else { return }
-        if connect.token.isEmpty, connect.tokenFile.isEmpty {
-            try apply(token, keys: keys)
-        } else if isUnused {
+        guard connect.token.isEmpty, connect.tokenFile.isEmpty else {
             let setting: String = names[connect.token.isEmpty ? "connect.token_file" : "connect.token"]
-            ignoredToken = "\(token.name) is ignored, because \(setting) is set"
+            if isUnused { ignoredToken = "\(token.name) is ignored, because \(setting) is set" }
+            return
         }
+
+        if token.path == "connect.token_file" {
+            // The configuration file may have read it as an optional secret.
+            let contents: String? = FileSystem.contentsIfReadable(of: token.text).map { String(decoding: $0, as: UTF8.self) }
+            if file.expandEnv, contents?.trimmed.isEmpty == true { return }
+
+            var other = self
+            other.applySavedLoginIfNoToken(for: part, address: \.url)
+            guard other.configuration[keyPath: part].loginFile.isEmpty else {
+                ignoredToken = "\(token.name) is ignored, because 'piko login' has saved a login for this server"
+                return
+            }
+        }
+        try apply(token, keys: keys)
     }
 
     private mutating func apply(_ variable: ConnectVariable, keys: [ConfigurationKey<Configuration>]) throws {
