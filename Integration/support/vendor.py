@@ -72,4 +72,4 @@ class Vendor(Page):
 
     def picture(self, name):
         if folder := os.environ.get("PIKO_SCREENSHOTS"):
-            self.browser.save_screenshot(f"{folder}/{name}.png")
+            self.browser.find_element("tag name", "body").screenshot(f"{folder}/{name}.png")
