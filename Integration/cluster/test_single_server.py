@@ -229,6 +229,8 @@ def test_a_reload_fails_only_for_a_mistake_that_would_stop_a_start(command, tmp_
     unit = (ROOT / "scripts/package" / UNITS[command]).read_text()
     check, hangup = re.findall(r"^ExecReload=(.*)$", unit, re.MULTILINE)
     words = [binary(), *shlex.split(re.sub(r"/etc/piko/\S+", str(file), check))[1:]]
+    if command == "server":  # The check binds the ports, and another program may use the default ones.
+        words += [f"--{port}.bind-addr=127.0.0.1:{free_port()}" for port in ("proxy", "upstream", "admin", "cluster.gossip")]
 
     def run(*more):
         return subprocess.run([*words, *more], capture_output=True, text=True, timeout=30, check=False)
