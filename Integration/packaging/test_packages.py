@@ -258,6 +258,12 @@ def test_two_builds_give_the_same_bytes(release, tmp_path):
 
 
 @long
+def test_a_source_archive_without_git_history_gives_packages(tmp_path):
+    (package,) = dist(tmp_path / "dist", GIT_DIR=str(tmp_path / "none")).glob("*.deb")
+    assert run(unpacked(package, tmp_path / "files") / "usr/bin/piko", "--version") == run(binary(), "--version")
+
+
+@long
 def test_install_unpacks_the_program_from_a_web_server(release, web, tmp_path):
     run("sh", ROOT / "install.sh", "--from", web(release), "--prefix", tmp_path / "own")
     assert run(tmp_path / "own/bin/piko", "--version") == run(binary(), "--version")
@@ -520,6 +526,34 @@ def test_an_operator_keeps_the_tunnel_through_which_the_agent_is_upgraded(machin
         assert "configured late" in machine.sh(upgrade)
         eventually(lambda old=old: agent() not in (0, old), 60, "the new agent")
         assert machine.sh(f"readlink /proc/{agent()}/exe") == "/usr/bin/piko\n"
+
+    # The unit can read the token through a group of its drop-in.
+    machine.sh("chgrp adm /etc/agent.token; chmod 640 /etc/agent.token; cd /etc/systemd/system; mkdir -p piko-agent@box.service.d;"
+               "printf '[Service]\\nSupplementaryGroups=adm\\n' > piko-agent@box.service.d/own.conf; systemctl daemon-reload")
+    machine.sh("piko agent install tcp box 22 --connect.token-file /etc/agent.token --grace-period 2s")
+    eventually(agent, 60)
+
+
+DROP_IN = """
+sh dist/install.sh
+echo 'grace_period: ${GRACE}' > /etc/piko/server.yaml
+mkdir -p /etc/systemd/system/piko-server.service.d
+printf '[Service]\\nEnvironment=GRACE=2s\\nExecStart=\\nExecStart=%s\\n' \\
+    'piko server --config.path /etc/piko/server.yaml --config.expand-env' > /etc/systemd/system/piko-server.service.d/own.conf
+systemctl daemon-reload
+systemctl start piko-server
+"""
+
+
+@long
+def test_an_upgrade_restarts_a_unit_whose_drop_in_changes_the_arguments(machine):
+    def server():
+        return int(machine.sh("systemctl show -p MainPID --value piko-server"))
+
+    machine.sh(DROP_IN)
+    old = server()
+    assert "still runs the old version" not in machine.sh("apt-get install -y --reinstall ./dist/*.deb")
+    eventually(lambda: server() not in (0, old), 60, "the new server")
 
 
 @long

@@ -45,7 +45,11 @@ extension InstalledService {
     /// Files in /etc are not copied, so they keep their permissions.
     private func unreadableFile(in connect: AgentConnectConfiguration) -> String? {
         let user: String? = SystemCommand.runCapturingOutput(["systemctl", "show", "-p", "User", "--value", unit])
-        guard user == "piko\n" else { return nil }
+        let groups: String? = SystemCommand.runCapturingOutput([
+            "systemctl", "show", "-p", "Group", "-p", "SupplementaryGroups", "--value", unit,
+        ])
+        // runuser lacks the groups of a drop-in.
+        guard user == "piko\n", ["", "piko"].contains(groups?.trimmed ?? "") else { return nil }
         return [connect.tokenFile, connect.tls.rootCAs, connect.tls.cert, connect.tls.key].first { path in
             let words: [String] = ["runuser", "-u", "piko", "--", "sh", "-c", #"test -r "$0" || echo no"#, path]
             return path.hasPrefix("/etc/") && SystemCommand.runCapturingOutput(words) == "no\n"
