@@ -10,7 +10,7 @@ from .subjects import ACCESS_LOG, Chain, ENDPOINT, nginx, piko, server_ports
 SHIELD = """
     ssl_certificate {cert}; ssl_certificate_key {key}; ssl_protocols TLSv1.2 TLSv1.3; ssl_session_tickets on;
     proxy_ssl_trusted_certificate {cert}; proxy_ssl_verify on; proxy_ssl_name localhost; proxy_ssl_session_reuse on;
-    upstream next {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
+    upstream next {{ server 127.0.0.1:{to}; keepalive 512; keepalive_requests 1000000000; }}
     proxy_max_temp_file_size 0;
     server {{
         listen 127.0.0.1:{port} ssl backlog=1024;

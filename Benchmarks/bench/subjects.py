@@ -51,7 +51,7 @@ SERVICE = """
 # Without temporary files, because nginx should not wait for a disk. Large responses are streamed through large buffers,
 # as in piko: with the default of 4 KiB, they would cost nginx more than twice the CPU.
 HOP = """
-    upstream next {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
+    upstream next {{ server 127.0.0.1:{to}; keepalive 512; keepalive_requests 1000000000; }}
     proxy_max_temp_file_size 0;
     server {{
         listen 127.0.0.1:{port} backlog=1024;
@@ -83,7 +83,7 @@ listen hop
 
 
 GRPC_HOP = """
-    upstream next {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
+    upstream next {{ server 127.0.0.1:{to}; keepalive 512; keepalive_requests 1000000000; }}
     server {{ listen 127.0.0.1:{port} http2 backlog=1024; location / {{ grpc_pass grpc://next; }} }}
 """
 
