@@ -123,5 +123,14 @@ def test_install_stores_the_variables_and_the_headers(piko, service, tmp_path, w
         done = machine.piko("forward", "install", "0", "db", PIKO_CONNECT_URL=node.proxy_url, PIKO_CONNECT_TOKEN=held)
         stored = (machine.files / "forward-db.yaml").read_text()
         assert done.returncode == 0 and held in stored and node.proxy_url in stored
+
+        # A service has no login, so the token file is stored despite one.
+        (tmp_path / "token").write_text(held)
+        (tmp_path / "piko").mkdir()
+        (tmp_path / "piko/login").write_text(f"{node.proxy_url}\n{node.upstream_url}\nlogin_saved\n")
+        done = machine.piko(
+            "agent", "install", "http", "other", service.addr, PIKO_CONNECT_URL=node.upstream_url,
+            PIKO_CONNECT_TOKEN_FILE=str(tmp_path / "token"), XDG_CONFIG_HOME=str(tmp_path))
+        assert done.returncode == 0 and fetch(node.proxy, "other").status == 200, done.stderr
     finally:
         machine.stop()

@@ -46,15 +46,16 @@ struct AgentLine {
             + ["exclusive", "allow", "log.level", "config.path"]
     }
 
-    static func load(_ arguments: [String], flags: [ConfigurationKey<ListenerConfiguration>], help: CommandHelp) throws
-        -> Loaded<Self>
-    {
+    static func load(
+        _ arguments: [String], flags: [ConfigurationKey<ListenerConfiguration>], help: CommandHelp,
+        isInstall: Bool = false
+    ) throws -> Loaded<Self> {
         let keys = AgentConfiguration.keys.under("", \AgentLine.configuration)
         var defaults = Self()
         defaults.configuration.inspect.enabled = StandardDescriptors.hasTerminal
         var loaded = try Loaded.read(
             arguments, into: defaults, flags: flags.under("", \.listener) + keys, fileKeys: keys, help: help)
-        try loaded.applyConnectVariables(for: \.configuration.connect, keys: keys)
+        try loaded.applyConnectVariables(for: \.configuration.connect, keys: keys, isInstall: isInstall)
         loaded.applySavedLoginIfNoToken(for: \.configuration.connect, address: \.agents)
         return loaded
     }

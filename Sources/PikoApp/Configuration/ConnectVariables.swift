@@ -22,8 +22,10 @@ private struct ConnectVariable {
 
 extension Loaded {
     /// Fills in what the flags and the file leave open. The values join `settings`, so `install` stores them.
+    /// - Parameter isInstall: the result is for a service, which has no login.
     mutating func applyConnectVariables(
-        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>, keys: [ConfigurationKey<Configuration>]
+        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>,
+        keys: [ConfigurationKey<Configuration>], isInstall: Bool = false
     ) throws {
         let connect = configuration[keyPath: part]
         let token: ConnectVariable? =
@@ -53,10 +55,10 @@ extension Loaded {
             return
         }
 
-        if token.path == "connect.token_file" {
+        if token.path == "connect.token_file", !isInstall {
             // The configuration file may have read it as an optional secret.
-            let contents: String? = FileSystem.contentsIfReadable(of: token.text).map { String(decoding: $0, as: UTF8.self) }
-            if file.expandEnv, contents?.trimmed.isEmpty == true { return }
+            let bytes: [UInt8]? = FileSystem.contentsIfReadable(of: token.text)
+            if file.expandEnv, let bytes, String(decoding: bytes, as: UTF8.self).trimmed.isEmpty { return }
 
             var other = self
             other.applySavedLoginIfNoToken(for: part, address: \.url)

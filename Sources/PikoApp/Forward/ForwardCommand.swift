@@ -23,13 +23,14 @@ struct Forward: Command {
     ]
 
     /// - Parameter flags: nil: all keys of the file.
-    static func load(_ arguments: [String], _ help: CommandHelp, flags: [ConfigurationKey<ForwardConfiguration>]? = nil)
-        throws -> Loaded<ForwardConfiguration>
-    {
+    static func load(
+        _ arguments: [String], _ help: CommandHelp, flags: [ConfigurationKey<ForwardConfiguration>]? = nil,
+        isInstall: Bool = false
+    ) throws -> Loaded<ForwardConfiguration> {
         let keys = ForwardConfiguration.keys
         var loaded = try Loaded.read(
             arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help)
-        try loaded.applyConnectVariables(for: \.connect, keys: keys)
+        try loaded.applyConnectVariables(for: \.connect, keys: keys, isInstall: isInstall)
         loaded.applySavedLoginIfNoToken(for: \.connect, address: \.url)
         return loaded
     }
@@ -78,14 +79,14 @@ struct ForwardTCP: KeyedCommand {
     }
 
     /// Loads a configuration with the ports of the command line; they replace those of the configuration file.
-    static func load(_ arguments: [String], _ help: CommandHelp, _ service: ServiceProtocol = .tcp) throws
-        -> Loaded<ForwardConfiguration>
-    {
+    static func load(
+        _ arguments: [String], _ help: CommandHelp, _ service: ServiceProtocol = .tcp, isInstall: Bool = false
+    ) throws -> Loaded<ForwardConfiguration> {
         let target = service == .tcp ? [ForwardConfiguration.targetFlag] : []
         let flags = target + ForwardConfiguration.keys.filter { !$0.path.hasPrefix("proxy.") }
         var loaded: Loaded<ForwardConfiguration>
         do {
-            loaded = try Forward.load(arguments, help, flags: flags)
+            loaded = try Forward.load(arguments, help, flags: flags, isInstall: isInstall)
         } catch let error as ConfigurationError where lacksDashesBeforeCommand(arguments) {
             throw CommandExit.failure("\(error); \(Loaded<ForwardConfiguration>.dashesHint)")
         }

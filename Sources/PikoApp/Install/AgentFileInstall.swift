@@ -54,7 +54,7 @@ extension AgentInstall {
     }
 
     private static func loadAndValidateConfigurationFile(_ arguments: [String]) throws -> Loaded<AgentLine> {
-        var loaded = try AgentLine.load(arguments, flags: [], help: fileHelp)
+        var loaded = try AgentLine.load(arguments, flags: [], help: fileHelp, isInstall: true)
         _ = try loaded.arguments()
         let agent = loaded.configuration.configuration
 

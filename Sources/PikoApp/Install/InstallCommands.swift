@@ -30,7 +30,7 @@ struct AgentInstall: KeyedCommand {
                 """,
             usual: AgentLine.usualFlags(kind))
         let loaded = try AgentLine.one(kind) {
-            try AgentLine.load(arguments, flags: flags, help: help)
+            try AgentLine.load(arguments, flags: flags, help: help, isInstall: true)
         } name: { address, agent in
             try InstalledService.checkAddressNotInstalled(address)
             return try AgentLine.namePrefix(for: agent) + EndpointName.random()
@@ -104,7 +104,7 @@ struct ForwardInstall: KeyedCommand {
                 Your flags are saved in /etc/piko/forward-ENDPOINT.yaml. Needs root.
                 """,
             usual: Forward.usualFlags)
-        let loaded = try ForwardTCP.load(arguments, help)
+        let loaded = try ForwardTCP.load(arguments, help, isInstall: true)
         guard loaded.configuration.ports.count == 1, loaded.configuration.command == nil else {
             throw CommandExit.failure("expected one port for a service; usage: piko \(help.usage)")
         }
