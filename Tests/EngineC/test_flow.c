@@ -121,6 +121,17 @@ static void ends(void *ctx) {
     CHECK_EQUAL(result.end, CUV_FLOW_SINK_BROKE);
     CHECK_EQUAL(result.error, CUV_E_RESET);
     close_both();
+    // The source's bytes or its end arrive in the turn in which the sink was reset.
+    for (int has_bytes = 0; has_bytes < 2; has_bytes++) {
+        start(CUV_FLOW_RAW, 0, 0);
+        cuv_stream_break(&sink->stream, CUV_E_RESET);
+        if (has_bytes) say("all", 3);
+        else cuv_stream_deliver_end(&source->stream);
+        CHECK_EQUAL(result.end, CUV_FLOW_SINK_BROKE);
+        CHECK_EQUAL(result.error, CUV_E_RESET);
+        cuv_stream_finish_soon(&sink->stream, CUV_E_RESET);
+        close_both();
+    }
     start(CUV_FLOW_RAW, 0, 0);
     cuv_flow_stop(flow);
     CHECK(source->stream.reader == NULL && sink->stream.writer == NULL);
