@@ -111,7 +111,7 @@ struct TunnelStatusRow: Decodable, Sendable {
     func json(showsStandby: Bool) -> JSONValue {
         let role: [(String, JSONValue)] = showsStandby && standby == true ? [("standby", .flag(true))] : []
         let state = status?.jsonFields { .text(ISO8601.format($0)) } ?? []
-        return .object(fields + role + state.prefix(status?.state == .online ? 1 : state.count))
+        return .object(fields + role + Array(state.prefix(status?.state == .online ? 1 : state.count)))
     }
 
     var storedJSON: JSONValue { .object(fields + (process.map { [("agent_id", JSONValue.text($0))] } ?? [])) }
