@@ -223,7 +223,7 @@ bool cuv_memory_has_room_for_sockets(int64_t bytes) { return bytes < budget.limi
 void cuv_memory_add_pending(int64_t bytes) { budget.pending += bytes; }
 
 // The kernel charges a connection only when it is accepted. So listeners wait until earlier connections are measured,
-// and until other loops have carried out their aborts. Both come on top of the ceiling, which leaves little room.
+// and until other loops have carried out their aborts. Both add to the ceiling, so the headroom is small.
 bool cuv_memory_admits_connection(int count) {
     if (!budget.counts_sockets) return true;
     int64_t unmeasured = budget.pending + (int64_t)count * NEW_CONNECTION_BYTES;
