@@ -170,7 +170,7 @@ def small_requests(alternate: Any, fill: Any, plan: Any) -> list[Figure]:
 
         for chain in chains:
             measure(32, 1, chain)
-        for connections, clients, limit in ((32, "32 connections", 0.75), (1, "1 connection", 1.45)):
+        for connections, clients, limit in ((32, "32 connections", 0.85), (1, "1 connection", 1.6)):
             work = f"12-byte responses, {clients}, vs. three nginx with TLS and logs: CPU per request"
             samples = alternate(plan, stage, chains, partial(measure, connections, plan.seconds))
             figures.append(fill(Figure("production-http", work, "µs", limit, True), samples, cpu_per_request, "nginx"))

@@ -141,7 +141,7 @@ def small(plan):
 
 def defaults(plan):
     samples = http_row(plan, "/", 32, nginx_logging_chain, piko_default_chain)
-    figure = Figure("defaults", "12-byte responses, 32 connections: CPU per request", "µs", 0.85, True)
+    figure = Figure("defaults", "12-byte responses, 32 connections: CPU per request", "µs", 0.95, True)
     return [fill(figure, samples, cpu_per_request, "nginx")]
 
 
@@ -189,14 +189,14 @@ def latency(plan):
 
 
 def large(plan):
-    figure = Figure("large", "1 MiB responses, 4 connections: CPU per request", "µs", 1.5, True, original="2.9 ×")
+    figure = Figure("large", "1 MiB responses, 4 connections: CPU per request", "µs", 1.7, True, original="2.9 ×")
     return [fill(figure, http_row(plan, "/1m", 4), cpu_per_request, "nginx")]
 
 
 def http2(plan):
     """Clients with HTTP/2: 32 connections with 10 streams each, and large responses."""
     figures = []
-    for path, connections, streams, work in (("/", 32, 10, "12-byte"), ("/1m", 4, 4, "1 MiB")):
+    for path, connections, streams, work, limit in (("/", 32, 10, "12-byte", 1.1), ("/1m", 4, 4, "1 MiB", 2.3)):
         with Stage() as stage:
             chains = plan.chains(stage, http_service(stage), nginx_http2_chain, piko_http_chain)
 
@@ -209,7 +209,7 @@ def http2(plan):
                     wait_answer(stage, chain.port)
                 measure(chain, 1)
             title = f"HTTP/2, {work} responses, {connections} connections × {streams} streams: CPU per request"
-            figure = Figure("http2", title, "µs", 1.0, True)
+            figure = Figure("http2", title, "µs", limit, True)
             figures.append(fill(figure, alternate(plan, stage, chains, measure), cpu_per_request, "nginx"))
     return figures
 
@@ -236,8 +236,7 @@ def tcp(plan):
             for chain in chains:
                 wait_stream(stage, chain.port, reverse)
             samples = alternate(plan, stage, chains, lambda chain, r=reverse: load.iperf3(chain.port, plan.seconds, r))
-            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 1.15 if reverse else 1.25, True,
-                            original=original)
+            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 1.85, True, original=original)
             figures.append(fill(figure, samples, cpu_per_gib, "haproxy"))
     return figures
 

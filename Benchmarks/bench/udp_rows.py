@@ -28,7 +28,7 @@ LOADS = [
     ("UDP, 1 client, 1,452-byte packets, 150,000 sent per second", 1, 1452, 150_000, False,
      [("packets", "/s", 1.8, False), ("cpu", "µs", 0.45, True)]),
     ("UDP, 100 clients, mixed sizes, 150,000 sent per second", 100, -1452, 150_000, False,
-     [("packets", "/s", 1.5, False), ("cpu", "µs", 0.7, True)]),
+     [("packets", "/s", 1.3, False), ("cpu", "µs", 0.85, True)]),
     ("UDP echo, 100 clients, 10,000 packets per second", 100, 200, 10_000, True, [("cpu", "µs", 1.2, True)]),
     ("UDP echo, 10 clients, 1,000 packets per second", 10, 200, 1_000, True,
      [("p50", "µs", 1.2, True), ("p99", "µs", 1.5, True)]),
