@@ -58,6 +58,7 @@ static void on_signal(void *ctx, int number) {
     CHECK(ctx == &delivered);
     CHECK_EQUAL(number, SIGUSR1);
     cuv_signal_free(watch);
+    raise(SIGUSR1);  // its default action would end the process
     latch_down(&delivered);
 }
 

@@ -2,6 +2,7 @@
 // Functions for the process: its arguments, signals and limits. Any thread, unless noted.
 #include "CUV.h"
 
+#include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <sys/resource.h>
@@ -117,6 +118,21 @@ cuv_signal *cuv_signal_watch(
     return NULL;
 }
 
+// When the last watcher of a signal stops, libuv restores the default action. A second SIGTERM would then kill a
+// process that is about to exit with 0. So each signal keeps one watcher, on a loop that never runs.
+static void keep_handler(int number) {
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static uv_signal_t kept[NSIG];
+
+    pthread_mutex_lock(&lock);
+    uv_loop_t *idle = uv_default_loop();
+    if (idle && !kept[number].loop && uv_signal_init(idle, &kept[number]) == 0) {
+        uv_signal_start(&kept[number], on_signal_delivered, number);
+    }
+    pthread_mutex_unlock(&lock);
+}
+
 void cuv_signal_free(cuv_signal *signal) {
+    keep_handler(signal->handle.signum);
     uv_close((uv_handle_t *)&signal->handle, on_closed);
 }

@@ -51,8 +51,8 @@ extern const struct cuv_signal_numbers {
 } cuv_signals;
 
 bool cuv_signal_is_ignored(int number);
-/// Ignores a signal, or restores its default action.
-void cuv_signal_set_ignored(int number, bool is_ignored);
+/// Restores a signal's default action.
+void cuv_signal_restore_default(int number);
 /// Blocks or unblocks a signal for the calling thread and the threads that it starts.
 void cuv_signal_set_blocked(int number, bool is_blocked);
 /// Sends a signal to a process. A negative `process` names a process group.

@@ -13,8 +13,7 @@ typedef struct cuv_signal cuv_signal;
 cuv_signal *cuv_signal_watch(
     cuv_loop *loop, int number, void (*on_signal)(void *ctx, int number), void *ctx, int *error);
 
-/// Stops and frees the watcher. If it was the last watcher of the signal, the signal's default action is restored.
-/// Loop thread only.
+/// Stops and frees the watcher. Without a watcher, the signal is then discarded. Loop thread only.
 void cuv_signal_free(cuv_signal *signal);
 
 #endif

@@ -86,7 +86,7 @@ bool cuv_signal_is_ignored(int number) {
     return sigaction(number, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
 }
 
-void cuv_signal_set_ignored(int number, bool is_ignored) { signal(number, is_ignored ? SIG_IGN : SIG_DFL); }
+void cuv_signal_restore_default(int number) { signal(number, SIG_DFL); }
 
 void cuv_signal_set_blocked(int number, bool is_blocked) {
     sigset_t signals;

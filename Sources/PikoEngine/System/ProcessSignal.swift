@@ -20,8 +20,7 @@ public enum ProcessSignal: Sendable {
     /// Whether the signal is ignored. Read it before installing a handler to learn what the parent process has set.
     public var isIgnored: Bool { cuv_signal_is_ignored(number) }
 
-    public func ignore() { cuv_signal_set_ignored(number, true) }
-    public func restoreDefaultAction() { cuv_signal_set_ignored(number, false) }
+    public func restoreDefaultAction() { cuv_signal_restore_default(number) }
 
     /// Blocks the signal for the calling thread and the threads that it starts.
     public func block() { cuv_signal_set_blocked(number, true) }

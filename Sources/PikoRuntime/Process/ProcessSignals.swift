@@ -41,6 +41,5 @@ package final class ProcessSignals: EndingControl {
     package func end() {
         for watch in watches { watch.cancel() }
         watches = []
-        for signal in [ProcessSignal.terminate, .interrupt, .hangUp] { signal.ignore() }
     }
 }
