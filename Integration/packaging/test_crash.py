@@ -90,7 +90,7 @@ def test_the_c_engine_of_the_shipped_program_is_hardened():
     bodies = code.split(">:\n")[1:]
     assert len(bodies) > 300
     assert sum("<__stack_chk_fail" in body for body in bodies) > len(bodies) / 10
-    assert re.search(r"<_+\w*printf_chk>", code), "_FORTIFY_SOURCE"
+    assert re.search(r"<__mem(cpy|move)_chk>", code), "_FORTIFY_SOURCE"
     # A large frame is taken and touched page by page.
     probe = {"x86_64": r"subq\s+\$(4096|0x1000), %rsp.*\n.*movq\s+\$(0x)?0, \(%rsp\)", "aarch64": r"str\s+xzr, \[sp\]"}
     assert re.search(probe[platform.machine()], code), "-fstack-clash-protection"
