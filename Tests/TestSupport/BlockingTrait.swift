@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The trait `.blocking`, for suites that wait on sockets or compute for long.
 
-import Dispatch
+import Foundation
 import PikoEngine
-import Synchronization
 import Testing
 
 /// Runs each test off Swift's concurrency pool. That pool has one thread for each core, so blocked threads would make
@@ -25,15 +24,19 @@ extension Trait where Self == BlockingTrait {
 }
 
 /// Each serial queue gets a thread of its own. All are woken for a job, and the first free one takes it.
-private final class BlockingExecutor: TaskExecutor {
+private final class BlockingExecutor: TaskExecutor, @unchecked Sendable {
     private let queues = (0..<EventLoop.processorCount).map { DispatchQueue(label: "blocking-tests-\($0)") }
-    private let jobs = Mutex<ArraySlice<UnownedJob>>([])
+    // ThreadSanitizer does not recognize `Mutex` on Linux, and would report a race.
+    private let lock = NSLock()
+    private var jobs: ArraySlice<UnownedJob> = []
 
     func enqueue(_ job: consuming ExecutorJob) {
         let waiting = UnownedJob(job)
-        jobs.withLock { $0.append(waiting) }
+        lock.withLock { jobs.append(waiting) }
         for queue in queues {
-            queue.async { self.jobs.withLock { $0.popFirst() }?.runSynchronously(on: self.asUnownedTaskExecutor()) }
+            queue.async { [self] in
+                lock.withLock { jobs.popFirst() }?.runSynchronously(on: asUnownedTaskExecutor())
+            }
         }
     }
 }
