@@ -306,8 +306,8 @@ static uint32_t clamp_to_uint32(uint64_t number) { return number < UINT32_MAX ? 
 
 static void finish(cuv_flow *flow, cuv_flow_end end, int error) {
     // A write fails at once if the sink has just broken. Its cause, such as a reset, would be reported only later.
-    bool is_refused = end == CUV_FLOW_SINK_BROKE && error == CUV_E_CLOSED;
-    if (is_refused && flow->sink && flow->sink->status < 0) error = flow->sink->status;
+    bool is_write_error = end == CUV_FLOW_SINK_BROKE && error == CUV_E_CLOSED;
+    if (is_write_error && flow->sink && flow->sink->status < 0) error = flow->sink->status;
     flow->result = (cuv_flow_result){.end = end, .error = error};
     if (flow->turn_bytes > 0 && flow->sink && flow->sink_read == flow->sink->bytes_read) {
         flow->result.unanswered_bytes = clamp_to_uint32(flow->turn_bytes);
