@@ -165,7 +165,9 @@ HICCUPS = {
 @pytest.mark.parametrize("ingress", INGRESSES)
 def test_a_hiccup_costs_nothing(deployment, result, name, ingress):
     event, moves = HICCUPS[name]
-    deployment = deployment(ingress=ingress)
+    # A lost SYN-ACK raises TCP's retransmission timeout. Three more losses then delay a head beyond the default 10 s.
+    flags = ["--proxy.http.read-header-timeout", "60s"] if event is events.lossy_minute else []
+    deployment = deployment(ingress=ingress, node_flags=flags)
     with Shop(deployment) as shop:
         workload = Workload(deployment, pool=POOL)
         workload.load("slow", INGRESS, 24, 1, "--path", "/wait/3", *workload.https("web"))

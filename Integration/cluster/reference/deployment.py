@@ -39,17 +39,17 @@ SIZE = 3
 
 class Deployment:
     """`supervisor`: docker or systemd, for all piko processes. `grace`: their grace period in seconds. `node_env`: more
-    variables for each node, by its number. `ingress`: haproxy or nginx. Only with nginx: `size`, the number of nodes,
-    and `leastconn`, which balances agents by least connections.
+    variables for each node, by its number. `node_flags`: more flags for all nodes. `ingress`: haproxy or nginx. Only
+    with nginx: `size`, the number of nodes, and `leastconn`, which balances agents by least connections.
 
     `nodes`, `agent`, `device` and `forward` are daemons. `office`, `plant` and `laptop` are sites."""
 
     def __init__(
         self, directory, loops, supervisor="docker", grace=3, node_env=None, ingress="haproxy", size=SIZE,
-        leastconn=False,
+        leastconn=False, node_flags=(),
     ):
         self.directory, self.supervisor, self.grace = directory, supervisor, grace
-        self.node_env = node_env or {}
+        self.node_env, self.node_flags = node_env or {}, node_flags
         self.size, self.leastconn = size, leastconn
         self.start_ingress = INGRESSES[ingress]
         self.piko = Piko(directory, loops, tokens=False)
@@ -110,6 +110,8 @@ class Deployment:
             )
             for number in range(self.size)
         ]
+        for node in self.nodes:
+            node.command += self.node_flags
         self.daemons += self.nodes
         self.start_nodes()
         options = {"leastconn": True} if self.leastconn else {}
