@@ -9,6 +9,7 @@
 final class RequestSimulation {
     static let queueTimeout: UInt64 = 10_000
     static let dialTimeout: UInt64 = 10_000
+    static let peerDialTimeout: UInt64 = 1_000
     /// Time in which gossip spreads a change, even on the worst of the simulated networks.
     static let settlingTime: UInt64 = 4_000
 
@@ -127,7 +128,10 @@ final class RequestSimulation {
             return found + ["2: ended \(request.endings.count) times"]
         }
         let dialTime = UInt64(min(request.dials, agents.count + 1)) * Self.dialTimeout
-        let maxTime = 2 * Self.queueTimeout + dialTime + request.stalledFor
+        // The queue timeout does not cover the first and the last dial to each peer, a drain, or the service's time.
+        let peerTime = UInt64(request.unansweredDials.count) * 2 * Self.peerDialTimeout
+        let drainTime = EndpointDirectory.maxDrainTime.milliseconds
+        let maxTime = Self.queueTimeout + peerTime + drainTime + dialTime + request.stalledFor + 1_000
         if request.needlessTimeouts > 0, !request.hasLostPeer { found.append("2: waited for a known timeout") }
         if ending.time - request.start > maxTime { found.append("2: too slow") }
         if request.dials > 3 * agents.count + 3 { found.append("2: too many dials") }
@@ -156,7 +160,7 @@ final class RequestSimulation {
         let time = request.start - Self.settlingTime..<end + 1
         let primaries = agents.filter { !$0.isStandby && $0.mayServe(request) && $0.outages.isEmpty }
         return primaries.flatMap(\.tunnels).contains { tunnel in
-            tunnel.worked(during: time)
+            tunnel.worked(during: time) && !request.passedNodes.contains(tunnel.home)
                 && request.trace.allSatisfy {
                     nodes[$0.node].startedAt <= time.lowerBound && areConnected($0.node, tunnel.home, during: time)
                 }
@@ -165,11 +169,15 @@ final class RequestSimulation {
 
     private func hadHealthyAgent(_ request: SimulatedRequest, until end: UInt64, among agents: [SimulatedAgent]) -> Bool
     {
+        // The entry node retries a body that has not flowed.
+        let passed = request.hasBodyFlowed ? request.passedNodes : []
+
         func wasReachable(_ time: Range<UInt64>) -> Bool {
             agents.contains { agent in
                 agent.mayServe(request) && !agent.outages.contains { $0.time.overlaps(time) }
                     && agent.tunnels.contains {
                         $0.worked(during: time) && areConnected($0.home, request.entry, during: time)
+                            && !passed.contains($0.home)
                     }
             }
         }

@@ -36,10 +36,15 @@ final class SimulatedRequest: CustomStringConvertible {
     var dials = 0
     var deliveries = 0
     var stalledFor: UInt64 = 0
+    /// The pairs of nodes between which a dial has timed out.
+    var unansweredDials: Set<[Int]> = []
     var usedForbiddenTunnel = false
     /// A connection that carried it has broken or stalled, so no node knows whether a service got it.
     var mayHaveBeenSeen = false
     var hasBodyFlowed = false
+    /// The nodes that have forwarded a streamed body despite a tunnel. It avoids them, as load-balancing.md says: after
+    /// its return, it could not be forwarded to an agent that has restarted meanwhile.
+    var passedNodes: Set<Int> = []
     var metKnownFault = false
     /// Dials that have timed out: all, and those that were foreseeable after an earlier one.
     var timeouts = 0
@@ -280,7 +285,8 @@ final class SimulatedHop {
         request.attempts += 1
 
         let isConnected = simulation.areConnected(node.index, peer.index)
-        simulation.after(isConnected ? 1 : 1000) { [self] in
+        if !isConnected { request.unansweredDials.insert([node.index, peer.index]) }
+        simulation.after(isConnected ? 1 : RequestSimulation.peerDialTimeout) { [self] in
             guard self.leg === leg else { return }
             if isConnected, peer.isUp { return forward(leg, to: peer) }
             self.leg = nil
@@ -318,6 +324,9 @@ final class SimulatedHop {
         let trail = query.trail + Array(", \(node.id)".utf8)
         if !query.isBuffered, !trail.withUnsafeBytes({ NodeTrail.ends($0, at: peer.id) }) { next.query.trail = trail }
         sendProgress(to: next)
+        if !query.isBuffered, node.rankOfTunnels(for: query, excluding: []) != nil {
+            request.passedNodes.insert(node.index)
+        }
 
         leg.next = next
         leg.isSent = true
