@@ -42,8 +42,8 @@ final class SimulatedRequest: CustomStringConvertible {
     /// A connection that carried it has broken or stalled, so no node knows whether a service got it.
     var mayHaveBeenSeen = false
     var hasBodyFlowed = false
-    /// The nodes that have forwarded a streamed body despite a tunnel. It avoids them, as load-balancing.md says: after
-    /// its return, it could not be forwarded to an agent that has restarted meanwhile.
+    /// The nodes that have forwarded a streamed body although they have a tunnel. The request does not return to them
+    /// at once, because they could not forward it again, such as to an agent that has restarted meanwhile.
     var passedNodes: Set<Int> = []
     var metKnownFault = false
     /// Dials that have timed out: all, and those that were foreseeable after an earlier one.
