@@ -254,6 +254,9 @@ static void check_outcome(const side *pair) {
 
 static bool has_streams(void) { return game.sessions[0]->alive > 1 || game.sessions[1]->alive > 1; }
 
+// A cut session that is aborted reports the status of its cut.
+static bool is_cut(void) { return game.sessions[0]->is_cut || game.sessions[1]->is_cut; }
+
 static void play(uint64_t seed) {
     memset(&game, 0, sizeof game);
     game.loop = cuv_loop_new();
@@ -273,7 +276,7 @@ static void play(uint64_t seed) {
     CHECK(cuv_yamux_open(game.sessions[0], &anchor_owner, NULL, &error));
     for (; !game.sessions[1]->alive; turn(game.loop)) step_wire(tunnel);
 
-    for (int opened = 0, steps = 0; opened < STREAMS || has_streams(); steps++) {
+    for (int opened = 0, steps = 0; opened < STREAMS || has_streams() || is_cut(); steps++) {
         CHECK(steps < 20000);
         if (opened < STREAMS && !game.sessions[1]->silent && roll(10) == 0) open_stream(game.sides[opened++]);
         step();
