@@ -227,19 +227,6 @@ static void a_lane_without_heartbeats_gets_no_stream(void) {
     end(f);
 }
 
-static void lanes_pause_while_the_tunnel_is_cut(void) {
-    fixture *f = begin_with_two_waiting();
-    f->session->is_cut = true;
-    tap *lanes[] = {add_lane(f, 1), add_lane(f, 2)};
-    pass(f, 1000);
-    CHECK(lanes[0]->out_count == 0 && lanes[1]->out_count == 0);
-
-    f->session->is_cut = false;
-    pass(f, LANE_TICK_MS);
-    CHECK(sent_on(lanes[0]) >= FIRST - LANE_LONG && sent_on(lanes[1]) >= FIRST - LANE_LONG);
-    end(f);
-}
-
 static void send_early_bytes(fixture *f, uint32_t id) {
     feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_OFFSET, id, 0);
     feed(f, CW_YAMUX_LANE_NOTE, CW_LANE_OFFSET, id, 1);
@@ -341,7 +328,6 @@ int main(void) {
     a_lane_that_was_reported_closed_before_its_hello_delivers_nothing();
     copies_get_only_a_part_of_the_memory();
     a_lane_without_heartbeats_gets_no_stream();
-    lanes_pause_while_the_tunnel_is_cut();
     early_bytes_of_one_account_reset_no_stream_of_another();
     an_idle_lane_is_retired();
     wrong_offsets_end_the_session(2);

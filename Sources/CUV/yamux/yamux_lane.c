@@ -82,10 +82,6 @@ void lane_handle_closed_frame(yamux_lane *lane, const cw_yamux_header *note) {
 
 // Sending.
 
-// The agent takes bytes on a lane as a sign of life. If only the node has seen that the tunnel is cut, they would delay
-// the agent's redial until the session has expired.
-static bool is_paused(const yamux_lane *lane) { return !lane->session->client && cuv_yamux_is_cut(lane->session); }
-
 static void write_spans(yamux_lane *lane, const cuv_span *spans, int count) {
     lane->wrote_ms = session_now_ms(lane->session);
     int error = lane->carrier ? cuv_stream_write_spans(lane->carrier, spans, count, false) : 0;
@@ -143,8 +139,7 @@ static void send_data_frame(yamux_lane *lane, yamux_stream *stream) {
 }
 
 void lane_send_queued_data(yamux_lane *lane) {
-    while (lane->carrier && cuv_stream_queued(lane->carrier) == 0 && !cuv_list_is_empty(&lane->ready) &&
-           !is_paused(lane))
+    while (lane->carrier && cuv_stream_queued(lane->carrier) == 0 && !cuv_list_is_empty(&lane->ready))
         send_data_frame(lane, CUV_CONTAINER(lane->ready.next, yamux_stream, turn));
 }
 
@@ -234,7 +229,7 @@ bool lane_tick(yamux_lane *lane) {
 
     // The heartbeat reveals a lane that a firewall has dropped, before a stream is assigned to it.
     bool is_due = lane->reported != lane->received || now - lane->wrote_ms >= HEARTBEAT_MS;
-    if (is_due && !is_paused(lane) && cuv_stream_queued(lane->carrier) < CUV_QUEUE_HIGH) {
+    if (is_due && cuv_stream_queued(lane->carrier) < CUV_QUEUE_HIGH) {
         lane->reported = lane->received;
         send_control_frame(lane, CW_LANE_ACK, lane->received);
     }

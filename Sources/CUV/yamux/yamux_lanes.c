@@ -144,9 +144,6 @@ static void on_tick(void *ctx) {
     if (is_active || lanes->busy_count > 0) cuv_yamux_measure(session);
     if (session->over) return;
 
-    // Continues the streams that waited on their lanes while the tunnel was cut.
-    cuv_loop_flush(session->loop, &lanes->flush);
-
     if (is_active || lanes->busy_count > 0) lanes_start_ticking(lanes);
     if (lanes->is_ticking) return;
     if (lanes->count == 0 && now - lanes->used_ms >= LANE_IDLE_MS) lanes_free(lanes);
