@@ -153,6 +153,8 @@ class FarProxy(Service):
         self.carried, self.dropped, self.drops = [], [], False
         # The agent's connections that get nothing more from the node.
         self.black_holes = []
+        # The connection to the node for each of the agent's, and those of the agent that `cut_at_node` has left open.
+        self.far_sides, self.half_open = {}, []
         super().__init__(self.relay, raw=True, record=False)
 
     def relay(self, near):
@@ -179,6 +181,7 @@ class FarProxy(Service):
         else:
             self.tunnels.append(near)
         with Wire(connect((next(self.turns) if is_lane else self.node).upstream, None), keep=False) as far:
+            self.far_sides[near] = far
             far.send(head.replace(b"x-piko-lane:", b"x-unknown:") if self.hides_lanes else head)
             threading.Thread(target=self.copy, args=(far, near, is_lane), daemon=True).start()
             self.copy(near, far, False)
@@ -193,9 +196,15 @@ class FarProxy(Service):
                 is_lost = is_lost or (is_counted and self.drops)
                 if is_counted:
                     (self.dropped if is_lost else self.carried).append(len(data))
-                if not is_lost and sink not in self.black_holes:
+                if not is_lost and sink not in self.black_holes and source not in self.half_open:
                     sink.sock.sendall(data)
-        sink.wake()
+        if sink not in self.half_open:
+            sink.wake()
+
+    def cut_at_node(self, near):
+        """Only the node detects that this connection has closed."""
+        self.half_open.append(near)
+        self.far_sides[near].wake()
 
     def cut_lanes(self):
         for lane in list(self.lanes):
@@ -344,6 +353,23 @@ def test_a_longer_queue_timeout_covers_a_lost_tunnel_whose_lanes_still_work(piko
                 client.send(b"new")
                 assert client.read_exact(3) == b"new"
             proceed()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [[], ["--connect.share"]], ids=["alone", "shared"])
+def test_uploads_survive_a_cut_that_lanes_hide_from_the_agent(piko, flags):
+    """As when an ingress closes a tunnel whose packets a firewall drops."""
+    node, release, block = piko.server(*QUICK), threading.Event(), os.urandom(50_000)
+    with Service(digest) as service, FarProxy(node) as proxy, concurrent.futures.ThreadPoolExecutor(2) as threads:
+        far_agent(piko, proxy, node, "http", service, "--timeout", "2m", *flags)
+        posts = [threads.submit(post_until, node, block, release) for _ in range(2)]
+        try:
+            eventually(lambda: sum(proxy.carried) > 100_000, PATIENCE)
+            proxy.cut_at_node(proxy.tunnels[0])
+            eventually(lambda: len(proxy.tunnels) > 1, PATIENCE)
+        finally:
+            release.set()
+        assert [each.result() for each in posts] == [True] * 2
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["closed", "silent"])

@@ -3,7 +3,7 @@
 // test_lanes_random.c checks their bytes under random cuts.
 #include "tunnel_support.h"
 
-#include "yamux/yamux_parts.h"
+#include "yamux/yamux_lanes.h"
 
 enum { AGENT, NODE, LOST_MS = 60000 };
 
@@ -188,6 +188,32 @@ static void a_cut_session_opens_no_streams_and_waits_ten_seconds(void) {
     for (int i = 0; i < 2; i++) CHECK(ends[i].stream && ends[i].silent && ends[i].cuts == 1);
     pass(60);
     for (int i = 0; i < 2; i++) CHECK(!ends[i].session && ends[i].status == CUV_E_ABORTED);
+    finish();
+}
+
+// Each end has a lane, which gets heartbeats until it closes after `lane_ms`.
+static void the_node_waits_longer_while_a_lane_is_open(int lane_ms, int expected_ms) {
+    begin();
+    open_stream(&ends[NODE]);
+    tap *lanes[2];
+    for (int i = 0; i < 2; i++) {
+        ends[i].session->max_lanes = 1;
+        lanes[i] = tap_new(loop);
+        CHECK(cuv_lanes_add(ends[i].session, &lanes[i]->base));
+    }
+    cut();
+
+    uint8_t heartbeat[CW_LANE_HEADER_SIZE];
+    cw_lane_header_write(heartbeat, &(cw_lane_header){.kind = CW_LANE_ACK});
+    for (int ms = 0; ms < expected_ms; ms += 100) {
+        CHECK(ends[NODE].session && !ends[AGENT].session == (ms >= CUV_YAMUX_CUT_MS));
+        for (int i = 0; i < 2; i++) {
+            if (ends[i].session && ms < lane_ms) tap_feed(lanes[i], heartbeat, sizeof heartbeat, sizeof heartbeat);
+            if (ends[i].session && ms == lane_ms) cuv_stream_abort(&lanes[i]->base);
+        }
+        pass(100);
+    }
+    CHECK(!ends[NODE].session && !ends[AGENT].session);
     finish();
 }
 
@@ -399,6 +425,9 @@ static void a_session_that_is_aborted_ahead_delivers_nothing_more(void) {
 int main(void) {
     freeze_time();
     a_cut_session_opens_no_streams_and_waits_ten_seconds();
+    the_node_waits_longer_while_a_lane_is_open(5000, CUV_YAMUX_CUT_MS);
+    the_node_waits_longer_while_a_lane_is_open(14900, 15000);
+    the_node_waits_longer_while_a_lane_is_open(LOST_MS, 2 * CUV_YAMUX_CUT_MS);
     a_silent_session_waits_longer_and_continues_on_a_new_connection();
     an_idle_session_does_not_wait();
     the_node_stops_waiting_with_its_last_stream();

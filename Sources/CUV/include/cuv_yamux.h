@@ -45,7 +45,8 @@ typedef struct cuv_yamux_events {
     void (*on_cut)(void *ctx, cuv_yamux *session, int error);
 } cuv_yamux_events;
 
-/// How long a cut session waits for a new connection, unless lost_timeout_ms ends it earlier.
+/// How long a cut session waits for a new connection, unless lost_timeout_ms ends it earlier. A server with an
+/// open lane waits up to twice as long.
 enum { CUV_YAMUX_CUT_MS = 10000 };
 
 /// The parameters of cuv_yamux_new. 0 selects the default.

@@ -8,6 +8,7 @@
 enum {
     RECENT_MS = 3500,    // a server opens streams without pinging first for this long after it last received bytes
     WATCHED_MS = 2800,   // a client sends frequent pings for this long after its last stream, and few afterwards
+    RECHECK_MS = 50,     // a server that waits beyond CUV_YAMUX_CUT_MS checks its lanes this often
 };
 
 static cuv_yamux *outermost_session(cuv_yamux *session) {
@@ -87,9 +88,22 @@ void yamux_carrier_was_cut(void *ctx, int error) {
     yamux_need_timer(session, now);
 }
 
+static bool has_open_lanes(const cuv_yamux *session) {
+    if (session->lanes && session->lanes->open_count > 0) return true;
+    for (cuv_link *at = session->streams.next; session->carried && at != &session->streams; at = at->next) {
+        const cuv_yamux *carried = yamux_carried(&CUV_CONTAINER(at, yamux_stream, all)->base);
+        if (carried && has_open_lanes(carried)) return true;
+    }
+    return false;
+}
+
+// If only the server has detected the cut, traffic on lanes delays the client's redial by up to 10 s. So a server waits
+// twice as long while a lane is open. A client that has detected the cut and gives up closes its lanes.
 uint64_t yamux_cut_deadline(const cuv_yamux *session) {
     uint64_t now = cuv_loop_now_ms(session->loop);
-    return now - ((uint32_t)now - session->cut_ms) + CUV_YAMUX_CUT_MS;
+    uint64_t deadline = now - ((uint32_t)now - session->cut_ms) + CUV_YAMUX_CUT_MS;
+    if (now < deadline || session->client || !has_open_lanes(session)) return deadline;
+    return cuv_smaller(now + RECHECK_MS, deadline + CUV_YAMUX_CUT_MS);
 }
 
 void yamux_record_complete(cuv_yamux *session) {
