@@ -102,7 +102,7 @@ void yamux_each_carried(cuv_yamux *session, void (*visit)(cuv_yamux *));
 /// The carrier's on_cut and on_discard. `ctx` is the session. They run callbacks of the user.
 void yamux_carrier_was_cut(void *ctx, int error);
 void yamux_take_discard(void *ctx, uint32_t id);
-/// Returns when a cut session stops waiting.
+/// Returns when a cut session stops waiting, or checks its lanes again.
 uint64_t yamux_cut_deadline(const cuv_yamux *session);
 /// Record that both directions of a stream have ended, and that a stream was freed. The latter may end a cut session.
 void yamux_record_complete(cuv_yamux *session);

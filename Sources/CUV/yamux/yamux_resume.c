@@ -98,7 +98,7 @@ static bool has_open_lanes(const cuv_yamux *session) {
 }
 
 // If only the server has detected the cut, traffic on lanes delays the client's redial by up to 10 s. So a server waits
-// twice as long while a lane is open. A client that has detected the cut and gives up closes its lanes.
+// up to twice as long while a lane is open. A client that has detected the cut and gives up closes its lanes.
 uint64_t yamux_cut_deadline(const cuv_yamux *session) {
     uint64_t now = cuv_loop_now_ms(session->loop);
     uint64_t deadline = now - ((uint32_t)now - session->cut_ms) + CUV_YAMUX_CUT_MS;
