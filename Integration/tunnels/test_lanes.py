@@ -153,8 +153,10 @@ class FarProxy(Service):
         self.carried, self.dropped, self.drops = [], [], False
         # The agent's connections that get nothing more from the node.
         self.black_holes = []
-        # The connection to the node for each of the agent's, and those of the agent that `cut_at_node` has left open.
-        self.far_sides, self.half_open = {}, []
+        # Maps each connection from the agent to its connection to the node.
+        self.far_sides = {}
+        # The agent's connections that stay open although their far side has closed.
+        self.half_open = []
         super().__init__(self.relay, raw=True, record=False)
 
     def relay(self, near):
@@ -201,7 +203,7 @@ class FarProxy(Service):
         if sink not in self.half_open:
             sink.wake()
 
-    def cut_at_node(self, near):
+    def close_at_node(self, near):
         """Only the node detects that this connection has closed."""
         self.half_open.append(near)
         self.far_sides[near].wake()
@@ -365,7 +367,7 @@ def test_uploads_survive_a_cut_that_lanes_hide_from_the_agent(piko, flags):
         posts = [threads.submit(post_until, node, block, release) for _ in range(2)]
         try:
             eventually(lambda: sum(proxy.carried) > 100_000, PATIENCE)
-            proxy.cut_at_node(proxy.tunnels[0])
+            proxy.close_at_node(proxy.tunnels[0])
             eventually(lambda: len(proxy.tunnels) > 1, PATIENCE)
         finally:
             release.set()

@@ -206,7 +206,9 @@ static void the_node_waits_longer_while_a_lane_is_open(int lane_ms, int expected
     uint8_t heartbeat[CW_LANE_HEADER_SIZE];
     cw_lane_header_write(heartbeat, &(cw_lane_header){.kind = CW_LANE_ACK});
     for (int ms = 0; ms < expected_ms; ms += 100) {
-        CHECK(ends[NODE].session && !ends[AGENT].session == (ms >= CUV_YAMUX_CUT_MS));
+        bool agent_waits = ends[AGENT].session != NULL;
+        CHECK(ends[NODE].session);
+        CHECK(agent_waits == (ms < CUV_YAMUX_CUT_MS));
         for (int i = 0; i < 2; i++) {
             if (ends[i].session && ms < lane_ms) tap_feed(lanes[i], heartbeat, sizeof heartbeat, sizeof heartbeat);
             if (ends[i].session && ms == lane_ms) cuv_stream_abort(&lanes[i]->base);
