@@ -2,10 +2,13 @@
 # IPv6 wherever an address is accepted: server, agent, service, forward.
 # Real processes on ::1.
 
+import errno
 import pathlib
+import socket
 
 import pytest
 
+from cluster.place import run
 from harness.ports import free_port
 from peer.client import Client, fetch
 from peer.service import Service
@@ -82,8 +85,18 @@ def test_a_host_in_brackets_is_an_address(piko):
         assert client.response().status == 400
 
 
-def test_without_ipv6_a_closed_port_of_localhost_counts_as_refused(place, piko):
-    pathlib.Path("/proc/sys/net/ipv6/conf/lo/disable_ipv6").write_text("1")  # in the test's own network namespace
+@pytest.mark.parametrize("error", [errno.EADDRNOTAVAIL, errno.ENETUNREACH, errno.EHOSTUNREACH], ids=errno.errorcode.get)
+def test_without_ipv6_a_closed_port_of_localhost_counts_as_refused(place, piko, error):
+    """The error for ::1 depends on the addresses of other interfaces. All of this is in the test's own namespace."""
+    interface = "all" if error == errno.EADDRNOTAVAIL else "lo"
+    pathlib.Path(f"/proc/sys/net/ipv6/conf/{interface}/disable_ipv6").write_text("1")
+    if error != errno.EADDRNOTAVAIL:
+        run("ip", "addr", "add", "fe80::1/64", "dev", "front", "nodad")
+    if error == errno.EHOSTUNREACH:
+        run("ip", "-6", "route", "add", "unreachable", "default")
+    with socket.socket(socket.AF_INET6) as probe:
+        assert probe.connect_ex(("::1", 1)) == error
+
     node = piko.server()
     agent = piko.agent("http", node, "web", f"localhost:{free_port()}")
     assert fetch(node.proxy, "web").status == 502

@@ -75,8 +75,8 @@ public final class Dialer: ConnectionHandler {
     private var step = DialFacts.Step.tcp
     private var rejection: RejectedHandshake?
     private var handshakeError: EngineError?
-    /// The last failure at an address that this machine can dial.
-    private var lastFailure: (error: EngineError, address: SocketAddress)?
+    /// The failure to report if no address connects: the last of the most relevant ones.
+    private var failure: (error: EngineError, address: SocketAddress?)?
 
     private init(
         loop: EventLoop, timeout: TimeAmount, tls: (TLSContext, String)?, acceptsHTTP2: Bool = false,
@@ -192,7 +192,7 @@ public final class Dialer: ConnectionHandler {
         case .success(let addresses):
             let ordered = Self.interleaved(addresses)
             remaining = (ordered.filter { !last.contains($0) } + ordered.filter(last.contains)).reversed()
-            dialNext(after: .timeout)
+            dialNext()
         }
     }
 
@@ -206,15 +206,27 @@ public final class Dialer: ConnectionHandler {
         }
     }
 
-    /// `error`: the error to report if no address is left.
-    private func dialNext(after error: EngineError) {
+    /// On an IPv4-only machine, the IPv6 address of a name is unavailable or has no route. That must not hide the error
+    /// of its IPv4 address.
+    private static func relevance(of error: EngineError) -> Int {
+        if error == .addressNotAvailable || error == .familyNotSupported { return 0 }
+        let hasNoRoute = error.cause == .unreachable && error != .timeout
+        return hasNoRoute ? 1 : 2
+    }
+
+    private func attemptDidFail(_ error: EngineError) {
+        if Self.relevance(of: error) >= failure.map({ Self.relevance(of: $0.error) }) ?? 0 {
+            failure = (error, address)
+        }
+        dialNext()
+    }
+
+    private func dialNext() {
         timer = nil
-        // Without IPv6, the error for ::1 must not hide that 127.0.0.1 has refused.
-        if error != .addressNotAvailable, error != .familyNotSupported, let address { lastFailure = (error, address) }
         guard let address = remaining.popLast() else {
             guard attempts.isEmpty else { return }
-            self.address = lastFailure?.address ?? self.address
-            return finish(.failure(handshakeError ?? lastFailure?.error ?? error))
+            self.address = failure?.address
+            return finish(.failure(handshakeError ?? failure?.error ?? .timeout))
         }
         record(address)
         do throws(EngineError) {
@@ -222,10 +234,10 @@ public final class Dialer: ConnectionHandler {
                 address, timeout: pending.timeLeft, maxSegment: maxSegment, on: loop, handler: self)
             attempts.append(Attempt(connection: connection, address: address))
         } catch {
-            return dialNext(after: error)
+            return attemptDidFail(error)
         }
         guard !remaining.isEmpty else { return }
-        timer = Timer(on: loop) { [unowned self] in dialNext(after: .timeout) }
+        timer = Timer(on: loop) { [unowned self] in dialNext() }
         timer?.arm(Self.attemptDelay)
     }
 
@@ -288,6 +300,6 @@ public final class Dialer: ConnectionHandler {
         // Another address of the same name would present the same certificate, and its error would hide the original
         // reason.
         if isLate || (error?.isTLS == true && error != .handshakeEnded) { remaining = [] }
-        dialNext(after: isLate ? .timeout : (error ?? .closed))
+        attemptDidFail(isLate ? .timeout : (error ?? .closed))
     }
 }
