@@ -85,20 +85,41 @@ def test_a_host_in_brackets_is_an_address(piko):
         assert client.response().status == 400
 
 
-@pytest.mark.parametrize("error", [errno.EADDRNOTAVAIL, errno.ENETUNREACH, errno.EHOSTUNREACH], ids=errno.errorcode.get)
-def test_without_ipv6_a_closed_port_of_localhost_counts_as_refused(place, piko, error):
-    """The error for ::1 depends on the addresses of other interfaces. All of this is in the test's own namespace."""
-    interface = "all" if error == errno.EADDRNOTAVAIL else "lo"
-    pathlib.Path(f"/proc/sys/net/ipv6/conf/{interface}/disable_ipv6").write_text("1")
-    if error != errno.EADDRNOTAVAIL:
-        run("ip", "addr", "add", "fe80::1/64", "dev", "front", "nodad")
-    if error == errno.EHOSTUNREACH:
-        run("ip", "-6", "route", "add", "unreachable", "default")
+@pytest.mark.parametrize(
+    ("disabled", "route", "error"),
+    [
+        ("all", None, "EADDRNOTAVAIL"),
+        ("lo", None, "ENETUNREACH"),
+        ("lo", "unreachable", "EHOSTUNREACH"),
+        ("lo", "prohibit", "EACCES"),
+    ],
+)
+def test_without_ipv6_a_closed_port_of_localhost_counts_as_refused(place, piko, disabled, route, error):
+    # The error for ::1 changes once any interface has a usable address, so do not wait for duplicate address detection.
+    run("ip", "addr", "add", "fe80::1/64", "dev", "front", "nodad")
+    pathlib.Path(f"/proc/sys/net/ipv6/conf/{disabled}/disable_ipv6").write_text("1")  # in the test's own namespace
+    if route:
+        run("ip", "-6", "route", "add", route, "default")
     with socket.socket(socket.AF_INET6) as probe:
-        assert probe.connect_ex(("::1", 1)) == error
+        assert errno.errorcode[probe.connect_ex(("::1", 1))] == error
 
     node = piko.server()
     agent = piko.agent("http", node, "web", f"localhost:{free_port()}")
     assert fetch(node.proxy, "web").status == 502
     line = agent.wait_line(lambda line: line.get("step") == "tcp")
     assert line["error"] == "connection refused" and line["remote_addr"].startswith("127.0.0.1:")
+
+
+@pytest.mark.slow
+def test_a_prohibited_ipv6_address_does_not_hide_that_the_host_is_down(place, piko, tmp_path):
+    """ARP for the IPv4 address fails after 3 s."""
+    run("ip", "addr", "add", "fe80::1/64", "dev", "front", "nodad")
+    run("ip", "-6", "route", "add", "prohibit", "default")
+    (tmp_path / "hosts").write_text("10.77.0.99 service.test\n2001:db8::1 service.test\n")
+    own_hosts = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', tmp_path / "hosts"]
+
+    node = piko.server()
+    agent = piko.agent("http", node, "web", "service.test:80", prefix=own_hosts)
+    assert fetch(node.proxy, "web").status == 502
+    line = agent.wait_line(lambda line: line.get("step") == "tcp")
+    assert (line["error"], line["remote_addr"]) == ("host is unreachable", "10.77.0.99:80")

@@ -206,12 +206,11 @@ public final class Dialer: ConnectionHandler {
         }
     }
 
-    /// On an IPv4-only machine, the IPv6 address of a name is unavailable or has no route. That must not hide the error
-    /// of its IPv4 address.
+    /// On an IPv4-only machine, the IPv6 address of a name fails with an error that depends on the routing table. That
+    /// must not hide that the IPv4 address has refused. After a timeout or exhaustion, an address may still be up.
     private static func relevance(of error: EngineError) -> Int {
-        if error == .addressNotAvailable || error == .familyNotSupported { return 0 }
-        let hasNoRoute = error.cause == .unreachable && error != .timeout
-        return hasNoRoute ? 1 : 2
+        if error.cause == .refused || error == .timeout || error.isExhaustion { return 2 }
+        return error == .addressNotAvailable || error == .familyNotSupported ? 0 : 1
     }
 
     private func attemptDidFail(_ error: EngineError) {
@@ -225,7 +224,7 @@ public final class Dialer: ConnectionHandler {
         timer = nil
         guard let address = remaining.popLast() else {
             guard attempts.isEmpty else { return }
-            self.address = failure?.address
+            if handshakeError == nil { self.address = failure?.address }
             return finish(.failure(handshakeError ?? failure?.error ?? .timeout))
         }
         record(address)

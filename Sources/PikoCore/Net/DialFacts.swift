@@ -28,7 +28,7 @@ public struct DialFacts: Equatable, Sendable {
 
     /// The step that failed.
     public var step: Step?
-    /// The IP address and port that were dialled last: the proxy's, if there is one.
+    /// The IP address and port of the reported attempt: the proxy's, if there is one.
     public var address: String?
     /// Whether that is a loopback address, and this process runs in a container.
     public var isContainerLoopback: Bool = false
