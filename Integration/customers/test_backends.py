@@ -56,7 +56,10 @@ def build(language, folder, timeout=30):
         require("node")
         require_library(ROOT / ".venv/node_modules/pg")
         (folder / "node_modules").symlink_to(ROOT / ".venv/node_modules")
-        return ["node", shutil.copy(EXAMPLES / "node/backend.mjs", folder)]
+        # The pool closes a connection that is idle for 10 s, and starting a customer's database can take longer.
+        code = (EXAMPLES / "node/backend.mjs").read_text().replace("new pg.Pool({", "new pg.Pool({ idleTimeoutMillis: 0,")
+        (folder / "backend.mjs").write_text(code)
+        return ["node", folder / "backend.mjs"]
     if language == "go":
         require("go")
         require_library("/usr/share/gocode/src/github.com/jackc/pgx")
