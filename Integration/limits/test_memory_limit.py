@@ -70,25 +70,30 @@ def download(body):
 
 
 @pytest.mark.parametrize("size", [200_000, 8 << 20])
-def test_700_clients_that_read_nothing_do_not_exhaust_64_mib(group, piko, size):
+@pytest.mark.parametrize("arrival", ["burst", "sequential"])
+def test_700_clients_that_read_nothing_do_not_exhaust_64_mib(group, piko, size, arrival):
+    """Sequential clients fill about 23 MiB. A burst can reach 7/16 of the limit, from which new requests wait."""
     server_group, agent_group = group("server"), group("agent")
-    with Service(download(b"x" * size), record=False) as service:
+    with Service(download(b"x" * size), record=False) as service, contextlib.ExitStack() as stalled:
         node = piko.server(prefix=server_group.prefix)
         agent = piko.agent("http", node, "web", service.addr, prefix=agent_group.prefix)
         clients = []
         for _ in range(700):
-            client = socket.socket()
-            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            client.connect(address(node.proxy))
-            client.sendall(b"GET / HTTP/1.1\r\nHost: web.example.com\r\n\r\n")
-            clients.append(client)
+            client = connect(node.proxy, b"GET / HTTP/1.1\r\nHost: web.example.com\r\n\r\n", buffer=4096)
+            clients.append(stalled.enter_context(client))
+            if arrival == "sequential":
+                assert readable([client], 10)
+
+        if arrival == "burst":
+            eventually(lambda: len(readable(clients, 0)) == 700 or node.metric("piko_buffer_bytes") >= 28 << 20, 20)
+            assert node.metric("piko_buffer_bytes") <= 32 << 20
+            stalled.close()
+
         for _ in range(20):
             assert fetch(node.proxy, "web").body == b"x" * size
         assert node.running and agent.running
         assert server_group.kills == agent_group.kills == 0
         assert node.metric("piko_buffer_bytes") <= 32 << 20
-        for client in clients:
-            client.close()
 
 
 WARNING = "memory for requests is used up"
