@@ -38,7 +38,8 @@ def test_kill_of_a_node_that_holds_a_tunnel(scene, seed, result):
 def test_a_frozen_node(scene, seed, result, seconds):
     scene = scene(agents=1 + seed % 2, cut=True)
     scene.run_load()
-    victim = scene.rng.choice(scene.cluster.holders("web"))
+    holders = scene.cluster.holders("web")
+    victim = scene.rng.choice(holders)
     process = victim.process
     frozen = time.monotonic()
     victim.freeze()
@@ -54,7 +55,11 @@ def test_a_frozen_node(scene, seed, result, seconds):
     result.update(
         failed_late=len(requests.failed_from(frozen + 3.0, thawed)), failed_after=len(requests.failed_from(thawed))
     )
-    assert requests.gap()[0] <= 3.0, (frozen, thawed, requests.gap())
+    # A node without a tunnel forwards requests, and a forwarded POST waits 5 s so that it survives a pause.
+    is_forwarding = len(holders) < len(scene.cluster.members)
+    for method, limit in ("get", 3.0), ("post", 6.0 if is_forwarding else 3.0):
+        gap = requests.with_method(method).gap()
+        assert gap[0] <= limit, (method, frozen, thawed, gap)
     late = requests.failed_from(frozen + 3.0)
     assert not late, (frozen, thawed, late[:5])
     assert not talks.wrong and not scene.service.duplicates()

@@ -131,6 +131,11 @@ class Requests:
         """The failed requests that were sent from `start` until `end`."""
         return [request for request in self.failed if start <= request.start < end]
 
+    def with_method(self, method):
+        some = Requests("")
+        some.all = [request for request in self.all if request.kind.startswith(method)]
+        return some
+
     def reasons(self):
         return dict(collections.Counter(f"{request.kind}:{request.outcome}" for request in self.failed).most_common(8))
 
