@@ -77,12 +77,6 @@ def build(language, folder, timeout=30):
     return ["java", "-Djdk.net.hosts.file=/dev/null", "-cp", f"{jars}:{folder}", "Backend"]
 
 
-def routable_endpoints(server):
-    """The list of agents asks all peers, so it is ahead of the gossip that routing uses."""
-    nodes = [server.page(f"/status/cluster/nodes/{node['id']}") for node in server.page("/status/cluster/nodes")]
-    return {endpoint for node in nodes for endpoint in node["endpoints"] or ()}
-
-
 class Vendor:
     """Two nodes, and one forward. Its first connections go to the node `doomed`, and so do the first tunnels."""
 
@@ -144,7 +138,7 @@ class Vendor:
         customer.start(prefix=["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', files / "hosts"])
         for server in self.server, self.doomed:
             if server.node.running:
-                eventually(lambda server=server: {name, f"{name}-api"} <= routable_endpoints(server), 30)
+                eventually(lambda server=server: {name, f"{name}-api"} <= server.routable_endpoints(), 30)
         return customer
 
     def kill_a_node(self):

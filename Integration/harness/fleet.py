@@ -118,6 +118,11 @@ class Server:
     def serves(self, endpoint: str) -> bool:
         return any(row["endpoint_id"] == endpoint and row["since"] for row in self.page("/status/agents"))
 
+    def routable_endpoints(self) -> set[str]:
+        """The list of agents asks all peers, so it is ahead of the gossip that routing uses."""
+        nodes = [self.page(f"/status/cluster/nodes/{node['id']}") for node in self.page("/status/cluster/nodes")]
+        return {endpoint for node in nodes for endpoint in node["endpoints"] or ()}
+
     def ask(self, held: str, **fields: str) -> tuple[int, dict[str, str]]:
         """Asks for a device's token. `fields` get the prefix `x-piko-`."""
         answer = fetch(self.node.upstream, "none", "/piko/v1/token", "POST", headers(held, fields), body=b"")
