@@ -75,7 +75,7 @@ public final class Dialer: ConnectionHandler {
     private var step = DialFacts.Step.tcp
     private var rejection: RejectedHandshake?
     private var handshakeError: EngineError?
-    /// The failure to report if no address connects: the last of the most relevant ones.
+    /// The failure to report if no address connects: the most relevant one, and among equals the latest.
     private var failure: (error: EngineError, address: SocketAddress?)?
 
     private init(
@@ -206,17 +206,16 @@ public final class Dialer: ConnectionHandler {
         }
     }
 
-    /// On an IPv4-only machine, the IPv6 address of a name fails with an error that depends on the routing table. That
-    /// must not hide that the IPv4 address has refused. After a timeout or exhaustion, an address may still be up.
+    /// A refusal outranks routing errors, such as that of an IPv6 address on an IPv4-only machine. It does not outrank
+    /// a timeout or a lack of descriptors, because the service may be listening at that other address.
     private static func relevance(of error: EngineError) -> Int {
         if error.cause == .refused || error == .timeout || error.isExhaustion { return 2 }
         return error == .addressNotAvailable || error == .familyNotSupported ? 0 : 1
     }
 
     private func attemptDidFail(_ error: EngineError) {
-        if Self.relevance(of: error) >= failure.map({ Self.relevance(of: $0.error) }) ?? 0 {
-            failure = (error, address)
-        }
+        let highest = failure.map { Self.relevance(of: $0.error) } ?? 0
+        if Self.relevance(of: error) >= highest { failure = (error, address) }
         dialNext()
     }
 
