@@ -16,6 +16,7 @@ import requests
 import yaml
 from harness.certificates import Authority
 from harness.customer import Customer
+from harness.dns import with_hosts
 from harness.fleet import OLD, Server, signed_with
 from harness.guide import blocks
 from harness.needs import require
@@ -135,7 +136,7 @@ class Vendor:
         # An agent dials a loopback address only if its list has that address.
         network["addr"] += f",{host}:5432,standby.corp:5432,{down}:5432"
         customer = Customer(self.piko, f"http://{self.agents.addr}", [api, network], connect={"token": held})
-        customer.start(prefix=["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', files / "hosts"])
+        customer.start(prefix=with_hosts(files / "hosts"))
         for server in self.server, self.doomed:
             if server.node.running:
                 eventually(lambda server=server: {name, f"{name}-api"} <= server.routable_endpoints(), 30)

@@ -13,7 +13,7 @@ import urllib.parse
 
 import pytest
 from harness.customer import AS_ANN, AUTH, BEARER, Customer, is_served, mirror, unique
-from harness.dns import dns
+from harness.dns import dns, with_hosts
 from harness.ports import free_port
 from harness.usage import eventually
 from peer.client import fetch
@@ -122,7 +122,7 @@ def test_a_server_that_asks_for_anything_reaches_nothing_outside_the_list(piko, 
         Service(mirror, raw=True, host="::1", port=port) as version6,
         dns(tmp_path) as resolver,
     ):
-        prefix = [*resolver, "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+        prefix = [*resolver, *with_hosts(hosts)]
         Customer(piko, server.url, network("acme", *targets)).start(prefix=prefix)
         tunnel = server.tunnel()
         for host in ("db.corp", "A.Kafka.Corp", "127.0.0.2"):

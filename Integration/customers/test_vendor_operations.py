@@ -116,7 +116,7 @@ def test_problems_belong_to_their_tenants_until_most_tenants_share_one(server, s
 def test_a_stopped_agent_names_its_tenant_on_each_node_and_does_not_hide_the_next(piko, server, service):
     peer = Server(piko, "two", server, proxy=PROXY)
     agents = {name: add_customer(server, name, service.addr, kind="http") for name in ("acme", "globex", "initech")}
-    # A request that arrives before the gossip would count as an error.
+    # Until the peer has learned an endpoint by gossip, a request for it would count as an error.
     eventually(lambda: agents.keys() <= peer.routable_endpoints())
     eventually(lambda: all(fetch(peer.node.proxy, name, headers=[bearer(HELD)]).status == 200 for name in agents))
     stopped = set()

@@ -64,3 +64,8 @@ def dns(directory: pathlib.Path) -> Iterator[list[str]]:
             last.sendto(b"", (address, 53))
         thread.join()
         server.close()
+
+
+def with_hosts(hosts: pathlib.Path) -> list[object]:
+    """Returns a prefix for a command that sees this file as /etc/hosts."""
+    return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]

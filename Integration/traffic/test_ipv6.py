@@ -9,6 +9,7 @@ import socket
 import pytest
 
 from cluster.place import run
+from harness.dns import with_hosts
 from harness.ports import free_port
 from peer.client import Client, fetch
 from peer.service import Service
@@ -95,7 +96,7 @@ def test_a_host_in_brackets_is_an_address(piko):
     ],
 )
 def test_without_ipv6_a_closed_port_of_localhost_counts_as_refused(place, piko, disabled, route, error):
-    # The error for ::1 changes once any interface has a usable address, so do not wait for duplicate address detection.
+    # The error for ::1 depends on whether any interface has an IPv6 address. `nodad` makes this one usable at once.
     run("ip", "addr", "add", "fe80::1/64", "dev", "front", "nodad")
     pathlib.Path(f"/proc/sys/net/ipv6/conf/{disabled}/disable_ipv6").write_text("1")  # in the test's own namespace
     if route:
@@ -116,7 +117,7 @@ def test_a_prohibited_ipv6_address_does_not_hide_that_the_host_is_down(place, pi
     run("ip", "addr", "add", "fe80::1/64", "dev", "front", "nodad")
     run("ip", "-6", "route", "add", "prohibit", "default")
     (tmp_path / "hosts").write_text("10.77.0.99 service.test\n2001:db8::1 service.test\n")
-    own_hosts = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', tmp_path / "hosts"]
+    own_hosts = with_hosts(tmp_path / "hosts")
 
     node = piko.server()
     agent = piko.agent("http", node, "web", "service.test:80", prefix=own_hosts)

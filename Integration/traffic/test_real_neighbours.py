@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from harness.certificates import Authority
+from harness.dns import with_hosts
 from harness.piko import Piko, listening
 from harness.ports import free_port
 from harness.process import Process
@@ -183,7 +184,7 @@ def test_skopeo_logs_in_at_a_registry_with_a_token(
     piko.agent("http", server, "registry", port, *flags)
     image(tmp_path / "image.tar")
     (tmp_path / "hosts").write_text("127.0.0.1 localhost registry.example.com\n")
-    named = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', tmp_path / "hosts"]
+    named = with_hosts(tmp_path / "hosts")
     host, login = f"registry.example.com:{server.proxy.rsplit(':', 1)[1]}", ["--authfile", tmp_path / "login.json"]
     place = f"docker://{host}/test/hello:1"
     insecure = ["--src-tls-verify=false", "--dest-tls-verify=false"]

@@ -8,7 +8,7 @@ import pathlib
 import time
 
 import pytest
-from harness.dns import dns
+from harness.dns import dns, with_hosts
 from harness.piko import Piko
 from harness.usage import eventually
 from peer.client import fetch
@@ -33,7 +33,7 @@ def web(piko: Piko, tmp_path: pathlib.Path):
     (tmp_path / "hosts").write_text(HOSTS)
     node = piko.server()
     with dns(tmp_path) as command, Service(reply(headers=[("Connection", "close")])) as service:
-        prefix = [*command, "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', tmp_path / "hosts"]
+        prefix = [*command, *with_hosts(tmp_path / "hosts")]
 
         def start(name: str):
             address = f"{name}:{service.addr.rpartition(':')[2]}"

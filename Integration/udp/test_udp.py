@@ -9,6 +9,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
+from harness.dns import with_hosts
 from harness.durations import timed
 from harness.piko import Piko
 from harness.ports import free_port
@@ -241,7 +242,7 @@ def test_a_session_follows_a_service_whose_name_gets_another_address(piko: Piko,
     port, service, hosts = free_port(), free_port(), tmp_path / "hosts"
     server = piko.server("--config.path", with_port(tmp_path, port, "game"))
     hosts.write_text("127.0.0.2 game.test\n")
-    own_hosts = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+    own_hosts = with_hosts(hosts)
     piko.agent("udp", server, "game", f"game.test:{service}", prefix=own_hosts)
     with udp() as client:
         for host in ("127.0.0.2", "127.0.0.3"):

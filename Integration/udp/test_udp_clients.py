@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
+from harness.dns import with_hosts
 from harness.durations import timed
 from harness.needs import require
 from harness.piko import Node, Piko
@@ -145,7 +146,7 @@ def dual_stack(tmp_path: Path) -> list[object]:
     require("ipv6")
     hosts = tmp_path / "hosts"
     hosts.write_text("::1 both.test\n127.0.0.1 both.test\n127.0.0.2 both.test\n")
-    return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+    return with_hosts(hosts)
 
 
 HOSTS = ["::1", "127.0.0.1", "127.0.0.2"]
