@@ -23,6 +23,8 @@ from peer.service import Service
 from peer.wire import address, readable
 
 GROUPS = pathlib.Path("/sys/fs/cgroup")
+plain = pytest.mark.plain("the clients are bare sockets")
+tokenless = pytest.mark.tokenless("the clients are bare sockets")
 
 
 class Group:
@@ -69,10 +71,12 @@ def download(body):
     return handler
 
 
+@plain
+@tokenless
 @pytest.mark.parametrize("size", [200_000, 8 << 20])
 @pytest.mark.parametrize("arrival", ["burst", "sequential"])
 def test_700_clients_that_read_nothing_do_not_exhaust_64_mib(group, piko, size, arrival):
-    """Sequential clients fill about 23 MiB. A burst can reach 7/16 of the limit, from which new requests wait."""
+    """New requests wait once buffers take 7/16 of the limit. A burst can reach that; sequential clients do not."""
     server_group, agent_group = group("server"), group("agent")
     with Service(download(b"x" * size), record=False) as service, contextlib.ExitStack() as stalled:
         node = piko.server(prefix=server_group.prefix)
@@ -86,7 +90,9 @@ def test_700_clients_that_read_nothing_do_not_exhaust_64_mib(group, piko, size, 
 
         if arrival == "burst":
             eventually(lambda: len(readable(clients, 0)) == 700 or node.metric("piko_buffer_bytes") >= 28 << 20, 20)
-            assert node.metric("piko_buffer_bytes") <= 32 << 20
+            for _ in range(20):  # the buffers may still be filling
+                time.sleep(0.1)
+                assert node.metric("piko_buffer_bytes") <= 32 << 20
             stalled.close()
 
         for _ in range(20):
@@ -100,8 +106,6 @@ WARNING = "memory for requests is used up"
 BODY = os.urandom(2 << 20)
 GET = b"GET / HTTP/1.1\r\nHost: web.example.com\r\nConnection: close\r\n\r\n"
 with_any_loops = pytest.mark.parametrize("loop_count", [1, 2, 32])
-plain = pytest.mark.plain("the clients are bare sockets")
-tokenless = pytest.mark.tokenless("the clients are bare sockets")
 
 
 def connect(addr, request=b"", buffer=32768):
