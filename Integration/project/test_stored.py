@@ -34,7 +34,7 @@ STORED = pathlib.Path(__file__).parents[1] / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
 RELEASES = {
     "896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852, "e0f1efda": 1798596385, "9ec24a4e": 1798767426,
-    "78a0b5f6": 1798841337,
+    "78a0b5f6": 1798841337, "2fa2d165": 1798927374,
 }
 
 

@@ -35,7 +35,7 @@ spec:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
         - name: agent
-          image: piko:0.6.0
+          image: piko:0.7.0
           args:
             - agent
             - http
