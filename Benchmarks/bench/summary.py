@@ -9,35 +9,37 @@ import re
 from typing import NamedTuple
 
 from .process import BenchError
-from .report import NETWORK, OTHERS, PRODUCTION
+from .report import COMPRESSION, NETWORK, OTHERS, PRODUCTION
 
 CHART = "../images/benchmarks.svg"
 HEADINGS = "| workload | baseline | piko | piko ÷ baseline |\n| --- | --- | --- | --- |\n"
 # Pixels.
-LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT, TOP = 400, 300, 28, 44
+LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT, TOP = 500, 300, 28, 44
 
 
 class Choice(NamedTuple):
     title: str
     section: str
     workload: str
-    more_is_better: bool = False
 
 
+# Each is a cost, so that lower is better in all rows. The README repeats some of them.
 CHOICES = [
-    Choice("small HTTP requests per second, vs. nginx", OTHERS, "12-byte responses, 32 connections: throughput", True),
-    Choice("CPU per small HTTP request, vs. nginx", OTHERS, "12-byte responses, 32 connections: CPU per request"),
-    Choice("the same in a cluster with TLS, tokens and logs", PRODUCTION,
+    Choice("CPU per small HTTP request, vs. two nginx", OTHERS, "12-byte responses, 32 connections: CPU per request"),
+    Choice("CPU per request in a cluster with TLS, tokens and logs, vs. three nginx", PRODUCTION,
            "12-byte responses, 32 connections, vs. three nginx with TLS and logs: CPU per request"),
-    Choice("CPU per GiB of a TCP download, vs. HAProxy", OTHERS, "TCP download: CPU per GiB"),
-    Choice("full TLS handshakes per CPU second, vs. nginx", OTHERS, "full TLS handshakes per CPU second", True),
-    Choice("download over a WAN link, vs. direct", NETWORK, "1 download: throughput", True),
-    Choice("8 downloads with 1 % loss, vs. direct", NETWORK, "8 downloads, 1 % loss: throughput", True),
-    Choice("latency beside those downloads, vs. direct", NETWORK, "8 downloads, 1 % loss: latency of small requests, p50"),
-    Choice("time of psql through a running forward, vs. direct", PRODUCTION,
+    Choice("CPU per 1 MiB response, vs. two nginx", OTHERS, "1 MiB responses, 4 connections: CPU per request"),
+    Choice("CPU per GiB of a TCP download, vs. three HAProxy", OTHERS, "TCP download: CPU per GiB"),
+    Choice("CPU per new database connection, vs. an SSH jump host", PRODUCTION,
+           "new connections, 4 clients, vs. ssh: CPU per connection"),
+    Choice("latency beside 8 downloads with 1 % loss, vs. a direct connection", NETWORK,
+           "8 downloads, 1 % loss: latency of small requests, p50"),
+    Choice("time of psql through a running forward, vs. a direct connection", PRODUCTION,
            "psql through a running forward vs. direct: time until it exits"),
-    Choice("time to open a pool of 20 connections, vs. direct", PRODUCTION,
+    Choice("time to open a pool of 20 connections, vs. direct connections", PRODUCTION,
            "a pool opens 20 connections, vs. direct: time until all have an answer"),
+    Choice("time of a compressed `pg_dump` at 20 Mbit/s, vs. `ssh -C`", COMPRESSION,
+           "`pg_dump` of 60,000 rows at 20 Mbit/s, `compress` vs. `ssh -C`: time"),
 ]
 
 
@@ -60,8 +62,8 @@ def recorded(text: str, choice: Choice) -> list[str]:
 
 
 def chart(ratios: list[tuple[Choice, float]]) -> str:
-    """One bar for each row. Costs are inverted, so that a longer bar is better in all rows."""
-    scores = [(choice.title, ratio if choice.more_is_better else 1 / ratio) for choice, ratio in ratios]
+    """One bar for each row."""
+    scores = [(choice.title.replace("`", ""), ratio) for choice, ratio in ratios]
     scale = BAR_WIDTH / max(1, *(score for _, score in scores))
     width = LABEL_WIDTH + BAR_WIDTH + 60
     height = TOP + ROW_HEIGHT * len(scores) + 8
@@ -69,7 +71,7 @@ def chart(ratios: list[tuple[Choice, float]]) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="13">',
         f'<rect width="{width}" height="{height}" fill="#fff"/>',
-        '<text x="12" y="24" font-weight="bold">Longer is better. CPU and time are shown as baseline ÷ piko.</text>',
+        '<text x="12" y="24" font-weight="bold">piko ÷ baseline. Shorter is better.</text>',
         f'<text x="{baseline}" y="{TOP - 8}" text-anchor="middle">baseline</text>',
     ]
     for number, (title, score) in enumerate(scores):

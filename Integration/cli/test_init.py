@@ -11,7 +11,7 @@ import sys
 import jwt
 import pytest
 import yaml
-from harness.guide import follow, shell_script
+from harness.guide import follow, shell_script, steps
 from harness.piko import ROOT, binary
 from harness.ports import free_port
 from harness.private import PrivateServer, new_secret
@@ -174,7 +174,7 @@ def test_commands_find_the_server_of_their_container(tmp_path, file, authority, 
 
 
 ATTEMPTS = """
-device=$(piko server status agents | grep -o '^device-[a-z0-9]*')
+device=$(piko server status agents | grep -o -m 1 '^device-[a-z0-9]*')
 echo 127.0.0.1 $device.piko.example.com >> /etc/hosts
 piko token admin > admin; piko token agent '*' > agent; piko token client '*' > client; echo junk > junk; : > none
 try() {
@@ -199,8 +199,9 @@ stat -c '%n %a' /etc/piko /etc/piko/secret
 @pytest.mark.linux("needs systemd")
 def test_the_examples_of_the_readme_end_private(tmp_path, authority):
     section = (ROOT / "README.md").read_text().partition("\n## Examples")[2].partition("\n## ")[0]
-    steps = shell_script(section).replace("psql -U postgres", "psql -U postgres <<< 'select version()'")
-    out = follow(steps + ATTEMPTS, tmp_path, authority, postgres=True)
+    examples = shell_script(section).replace("psql -U postgres", "psql -U postgres <<< 'select version()'")
+    device = "".join(steps("device-fleets")[:2])
+    out = follow(examples + device + ATTEMPTS, tmp_path, authority, postgres=True)
     attempts = re.findall(r"^tried .*", out, re.MULTILINE)
     assert len(attempts) == 25 and [line for line in attempts if not line.endswith(" 401")] == []
     assert out.count("the service\n") == 2 and " PostgreSQL " in out
@@ -209,7 +210,7 @@ def test_the_examples_of_the_readme_end_private(tmp_path, authority):
 
 @pytest.mark.namespaces
 def test_the_quick_start_ends_private(tmp_path):
-    section = (ROOT / "docs/start/quick-start.md").read_text().partition("\n## 4.")[2]
+    section = (ROOT / "docs/start/quick-start.md").read_text().partition("\n## 3.")[2].partition("\n## ")[0]
     setup, start = re.findall(r"```sh\n(.*?)```", section.replace("/tmp/", f"{tmp_path}/"), re.DOTALL)
     requests = re.findall(r"^\$ (.*)", section, re.MULTILINE)
     (tmp_path / "index.html").write_text("Hello")

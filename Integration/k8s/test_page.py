@@ -265,8 +265,9 @@ def test_draining_a_machine_loses_nothing(kubernetes, reader, traffic):
 def test_rotating_the_secret_restarts_nothing_and_loses_nothing(kubernetes, reader, traffic):
     step, before, old = "Rotate the secret", identities(kubernetes), reader.token("ann")
     with traffic:
-        reader.follow(step, 0)
-        assert re.search(r"\blate\b", reader.follow(step, 1)), "an offline agent with an old token"
+        for number in range(3):
+            reader.follow(step, number)
+        assert re.search(r"\blate\b", reader.follow(step, 3)), "an offline agent with an old token"
 
         def old_agents():
             time.sleep(1)
@@ -274,7 +275,7 @@ def test_rotating_the_secret_restarts_nothing_and_loses_nothing(kubernetes, read
             return [row for row in rows if row["kind"] == "agent" and row["endpoint_id"] != "late"]
 
         eventually(lambda: not old_agents(), 120, "all agents use their new token")
-        reader.follow(step, 2)
+        reader.follow(step, 4)
     assert not traffic.lost() and identities(kubernetes) == before
     assert visit(kubernetes, "my-app", old) == 401
 

@@ -140,6 +140,13 @@ def test_the_summary_and_the_chart_of_the_benchmarks_match_their_tables(tmp_path
         assert (ROOT / "docs" / name).read_text() == (tmp_path / "docs" / name).read_text(), "run Benchmarks/run --summary"
 
 
+def test_the_figures_of_the_readme_are_those_of_the_benchmarks() -> None:
+    figures = re.findall(r"^\| ([^|]+) \| (\S+ ×) \|$", (ROOT / "README.md").read_text(), re.MULTILINE)
+    page = (ROOT / "docs/reference/benchmarks.md").read_text()
+    summary = re.findall(r"^\| ([^|]+) \|.*\| (\S+ ×) \|$", page, re.MULTILINE)
+    assert 0 < len(figures) <= 6 and set(figures) <= set(summary)
+
+
 def test_a_benchmark_run_rewrites_the_section_of_its_rows_and_no_other(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(ROOT / "Benchmarks")
     report = importlib.import_module("bench.report")

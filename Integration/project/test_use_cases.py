@@ -5,6 +5,8 @@
 import json
 import pathlib
 import re
+import shlex
+import shutil
 import subprocess
 
 import pytest
@@ -21,7 +23,7 @@ SERVER = "".join(steps("single-server")[:2])
 
 @pytest.mark.parametrize("page", sorted(ROOT.glob("docs/use-cases/*.md")), ids=lambda page: page.stem)
 def test_a_use_case_has_a_diagram_prerequisites_and_steps_with_a_file(page):
-    assert re.search(r"\n```\n[^`]*->[^`]*```\n\n## Prerequisites\n.*\n#+ 1\. .*```yaml\n# ", page.read_text(), re.DOTALL)
+    assert re.search(r"\n```\n[^`]*->[^`]*```\n\n## Prerequisites\n.*\n#+ 1\. .*```(yaml|sh)\n# ", page.read_text(), re.DOTALL)
 
 
 @on_a_machine
@@ -71,6 +73,77 @@ def test_local_development(tmp_path, authority):
     assert "/hooks" in json.dumps(json.loads(request)) and status == "401"
 
 
+# Four more machines on a bridge, each with its own /etc/piko, /etc/haproxy and /var/lib. `ssh` runs a script on one.
+MACHINES = r"""
+ip link add lan type bridge; ip addr add 10.0.0.100/24 dev lan; ip link set lan up
+for n in 1 2 3 10; do
+    ip netns add m$n; ip link add m$n type veth peer name eth0 netns m$n; ip link set m$n master lan up
+    ip -n m$n addr add 10.0.0.$n/24 dev eth0; ip -n m$n link set eth0 up; ip -n m$n link set lo up
+    mkdir -p m$n/{piko,haproxy,lib}
+done
+mkdir -p /etc/piko /etc/haproxy
+echo 10.0.0.10 {,my-app.}piko.example.com > /etc/hosts
+ssh() {
+    ip netns exec "m${1##*.}" unshare --uts bash -eo pipefail -c "$(declare -f sudo await unit); HERE=$PWD/m${1##*.}"'
+        hostname "$0"; mount --bind $HERE/piko /etc/piko; mount --bind $HERE/haproxy /etc/haproxy
+        mount --bind $HERE/lib /var/lib
+        systemctl() { unit "$@"; }
+        eval "$1"' "host-${1##*.}" "${*:2}"
+}
+unit() {
+    case "$*" in
+    "restart haproxy") haproxy -D -f /etc/haproxy/haproxy.cfg >&2 ;;
+    "stop piko-server") kill $(cat $HERE/pid); await sh -c '! curl localhost:8002/health' ;;
+    "start piko-server" | "enable --now piko-server")
+        piko server --config.path /etc/piko/server.yaml --engine.loops 1 >&2 & echo $! > $HERE/pid
+        await curl -f localhost:8002/health ;;
+    *) return 1 ;;
+    esac
+}
+joined() { [ "$(ssh $1 piko server status cluster nodes | grep -c active)" = 3 ]; }
+"""
+# Where a block runs, by its first line. The others run on the test's own machine.
+PLACES = {"each node": [1, 2, 3], "the first node": [1], "the load balancer": [10]}
+
+
+def on_its_machines(block):
+    place = re.match(r"# on (.*)", block)[1]
+    return "".join(f"ssh 10.0.0.{number} {shlex.quote(block)}\n" for number in PLACES.get(place, [])) or block
+
+
+@on_a_machine
+@needs_systemd
+@pytest.mark.require("haproxy")
+def test_three_machines_behind_haproxy(tmp_path, authority):
+    identity = authority.identity("DNS:piko.example.com,DNS:*.piko.example.com")
+    shutil.copy(identity.cert, tmp_path / "fullchain.pem")
+    shutil.copy(identity.key, tmp_path / "privkey.pem")
+    page = (ROOT / "docs/use-cases/haproxy.md").read_text()
+    commands = [on_its_machines(block) for block in re.findall(r"^```sh\n(.*?)^```", page, re.DOTALL | re.MULTILINE)]
+    commands.insert(3, "await joined 10.0.0.1\n")  # "After a few seconds"
+    checks = """
+        await joined 10.0.0.1
+        for node in 1 2 3; do ssh 10.0.0.$node piko server status; done
+        ssh 10.0.0.3 piko server status agents
+        curl -so /dev/null -w '%{http_code}' https://my-app.piko.example.com/
+    """
+    out = follow(MACHINES + "".join(commands) + checks, tmp_path, authority)
+    assert set(re.findall(r"^(host-\d) +active", out, re.MULTILINE)) == {"host-1", "host-2", "host-3"}
+    assert out.count("the service\n") == 2 and out.endswith("401")
+    assert re.search(r"^my-app +10\.0\.0\.100\b", out, re.MULTILINE), "the nodes see the agent's own address"
+    samples = re.findall(r"^(?:ENDPOINT ID +ADDR|ID) .*", (ROOT / "docs/operations/monitoring.md").read_text(), re.MULTILINE)
+    lines = [line.split() for line in out.splitlines()]
+    assert len(samples) == 3 and [sample for sample in samples if sample.split() not in lines] == []
+
+
+def test_the_guide_for_haproxy_has_the_settings_of_the_shipped_file():
+    page = (ROOT / "docs/use-cases/haproxy.md").read_text()
+    shipped = (ROOT / "docker/ingress/haproxy.cfg").read_text().partition("\nbackend ")[0]
+    lines = {line.partition("#")[0].strip().replace(" port 8002", "") for line in shipped.splitlines()}
+    routing = ("use_backend", "default_backend", "option httpchk")
+    assert [line for line in lines if line not in page and not line.startswith(routing)] == []
+
+
 @pytest.mark.require("jq")
 def test_a_security_team_verifies_a_release(tmp_path: pathlib.Path) -> None:
     page = (ROOT / "docs/security/customer-security-team.md").read_text()
@@ -80,6 +153,7 @@ def test_a_security_team_verifies_a_release(tmp_path: pathlib.Path) -> None:
     (tmp_path / "install.sh").write_text((ROOT / "install.sh").read_text())
     key = subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey"], text=True)
     subprocess.run(["env", f"SIGNING_KEY={key}", ROOT / "scripts/sign", tmp_path, "https://example.com"], check=True)
-    assert subprocess.check_output(verify, cwd=tmp_path, text=True).endswith("OK\nopenssl 3.5.1 Apache-2.0\n")
+    out = subprocess.check_output(verify, cwd=tmp_path, text=True)
+    assert "OK\nopenssl 3.5.1 Apache-2.0\n" in out and out.endswith("Verified OK\n")
     (tmp_path / "SHA256SUMS").write_text((tmp_path / "SHA256SUMS").read_text() * 2)
     assert subprocess.run(verify, cwd=tmp_path, capture_output=True, check=False).returncode == 1
