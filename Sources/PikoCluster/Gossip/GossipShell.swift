@@ -194,7 +194,8 @@ package final class GossipShell {
             nextCleaning = loop.now + Self.cleaning
             table?.removeExpired()
         }
-        if let tables { handle(.table(tables.pollPeers())) }
+        tables?.sendDueQueries()
+        publishTableRevision()
         if joining.onReady != nil {
             updateProgress()
         } else {
@@ -203,6 +204,8 @@ package final class GossipShell {
         }
         if !isEnded { timer?.arm(gossip.nextTick - loop.now) }
     }
+
+    private func publishTableRevision() { if let tables { handle(.table(tables.revisionToPublish())) } }
 
     private func handle(_ event: GossipEvent, answering stream: GossipStream? = nil) {
         guard !isEnded else { return }
@@ -278,6 +281,7 @@ package final class GossipShell {
             handle(.listeners(endpoint: endpoint, count))
             handle(.marks(endpoint: endpoint, current))
         }
+        handle(.announce)
     }
 
     // MARK: Directives
@@ -433,7 +437,11 @@ package final class GossipShell {
             connection, expecting: .request, exchange: exchange, acceptsUnsealed: acceptsUnsealed, budget: budget
         ) { [weak self] stream, bytes in
             if let self, !isEnded, let bytes {
-                if stream.isSealed, let part = tables?.respond(to: bytes) { return stream.finish(with: part) }
+                if stream.isSealed, let part = tables?.respond(to: bytes, activePeers: gossip.activeIDs) {
+                    return stream.finish(with: part)
+                }
+                // A joining node waits only for the changes that the reply's revision includes.
+                publishTableRevision()
                 handleLate(.request(bytes[...]), answering: stream)
             } else {
                 stream.abort()
@@ -472,6 +480,7 @@ package final class GossipShell {
         }
         let timedOut = seedTimeouts.timedOutAddresses(now: loop.now)
         guard let tables else { return finish(BroadcastReceipt(timedOut: timedOut)) }
+        publishTableRevision()
         tables.broadcast(entries, to: others, seeds: gossip.missingSeeds, timedOut: timedOut, completion: finish)
     }
 

@@ -66,6 +66,7 @@ struct Gossip: Sendable {
         var answers = TokenBucket(perSecond: Limit.answersPerSecond, capacity: 200)
         var strangers = TokenBucket(perSecond: Limit.strangersPerSecond, capacity: 500)
         var proofs = TokenBucket(perSecond: Limit.proofsPerSecond, capacity: 20)
+        var announcements = AnnouncementBudget()
     }
 
     /// When each kind of warning may be logged again.
@@ -88,6 +89,8 @@ struct Gossip: Sendable {
     var own: OwnState
     /// What this node says about its endpoints.
     private var marks: [String: Set<EndpointGossipAttribute>] = [:]
+    /// The number of endpoints that have gained a tunnel since the last `.announce`.
+    var newRoutes: Int = 0
     var members: [String: Member] = [:]
     /// The IDs of the members in order of arrival, which keeps random choices reproducible for a given seed.
     var order: [String] = []
@@ -144,6 +147,7 @@ struct Gossip: Sendable {
         case .listeners(let endpoint, let count): setListeners(endpoint, count)
         case .marks(let endpoint, let marks): setMarks(endpoint, marks)
         case .moreMarks(let endpoint, let more): setMarks(endpoint, more.union(marks[endpoint] ?? []))
+        case .announce: announceRoutes()
         case .note(let note, let isSet): publish(note, isSet)
         case .table(let mark): own.set(GossipKey.table, mark.text, isInternal: true)
         case .access(let isChecked): _ = own.mark(GossipKey.access, isChecked)
@@ -164,6 +168,7 @@ struct Gossip: Sendable {
         let key = GossipKey.endpointPrefix + endpoint
         let entry = GossipEntry(key: key, value: String(count), version: own.version + 1)
         guard fits(entry) else { return out.append(.log(.endpointTooLong(bytes: key.utf8.count))) }
+        if count > own.entries[key].flatMap({ Int($0.value) }) ?? 0 { newRoutes += 1 }
         let isNew = count > 0 ? own.set(key, entry.value) : own.delete(key)
         if isNew { out.append(.change(.endpoint(id: settings.peer.id, endpoint: endpoint, listeners: max(count, 0)))) }
     }

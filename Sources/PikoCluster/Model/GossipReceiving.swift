@@ -74,6 +74,7 @@ extension Gossip {
         counters.digestEntriesInbound += UInt64(digest.count)
         let claims = digest.first { $0.peer.id == peer.id }?.version
         guard accept(peer, claims: claims, isCertain: false) else { return }
+        if Self.isAnnouncement(digest, from: peer, isRequest: isRequest) { return pull(from: peer, limit: limit) }
         recordPull(by: peer.id)
         // Most entries match what this node knows.
         let differing = digest.filter { members[$0.peer.id]?.version != $0.version }
@@ -100,6 +101,13 @@ extension Gossip {
         let ownDigest = GossipMessage.digest(from: settings.peer, isRequest: false, entries)
         left -= GossipSize.packet(ownDigest)
         if left >= 0 { send(ownDigest, to: peer.address) }
+    }
+
+    /// Replies to an announcement. The reply is larger, so an unverified address gets a join instead.
+    private mutating func pull(from peer: GossipPeer, limit: Int) {
+        guard limit == .max else { return askForProof(peer) }
+        guard budgets.answers.takeToken(now: now) else { return }
+        send(.digest(from: settings.peer, isRequest: false, shortDigest([peer.id])), to: peer.address)
     }
 
     /// Connects to a node whose address is not verified yet. Its reply verifies the address.
@@ -313,7 +321,10 @@ extension Gossip {
         members[reply.from.id]?.lastPull.joinsSince += 1
         if reply.from.address == address { members[reply.from.id]?.provenAddress = address }
         for node in reply.nodes { _ = receive(node, from: reply.from, isWhole: true) }
-        if !isJoined { out.append(.log(.joined(by: reply.from.id))) }
+        if !isJoined {
+            out.append(.log(.joined(by: reply.from.id)))
+            introduceSelf(exceptTo: reply.from.id)
+        }
         isJoined = true
         return reply
     }

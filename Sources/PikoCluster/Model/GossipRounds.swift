@@ -228,5 +228,6 @@ extension Gossip {
     mutating func recordPull(by id: String) {
         let version = own.version
         members[id]?.lastPull = (version, 0)
+        members[id]?.hasUnansweredAnnouncement = false
     }
 }

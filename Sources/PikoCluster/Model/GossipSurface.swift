@@ -57,6 +57,8 @@ enum GossipEvent: Sendable {
     case marks(endpoint: String, Set<EndpointGossipAttribute>)
     /// The same, but it keeps the endpoint's other marks.
     case moreMarks(endpoint: String, Set<EndpointGossipAttribute>)
+    /// A batch of `.listeners` and `.marks` is complete. Peers are told at once if it has a new tunnel.
+    case announce
     /// This node has something to say about a missing agent, or takes it back.
     case note(AgentSearchMessage, isSet: Bool)
     /// How far this node's copy of the shared table is.

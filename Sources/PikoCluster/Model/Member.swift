@@ -32,6 +32,8 @@ struct Member: Sendable {
     private var missed: (version: UInt64, digests: Int) = (0, 0)
     /// This node's version when the peer last sent a digest, and how many joins the peer has answered since.
     var lastPull: (version: UInt64, joinsSince: Int) = (0, 0)
+    /// Whether it has got an announcement, and has sent no digest since.
+    var hasUnansweredAnnouncement: Bool = false
     private(set) var hasLeft = false
     /// When the last entry arrived.
     private(set) var changed: Deadline = .distantPast

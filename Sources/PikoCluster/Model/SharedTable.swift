@@ -369,6 +369,8 @@ struct TableDelta: Equatable, Sendable {
     var entries: [TableEntry]
     /// Whether it covers only the kinds that decide access.
     var isAccessOnly = false
+    /// In the response to a broadcast: the `TableRevision.run` of each peer that the responder reaches.
+    var peerRuns: [UInt64] = []
 }
 
 extension String {

@@ -84,7 +84,9 @@ extension TableDelta {
         writer.append(upTo)
         writer.append(isLast)
         writer.append(entries)
-        if isAccessOnly { writer.append(true) }
+        if isAccessOnly || !peerRuns.isEmpty { writer.append(isAccessOnly) }
+        if !peerRuns.isEmpty { writer.beginList(peerRuns.count) }
+        for run in peerRuns { writer.append(run) }
         return writer.bytes
     }
 
@@ -95,6 +97,7 @@ extension TableDelta {
             let entries = try? reader.readTableEntries()
         else { return nil }
         self.init(run: run, upTo: upTo, isLast: isLast, entries: entries, isAccessOnly: (try? reader.bool()) ?? false)
+        peerRuns = (try? reader.readNumbers(atMost: Gossip.Limit.nodes)) ?? []
     }
 }
 
@@ -138,9 +141,9 @@ extension MessagePackReader {
             case "value": texts.value = try string()
             case "version": numbers.version = try unsigned()
             case "end": numbers.end = try unsigned()
-            case "open": revocations.open = try readVersions()
-            case "ended": revocations.ended = try readVersions()
-            case "ended_up_to": revocations.endedUpTo = try readVersions()
+            case "open": revocations.open = try readNumbers(atMost: RevocationHistory.limit)
+            case "ended": revocations.ended = try readNumbers(atMost: RevocationHistory.limit)
+            case "ended_up_to": revocations.endedUpTo = try readNumbers(atMost: RevocationHistory.limit)
             default: try skip()
             }
         }
@@ -155,12 +158,12 @@ extension MessagePackReader {
         return entry
     }
 
-    private mutating func readVersions() throws(MessagePackError) -> [UInt64] {
+    fileprivate mutating func readNumbers(atMost limit: Int) throws(MessagePackError) -> [UInt64] {
         let count = try list()
-        guard count <= RevocationHistory.limit else { throw .truncated }
-        var versions: [UInt64] = []
-        for _ in 0..<count { versions.append(try unsigned()) }
-        return versions
+        guard count <= limit else { throw .truncated }
+        var numbers: [UInt64] = []
+        for _ in 0..<count { numbers.append(try unsigned()) }
+        return numbers
     }
 
     fileprivate mutating func readTableEntries() throws(MessagePackError) -> [TableEntry] {

@@ -61,6 +61,9 @@ struct TableSyncState: Sendable {
     /// The revision that a peer has last gossiped; nil if it shares no table.
     func revision(of id: String) -> TableRevision? { members[id]?.revision }
 
+    /// The `TableRevision.run` of each peer.
+    var runs: [UInt64] { members.values.map(\.revision.run) }
+
     /// Records the revision that a peer has gossiped; nil if the peer was removed.
     mutating func updatePeer(_ id: String, revision: TableRevision?) {
         guard let revision, members[id]?.revision.run == revision.run else {

@@ -30,9 +30,9 @@ final class TableExchange {
     /// Contacts an address. `onReached` runs unless it times out.
     typealias ProbeAddress = (_ address: String, _ onReached: @escaping () -> Void) -> Void
 
-    /// A shorter timeout that applies to seeds that have timed out before, so that a dead address does not delay every
-    /// write.
-    private static let repeatedTimeout: TimeAmount = .milliseconds(250)
+    /// A shorter timeout for seeds that have timed out before, and for nodes that only peers know, so that a dead
+    /// address does not delay every write.
+    private static let shortTimeout: TimeAmount = .milliseconds(250)
     /// How long a broadcast waits for confirmations.
     private static let timeout: TimeAmount = .seconds(3)
 
@@ -47,9 +47,19 @@ final class TableExchange {
     private var lastBroadcast: UInt64 = 0
 
     /// The state of a broadcast that still waits for confirmations.
+    ///
+    /// A node may join through a peer at the same time. If the peer has the entries by then, the node reads them before
+    /// it is ready. If not, the peer's confirmation lists the node's run. The broadcast then waits until the node has
+    /// introduced itself, and sends it the entries too.
     private struct PendingBroadcast {
+        let entries: [TableEntry]
+        let deadline: Deadline
         var reach: BroadcastReceipt
-        var waiting: Set<String>
+        var waiting: Set<String> = []
+        /// The runs of this node and of the peers that it knows.
+        var knownRuns: Set<UInt64>
+        /// The runs that the confirmations list.
+        var reportedRuns: Set<UInt64> = []
         var seeds: Set<String>
         let timedOut: Set<String>
         let timer: Timer
@@ -68,23 +78,28 @@ final class TableExchange {
 
     func receive(_ change: ClusterChange) {
         switch change {
-        case .table(let id, let mark): reading.updatePeer(id, revision: mark)
+        case .table(let id, let mark):
+            reading.updatePeer(id, revision: mark)
+            guard let run = mark?.run else { return }
+            for number in Array(broadcasts.keys) where broadcasts[number]?.knownRuns.insert(run).inserted == true {
+                send(broadcast: number, to: id)
+                updateTimer(ofBroadcast: number)
+            }
         case .removed(let id): reading.updatePeer(id, revision: nil)
         case .status(let id, let status): reading.updatePeer(id, isReachable: status != .unreachable)
         default: break
         }
     }
 
-    /// Queries the peers that have unread changes. Called several times a second.
-    /// - Returns: the revision to gossip.
-    func pollPeers() -> TableRevision {
-        sendDueQueries()
+    /// The revision to gossip.
+    func revisionToPublish() -> TableRevision {
         // While an empty node copies a large table, each peer would read the incomplete copy back.
         if announced.changes > 0 || !reading.hasBacklog { announced = table.revision }
         return announced
     }
 
-    private func sendDueQueries() {
+    /// Queries the peers that have unread changes. Called several times a second.
+    func sendDueQueries() {
         for query in reading.takeDueQueries(own: table.revision, now: loop.now, using: &random) {
             let message = TableQuery(run: query.run, after: query.after, isAccessOnly: query.isAccessOnly)
             call(message.bytes, query.member) { [unowned self] in receiveResponse($0, from: query.member) }
@@ -105,7 +120,12 @@ final class TableExchange {
     }
 
     /// Returns the answer to another member's query; nil if the message is not a query.
-    func respond(to message: [UInt8]) -> [UInt8]? { TableQuery(message[...]).map { table.respond(to: $0).bytes } }
+    func respond(to message: [UInt8], activePeers: [String]) -> [UInt8]? {
+        guard let query = TableQuery(message[...]) else { return nil }
+        var delta = table.respond(to: query)
+        if query.after == .max { delta.peerRuns = activePeers.compactMap { reading.revision(of: $0)?.run } }
+        return delta.bytes
+    }
 
     /// Sends entries to all members now. `completion` runs once, in a later loop turn, after at most 3 s.
     /// - Parameters:
@@ -118,39 +138,47 @@ final class TableExchange {
     ) {
         lastBroadcast += 1
         let number = lastBroadcast
-        let reached = members.filter { reading.revision(of: $0) != nil }
-        let reach = BroadcastReceipt(withoutTable: members.filter { reading.revision(of: $0) == nil })
-
-        let timer = Timer(on: loop) { [unowned self] in finishBroadcast(number) }
         broadcasts[number] = PendingBroadcast(
-            reach: reach, waiting: Set(reached), seeds: Set(seeds), timedOut: Set(timedOut), timer: timer,
+            entries: entries, deadline: loop.now + Self.timeout,
+            reach: BroadcastReceipt(withoutTable: members.filter { reading.revision(of: $0) == nil }),
+            knownRuns: Set(reading.runs + [table.revision.run]), seeds: Set(seeds),
+            timedOut: Set(timedOut), timer: Timer(on: loop) { [unowned self] in finishBroadcast(number) },
             completion: completion)
-        timer.arm(Self.timeout)
-        finishEarlyIfAllResponded(broadcast: number)
 
-        for member in reached {
-            // `after: .max` asks for no entries in return.
-            let query = TableQuery(run: reading.revision(of: member)?.run ?? 0, after: .max, entries: entries)
-            call(query.bytes, member) { [unowned self] answer in
-                guard answer != nil, broadcasts[number]?.waiting.remove(member) != nil else { return }
-                broadcasts[number]?.reach.confirmed.append(member)
-                finishEarlyIfAllResponded(broadcast: number)
-            }
-        }
-
+        for member in members { send(broadcast: number, to: member) }
         for seed in seeds {
             probe(seed) { [unowned self] in
                 broadcasts[number]?.seeds.remove(seed)
-                finishEarlyIfAllResponded(broadcast: number)
+                updateTimer(ofBroadcast: number)
             }
+        }
+        updateTimer(ofBroadcast: number)
+    }
+
+    private func send(broadcast number: UInt64, to member: String) {
+        guard let run = reading.revision(of: member)?.run, let entries = broadcasts[number]?.entries else { return }
+        broadcasts[number]?.waiting.insert(member)
+        broadcasts[number]?.reach.withoutTable.removeAll { $0 == member }
+        broadcasts[number]?.reach.confirmed.removeAll { $0 == member }
+
+        // `after: .max` asks for no entries in return.
+        call(TableQuery(run: run, after: .max, entries: entries).bytes, member) { [unowned self] answer in
+            guard let answer, broadcasts[number]?.waiting.remove(member) != nil else { return }
+            broadcasts[number]?.reach.confirmed.append(member)
+            broadcasts[number]?.reportedRuns.formUnion(TableDelta(answer[...])?.peerRuns ?? [])
+            updateTimer(ofBroadcast: number)
         }
     }
 
-    private func finishEarlyIfAllResponded(broadcast number: UInt64) {
-        guard let broadcast = broadcasts[number], broadcast.waiting.isEmpty,
-            broadcast.seeds.isSubset(of: broadcast.timedOut)
-        else { return }
-        broadcast.timer.arm(broadcast.seeds.isEmpty ? .zero : Self.repeatedTimeout)
+    private func updateTimer(ofBroadcast number: UInt64) {
+        guard let broadcast = broadcasts[number] else { return }
+        let remaining = max(broadcast.deadline, loop.now) - loop.now
+        guard broadcast.waiting.isEmpty, broadcast.seeds.isSubset(of: broadcast.timedOut) else {
+            return broadcast.timer.arm(remaining)
+        }
+
+        let isComplete = broadcast.seeds.isEmpty && broadcast.reportedRuns.isSubset(of: broadcast.knownRuns)
+        broadcast.timer.arm(isComplete ? .zero : min(Self.shortTimeout, remaining))
     }
 
     private func finishBroadcast(_ number: UInt64) {

@@ -280,6 +280,8 @@ import Testing
         #expect(TableQuery(query.bytes[...]) == query)
         let part = TableDelta(run: 7, upTo: 9, isLast: false, entries: [entry, entry])
         #expect(TableDelta(part.bytes[...]) == part)
+        let confirmation = TableDelta(run: 7, upTo: 9, isLast: true, entries: [], peerRuns: [1, .max])
+        #expect(TableDelta(confirmation.bytes[...]) == confirmation)
         #expect((try? GossipMessage.read(query.bytes[...])) == nil, "no message of gossip")
         #expect(TableRevision(TableRevision(run: 1, changes: .max, digest: 3).text)?.changes == .max)
         #expect(TableRevision("1 2") == nil && TableRevision("") == nil)
