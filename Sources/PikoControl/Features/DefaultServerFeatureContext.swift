@@ -61,7 +61,7 @@ struct DefaultServerFeatureContext: ServerFeatureContext {
         peers.filter { !$0.features.contains(feature.rawValue) }.map(\.id)
     }
 
-    var logouts: any LogoutStore { node.revocations }
+    var logouts: any LogoutStore { ClusterLogouts(revocations: node.revocations, table: node.table, gossip: gossip) }
 
     func isRevoked(_ name: String) -> Bool { node.revocations.isRevoked([PrincipalName(name)]) }
 
