@@ -47,6 +47,7 @@ help:
 	@echo "make run        install what is missing, build, show a request through a tunnel"
 	@echo "make build      the optimized program, $(PIKO)"
 	@echo "make changed    the incremental build, the unit tests and the tests of the C engine"
+	@echo "                with FILE=Integration/tcp/test_tcp.py, the process tests of that file instead"
 	@echo "make test       every behaviour once; what CI runs"
 	@echo "make test-all   also TLS and tokens everywhere with 16 loops, sanitizers, long faults, measurements"
 	@echo "make unit       the unit tests; FILTER=PikoCoreTests runs those of one target"
@@ -97,7 +98,13 @@ compiled:
 
 changed:
 	@scripts/install-deps build
+ifdef FILE
+	@scripts/install-deps test
+	@$(MAKE) --no-print-directory IS_INCREMENTAL=yes programs
+	PIKO_BIN=$(CURDIR)/.build/tests/debug/piko $(PYTHON) -m pytest -q $(FILE) --loops 2 -m "not alone" -n 4
+else
 	@$(MAKE) --no-print-directory IS_INCREMENTAL=yes programs unit engine
+endif
 
 # Layers, style, a test for every promise, and the linters. Each check first proves that it can fail.
 check:
