@@ -1,15 +1,18 @@
 # SPDX-License-Identifier: MIT
 # Fixtures for the whole-process tests. `--loops N` (or PIKO_LOOPS) runs everything with that many event loops,
 # `--tokens` uses tokens on all ports, and `--nodes 2` (or PIKO_NODES) spreads the shared tunnel over two nodes.
-# PIKO_BIN names the program. Every process is stopped by its id and must exit with 0.
+# PIKO_BIN names the program, by default the newest build. Every process is stopped by its id and must exit with 0.
 
+import contextlib
 import gc
 import os
 import resource
 import signal
+import subprocess
 import sys
 import tempfile
 import threading
+import time
 
 import pytest
 
@@ -19,7 +22,8 @@ from cluster.place import Namespaces  # noqa: E402
 from harness import needs, skips  # noqa: E402
 from harness.browser import Browsers  # noqa: E402
 from harness.certificates import Armour, Authority  # noqa: E402
-from harness.piko import Piko  # noqa: E402
+from harness.piko import Piko, binary  # noqa: E402
+from harness.process import launcher  # noqa: E402
 from harness.real import Nginx  # noqa: E402
 from harness.tokens import Everywhere  # noqa: E402
 from harness.tunnel import Tunnel, Web  # noqa: E402
@@ -57,6 +61,8 @@ def pytest_addoption(parser):
         default=bool(os.environ.get("PIKO_TLS")),
         help="TLS on every port of what tests share",
     )
+    parser.addoption("--gossip-interval", help="of all nodes; 500ms turns rare races into common ones")
+    parser.addoption("--busy", type=int, default=0, help="busy loops that compete with the tests for the processors")
     parser.addoption("--long", action="store_true", help="run the long tests too")
     parser.addoption("--repeat", type=int, default=1, help="runs of each fault of cluster/, a seed each")
     parser.addoption("--seed", type=int, default=1, help="the first run's seed")
@@ -75,6 +81,10 @@ def pytest_configure(config):
     # Some tests open thousands of connections, and a login shell permits 1,024.
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    Piko.gossip_interval = config.getoption("gossip_interval")
+    for _ in range(0 if hasattr(config, "workerinput") else config.getoption("busy")):
+        loop = subprocess.Popen([*launcher(None, signal.SIGKILL), "sh", "-c", "while :; do :; done"])
+        config.add_cleanup(loop.kill)
     if config.getoption("tokens"):
         Piko.tokens_everywhere = Everywhere()
         wire.line_behind_endpoint = Piko.tokens_everywhere.line
@@ -91,6 +101,9 @@ def pytest_runtest_setup(item):
 def pytest_terminal_summary(terminalreporter, config):
     if hasattr(config, "workerinput"):
         return  # the controller has the reports of all workers
+    with contextlib.suppress(FileNotFoundError):
+        built = time.strftime("%F %T", time.localtime(binary().stat().st_mtime))
+        terminalreporter.write_line(f"tested {binary()}, built {built}")
     reasons = [report.longrepr[2].removeprefix("Skipped: ") for report in terminalreporter.stats.get("skipped", [])]
     skips.report([f"process tests: {reason}" for reason in reasons])
 

@@ -3,6 +3,7 @@
 # belongs to somebody else, so a login for one must be worth nothing at another.
 
 import base64
+import contextlib
 import itertools
 import json
 import re
@@ -483,3 +484,19 @@ def test_a_logout_ends_what_the_person_has_open_on_all_nodes(pair):
     assert all(map(answers, of_bob))
     for socket in of_bob:
         socket.close()
+
+
+def test_a_login_and_a_logout_apply_on_another_node_without_a_gossip_round(tmp_path, loops, monkeypatch):
+    monkeypatch.setattr(Piko, "gossip_interval", "1m")
+    with contextlib.closing(Site(tmp_path, loops, nodes=2)) as site:
+        site.provider.person = {"sub": "1", "email": "ann@example.com", "email_verified": True}
+        browser, host, home = site.browser(), f"web.{DOMAIN}", f"https://{DOMAIN}"
+        assert browser.open(f"https://{host}/").body == b"hello"
+        cookie = browser.line(host)
+
+        def status_at_the_other_node():
+            return Browser(DOMAIN, lambda: site.last.proxy).send(f"https://{host}/", headers=cookie).status
+
+        assert status_at_the_other_node() == 200
+        assert b"Logged out" in browser.send(f"{home}/_piko/logout", "POST", [("Origin", home)], b"").body
+        eventually(lambda: status_at_the_other_node() == 401)

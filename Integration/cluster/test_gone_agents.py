@@ -55,7 +55,6 @@ def test_a_session_ends_when_the_direct_connection_of_its_agent_closes(piko, fla
     with Service(raw=True, handler=echo) as service:
         first, second = piko.servers(2)
         victim = piko.agent("tcp", second, "db", service.addr, *flags)
-        piko.until(first, lambda: any(node["upstreams"] for node in first.nodes))
         with session(piko.forward(first, "db")) as client:
             kill(victim)
             start = time.monotonic()

@@ -260,7 +260,8 @@ def test_packets_encrypted_by_another_library_are_accepted_and_hide_their_text(p
 
 
 def test_a_replayed_packet_has_no_effect(piko):
-    node = start(piko, "node", *keys(OLD))
+    # A silent peer is unreachable after 20 intervals.
+    node = start(piko, "node", *keys(OLD), "--cluster.gossip.interval", "100ms")
     with Sealer(bytes.fromhex(OLD)) as peer:
         recorded = [peer.seal(peer.heartbeat("peer"), peer.greet(node)) for _ in range(20)]
         for packet in recorded:

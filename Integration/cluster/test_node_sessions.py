@@ -269,7 +269,6 @@ def test_protocol_violations_by_the_node_that_accepted_the_session_are_counted(p
     with Gate() as gate:
         front, home = gated(piko, gate)
         piko.agent("http", home, "web", service.addr)
-        piko.until(front, knows(front, 1))
         for kind, frame in [("stream", encode(WINDOW, SYN, 2, 0)), ("protocol", encode(9, 0, 0, 0))]:
             warm(front)
             assert gate.sessions
@@ -323,7 +322,6 @@ def test_a_node_without_session_support_is_asked_once_and_then_gets_plain_connec
         gate.speaks = False
         front, home = gated(piko, gate)
         piko.agent("http", home, "web", service.addr)
-        piko.until(front, knows(front, 1))
         for number in range(100):
             assert fetch(front.proxy, "web", method="POST", body=b"x").status == 200, number
         eventually(lambda: 1 <= gate.asked <= loops)  # once by each event loop
@@ -361,7 +359,6 @@ def test_a_lost_session_fails_only_requests_that_cannot_be_retried(piko, service
     with Gate() as gate:
         front, home = gated(piko, gate)
         piko.agent("http", home, "web", service.addr)
-        piko.until(front, knows(front, 1))
         warm(front)
         with Client(front.proxy) as reader, Client(front.proxy) as writer:
             over = hold_two(front, service, reader, writer)
@@ -402,7 +399,6 @@ def test_agents_on_several_loops_share_the_load(piko):
     try:
         for each in services:
             piko.agent("http", home, "web", each.addr)
-        piko.until(front, lambda: sum(item["upstreams"] for item in front.nodes) == 4)
         warm(front)
         with Client(front.proxy) as client:
             answers = [client.request("web").response().body for _ in range(400)]
@@ -484,7 +480,6 @@ def test_a_get_on_a_dropped_session_dials_the_same_peer_again(piko, service):
         home = piko.server(*KEYS, "--cluster.join", front.gossip, "--proxy.advertise-addr", link.addr)
         link.behind = home.proxy
         piko.agent("http", home, "web", service.addr)
-        piko.until(front, knows(front, 1))
         warm(front)
         link.forget()
         assert fetch(front.proxy, "web", timeout=20).status == 200

@@ -208,7 +208,6 @@ def test_a_tcp_connection_refused_by_the_local_tunnel_is_served_by_another_node(
     with Service(answer, raw=True) as raw:
         front, home = piko.servers(2)
         piko.agent("tcp", home, "db", raw.addr)
-        piko.until(front, knows(front, 1))
         with refusing(front, "db"):
             eventually(lambda: front.listeners("db") == 1)
             forward = piko.forward(front, "db")
@@ -257,7 +256,6 @@ def test_cluster_load_balancing_gives_every_listener_an_equal_share(piko):
     try:
         for node, service in zip((front, other, other), services):
             piko.agent("http", node, "web", service.addr)
-        piko.until(front, lambda: sum(item["upstreams"] for item in front.nodes) == 3)
         answers = collections.Counter(fetch(front.proxy, "web").body for _ in range(300))
         assert min(answers[b"%d" % n] for n in range(3)) > 60
         assert {fetch(other.proxy, "web").body for _ in range(20)} == {b"1", b"2"}

@@ -28,7 +28,6 @@ def test_a_request_through_two_nodes_needs_little_more_cpu_than_through_one(piko
         (service.www / "hello").write_text("Hello World!")
         front, home = piko.servers(2, [QUIET])
         agent = piko.agent("http", home, "web", service.addr, "--access-log.disable")
-        piko.until(front, knows(front, 1))
         processes = [front, home, agent]
         for node in (front, home):
             microseconds(processes, node.proxy, seconds=SECONDS)  # warm

@@ -51,7 +51,6 @@ def test_a_database_that_ends_each_session_before_its_first_byte_is_down(piko, e
     home, front = piko.servers(2)
     with Service(lambda conn: (end == "reset" and conn.read_some(), getattr(conn, end)()), raw=True) as database:
         piko.agent("tcp", home, "db", database.addr, "--connect.tunnels", "1")
-        piko.until(front, lambda: any(node["upstreams"] for node in front.nodes))
         forward = piko.forward(front, "db")
 
         def client():

@@ -97,7 +97,6 @@ def test_an_event_stream_continues_if_only_gossip_fails(piko):
     home, entry = group.nodes
     with Service(events) as service:
         piko.agent("http", home, "news", service.addr, "--connect.tunnels", "1")
-        piko.until(entry, lambda: any(peer["upstreams"] for peer in entry.nodes))
         with Client(entry.proxy) as client:
             head = client.request("news").head()
             assert head.start.startswith(b"HTTP/1.1 200")

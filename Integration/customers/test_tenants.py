@@ -327,7 +327,6 @@ def test_a_tenant_at_a_node_whose_admin_port_is_closed_is_not_listed_as_offline(
     admin = {**signed_with(OPERATOR), "advertise_addr": f"127.0.0.1:{free_port()}"}
     second, backend = Server(piko, "two", first, admin=admin), Backend(first.node)
     held = eventually(lambda: backend.ask("PUT", "/tenants/acme")[1].get("token"))
-    eventually(lambda: Backend(second.node).ask("GET", "/tenants/acme")[0] == 200)
     with second.tunnel(held, "acme-api"):
         eventually(lambda: backend.states() == {"acme": "online"})
         row = backend.ask("GET", "/tenants/acme")[1]

@@ -57,8 +57,6 @@ def line_of(process, message):
 def test_only_a_refusal_of_the_whole_forward_makes_it_unready(piko, server, database, tmp_path, through_peer):
     add_customer(server, "capped", database.addr, limits={"connections": 1})
     entry = Server(piko, "two", server, proxy=PROXY) if through_peer else server
-    # A change in the last gossip interval before a join arrives one interval later.
-    eventually(lambda: entry.order("GET", "/tenants/capped")[0] == 200)
     (tmp_path / "token").write_text(token({"piko": {"endpoints": ["capped"]}}, OLD))
     capped, denied, probes = (f"127.0.0.1:{free_port()}" for _ in range(3))
     forward = piko.start(Forward, "forward", piko.looped(

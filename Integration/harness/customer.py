@@ -77,6 +77,7 @@ class Customer:
         names = {listener["endpoint_id"] for listener in self.listeners}
         for node in nodes:
             self.piko.until(self.agent, lambda node=node: names <= set(json.loads(node.ask(ENDPOINTS).body)))
+            self.piko.spread(node, *names)
         return self
 
     def kill(self) -> None:

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: MIT
 # Starts Piko processes on free ports and waits until they are ready.
-# A node is ready when its admin port says so, an agent when the node lists its tunnel, and a forward when it listens.
+# A node is ready when its admin port says so, an agent when all nodes know its tunnel, and a forward when it listens.
 
 import fcntl
+import functools
 import itertools
 import json
 import os
@@ -22,15 +23,21 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 def binary(command=""):
-    """The program under test: PIKO_BIN, else the release build, else the debug build.
+    """The program under test: PIKO_BIN, else the newest that was built.
 
     PIKO_AGENT_BIN is another one for `piko agent`, and so on."""
     if path := os.environ.get(f"PIKO_{command.upper()}_BIN") or os.environ.get("PIKO_BIN"):
         return pathlib.Path(path).resolve()
-    for kind in ("release", "debug"):
-        if (path := ROOT / ".build" / kind / "piko").exists():
-            return path
-    raise FileNotFoundError("no piko: build it (make build) or set PIKO_BIN")
+    return newest_build()
+
+
+@functools.cache
+def newest_build():
+    """Of `make build`, `swift build`, and `make changed` or `make test`."""
+    programs = [ROOT / ".build" / folder / "piko" for folder in ("release", "debug", "tests/debug")]
+    if built := [path for path in programs if path.exists()]:
+        return max(built, key=lambda path: path.stat().st_mtime)
+    raise FileNotFoundError("no piko: build it (make changed) or set PIKO_BIN")
 
 
 def changeable():
@@ -138,6 +145,7 @@ class Piko:
     `tokens` (tokens.Everywhere) provides the authentication flags of the processes, if any."""
 
     tokens_everywhere = None
+    gossip_interval = None
 
     def __init__(self, directory, loops, armour=None, tokens=None):
         self.tokens = tokens if tokens is not None else Piko.tokens_everywhere
@@ -155,6 +163,8 @@ class Piko:
             command = list(command)
             at = command.index("--engine.loops") + 1
             command[at] = min(int(command[at]), 4)
+        if self.gossip_interval and kind is Node and command[0] == "server" and "--cluster.gossip.interval" not in command:
+            command = [*command, "--cluster.gossip.interval", self.gossip_interval]
         # No test has a certificate of a public CA, and OpenSSL 3.0 is slow to parse the system's bundle.
         options["env"] = {"SSL_CERT_FILE": "/dev/null", **(options.get("env") or {})}
         program = changeable() if "LD_PRELOAD" in options["env"] else binary(command[0])
@@ -234,7 +244,38 @@ class Piko:
         agent = self.start(PikoProcess, f"agent-{endpoint.replace('/', '-')}", command, **options)
         if waits:
             self.until(agent, lambda: node.listeners(endpoint) > before)
+            self.spread(node, endpoint)
         return agent
+
+    def spread(self, home, *endpoints, headers=()):
+        """Waits until the active peers of `home` route these endpoints to it. That takes about a millisecond, but longer
+        on a busy machine, and at older peers."""
+
+        def page(node, path):
+            answer = node.ask(f"/status/{path}", headers)
+            assert answer.status == 200, f"{path}: {answer.body}"
+            return json.loads(answer.body)
+
+        def version_at(node):
+            return next((row["version"] for row in page(node, "gossip/nodes") if row["id"] == name), 0)
+
+        def is_published(endpoint):
+            return page(home, "cluster/nodes/local")["endpoints"].get(endpoint) == page(home, "upstream/endpoints").get(endpoint)
+
+        def is_behind(peer):
+            is_active = any(row["admin_addr"] == peer.admin and row["status"] == "active" for row in home_view())
+            return is_active and peer.running and not peer.is_stopped() and version_at(peer) < version
+
+        peers = [node for node in self.processes if isinstance(node, Node) and node is not home and node.running]
+        if not peers:
+            return
+        home_view = functools.partial(page, home, "cluster/nodes")
+        eventually(lambda: all(map(is_published, endpoints)), what="the tunnels")
+        name = page(home, "cluster/nodes/local")["id"]
+        keys = page(home, f"gossip/nodes/{name}")["Entries"]
+        suffixes = tuple(f":{endpoint}" for endpoint in endpoints)
+        version = max((key["version"] for key in keys if key["key"].endswith(suffixes)), default=0)
+        eventually(lambda: not any(map(is_behind, peers)), what="gossip")
 
     def start_forward(self, node, endpoint, addr, *flags, **options):
         url = node if isinstance(node, str) else node.proxy_url

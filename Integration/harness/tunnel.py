@@ -25,7 +25,6 @@ class Tunnel:
             "http": self.piko.agent("http", home, "web", self.service.addr),
             "tcp": self.piko.agent("tcp", home, "raw", self.service.addr),
         }
-        self.piko.until(self.node, lambda: sum(item["endpoints"] for item in self.node.nodes) == 2)
 
     @property
     def running(self):

@@ -52,7 +52,6 @@ def test_the_error_is_the_same_if_the_agent_is_connected_to_another_node(piko, k
     first = piko.server()
     second = piko.server("--cluster.join", first.gossip)
     piko.agent(kind, second, "web", f"127.0.0.1:{free_port()}")
-    eventually(lambda: sum(item["endpoints"] for item in first.nodes) == 1)
     if kind == "http":
         answer = json.loads(fetch(first.proxy, "web").body)
         assert (answer["error"], answer["cause"]) == ("upstream unreachable", "the service refused the connection")

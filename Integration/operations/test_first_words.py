@@ -8,7 +8,6 @@ from harness.tokens import SECRET
 from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service
-from support.routing import knows
 
 
 def said(process, message, *words):
@@ -55,7 +54,6 @@ def test_the_question_of_a_forward_does_not_reach_the_service(piko, nodes):
         if nodes == 2:
             other = piko.server("--cluster.join", node.gossip)
         piko.agent("tcp", node, "db", service.addr)
-        eventually(knows(other, 1))
         question = 'piko_proxy_requests_total{status="426",method="GET"}'
         before = other.metric(question)
         forward = piko.forward(other, "db", wait=False)

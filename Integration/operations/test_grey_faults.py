@@ -101,7 +101,6 @@ def test_a_forward_learns_that_the_agent_cannot_write_its_audit_log(piko, servic
     home, entry = piko.servers(2, AUTH)
     customer = Customer(piko, home.upstream_url, [{"endpoint_id": "lan", "addr": service.addr, "protocol": "network"}])
     customer.start(home, prefix=["sh", "-c", 'exec "$@" 2>/dev/full', "sh"])
-    eventually(lambda: any(peer["upstreams"] for peer in entry.nodes))
     for node in (home, entry):
         forward = piko.forward(node, "lan", "--to", service.addr, *AS_ANN)
         assert not is_served(forward.addr)

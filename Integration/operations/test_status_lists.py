@@ -162,7 +162,6 @@ def test_an_endpoint_shows_the_protocol_and_bytes_of_a_session_that_is_still_ope
     one, two = piko.servers(2)
     with Service(lambda conn: [conn.send(b"x" * 50_000), conn.read_to_end()], raw=True) as database:
         piko.agent("tcp", one, "db", database.addr, "--connect.tunnels", "1")
-        eventually(lambda: any(node["upstreams"] for node in two.nodes))
         session = Wire(connect(piko.forward(two, "db").addr))
         session.read_exact(50_000)
         eventually(lambda: endpoint(one)["open"] == 1)

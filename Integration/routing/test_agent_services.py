@@ -205,7 +205,6 @@ def test_a_tcp_service_receives_the_clients_address(piko, nodes):
     with Service(raw=True, handler=handler) as service:
         first, last = piko.servers(nodes)
         piko.agent("tcp", last, "db", service.addr, "--proxy-protocol", "v1", "--connect.tunnels", "1")
-        piko.until(first, lambda: any(node["upstreams"] for node in first.nodes))
 
         with socket.create_connection(piko.forward(first, "db").addr.split(":"), 10) as client:
             client.sendall(b"hello")
@@ -242,7 +241,6 @@ def test_a_tcp_service_receives_the_address_of_a_client_behind_a_load_balancer(p
     with Service(raw=True, handler=handler) as service:
         first, last = piko.servers(nodes, ["--proxy.trusted-proxies", "127.0.0.0/8,10.9.0.1"])
         piko.agent("tcp", last, "db", service.addr, "--proxy-protocol", "v1", "--connect.tunnels", "1")
-        eventually(lambda: sum(item["endpoints"] for item in first.nodes) == 1)
         header = [("X-Forwarded-For", "6.6.6.6, 192.0.2.7, 10.9.0.1")]
         with WebSocket.dial(first.proxy, "/_piko/v1/tcp/db", header) as client:
             assert client.recv() == b"ok"

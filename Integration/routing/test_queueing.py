@@ -30,7 +30,6 @@ def pair(piko, *flags):
 
 def serve(piko, nodes, kind, address, *flags):
     agent = piko.agent(kind, nodes[0], "shop", address, "--connect.tunnels", "1", *flags)
-    piko.until(nodes[1], lambda: any(peer["upstreams"] for peer in nodes[1].nodes))
     return agent
 
 

@@ -194,7 +194,6 @@ def test_a_client_waits_for_one_of_the_agents_that_are_known_to_time_out(piko, k
     home, entry = piko.servers(2, QUICK_STOP)
     with Service(closing_echo) as service:
         agents = [piko.agent(kind, node, "shop", service.addr, "--timeout", "1s") for node in (home, home, entry)]
-        piko.until(entry, lambda: sum(peer["upstreams"] for peer in entry.nodes) == 3)
         address = entrance(piko, entry, kind)
         drop_packets(service.listener)
         for _ in range(3):

@@ -45,7 +45,6 @@ def pinned_to_remote_agent(piko, front, home):
         jar = Jar()
         assert jar.get(home) == b"first"
         piko.agent("http", front, "shop", second.addr, *STICKY)
-        eventually(lambda: sum(node["upstreams"] for node in front.nodes) == 2)
         yield jar
 
 

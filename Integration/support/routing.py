@@ -35,7 +35,6 @@ def pair(piko, service):
     """Two nodes: `front` has no tunnel, `home` has the only tunnel to the service."""
     front, home = piko.servers(2, KEYS)
     piko.agent("http", home, "web", service.addr)
-    piko.until(front, knows(front, 1))
     return front, home
 
 
@@ -46,7 +45,6 @@ def three(piko):
     others = [piko.server("--cluster.join", front.gossip) for _ in range(2)]
     services = [Service(reply(body=b"%d" % n)) for n in range(2)]
     agents = [piko.agent("http", node, "web", service.addr) for node, service in zip(others, services)]
-    piko.until(front, knows(front, 2))
     yield front, others, services, agents
     for service in services:
         service.close()

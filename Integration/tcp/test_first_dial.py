@@ -34,7 +34,6 @@ def dials(agent):
 def test_a_slow_service_is_dialled_once(piko, database, nodes):
     first, last = piko.servers(nodes, QUICK_STOP)
     agent = piko.agent("tcp", last, "db", database.addr)
-    piko.until(first, lambda: any(node["upstreams"] for node in first.nodes))
     forward = piko.forward(first, "db")
     assert greeting(forward) == b"welcome"
     with unresponsive(database.listener, 4.5):

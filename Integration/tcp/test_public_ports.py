@@ -68,7 +68,6 @@ access:
 
     def start_agent(self, endpoint="db", *flags):
         self.agent = self.piko.agent("tcp", self.near, endpoint, self.service.addr, "--connect.tunnels", "1", *flags)
-        self.piko.until(self.far, lambda: sum(item["endpoints"] for item in self.far.nodes) > 0)
 
     def close(self):
         self.service.close()

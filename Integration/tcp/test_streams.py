@@ -43,7 +43,6 @@ def serve(piko, database, *flags, nodes=1):
     """Returns the node that clients enter. With two nodes, the other one has the tunnel."""
     first, last = piko.servers(nodes, (*QUICK_STOP, *flags))
     piko.agent("tcp", last, "db", database.addr, "--connect.tunnels", "1", *QUICK_STOP)
-    eventually(lambda: any(node["endpoints"] for node in first.nodes))
     return first
 
 
@@ -219,7 +218,6 @@ def test_a_stream_reaches_only_its_endpoint_and_names_no_address(piko, database,
 def test_a_stream_has_the_address_that_the_ingress_named_for_its_connection(piko, database, nodes):
     first, last = piko.servers(nodes, (*QUICK_STOP, "--proxy.trusted-proxies", "127.0.0.1"))
     piko.agent("tcp", last, "db", database.addr, "--proxy-protocol", "v1", "--connect.tunnels", "1")
-    eventually(lambda: any(node["endpoints"] for node in first.nodes))
     with shared_connection(first, ("X-Forwarded-For", "192.0.2.7")) as connection:
         for _ in range(4):
             wire = ask(connection)
@@ -360,7 +358,6 @@ def test_a_session_fails_over_if_the_endpoint_has_a_second_agent(piko, database,
         forward = piko.forward(first, "db", *QUICK_STOP)
         assert query(forward, b"first") == b"first"
         piko.agent("tcp", last, "db", database.addr, "--connect.tunnels", "1", *QUICK_STOP)
-        eventually(lambda: sum(node["upstreams"] for node in first.nodes) == 2)
 
         link.refuse()
         link.forget()

@@ -26,7 +26,6 @@ class Path:
         self.service = Service(raw=True, handler=lambda conn: None)
         self.node, self.home = self.piko.servers(nodes)
         self.agent = self.piko.agent("tcp", self.home, "db", self.service.addr)
-        self.piko.until(self.node, lambda: sum(item["endpoints"] for item in self.node.nodes) == 1)
         self.forward = self.piko.forward(self.node, "db")
 
     def serve(self, handler):

@@ -68,7 +68,6 @@ def test_a_node_resumes_its_session_with_another(piko, authority, service, liste
         home = piko.server("--cluster.join", front.gossip, "--proxy.advertise-addr", gate.addr)
         gate.behind = home.proxy
         piko.agent("http", home, "web", service.addr)
-        eventually(lambda: sum(item["upstreams"] for item in front.nodes) == 1)
         # The second may belong to a session that many requests share, or to another loop. An aborted connection may not
         # be resumable.
         eventually(lambda: fetch(front.proxy, "web").body == b"hello" and any(gate.resumed))

@@ -83,8 +83,7 @@ class Path:
         self.piko = Piko(directory, loops, armour)
         self.service = Service(raw=True, handler=lambda conn: None)
         self.node, home = self.piko.servers(nodes)
-        agent = self.piko.agent("tcp", home, "db", self.service.addr)
-        self.piko.until(agent, lambda: sum(item["endpoints"] for item in self.node.nodes) == 1)
+        self.piko.agent("tcp", home, "db", self.service.addr)
         self.forward = self.piko.forward(self.node, "db")
 
 

@@ -192,7 +192,6 @@ def cluster(piko, authority, share):  # noqa: F811
         ]
         settings = {"token": token(sub="till"), "tls": {"root_cas": str(authority.roots)}, "share": share, "tunnels": 1}
         Customer(piko, f"https://{link.addr}", listeners, connect=settings).start(home)
-        eventually(lambda: sum(node["endpoints"] for node in front.nodes) == len(listeners))
 
         streams = {
             "HTTP/1.1": Post(front.proxy),

@@ -47,7 +47,6 @@ def test_packets_reach_a_service_and_come_back_whole(piko: Piko, tmp_path, way: 
     piko.until(two, lambda: one.active == two.active == 2)
     with echo() as (service, seen):
         agent = piko.agent("udp", two, "game", service, "--connect.tunnels", "1")
-        eventually(lambda: sum(node["endpoints"] for node in one.nodes) == 1)
         if way == "forward":
             start_forward(piko, port, one.proxy_url)
         clients = [udp() for _ in range(3)]

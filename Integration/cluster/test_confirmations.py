@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: MIT
+# What piko confirms is true on every node: a script can act on a 200 or a log line through any of them.
+# With a gossip interval of a minute, only what the nodes send at once arrives within a test.
+
+import json
+import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness import builds, older
+from harness.customer import Customer, is_served, mirror, unique
+from harness.fleet import Device, Server, device_key
+from harness.tenants import Backend
+from harness.usage import eventually
+from peer.client import fetch
+from peer.service import Service, reply
+from support.routing import KEY, KEYS
+
+pytestmark = [
+    pytest.mark.usefixtures("own_tokens"),
+    pytest.mark.plain("the files of these tests have no certificates"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+]
+NO_ROUNDS = ["--cluster.gossip.interval", "1m", "--grace-period", "1s"]
+
+
+def start_cluster(piko, count, *flags):
+    first = piko.server(*flags)
+    nodes = [first] + [piko.server("--cluster.join", first.gossip, *flags) for _ in range(count - 1)]
+    eventually(lambda: all(node.active == count for node in nodes))
+    return nodes
+
+
+def gossip(interval):
+    return {"gossip": {"keys": [KEY], "interval": interval}}
+
+
+def connect(piko, kind, node, endpoint, addr):
+    """Returns at the agent's log line, as a script would."""
+    agent = piko.agent(kind, node.upstream_url, endpoint, addr, "--connect.tunnels", "1")
+    deadline = time.monotonic() + 30
+    while "connected to server" not in agent.log:
+        assert time.monotonic() < deadline, agent.log
+        time.sleep(0.001)
+    return agent
+
+
+@pytest.mark.parametrize("keys", [[], KEYS], ids=["plain", "encrypted"])
+def test_a_new_endpoint_and_a_new_route_need_no_gossip_round(piko, service, keys):
+    _, home, *others = nodes = start_cluster(piko, 4, *NO_ROUNDS, *keys)
+    with Service(reply(body=b"the api")) as api:
+        connect(piko, "http", home, "web", service.addr)
+        eventually(lambda: all(fetch(node.proxy, "web").body == b"hello" for node in nodes))
+        connect(piko, "http", others[0], "web/api", api.addr)
+        eventually(lambda: all(fetch(node.proxy, "web", "/api").body == b"the api" for node in nodes))
+
+
+@pytest.mark.alone
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("keys", [[], KEYS], ids=["plain", "encrypted"])
+def test_every_node_serves_an_agent_10_ms_after_it_has_connected(piko, service, keys):
+    home, *others = start_cluster(piko, 5, *keys)
+    failed = []
+    with Service(mirror, raw=True) as database:
+        for number in range(100):
+            entry = others[number % 4]
+            agent = connect(piko, "http", home, f"web{number}", service.addr)
+            time.sleep(0.01)
+            if fetch(entry.proxy, f"web{number}").body != b"hello":
+                failed.append(f"web{number}")
+            agent.stop()
+
+            forward = piko.forward(entry, f"db{number}")
+            agent = connect(piko, "tcp", home, f"db{number}", database.addr)
+            time.sleep(0.01)
+            if not is_served(forward.addr):
+                failed.append(f"db{number}")
+            forward.stop()
+            agent.stop()
+    assert not failed
+
+
+@pytest.mark.long
+@pytest.mark.builds
+@pytest.mark.timeout(3600)
+def test_nodes_of_0_6_0_ignore_announcements_and_confirm_changes(piko, service):
+    program, flags = builds.release_0_6_0(), [*KEYS, "--upstream.auth.hmac-secret-key", "a" * 32]
+    new = Server(piko, "new")
+    old = older.start(piko, program, "--cluster.join", new.node.gossip, *flags)
+    eventually(lambda: old.ready)
+    backend = Backend(new.node)
+    for number in range(30):
+        status, answer = backend.ask("PUT", f"/tenants/t{number}")
+        assert (status, answer["silent"]) == (200, [])
+        with new.tunnel(answer["token"], f"t{number}-web"):
+            eventually(lambda number=number: fetch(old.proxy, f"t{number}-web").body == b"hello")
+    assert not [line for line in old.lines() if line["subsystem"] == "gossip" and line["level"] != "info"]
+
+
+def test_a_switch_and_a_reload_need_no_gossip_round(piko, service):
+    home, entry = start_cluster(piko, 2, *NO_ROUNDS)
+    first, added = ({"endpoint_id": unique("web"), "addr": service.addr} for _ in range(2))
+    customer = Customer(piko, home.upstream_url, [first], connect={"tunnels": 1}).start(home)
+    for _ in range(2):
+        customer.set("disable", first["endpoint_id"], "--config.path", customer.file)
+        assert "disabled" in json.loads(fetch(entry.proxy, first["endpoint_id"]).body)["error"]
+        customer.set("enable", first["endpoint_id"], "--config.path", customer.file)
+        assert fetch(entry.proxy, first["endpoint_id"]).body == b"hello"
+
+    customer.reload([first, added])
+    eventually(lambda: fetch(entry.proxy, added["endpoint_id"]).body == b"hello")
+
+
+def test_a_new_device_is_served_and_revoked_without_a_gossip_round(piko, service):
+    home = Server(piko, "home", cluster=gossip("1m"))
+    entry = Server(piko, "entry", home, cluster=gossip("1m"))
+    device = Device(piko, "device", device_key(), service.addr).start(home.node.upstream_url, "--connect.tunnels", "1")
+    name = device.connected()
+    eventually(lambda: fetch(entry.node.proxy, name).body == b"hello")
+    assert entry.dial(device.token, f"{name}-ssh") == 101
+    assert entry.order("PUT", f"/revoked/{name}")[0] == 200
+    assert home.dial(device.token, f"{name}-ssh") == 401
+
+
+def test_a_ready_node_has_a_change_that_was_confirmed_before_its_start(piko):
+    first = Server(piko, "first", cluster=gossip("2s"))
+    Backend(first.node).add("acme")
+    late = Server(piko, "late", first, cluster=gossip("2s"))
+    assert Backend(late.node).ask("DELETE", "/tenants/acme")[0] == 200
+
+
+def test_a_change_reaches_a_node_that_has_joined_through_a_peer_meanwhile(piko):
+    writer = Server(piko, "writer", cluster=gossip("1m"))
+    seed = Server(piko, "seed", writer, cluster=gossip("1m"))
+    with ThreadPoolExecutor(1) as pool:
+        # When it continues, the writer has the request, but has not heard of the new node.
+        writer.node.signal(signal.SIGSTOP)
+        try:
+            added = pool.submit(Backend(writer.node).ask, "PUT", "/tenants/acme")
+            late = Server(piko, "late", seed, cluster=gossip("1m"))
+        finally:
+            writer.node.signal(signal.SIGCONT)
+        status, answer = added.result()
+    assert (status, answer["silent"]) == (200, [])
+    assert Backend(late.node).ask("GET", "/tenants/acme")[0] == 200
