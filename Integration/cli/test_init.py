@@ -41,6 +41,12 @@ def test_the_expiry_line_stays_out_of_a_token_that_is_captured_from_a_terminal(t
     assert screen(">/dev/null").startswith("The token expires at ")
 
 
+def test_init_names_the_ports_that_the_server_opens(run):
+    assert "open ports 80 and 443" in run("server", "init", "a", "--domain", "piko.test").text
+    text = run("server", "init", "b", "--domain", "piko.test", "--acme.disable").text
+    assert "backend to port 8000" in text and "80 and 443" not in text
+
+
 def test_init_writes_a_private_server_and_overwrites_nothing(run, tmp_path):
     text = run("server", "init", "a: b", "--cluster.join", "10.0.0.1,10.0.0.2").text
     assert "needs a copy" in text and "Keep the ports 8002 (admin) and 8003 (gossip, TCP and UDP) private" in text

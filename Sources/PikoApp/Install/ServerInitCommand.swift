@@ -141,7 +141,12 @@ private struct ServerInitWriter {
                     + "(gossip, TCP and UDP) private: open them only between the nodes.")
         }
         if !server.domain.isEmpty {
-            lines.append("Create DNS records for \(server.domain) and *.\(server.domain), and open ports 80 and 443.")
+            let names = "\(server.domain) and *.\(server.domain)"
+            let port = server.proxy.bindAddr.port
+            lines.append(
+                server.speaksTLS
+                    ? "Create DNS records for \(names), and open ports 80 and 443."
+                    : "Point \(names) to your load balancer, and its backend to port \(port).")
         }
 
         return lines + [
