@@ -18,9 +18,9 @@ import Testing
         return forward
     }
 
-    /// `SEED` repeats one run, and `RUNS` sets their number.
+    /// `PIKO_SEED` repeats one run, and `RUNS` sets their number.
     @Test func randomFaults() {
-        let chosen = Environment["SEED"].flatMap { UInt64($0) }
+        let chosen = (Environment["PIKO_SEED"] ?? Environment["SEED"]).flatMap { UInt64($0) }
         let first = chosen ?? 1
         let last = first + (Environment["RUNS"].flatMap { UInt64($0) } ?? (chosen == nil ? 60 : 1)) - 1
         print("forward simulation: seeds \(first) to \(last)")
@@ -67,7 +67,7 @@ import Testing
         let began = forward.now
         for _ in 0..<count { forward.connect(sendsEarlyBytes: oneIn(2)) }
         forward.advance(.seconds(20))
-        #expect(forward.working.count == count, "SEED=\(seed)")
+        #expect(forward.working.count == count, "PIKO_SEED=\(seed)")
 
         let faults = 4
         var refusable = 0
@@ -90,14 +90,14 @@ import Testing
         forward.advance(.seconds(45))
 
         let sessions = forward.sessions
-        #expect(sessions.count { $0.wasAborted } == 0, "SEED=\(seed)")
-        #expect(forward.working.count == sessions.count { $0.outcomes.isEmpty }, "SEED=\(seed)")
+        #expect(sessions.count { $0.wasAborted } == 0, "PIKO_SEED=\(seed)")
+        #expect(forward.working.count == sessions.count { $0.outcomes.isEmpty }, "PIKO_SEED=\(seed)")
         let ownSockets = forward.serverShares ? 0 : sessions.count * (faults + 2)
-        #expect(forward.dials <= 2 * seconds + refusable + ownSockets, "SEED=\(seed)")
+        #expect(forward.dials <= 2 * seconds + refusable + ownSockets, "PIKO_SEED=\(seed)")
 
         for session in sessions { forward.close(session) }
-        #expect(sessions.count { $0.outcomes.count != 1 || $0.opens > 1 } == 0, "SEED=\(seed)")
-        #expect(sessions.count { $0.ticketsWithFirstBytes.count > 1 } == 0, "SEED=\(seed)")
+        #expect(sessions.count { $0.outcomes.count != 1 || $0.opens > 1 } == 0, "PIKO_SEED=\(seed)")
+        #expect(sessions.count { $0.ticketsWithFirstBytes.count > 1 } == 0, "PIKO_SEED=\(seed)")
     }
 
     @Test(
