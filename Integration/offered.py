@@ -16,10 +16,13 @@ import time
 import urllib.error
 import urllib.request
 
+from harness import keys_page
 from harness.ports import free_port
 
 ROOT = pathlib.Path(__file__).parent.parent
 LIST = pathlib.Path(__file__).with_name("offered.txt")
+# Until 0.6.0, the page of keys had a placeholder where it now lists the allowed words.
+WORD = re.compile(r"^(key .*): (?:where|which|http|transport|protocol|version|level|format)$")
 
 COMMANDS = [
     "server", "agent http", "agent tcp", "agent tls", "agent start", "forward", "forward tcp", "forward start",
@@ -82,12 +85,9 @@ def exits(program):
 
 def keys(page):
     """The keys in docs/reference/configuration.md, which a unit test compares with the program."""
-    section = ""
-    for line in page.splitlines():
-        section = line[3:].lower() if line.startswith("## ") else section
-        row = re.match(r"\| `([^`]+)`(?: ↻)? \| ([^|]+) \|", line)
-        if row:
-            yield f"key {section} {row[1]}: {row[2]}"
+    for key in keys_page.read(page):
+        yield f"key {key.section} {key.path}: {'word' if key.value.startswith('`') else key.value}"
+        yield from (f"key {key.section} {key.path} = {word}" for word in re.findall(r"`(\w+)`", key.value))
 
 
 def deployment(read):
@@ -192,7 +192,7 @@ def then(program, commit):
 def recorded():
     """The texts of the list, each with the commit of the first release that had it."""
     lines = [line for line in LIST.read_text().splitlines() if line and not line.startswith("#")]
-    return {text: commit for commit, text in (line.split(" ", 1) for line in lines)}
+    return {WORD.sub(r"\1: word", text): commit for commit, text in (line.split(" ", 1) for line in lines)}
 
 
 if __name__ == "__main__":

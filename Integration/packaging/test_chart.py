@@ -21,6 +21,7 @@ import yaml
 
 from cluster.balancer import Balancer
 from cluster.traffic import Load, Service
+from harness import keys_page
 from harness.fleet import device_key, headers, is_signed
 from harness.helm import CHART, Helm, nodes, objects, secrets, server_check, variables
 from harness.needs import require
@@ -323,8 +324,8 @@ def test_custom_domains_are_spread_over_routes_of_16_host_names(helm, count, siz
 
 def keys_of_servers():
     """The keys of server.yaml, and whether nodes read them again."""
-    page = (ROOT / "docs/reference/configuration.md").read_text().partition("\n## Server\n")[2].partition("\n## ")[0]
-    found = {path: bool(live) for path, live in re.findall(r"^\| `([\w.]+)`( ↻)? \|", page, re.M)}
+    keys = keys_page.read((ROOT / "docs/reference/configuration.md").read_text())
+    found = {key.path: bool(key.mark) for key in keys if key.section == "server"}
     assert len(found) > 100
     return {path: live for path, live in found.items() if path not in ("domain", "grace_period")}
 

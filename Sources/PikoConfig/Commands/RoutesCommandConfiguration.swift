@@ -16,7 +16,7 @@ public struct RoutesCommandConfiguration: Equatable, Sendable {
             """
             Release a path route that has no agent, such as shop/old, on all nodes. Its requests then go to the agent \
             of shop instead of getting a 502, unless an access rule restricts the route. Works only if the server has \
-            admin.auth or admin.allow.
+            secret_file, admin.auth or admin.allow.
             """)
         return [release] + StatusConfiguration.keys.filter { $0.path != "forward" }.under("", \.server)
     }

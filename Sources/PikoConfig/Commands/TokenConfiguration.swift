@@ -33,7 +33,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "hmac_secret_key", \.hmacSecretKey, .secret("a secret"),
                 """
-                Secret that signs the token. Other users can see it in the process list, so prefer \(variable).
+                Old form, without 'agent', 'client' or 'admin': the secret that signs the token. Other users can see \
+                it in the process list, so prefer \(variable).
                 """),
             .init(
                 "state_dir", \.stateDir, .folder,
@@ -43,7 +44,10 @@ public struct TokenConfiguration: Equatable, Sendable {
                 """),
             .init(
                 "endpoint", \.endpoints, .texts.neverEmpty("the name of an endpoint"),
-                "Endpoints that the token permits, such as acme-*. Default: all."),
+                """
+                Old form, without 'agent', 'client' or 'admin': the endpoints that the token permits, such as acme-*. \
+                Default: all.
+                """),
             .init(
                 "device", \.device, .devices,
                 """
@@ -69,8 +73,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "port", \.port, .optionalWord("PORT"),
                 """
-                Which port's secret to read from the configuration file: proxy, upstream or admin. Required with \
-                --config.path.
+                Old form, without 'agent', 'client' or 'admin': which port's secret to read from the file of \
+                --config.path. PORT is proxy, upstream or admin.
                 """),
         ]
     }

@@ -18,7 +18,7 @@ extension ForwardProxyConfiguration {
             .init(
                 "state_dir", \.stateDir, .folder,
                 """
-                Folder for the generated password and for the list of ports opened with PUT /ports. Default: \
+                Directory for the generated password and for the list of ports opened with PUT /ports. Default: \
                 ~/.local/state/piko.
                 """),
             .init(

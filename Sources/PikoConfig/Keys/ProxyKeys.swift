@@ -64,10 +64,12 @@ extension ProxyConfiguration {
 
     private static var addressKeys: [ConfigurationKey<Self>] {
         [
-            .init("bind_addr", \.bindAddr, .address(8000), "Address for clients. Without a host: all interfaces."),
+            .init(
+                "bind_addr", \.bindAddr, .address(8000),
+                "Address for clients. Without a host: all interfaces. With 'domain' and TLS, the default is :443."),
             .init(
                 "redirect_addr", \.redirectAddr, .optionalAddress(80),
-                "Address that redirects HTTP to HTTPS. Default: :80 if the key 'domain' is set, otherwise none."),
+                "Address that redirects HTTP to HTTPS. Default: :80 with 'domain' and TLS, otherwise none."),
             SharedKeys.advertise(\.advertiseAddr),
         ]
     }

@@ -43,7 +43,7 @@ extension ServerConfiguration {
     private static var stateDirKey: ConfigurationKey<Self> {
         .init(
             "state_dir", \.stateDir, .folder,
-            "Folder for the persistent state of this node. Default: $STATE_DIRECTORY, which systemd sets.")
+            "Directory for the persistent state of this node. Default: $STATE_DIRECTORY, which systemd sets.")
     }
 
     private static var hostsKey: ConfigurationKey<Self> {
@@ -188,7 +188,10 @@ extension ServerConfiguration {
         let keys: [ConfigurationKey<AdminConfiguration>] = [
             .init(
                 "bind_addr", \.bindAddr, .address(8002),
-                "Address for metrics, health and status. Without a host: all interfaces."),
+                """
+                Address for metrics, health and status. Without a host: all interfaces. With 'domain' and no cluster, \
+                the default is 127.0.0.1:8002.
+                """),
             SharedKeys.advertise(\.advertiseAddr),
         ]
         let hosts = ConfigurationKey(
