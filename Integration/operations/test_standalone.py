@@ -79,6 +79,18 @@ def test_the_program_needs_no_system_call_that_linux_4_18_lacks(piko, service, t
     assert fetch(node.proxy, "web").status == 200
 
 
+def test_the_units_run_under_the_system_call_filter_of_systemd_239(piko, service, tmp_path):
+    """Its @system-service lacks rseq and all later calls. Without SystemCallErrorNumber, those kill."""
+    lines = (ROOT / "scripts/package/sandbox.conf").read_text().splitlines()
+    assert "SystemCallFilter=@system-service" in lines
+    older, last = tmp_path / "old_kernel", {"x86_64": "333", "aarch64": "292"}[platform.machine()]
+    subprocess.run(["clang", "-O1", OLD_KERNEL, "-o", older], check=True)
+    unit = {"prefix": [older, last], "env": {} if "SystemCallErrorNumber=ENOSYS" in lines else {"KILLS": "1"}}
+    node = piko.server(**unit)
+    piko.agent("tcp", node, "web", service.addr, **unit)
+    assert fetch(piko.forward(node, "web", **unit).addr, "web").body == b"hello"
+
+
 def test_memory_behind_the_heap_does_not_end_the_program(tmp_path):
     """The C library's malloc would abort, as it did in one of a hundred emulated servers."""
     program = tmp_path / "blocked_heap"
