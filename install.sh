@@ -43,6 +43,7 @@ check_signature() {
     [ -n "$KEY" ] || return 0
     if ! command -v openssl >/dev/null; then
         say "without openssl, only the checksum is checked, not the signature"
+        rpm_option= # then rpm's own policy applies
         return 0
     fi
     fetch SHA256SUMS.sig
@@ -63,6 +64,30 @@ choose_kind() {
     fi
 }
 
+installed_version() {
+    case $kind in
+    deb) dpkg-query -W -f '${db:Status-Status} ${Version}' piko | sed -n 's/^installed //p' ;;
+    rpm) ! rpm -q --quiet piko || rpm -q --qf '%{VERSION}' piko ;;
+    tar.gz) "${prefix:-/usr/local}/bin/piko" --version | sed 's/.* //' ;;
+    esac 2>/dev/null
+}
+
+report_downgrade() {
+    old=$(installed_version)
+    new=$(echo "$file" | cut -d_ -f2)
+    newest=$(printf '%s\n' "$old" "$new" | sort -V 2>/dev/null | tail -n 1)
+    [ "${newest:-$new}" = "$new" ] || say "this is a downgrade from $old to $new"
+}
+
+# Without a terminal, rpm fails instead of waiting for another package manager.
+wait_for_rpm_lock() {
+    for second in $(seq 300); do
+        lslocks -nu -o PATH 2>/dev/null | grep -q '/[.]rpm[.]lock' || return 0
+        [ "$second" != 1 ] || say "waiting for another package manager"
+        sleep 1
+    done
+}
+
 unpack() { # archive, folder
     if mkdir -p "$2" 2>/dev/null && [ -w "$2" ]; then run=command; else run=as_root; fi
     # Try the program before it replaces one that works. /tmp may forbid programs.
@@ -77,6 +102,7 @@ unpack() { # archive, folder
 main() {
     from=${RELEASE:-$(dirname "$0")}
     prefix=
+    rpm_option=--nosignature # the package has no signature of its own; its checksum has
     while [ $# -gt 1 ]; do
         case $1 in
         --from) from=${2%/} ;;
@@ -105,9 +131,14 @@ main() {
     fetch "$file"
     (cd "$folder" && echo "$sum" | sha256sum -c - >/dev/null 2>&1) || fail "$file has a wrong checksum"
 
+    report_downgrade
     case $kind in
-    deb) as_root apt-get install -y --reinstall "$folder/$file" ;; # also another build of the same version
-    rpm) as_root rpm -U --replacepkgs "$folder/$file" ;;
+    # --reinstall and --replacepkgs install another build of the same version.
+    deb) as_root apt-get install -y --reinstall --allow-downgrades -o DPkg::Lock::Timeout=300 "$folder/$file" ;;
+    rpm)
+        wait_for_rpm_lock
+        as_root rpm -U --replacepkgs --oldpackage ${rpm_option:+"$rpm_option"} "$folder/$file"
+        ;;
     tar.gz) unpack "$folder/$file" "${prefix:=/usr/local}" ;;
     esac
     say "installed $file${prefix:+ in $prefix}; 'piko' shows the first commands"
