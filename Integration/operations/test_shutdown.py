@@ -3,6 +3,7 @@
 # (the harness checks the counters of every process that it stops).
 
 import queue
+import resource
 import signal
 import threading
 import time
@@ -102,6 +103,19 @@ def test_a_second_signal_ends_it_at_once(piko, held):
         stop(node)
         node.signal(signal.SIGTERM)
         assert node.wait() == 0
+
+
+@pytest.mark.linux("it changes the limits of another process")
+@pytest.mark.parametrize("has_descriptors", [True, False])
+def test_repeated_signals_do_not_change_the_exit_status(piko, has_descriptors):
+    node = piko.server()
+    if not has_descriptors:
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (3, 3))
+    deadline = time.monotonic() + 30
+    while node.running and time.monotonic() < deadline:
+        node.signal(signal.SIGTERM)
+        time.sleep(0.0001)
+    assert node.wait() == 0
 
 
 def test_an_agent_whose_server_takes_nothing_more_ends_too(piko):

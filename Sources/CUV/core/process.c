@@ -2,7 +2,8 @@
 // Functions for the process: its arguments, signals and limits. Any thread, unless noted.
 #include "CUV.h"
 
-#include <pthread.h>
+#include <errno.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <sys/resource.h>
@@ -74,17 +75,45 @@ void cuv_prepare_process(void) {
 
 void cuv_notify_manager(const char *state) { cuv_notify_systemd_with_fd(state, -1); }
 
-// Signals on a loop, with libuv, which supports several loops and several watchers for one signal. Loop thread only.
+// Signals on a loop. libuv's own watchers restore the default action when the last one stops, so a second SIGTERM would
+// kill a process that is about to exit with 0. This handler stays, and wakes the loop of each watcher in the table.
 typedef struct cuv_signal {
-    uv_signal_t handle;
+    uv_async_t handle;
     cuv_loop *loop;
+    int number;
+    _Atomic int pending;   // libuv merges wake-ups, but a second signal must count
     void (*on_signal)(void *ctx, int number);
     void *ctx;
 } signal_watcher;
 
-static void on_signal_delivered(uv_signal_t *handle, int number) {
+enum { MAX_WATCHERS = 16 };
+static signal_watcher *_Atomic watchers[MAX_WATCHERS];
+static _Atomic int running_handlers;
+
+static void handle_signal(int number) {
+    int saved_errno = errno;
+    running_handlers++;
+    for (int i = 0; i < MAX_WATCHERS; i++) {
+        signal_watcher *signal = watchers[i];
+        if (!signal || signal->number != number) continue;
+        signal->pending++;
+        uv_async_send(&signal->handle);
+    }
+    running_handlers--;
+    errno = saved_errno;
+}
+
+static bool replace_watcher(signal_watcher *old, signal_watcher *new) {
+    for (int i = 0; i < MAX_WATCHERS; i++) {
+        if (atomic_compare_exchange_strong(&watchers[i], &(signal_watcher *){old}, new)) return true;
+    }
+    return false;
+}
+
+static void on_signal_delivered(uv_async_t *handle) {
     signal_watcher *signal = handle->data;
-    signal->on_signal(signal->ctx, number);
+    for (int count = atomic_exchange(&signal->pending, 0); count > 0 && !uv_is_closing((uv_handle_t *)handle); count--)
+        signal->on_signal(signal->ctx, signal->number);
 }
 
 static void on_closed(uv_handle_t *handle) {
@@ -101,9 +130,10 @@ cuv_signal *cuv_signal_watch(
     if (!signal) return NULL;
 
     signal->loop = loop;
+    signal->number = number;
     signal->on_signal = on_signal;
     signal->ctx = ctx;
-    *error = uv_signal_init(&loop->uv, &signal->handle);
+    *error = uv_async_init(&loop->uv, &signal->handle, on_signal_delivered);
     if (*error < 0) {
         cuv_object_give(loop, signal, sizeof *signal);
         return NULL;
@@ -111,28 +141,18 @@ cuv_signal *cuv_signal_watch(
 
     signal->handle.data = signal;
     loop->signals++;
-    *error = uv_signal_start(&signal->handle, on_signal_delivered, number);
+    struct sigaction action = {.sa_handler = handle_signal, .sa_flags = SA_RESTART};
+    sigfillset(&action.sa_mask);
+    if (!replace_watcher(NULL, signal)) *error = CUV_E_LIMIT;
+    else if (sigaction(number, &action, NULL) < 0) *error = -errno;
     if (*error == 0) return signal;
 
-    uv_close((uv_handle_t *)&signal->handle, on_closed);
+    cuv_signal_free(signal);
     return NULL;
 }
 
-// When the last watcher of a signal stops, libuv restores the default action. A second SIGTERM would then kill a
-// process that is about to exit with 0. So each signal keeps one watcher, on a loop that never runs.
-static void keep_handler(int number) {
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static uv_signal_t kept[NSIG];
-
-    pthread_mutex_lock(&lock);
-    uv_loop_t *idle = uv_default_loop();
-    if (idle && !kept[number].loop && uv_signal_init(idle, &kept[number]) == 0) {
-        uv_signal_start(&kept[number], on_signal_delivered, number);
-    }
-    pthread_mutex_unlock(&lock);
-}
-
 void cuv_signal_free(cuv_signal *signal) {
-    keep_handler(signal->handle.signum);
+    replace_watcher(signal, NULL);
+    while (running_handlers > 0) sched_yield();   // one on another thread may still use the watcher
     uv_close((uv_handle_t *)&signal->handle, on_closed);
 }
