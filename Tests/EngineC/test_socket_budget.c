@@ -23,6 +23,16 @@ static int listening, link_count;
 static link_state links[MAX_LINKS];
 static const uint8_t zeroes[64 * 1024];
 
+static bool has_negative_reserve;
+
+// Linux reports a socket's reserve as unsigned, also in the moments in which it is below zero.
+int getsockopt(int fd, int level, int name, void *value, socklen_t *length) {
+    int result = (int)syscall(SYS_getsockopt, fd, level, name, value, length);
+    if (has_negative_reserve && level == SOL_SOCKET && name == SO_MEMINFO)
+        ((int32_t *)value)[SK_MEMINFO_FWD_ALLOC] = -4096;
+    return result;
+}
+
 static void on_open(void *ctx, cuv_stream *stream) {
     cuv_tcp_bound_receiving(stream);
     ((link_state *)ctx)->is_open = true;
@@ -176,6 +186,11 @@ static void far_from_the_limit_nothing_changes(void) {
     for (int i = 0; i < 8; i++) CHECK(receive_buffer(stall(1)) > SMALL_BUFFER);
     pass_seconds(60);
     CHECK_EQUAL(count_aborted(), 0);
+
+    has_negative_reserve = true;
+    pass_seconds(2);
+    has_negative_reserve = false;
+    CHECK_EQUAL(count_aborted(), 0);
     end();
 }
 
@@ -218,6 +233,28 @@ static void empty_buffers_of_the_heavy_account_shrink_before_a_burst_can_fill_th
     CHECK(idle->stream && receive_buffer(idle) <= SHRUNK_BUFFER);
     CHECK(paused->stream && receive_buffer(paused) <= SHRUNK_BUFFER);
     CHECK(receive_buffer(light) > SHRUNK_BUFFER);
+    end();
+}
+
+// A warm pool: each socket has grown its buffer, and then pauses with nothing in it. Later, the bytes do arrive.
+static void a_forecast_shrinks_buffers_but_only_measured_bytes_abort(void) {
+    cuv_memory_set_limit(BUDGET * 8);
+    begin(true);
+    for (int i = 0; i < 24; i++) start_fast(1, false);
+    cuv_memory_set_limit(BUDGET / 4);
+    for (int i = 0; i < 24; i++) {
+        links[i].allowed = 1;
+        peer_send(links[i].peer, zeroes, 1);
+        settle();
+        peer_send(links[i].peer, zeroes, 1);
+        settle();
+    }
+    CHECK_EQUAL(count_aborted(), 0);
+    CHECK(receive_buffer(&links[23]) <= SHRUNK_BUFFER);
+
+    for (int i = 0; i < 24; i++) fill(&links[i]);
+    pass_seconds(1);
+    CHECK(count_aborted() > 0 && total_bytes() <= BUDGET / 4 * 3);
     end();
 }
 

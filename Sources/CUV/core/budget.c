@@ -26,7 +26,8 @@
 // Sockets may use nearly one budget of that half; their excess adds to the load. Both stay below 3/4 of the memory.
 // Sockets are tight once they hold half a budget, and a whole one together with the load. Only then do they count for
 // their account, and stalled streams are aborted first. With an excess, that begins at 7/4 of the budget, after a few
-// seconds, so that stalled streams do not keep new ones waiting.
+// seconds, so that stalled streams do not keep new ones waiting. A socket's charge can include a forecast of what it
+// will receive. That throttles streams and shrinks buffers, but only measured bytes cause an abort.
 
 enum {
     STALL_MS = 30000,
@@ -50,6 +51,7 @@ typedef struct budget_account {
     _Atomic int64_t claim_count;   // those that are buffering
     _Atomic int64_t backlog;
     _Atomic int64_t socket_bytes;
+    _Atomic int64_t forecast;
 } budget_account;
 
 // The memory that one stream holds, or has allowed its peer to send.
@@ -61,6 +63,7 @@ typedef struct cuv_memory_claim {
     bool is_session;
     _Atomic int64_t backlog;
     _Atomic int64_t socket_bytes;
+    _Atomic int64_t forecast;  // the part of socket_bytes that has not arrived
     _Atomic int64_t doomed;    // its size when it was chosen for an abort; otherwise 0
     _Atomic uint32_t staleness;  // 0: the stream is live; otherwise 1 plus its seconds without progress
 
@@ -90,6 +93,7 @@ static struct {
     // Sums over all claims.
     _Atomic int64_t backlog;
     _Atomic int64_t socket_bytes;
+    _Atomic int64_t forecast;
     _Atomic int64_t credit;
     _Atomic int64_t doomed;
     _Atomic int64_t pending;   // see cuv_memory_add_pending
@@ -115,10 +119,11 @@ static int64_t socket_excess(int64_t socket_bytes) {
     return socket_bytes > allowance ? socket_bytes - allowance : 0;
 }
 
-static int64_t held_bytes(void) { return cuv_buf_allocated() + socket_excess(budget.socket_bytes) - budget.doomed; }
-static int64_t committed_bytes(void) { return held_bytes() + budget.credit; }
+static int64_t measured_excess(void) { return socket_excess(budget.socket_bytes - budget.forecast); }
+static int64_t buffer_bytes(void) { return cuv_buf_allocated() - budget.doomed; }
+static int64_t committed_bytes(void) { return buffer_bytes() + socket_excess(budget.socket_bytes) + budget.credit; }
 static bool is_memory_short(void) { return committed_bytes() >= budget.limit / 2; }
-static bool is_over_ceiling(void) { return held_bytes() > 2 * budget.limit; }
+static bool is_over_ceiling(void) { return buffer_bytes() + measured_excess() > 2 * budget.limit; }
 
 static bool is_tight_with(int64_t socket_bytes) {
     return socket_bytes >= budget.limit / 2 && socket_bytes + cuv_buf_allocated() + budget.credit >= budget.limit;
@@ -128,6 +133,7 @@ static bool are_sockets_tight(void) { return is_tight_with(budget.socket_bytes);
 
 // The size of a claim, an account or the whole budget.
 #define SIZE_OF(holder, with_sockets) ((holder)->backlog + ((with_sockets) ? (holder)->socket_bytes : 0))
+#define MEASURED(holder, with_sockets) (SIZE_OF(holder, with_sockets) - ((with_sockets) ? (holder)->forecast : 0))
 
 static const cuv_stream *lowest_carrier(const cuv_stream *stream) {
     while (stream->carrier) stream = stream->carrier;
@@ -235,8 +241,9 @@ bool cuv_memory_admits_connection(int count) {
 
 // The caller holds the lock.
 static void mark_for_abort(cuv_memory_claim *claim, _Atomic uint64_t *counter) {
-    int64_t size = SIZE_OF(claim, are_sockets_tight());
-    if (claim->doomed || size == 0) return;
+    bool is_tight = are_sockets_tight();
+    int64_t size = MEASURED(claim, is_tight);
+    if (claim->doomed || size <= 0) return;
     claim->doomed = size;
     budget.doomed += size;
     *counter += 1;
@@ -259,14 +266,14 @@ static void abort_marked_streams(void *ctx) {
 
 static bool is_worse(const cuv_memory_claim *claim, const cuv_memory_claim *other, bool is_tight) {
     if (is_tight && claim->staleness != other->staleness) return claim->staleness > other->staleness;
-    return SIZE_OF(claim, is_tight) > SIZE_OF(other, is_tight);
+    return MEASURED(claim, is_tight) > MEASURED(other, is_tight);
 }
 
 static cuv_memory_claim *worst_claim(budget_account *owner, bool is_session, bool is_tight) {
     cuv_memory_claim *worst = NULL;
     for (cuv_link *at = owner->claims.next; at != &owner->claims; at = at->next) {
         cuv_memory_claim *claim = CUV_CONTAINER(at, cuv_memory_claim, in_account);
-        if (claim->doomed || claim->is_session != is_session || SIZE_OF(claim, is_tight) < MIN_BACKLOG) continue;
+        if (claim->doomed || claim->is_session != is_session || MEASURED(claim, is_tight) < MIN_BACKLOG) continue;
         if (!worst || is_worse(claim, worst, is_tight)) worst = claim;
     }
     return worst;
@@ -276,7 +283,7 @@ static cuv_memory_claim *worst_claim(budget_account *owner, bool is_session, boo
 // half of the budget even without its single streams, which means that the sessions' peers do not read.
 static cuv_memory_claim *victim_in_account(budget_account *owner, bool is_tight) {
     cuv_memory_claim *victim = worst_claim(owner, false, is_tight);
-    if (victim || SIZE_OF(owner, is_tight) - budget.doomed < budget.limit / 2) return victim;
+    if (victim || MEASURED(owner, is_tight) - budget.doomed < budget.limit / 2) return victim;
     return worst_claim(owner, true, is_tight);
 }
 
@@ -286,7 +293,7 @@ static cuv_memory_claim *choose_claim_to_abort(void) {
     cuv_memory_claim *victim = NULL;
     for (int i = 0; i < BUCKETS; i++) {
         for (budget_account *at = budget.accounts[i]; at; at = at->next) {
-            bool is_larger = !victim || SIZE_OF(at, is_tight) > SIZE_OF(victim->account, is_tight);
+            bool is_larger = !victim || MEASURED(at, is_tight) > MEASURED(victim->account, is_tight);
             cuv_memory_claim *candidate = is_larger ? victim_in_account(at, is_tight) : NULL;
             if (candidate) victim = candidate;
         }
@@ -317,12 +324,23 @@ static void update_peak(const budget_account *owner) {
     if (size > budget.peak) budget.peak = size;
 }
 
-static void update_socket_totals(cuv_memory_claim *claim, int64_t bytes) {
-    int64_t change = bytes - claim->socket_bytes;
+static void update_forecast(cuv_memory_claim *claim, int64_t bytes) {
+    int64_t change = bytes - claim->forecast;
     if (change == 0) return;
+    claim->forecast = bytes;
+    claim->account->forecast += change;
+    budget.forecast += change;
+}
+
+// A forecast rises before the total and falls after it, so that other loops never take it for measured bytes.
+static void update_socket_totals(cuv_memory_claim *claim, int64_t bytes, int64_t forecast) {
+    if (forecast > claim->forecast) update_forecast(claim, forecast);
+    int64_t change = bytes - claim->socket_bytes;
+    if (change == 0) return update_forecast(claim, forecast);
     claim->socket_bytes = bytes;
     claim->account->socket_bytes += change;
     budget.socket_bytes += change;
+    update_forecast(claim, forecast);
     update_peak(claim->account);
 }
 
@@ -385,10 +403,12 @@ static void record_progress(cuv_memory_claim *claim, uint64_t now_ms) {
 }
 
 static bool has_stalled_too_long(const cuv_memory_claim *claim, uint64_t now_ms) {
-    if (claim->is_session || SIZE_OF(claim, are_sockets_tight()) < MIN_BACKLOG) return false;
-    int64_t excess = socket_excess(budget.socket_bytes);
-    if (now_ms - claim->progress_ms >= STALL_MS && committed_bytes() - excess >= budget.limit) return true;
-    return excess > 0 && is_stalled_briefly(claim, now_ms) && committed_bytes() >= budget.limit / 4 * 7;
+    bool is_tight = are_sockets_tight();
+    if (claim->is_session || MEASURED(claim, is_tight) < MIN_BACKLOG) return false;
+    int64_t load = buffer_bytes() + budget.credit;
+    int64_t excess = measured_excess();
+    if (now_ms - claim->progress_ms >= STALL_MS && load >= budget.limit) return true;
+    return excess > 0 && is_stalled_briefly(claim, now_ms) && load + excess >= budget.limit / 4 * 7;
 }
 
 static void stop_buffering(cuv_memory_claim *claim) {
@@ -520,7 +540,7 @@ void cuv_memory_release_claim(cuv_stream *stream) {
     if (!claim) return;
     budget_account *owner = claim->account;
     update_totals(claim, 0, 0);
-    update_socket_totals(claim, 0);
+    update_socket_totals(claim, 0, 0);
 
     pthread_mutex_lock(&budget.lock);
     set_buffering(claim, false);
@@ -555,14 +575,16 @@ void cuv_memory_update_backlog(cuv_stream *stream) {
     cuv_memory_set_extra_bytes(stream, stream->claim ? stream->claim->held : 0);
 }
 
-void cuv_memory_set_socket_bytes(cuv_stream *stream, size_t bytes, bool is_filling, void (*measure)(cuv_stream *)) {
+void cuv_memory_set_socket_bytes(
+    cuv_stream *stream, size_t bytes, size_t forecast, bool is_filling, void (*measure)(cuv_stream *)) {
+    CUV_ASSERT(forecast <= bytes);
     cuv_memory_claim *claim = stream->claim || bytes == 0 ? stream->claim : create_claim(stream, false);
     if (!claim) return;
     claim->is_filling = is_filling;
     claim->measure = measure;
     // Sockets cannot reuse what the heap has freed.
     if ((int64_t)bytes > claim->socket_bytes && socket_excess(budget.socket_bytes) > 0) cuv_buf_return_freed_memory();
-    update_socket_totals(claim, (int64_t)bytes);
+    update_socket_totals(claim, (int64_t)bytes, (int64_t)forecast);
     if (is_over_ceiling()) abort_streams_over_ceiling();
 }
 

@@ -18,8 +18,10 @@ void cuv_memory_set_extra_bytes(cuv_stream *stream, size_t bytes);
 /// Records that a window update lets the peer send `credit` more bytes.
 void cuv_memory_record_window_credit(cuv_stream *stream, uint32_t credit);
 /// Sets how much kernel memory the stream's socket holds. While that is not 0, the budget calls `measure` each second,
-/// and ten times as often if the socket `is_filling`. `measure` calls this function again.
-void cuv_memory_set_socket_bytes(cuv_stream *stream, size_t bytes, bool is_filling, void (*measure)(cuv_stream *));
+/// and ten times as often if the socket `is_filling`. `measure` calls this function again. `forecast` is the part of
+/// `bytes` that is only expected.
+void cuv_memory_set_socket_bytes(
+    cuv_stream *stream, size_t bytes, size_t forecast, bool is_filling, void (*measure)(cuv_stream *));
 /// Removes the stream's claim on the budget. Call it before the stream is freed.
 void cuv_memory_release_claim(cuv_stream *stream);
 /// Marks a stream as the carrier of a session or a lane. Such a carrier serves many streams, so it is never throttled.

@@ -13,7 +13,8 @@
 //
 // If the memory limit counts sockets (core/budget.c), each socket is also charged to its stream's claim. Clients can
 // arrive faster than any tick, so the socket is measured as bytes pass, and when reading stops. Its receive buffer
-// then fills without an event, so for a moment it counts as full. Under pressure, the sockets of heavy accounts change:
+// then fills without an event, so for a moment it is forecast to be full. Under pressure, the sockets of heavy accounts
+// change:
 //
 //   tight      new ones begin with a small receive buffer, those that are not read stop growing, fewer bytes are unsent
 //   critical   grown receive buffers that are idle or not read shrink, because their peers could fill all of them at
@@ -95,9 +96,13 @@ static uint32_t adjust_receiving(cuv_tcp *tcp, uint32_t size, cuv_socket_pressur
 
 static bool is_paused(const cuv_tcp *tcp) { return !tcp->reading && !tcp->eof && !tcp->connecting; }
 
+static size_t forecast_for(const cuv_tcp *tcp, cuv_socket_memory socket) {
+    bool has_room = tcp->memory.expects_more && socket.receive_buffer > socket.received + MIN_CHARGE;
+    return has_room ? socket.receive_buffer - socket.received : 0;
+}
+
 static size_t charge_for(const cuv_tcp *tcp, cuv_socket_memory socket) {
-    bool has_room = tcp->memory.expects_more && socket.receive_buffer > socket.received;
-    size_t bytes = (size_t)socket.other + (has_room ? socket.receive_buffer : socket.received);
+    size_t bytes = (size_t)socket.other + socket.received + forecast_for(tcp, socket);
     if (bytes > MIN_CHARGE) return bytes + OVERHEAD;
 
     // Any charge keeps the budget measuring.
@@ -147,7 +152,7 @@ static void measure(cuv_stream *stream) {
     bool is_relaxed = pressure == CUV_PRESSURE_NONE && charge > 0;
     memory->step = is_relaxed ? (uint32_t)cuv_smaller((stream->bytes_read + stream->bytes_written) / 8, MAX_STEP) : 0;
     memory->unmeasured = 0;
-    cuv_memory_set_socket_bytes(stream, charge, paused_ms < FILLING_MS, measure);
+    cuv_memory_set_socket_bytes(stream, charge, forecast_for(tcp, socket), paused_ms < FILLING_MS, measure);
     if (pressure == CUV_PRESSURE_CRITICAL) sweep_idle_sockets(stream->loop);
 }
 

@@ -65,9 +65,11 @@ cuv_socket_memory cuv_tcp_fd_read_memory(int fd) {
     uint32_t values[SK_MEMINFO_VARS] = {0};
     socklen_t length = sizeof values;
     getsockopt(fd, SOL_SOCKET, SO_MEMINFO, values, &length);
+    // The reserve is signed, and can be below zero. As it is reported, that would count as 4 GiB.
+    int32_t other = (int32_t)(values[SK_MEMINFO_WMEM_QUEUED] + values[SK_MEMINFO_FWD_ALLOC]);
     return (cuv_socket_memory){
         .received = values[SK_MEMINFO_RMEM_ALLOC], .receive_buffer = values[SK_MEMINFO_RCVBUF],
-        .other = values[SK_MEMINFO_WMEM_QUEUED] + values[SK_MEMINFO_FWD_ALLOC]};
+        .other = other > 0 ? (uint32_t)other : 0};
 }
 
 // Any maximum rate turns pacing on.
