@@ -5,11 +5,12 @@ internal import CUV
 import PikoCore
 import Synchronization
 
-private struct AbortHandler: Sendable {
+private struct Handler: Sendable {
     let run: @Sendable () -> Void
 }
 
-private let abortHandler = Mutex<AbortHandler?>(nil)
+private let abortHandler = Mutex<Handler?>(nil)
+private let loadHandler = Mutex<Handler?>(nil)
 
 /// Throttles connections when buffer memory is short. As a last resort, it aborts some with `EngineError.noMemory`.
 package enum BufferBudget {
@@ -26,9 +27,18 @@ package enum BufferBudget {
 
     /// Runs `handler` on each loop that has aborted connections.
     package static func setAbortHandler(_ handler: @escaping @Sendable () -> Void) {
-        abortHandler.withLock { $0 = AbortHandler(run: handler) }
+        abortHandler.withLock { $0 = Handler(run: handler) }
         cuv_memory_set_abort_handler {
             let current = abortHandler.withLock { $0 }
+            current?.run()
+        }
+    }
+
+    /// Runs `handler` every two seconds while connections are buffering, on one of their loops. It must not use one.
+    package static func setLoadHandler(_ handler: @escaping @Sendable () -> Void) {
+        loadHandler.withLock { $0 = Handler(run: handler) }
+        cuv_memory_set_load_handler {
+            let current = loadHandler.withLock { $0 }
             current?.run()
         }
     }

@@ -76,6 +76,23 @@ int main(void) {
         "/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n", NULL});
     CHECK(!counts_sockets);
 
+    // The lower of MemoryHigh= and MemoryMax= applies.
+    counts_sockets = expect(64 << 20, MACHINE_PROCESSORS, (const char *[]){
+        "/proc/self/cgroup", "0::/piko.service\n",
+        "/sys/fs/cgroup/piko.service/memory.high", "67108864\n",
+        "/sys/fs/cgroup/piko.service/memory.max", "max\n", NULL});
+    CHECK(counts_sockets);
+    expect(64 << 20, MACHINE_PROCESSORS, (const char *[]){
+        "/proc/self/cgroup", "0::/\n",
+        "/sys/fs/cgroup/memory.high", "134217728\n",
+        "/sys/fs/cgroup/memory.max", "67108864\n", NULL});
+
+    // A container of an ECS task cannot see the group that has the limit.
+    expect(64 << 20, MACHINE_PROCESSORS, (const char *[]){
+        "/proc/self/cgroup", "5:memory:/ecs/task/container\n",
+        "/sys/fs/cgroup/memory/memory.stat", "cache 4096\nhierarchical_memory_limit 67108864\ntotal_rss 8192\n",
+        "/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n", NULL});
+
     // cgroup v2 without a limit leaves sockets alone.
     counts_sockets = expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){
         "/proc/self/cgroup", "0::/\n", "/sys/fs/cgroup/memory.max", "max\n", NULL});
@@ -84,6 +101,7 @@ int main(void) {
     // cgroup v1 without limits changes nothing.
     expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){
         "/proc/self/cgroup", "5:memory:/\n3:cpu,cpuacct:/\n",
+        "/sys/fs/cgroup/memory/memory.stat", "hierarchical_memory_limit 9223372036854771712\n",
         "/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n",
         "/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "-1\n",
         "/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n", NULL});

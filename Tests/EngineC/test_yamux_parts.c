@@ -217,7 +217,20 @@ static void without_a_round_trip_nothing_grows(void) {
     CHECK(w.size == CW_YAMUX_INITIAL_WINDOW && w.open == w.size);
 }
 
+static void windows_do_not_grow_while_they_hold_more_than_a_lowered_limit(void) {
+    yamux_growth early = yamux_growth_new(16 << 20, 64 << 20);
+    yamux_growth late = yamux_growth_new(16 << 20, 64 << 20);
+    CHECK_EQUAL(yamux_growth_take(&early, 8 << 20), 8 << 20);
+    yamux_limit_growth(4 << 20);
+    CHECK_EQUAL(yamux_growth_take(&late, 1024), 0);
+
+    yamux_growth_give(&early, 8 << 20);
+    CHECK_EQUAL(late.budget->left, 4 << 20);
+    yamux_limit_growth(512 << 20);
+}
+
 int main(void) {
+    windows_do_not_grow_while_they_hold_more_than_a_lowered_limit();
     the_table_is_a_set_of_ids();
     the_window_meets_the_bandwidth_delay_product();
     a_window_that_comes_in_one_burst_grows();

@@ -2,6 +2,7 @@
 // One buffer budget for the process, shared fairly between accounts. Any loop.
 #include "budget.h"
 
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <uv.h>
 
@@ -35,6 +36,7 @@ enum {
     GRACE_MS = 2000,              // what each tick with progress adds to that: slow readers progress in large steps
     TICK_MS = 1000,
     FILLING_TICK_MS = 100,
+    LIMIT_CHECK_MS = 2000,
     MIN_BACKLOG = CUV_SMALL_BUFFER / 4,
     PROVEN_BYTES = 1024 * 1024,   // more than socket buffers hold, so a stream that moved this much has a live reader
     NEW_CONNECTION_BYTES = 4 * CUV_SCRATCH,   // what a first read and a growing receive buffer can take
@@ -86,6 +88,8 @@ static struct {
     _Atomic uint64_t stalled_aborts;
     _Atomic uint64_t ceiling_aborts;
     void (*_Atomic on_abort)(void);
+    void (*_Atomic on_load)(void);
+    _Atomic uint64_t load_due_ms;
     budget_account *accounts[BUCKETS];
     pthread_mutex_t lock;      // for the accounts and their lists
     _Atomic int64_t account_count;   // those with a claim that is buffering
@@ -109,6 +113,15 @@ bool cuv_memory_counts_sockets(void) { return budget.counts_sockets; }
 void cuv_memory_set_counts_sockets(bool counts) { budget.counts_sockets = counts; }
 
 void cuv_memory_set_abort_handler(void (*handler)(void)) { budget.on_abort = handler; }
+
+void cuv_memory_set_load_handler(void (*handler)(void)) { budget.on_load = handler; }
+
+// The first claim of a burst reports it too, because a burst can exceed a lowered limit before the first tick.
+static void report_load(uint64_t now_ms) {
+    uint64_t due_ms = budget.load_due_ms;
+    if (now_ms < due_ms || !budget.on_load) return;
+    if (atomic_compare_exchange_strong(&budget.load_due_ms, &due_ms, now_ms + LIMIT_CHECK_MS)) budget.on_load();
+}
 
 cuv_memory_usage cuv_memory_read_usage(void) {
     return (cuv_memory_usage){cuv_buf_allocated(), budget.stalled_aborts, budget.ceiling_aborts};
@@ -449,17 +462,21 @@ static void reset_peak_backlog(void) {
     pthread_mutex_unlock(&budget.lock);
 }
 
+static uint64_t tick_interval_ms(void) { return budget.counts_sockets ? FILLING_TICK_MS : TICK_MS; }
+
 static void check_claims_on_timer(uv_timer_t *timer) {
     cuv_loop *loop = timer->data;
     uint64_t now_ms = cuv_loop_now_ms(loop);
     bool is_due = now_ms >= loop->claims_due_ms;
-    for (cuv_link *at = loop->claims.next; budget.counts_sockets && at != &loop->claims; at = at->next) {
+    for (cuv_link *at = loop->claims.next; budget.socket_bytes > 0 && at != &loop->claims; at = at->next) {
         cuv_memory_claim *claim = CUV_CONTAINER(at, cuv_memory_claim, in_loop);
         if (claim->socket_bytes > 0 && (is_due || claim->is_filling)) claim->measure(claim->stream);
     }
     if (!is_due) return;
 
     loop->claims_due_ms = now_ms + TICK_MS;
+    report_load(now_ms);
+    uv_timer_set_repeat(timer, tick_interval_ms());
     reset_peak_backlog();
     for (cuv_link *at = loop->claims.next, *next; at != &loop->claims; at = next) {
         next = at->next;
@@ -493,6 +510,7 @@ static cuv_memory_claim *create_claim(cuv_stream *stream, bool is_buffering) {
     cuv_loop *loop = stream->loop;
     cuv_memory_claim *claim = cuv_object_take(loop, sizeof *claim);
     if (!claim) return NULL;
+    report_load(cuv_loop_now_ms(loop));
     claim->loop = loop;
     claim->stream = stream;
     claim->is_session = stream->flags & CUV_S_SHARED;
@@ -510,9 +528,8 @@ static cuv_memory_claim *create_claim(cuv_stream *stream, bool is_buffering) {
 
     cuv_list_add(&loop->claims, &claim->in_loop);
     if (!uv_is_active((uv_handle_t *)&loop->claim_timer)) {
-        uint64_t interval_ms = budget.counts_sockets ? FILLING_TICK_MS : TICK_MS;
         loop->claims_due_ms = cuv_loop_now_ms(loop) + TICK_MS;
-        uv_timer_start(&loop->claim_timer, check_claims_on_timer, interval_ms, interval_ms);
+        uv_timer_start(&loop->claim_timer, check_claims_on_timer, tick_interval_ms(), tick_interval_ms());
     }
     stream->claim = claim;
     return claim;

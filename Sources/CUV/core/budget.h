@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The interface of streams, flows and sessions to the buffer budget (budget.c). Call a function that takes a stream on
-// that stream's loop. No function runs a callback.
+// that stream's loop. No function runs a callback of a stream.
 #ifndef CUV_BUDGET_H
 #define CUV_BUDGET_H
 

@@ -18,6 +18,10 @@ void cuv_memory_set_limit(int64_t bytes);
 /// Sets the function that a loop calls after it has aborted streams. Any thread.
 void cuv_memory_set_abort_handler(void (*handler)(void));
 
+/// Sets a function that runs every two seconds while streams are buffering, on one of their loops. It may set a new
+/// limit, but must not use a stream. Any thread.
+void cuv_memory_set_load_handler(void (*handler)(void));
+
 /// Returns the buffer memory in use, and the number of aborts so far. Any thread.
 cuv_memory_usage cuv_memory_read_usage(void);
 

@@ -40,8 +40,9 @@ uint64_t cuv_process_count_descriptors(void);
 uint64_t cuv_process_max_descriptors(void);
 /// Seconds since the start of the process, including the time in which the machine slept.
 double cuv_process_age(void);
-/// The memory and the processors that the process may use: those of the machine, or of its container.
-void cuv_process_limits(uint64_t *memory, uint32_t *processors);
+/// The memory and the processors that the process may use: those of the machine, or of its container. Returns
+/// false if a limit could not be read, for lack of descriptors or memory.
+bool cuv_process_limits(uint64_t *memory, uint32_t *processors);
 
 // Signals.
 

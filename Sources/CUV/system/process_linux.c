@@ -7,6 +7,7 @@
 
 #if CUV_LINUX
 #include <dirent.h>
+#include <errno.h>
 #include <limits.h>
 #include <link.h>
 #include <malloc.h>
@@ -59,6 +60,15 @@ bool cuv_notify_systemd_with_fd(const char *state, int fd) {
 
 // Limits.
 
+// A file that cannot be opened at the moment must not look like a limit that was lifted.
+static _Thread_local bool has_missed_file;
+
+static FILE *open_system_file(const char *path) {
+    FILE *file = fopen(path, "re");
+    if (!file && (errno == EMFILE || errno == ENFILE || errno == ENOMEM)) has_missed_file = true;
+    return file;
+}
+
 // Reads up to two numbers from the start of a file. Those that are missing, or a word such as "max", are 0.
 __attribute__((format(printf, 2, 3))) static void read_two_numbers(long long numbers[2], const char *format, ...) {
     char path[PATH_MAX];
@@ -69,7 +79,7 @@ __attribute__((format(printf, 2, 3))) static void read_two_numbers(long long num
 
     numbers[0] = 0;
     numbers[1] = 0;
-    FILE *file = fopen(path, "re");
+    FILE *file = open_system_file(path);
     if (!file) return;
     char line[128], *rest;
     if (fgets(line, sizeof line, file)) {
@@ -77,6 +87,23 @@ __attribute__((format(printf, 2, 3))) static void read_two_numbers(long long num
         numbers[1] = strtoll(rest, NULL, 10);
     }
     fclose(file);
+}
+
+// Returns the lowest limit of a cgroup v1 and its ancestors, which a container cannot see. ECS sets a task's there.
+static long long read_hierarchical_limit(const char *root, const char *group) {
+    char line[PATH_MAX];
+    snprintf(line, sizeof line, "%s/sys/fs/cgroup/memory%s/memory.stat", root, group);
+    FILE *file = open_system_file(line);
+    if (!file) return 0;
+
+    long long bytes = 0;
+    while (fgets(line, sizeof line, file) && sscanf(line, "hierarchical_memory_limit %lld", &bytes) != 1) continue;
+    fclose(file);
+    return bytes;
+}
+
+static void lower_to(uint64_t *memory, long long bytes) {
+    if (bytes > 0 && (uint64_t)bytes < *memory) *memory = (uint64_t)bytes;
 }
 
 static bool has_controller(const char *list, const char *name) {
@@ -94,18 +121,23 @@ static void clamp_to_one_cgroup(
     long long quota[2] = {0};
     long long period[2];
     if (!*controllers) {
+        // Above memory.high, the kernel throttles the whole process.
+        read_two_numbers(bytes, "%s/sys/fs/cgroup%s/memory.high", root, group);
+        lower_to(memory, bytes[0]);
         read_two_numbers(bytes, "%s/sys/fs/cgroup%s/memory.max", root, group);
         read_two_numbers(quota, "%s/sys/fs/cgroup%s/cpu.max", root, group);
     }
-    if (has_controller(controllers, "memory"))
+    if (has_controller(controllers, "memory")) {
+        lower_to(memory, read_hierarchical_limit(root, group));
         read_two_numbers(bytes, "%s/sys/fs/cgroup/memory%s/memory.limit_in_bytes", root, group);
+    }
     if (has_controller(controllers, "cpu")) {
         read_two_numbers(quota, "%s/sys/fs/cgroup/cpu%s/cpu.cfs_quota_us", root, group);
         read_two_numbers(period, "%s/sys/fs/cgroup/cpu%s/cpu.cfs_period_us", root, group);
         quota[1] = period[0];
     }
 
-    if (bytes[0] > 0 && (uint64_t)bytes[0] < *memory) *memory = (uint64_t)bytes[0];
+    lower_to(memory, bytes[0]);
     long long share = quota[0] > 0 && quota[1] > 0 ? (quota[0] - 1) / quota[1] + 1 : LLONG_MAX;
     if (share < *processors) *processors = (uint32_t)share;
 }
@@ -113,7 +145,7 @@ static void clamp_to_one_cgroup(
 bool cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *processors) {
     char line[PATH_MAX];
     snprintf(line, sizeof line, "%s/proc/self/cgroup", root);
-    FILE *file = fopen(line, "re");
+    FILE *file = open_system_file(line);
     if (!file) return false;
 
     // "0::/path" for version 2, "4:cpu,cpuacct:/path" for version 1.
@@ -137,16 +169,19 @@ bool cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *pr
     return is_limited_by_v2;
 }
 
-static bool read_limits(uint64_t *memory, uint32_t *processors) {
+static _Atomic bool limit_counts_sockets;
+
+bool cuv_process_limits(uint64_t *memory, uint32_t *processors) {
     long pages = sysconf(_SC_PHYS_PAGES);
     *memory = pages > 256 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 1 << 20;
     *processors = (uint32_t)cuv_processor_count();
-    return cuv_clamp_to_cgroup_limits("", memory, processors);
+    has_missed_file = false;
+    bool is_limited_by_v2 = cuv_clamp_to_cgroup_limits("", memory, processors);
+    if (!has_missed_file) limit_counts_sockets = is_limited_by_v2;
+    return !has_missed_file;
 }
 
-void cuv_process_limits(uint64_t *memory, uint32_t *processors) { read_limits(memory, processors); }
-
-bool cuv_memory_limit_counts_sockets(void) { return read_limits(&(uint64_t){0}, &(uint32_t){0}); }
+bool cuv_memory_limit_counts_sockets(void) { return limit_counts_sockets; }
 
 // Statistics.
 

@@ -22,10 +22,11 @@ bool cuv_notify_systemd_with_fd(const char *state, int fd) {
     return false;
 }
 
-void cuv_process_limits(uint64_t *memory, uint32_t *processors) {
+bool cuv_process_limits(uint64_t *memory, uint32_t *processors) {
     uint64_t total = uv_get_total_memory();
     *memory = total > 1 << 20 ? total : 1 << 20;
     *processors = (uint32_t)cuv_processor_count();
+    return true;
 }
 
 bool cuv_memory_limit_counts_sockets(void) { return false; }

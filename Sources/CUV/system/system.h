@@ -18,7 +18,7 @@
 /// Sends a state to the service manager, with a descriptor unless `fd` is negative. Returns whether it was sent.
 bool cuv_notify_systemd_with_fd(const char *state, int fd);
 
-/// Returns whether this process has a memory limit that also counts its socket buffers, as that of cgroups v2 does.
+/// Returns whether the limit that cuv_process_limits has read last counts socket buffers, as that of cgroups v2 does.
 bool cuv_memory_limit_counts_sockets(void);
 
 /// Returns free memory of the heap to the system.

@@ -47,10 +47,11 @@ public enum ThisProcess {
     public static var age: Double { cuv_process_age() }
 
     /// The bytes of memory and the processors that the process may use: those of the machine, or of its container.
-    public static var limits: (memory: Int, processors: Int) {
+    /// They are incomplete if no descriptor was free to read them.
+    public static var limits: (memory: Int, processors: Int, isComplete: Bool) {
         var memory: UInt64 = 0
         var processors: UInt32 = 0
-        cuv_process_limits(&memory, &processors)
-        return (Int(clamping: memory), Int(processors))
+        let isComplete = cuv_process_limits(&memory, &processors)
+        return (Int(clamping: memory), Int(processors), isComplete)
     }
 }

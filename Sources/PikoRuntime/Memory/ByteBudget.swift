@@ -6,16 +6,18 @@ import Synchronization
 
 /// A shared memory limit in bytes.
 package final class ByteBudget: Sendable {
-    private let left: Atomic<Int>
+    private let limit: @Sendable () -> Int
+    private let taken = Atomic<Int>(0)
     private let heldByOwner = Mutex<[FairShareOwner: Int]>([:])
     /// How often a request or a connection ended for lack of memory.
     package let shortages = Atomic<UInt64>(0)
 
-    package init(bytes: Int) { left = Atomic(bytes) }
+    /// - Parameter bytes: is evaluated for each reservation, so that it can follow the memory limit of the process.
+    package init(bytes: @autoclosure @escaping @Sendable () -> Int) { limit = bytes }
 
     /// Reserves bytes. Returns false, and reserves nothing, if not enough are left. Release them with `release`.
     package func take(_ count: Int) -> Bool {
-        if left.subtract(count, ordering: .relaxed).newValue >= 0 { return true }
+        if taken.add(count, ordering: .relaxed).newValue <= limit() { return true }
         release(count)
         return false
     }
@@ -48,9 +50,9 @@ package final class ByteBudget: Sendable {
     }
 
     /// The number of bytes that are not reserved.
-    var rest: Int { left.load(ordering: .relaxed) }
+    var rest: Int { limit() - taken.load(ordering: .relaxed) }
 
-    package func release(_ count: Int) { left.add(count, ordering: .relaxed) }
+    package func release(_ count: Int) { taken.subtract(count, ordering: .relaxed) }
 
     /// The reservations of one user. They are released when the lease is deallocated.
     package final class Lease: Sendable {

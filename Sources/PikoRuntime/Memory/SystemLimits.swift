@@ -3,6 +3,7 @@
 // control group (cgroup v1 or v2), not the machine's.
 
 import PikoEngine
+import Synchronization
 
 /// The resources that this process may use.
 package struct SystemLimits: Equatable, Sendable {
@@ -11,11 +12,32 @@ package struct SystemLimits: Equatable, Sendable {
     /// At least 1: the processors of the scheduler's mask, or the quota of a control group, rounded up.
     var processors: Int
 
-    /// The limits at the start of the process.
-    package static let current: SystemLimits = {
+    private static let latest = Mutex<SystemLimits>(
+        {
+            let limits = ThisProcess.limits
+            return SystemLimits(memory: limits.memory, processors: limits.processors)
+        }())
+
+    /// The processors at the start of the process, and the memory as of the last `refresh`.
+    package static var current: SystemLimits { latest.withLock { $0 } }
+
+    /// Reads the memory limit again, which an operator can change while the process runs. Any thread.
+    static func refresh(log: Log) {
         let limits = ThisProcess.limits
-        return SystemLimits(memory: limits.memory, processors: limits.processors)
-    }()
+        let hasChanged: Bool = latest.withLock { latest in
+            guard limits.isComplete, limits.memory != latest.memory else { return false }
+            latest.memory = limits.memory
+            latest.apply()
+            return true
+        }
+        if hasChanged { log.info("memory limit changed") { $0.add("memory_bytes", limits.memory) } }
+    }
+
+    /// Passes the engine its shares of the memory.
+    func apply() {
+        BufferBudget.setLimit(toBytes: buffers)
+        TunnelSession.limitWindows(windows)
+    }
 }
 
 extension SystemLimits {

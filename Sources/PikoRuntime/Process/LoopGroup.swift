@@ -14,8 +14,7 @@ package final class LoopGroup<State>: Sendable {
     package init(count: Int, maxDefault: Int = .max, name: String) throws(EngineError) {
         let limits = SystemLimits.current
         let count = count > 0 ? count : min(limits.processors, maxDefault)
-        BufferBudget.setLimit(toBytes: limits.buffers)
-        TunnelSession.limitWindows(limits.windows)
+        limits.apply()
         var members: [LoopBound<State>] = []
         do throws(EngineError) {
             for index in 0..<count {

@@ -107,6 +107,7 @@ package final class ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     ) throws -> Int32 {
         tls.warn()
         BufferBudget.setAbortHandler { [log] in log.warnOfMemoryShortage() }
+        BufferBudget.setLoadHandler { [log] in SystemLimits.refresh(log: log) }
         let control: LoopBound<Control>
         do throws(EngineError) {
             let loop = try EventLoop(name: "control")
@@ -122,6 +123,7 @@ package final class ProcessFrame<Member: EndingLoop, Control: EndingControl> {
             try start(control)
             EventLoop.notifyManager("READY=1")
             wait(tls) {
+                SystemLimits.refresh(log: log)
                 reload(control)
                 tls.warnOfUnchecked()
                 tls.refresh(isForced: true)
