@@ -19,6 +19,11 @@ extension Connection {
                 cuv_ws_wrap(carrier, &config, ownerTable, context)
             })
     }
+
+    /// Pings a WebSocket while it is idle, so that proxies keep it open.
+    public func keepAlive() {
+        if let stream { cuv_ws_keep_alive(stream) }
+    }
 }
 
 /// The values of a WebSocket opening handshake (RFC 6455 4.1). Any thread.

@@ -23,4 +23,8 @@ typedef struct cuv_ws_config {
 /// carrier is an error. The WebSocket has no queue of its own: the carrier queues the bytes.
 cuv_stream *cuv_ws_wrap(cuv_stream *carrier, const cuv_ws_config *config, const cuv_owner *owner, void *ctx);
 
+/// Sends a ping every 10 s while the WebSocket is idle, so that proxies keep it open. No pong is required. No effect on
+/// other streams. Loop thread only.
+void cuv_ws_keep_alive(cuv_stream *stream);
+
 #endif

@@ -10,6 +10,9 @@
 typedef struct ws_stream {
     cuv_stream base;
     cuv_timer *close_timer;    // timeout for the answer to our close frame, otherwise NULL
+    cuv_timer *idle_timer;     // see cuv_ws_keep_alive, otherwise NULL
+    uint32_t idle_position;    // payload bytes in both directions when it last fired; only changes matter
+    bool has_pinged_idle;      // a ping was sent at that position
     uint64_t left;             // payload bytes of the current frame that are still to come
     uint64_t phase;            // payload bytes of the current frame that were received
     cw_ws_header frame;        // header of the current frame

@@ -315,6 +315,7 @@ public final class EndpointSession: ConnectionHandler {
         guard isResumable else {
             if settings.resumeTimeout > .zero { settings.onUnresumable?(endpoint) }
             connection.pool?.hadUnresumableSession = true
+            if attempt.shared == nil { socket.keepAlive() }
             return complete(with: .success(socket))
         }
 
