@@ -61,6 +61,14 @@ public final class Relay: ConnectionHandler, FlowHandler {
     /// Time between checks whether the last bytes of the first connection were passed on.
     private static let flushInterval: TimeAmount = .milliseconds(50)
 
+    /// Systems keep a closed connection for a minute. Only then do they answer a keepalive probe with a reset.
+    private static let orphanTimeout: TimeAmount = .minutes(1)
+    private static let orphanCheckInterval: TimeAmount = .seconds(10)
+    /// Up to this size, a client's last bytes fit into the socket of a service that is not reading.
+    private static let maxRequestSize: UInt64 = 64 << 10
+    /// A larger upload may still wait in the agent, so its service gets this long to read it.
+    private static let uploadTimeout: TimeAmount = .minutes(5)
+
     private let first: Connection
     let second: Connection
     private var flows: [Flow?] = [nil, nil]
@@ -182,6 +190,9 @@ public final class Relay: ConnectionHandler, FlowHandler {
     }
 
     public func flowDidEnd(tag: Int, end: FlowEnd, bytes: UInt64) {
+        if tag == Self.forth, end == .complete, running == 2, failure == nil {
+            watchHalfClosedClient(isUpload: flows[tag]?.unanswered.bytes ?? 0 > Self.maxRequestSize)
+        }
         if let unanswered = flows[tag]?.unanswered, unanswered.bytes > 0 {
             if tag == Self.back { lastReply = unanswered.bytes }
             if tag == Self.forth, end == .complete { onUnansweredEnd?(unanswered.bytes, unanswered.age) }
@@ -201,6 +212,21 @@ public final class Relay: ConnectionHandler, FlowHandler {
         case .sinkBroke(let error): sinkBroke(tag, error)
         case .stalled: fail(.timeout)
         }
+    }
+
+    /// A client that has exited looks like one that has half-closed and waits, until its system resets a keepalive
+    /// probe. No event reports that reset, and a service that ignores the end of its input would never cause one.
+    private func watchHalfClosedClient(isUpload: Bool) {
+        restTimer = Timer(on: first.loop) { [unowned self] in
+            guard first.carrier == "tcp" || first.carrier == "tls" else { return }
+            guard first.isReset, isHalfClosedByFirst else {
+                first.setProbeIdle(Self.orphanCheckInterval)
+                restTimer?.arm(Self.orphanCheckInterval)
+                return
+            }
+            sourceBroke(Self.forth, .reset)
+        }
+        restTimer?.arm(isUpload ? Self.uploadTimeout : Self.orphanTimeout)
     }
 
     private func directionEnded() {
