@@ -23,11 +23,11 @@ class HTTP2Service(Service):
     """`answer(request)` returns the parts of the response: a list of fields becomes HEADERS, and bytes become DATA. The
     last part ends the stream. With a context, the service speaks TLS."""
 
-    def __init__(self, answer, context=None):
+    def __init__(self, answer, context=None, **where):
         self.answer, self.context = answer, context
         if context:
             context.set_alpn_protocols(["h2"])
-        super().__init__(self.speak, raw=True)
+        super().__init__(self.speak, raw=True, **where)
 
     def speak(self, conn):
         if self.context:

@@ -99,6 +99,8 @@ package final class ConnectionPool {
     var tlsProbe = TLSProbe()
     /// The HTTP/2 connections to a service; nil before the first one.
     private var http2: HTTP2Upstreams?
+    /// nil unless the host is the name of a service.
+    private let addresses: ServiceAddressWatch?
     let loop: EventLoop
     let log: Log
     var excess = ConnectionReuseCheck()
@@ -115,6 +117,8 @@ package final class ConnectionPool {
         self.loop = loop
         self.log = log
         isOfNode = settings.node != nil
+        addresses = isOfNode ? nil : ServiceAddressWatch(host: settings.host, port: settings.port, on: loop)
+        addresses?.onLookup = { [unowned self] in closeUnlisted() }
         timer = Timer(on: loop) { [unowned self] in closeExpired() }
     }
 
@@ -130,6 +134,7 @@ package final class ConnectionPool {
     package func drain() {
         isClosed = true
         timer?.disarm()
+        addresses?.stop()
         closeIdle()
         http2?.drain()
         finishTLSProbe()
@@ -204,9 +209,10 @@ package final class ConnectionPool {
         outages?.recordActivity()
         let isFull = settings.maxIdle >= 0 && idle.count >= settings.maxIdle
         let keepsNone = isClosed || isFull || excess.verdict == .sendsMore
-        guard reusable, !keepsNone, !connection.hasEnded, !connection.isClosing else {
+        guard reusable, !keepsNone, !connection.hasEnded, !connection.isClosing, !isUnlisted(connection) else {
             return connection.close()
         }
+        addresses?.schedule()
         connection.handler = self
         connection.startReading()
         idle.append(
@@ -247,6 +253,7 @@ package final class ConnectionPool {
         case .success(let connection):
             isUnreached = false
             outages?.didConnect()
+            addresses?.didConnect(to: connection.peerAddress)
             connection.handler = dial.handler
             // If clients read slowly, long responses should wait in the service, not in this machine's TCP buffers.
             if !isOfNode { connection.boundReceiving() }
@@ -258,6 +265,7 @@ package final class ConnectionPool {
             let http2 = self.http2 ?? HTTP2Upstreams(on: loop, idleTimeout: settings.idleTimeout)
             self.http2 = http2
             http2.add(connection)
+            addresses?.schedule()
             guard let stream = http2.open(dial.handler) else { return dial.receiver.upstreamDidFail(failure(.closed)) }
             dial.receiver.upstreamDidOpen(OpenedUpstream(stream, streamOf: self))
         case .failure(let error):
@@ -319,6 +327,19 @@ package final class ConnectionPool {
     package func closeIdle() {
         closeIdle(before: .distantFuture)
         http2?.closeIdle()
+    }
+
+    private func isUnlisted(_ connection: Connection) -> Bool { addresses?.isUnlisted(connection.peerAddress) == true }
+
+    /// Closes the connections to addresses that the service's name has left. Their open requests finish.
+    private func closeUnlisted() {
+        for each in idle where isUnlisted(each.connection) {
+            each.connection.handler = nil
+            each.connection.close()
+        }
+        idle.removeAll { $0.connection.isClosing }
+        http2?.retire { addresses?.isUnlisted($0) == true }
+        if !idle.isEmpty || http2?.takesRequests == true { addresses?.schedule() }
     }
 
     private func closeExpired() {

@@ -9,6 +9,8 @@ final class HTTP2Upstreams: HTTP2SessionHandler {
     private let loop: EventLoop
     private let idleTimeout: TimeAmount
     private var sessions: [HTTP2Session] = []
+    /// The address of each session that takes new requests.
+    private var addresses: [ObjectIdentifier: SocketAddress?] = [:]
     private var timer: Timer?
 
     /// - Parameter idleTimeout: time after which sessions without a request close; 0: never.
@@ -20,7 +22,7 @@ final class HTTP2Upstreams: HTTP2SessionHandler {
 
     /// Opens a stream for one request. nil if no session has room.
     func open(_ handler: any ConnectionHandler) -> Connection? {
-        for session in sessions {
+        for session in sessions where !isRetired(session) {
             if let stream = try? session.open(handler: handler) { return stream }
         }
         return nil
@@ -28,12 +30,24 @@ final class HTTP2Upstreams: HTTP2SessionHandler {
 
     /// Uses a new connection to the service.
     func add(_ connection: Connection) {
+        let address = connection.peerAddress
         connection.handler = nil
         guard
             let session = try? HTTP2Session.start(on: connection, isClient: true, maxHeaderBytes: 0, handler: self)
         else { return connection.abort() }
         sessions.append(session)
+        addresses[ObjectIdentifier(session)] = .some(address)
     }
+
+    var takesRequests: Bool { !addresses.isEmpty }
+
+    /// Opens no more streams in the sessions to these addresses. A GOAWAY could disturb their open ones, so it waits.
+    func retire(where isChosen: (SocketAddress?) -> Bool) {
+        addresses = addresses.filter { !isChosen($0.value) }
+        for session in sessions where session.streamCount == 0 && isRetired(session) { session.goAway() }
+    }
+
+    private func isRetired(_ session: HTTP2Session) -> Bool { addresses[ObjectIdentifier(session)] == nil }
 
     /// Closes each session when its last request has ended.
     func drain() {
@@ -45,8 +59,12 @@ final class HTTP2Upstreams: HTTP2SessionHandler {
     }
 
     func sessionIsIdle(_ session: HTTP2Session) {
+        if isRetired(session) { return session.goAway() }
         if idleTimeout > .zero { timer?.arm(idleTimeout) }
     }
 
-    func sessionDidClose(_ session: HTTP2Session, error: EngineError?) { sessions.removeAll { $0 === session } }
+    func sessionDidClose(_ session: HTTP2Session, error: EngineError?) {
+        sessions.removeAll { $0 === session }
+        addresses[ObjectIdentifier(session)] = nil
+    }
 }
