@@ -311,7 +311,7 @@ def of_certificates(site: Site) -> Iterator[Fault]:
         "--admin.tls.client.root-cas", authority.roots, "--config.watch", "--cluster.gossip.keys", KEY,
         own={n: [*admin.flags("admin.tls"), *agents.flags("upstream.tls")] for n, (admin, agents) in enumerate(ours)})
 
-    ours[0][1].replace(authority.identity(days=3))
+    ours[0][1].replace(authority.expiring(days=3))
     yield "The certificate of the upstream port on n0 expires in 2 days.", ""
 
     pathlib.Path(ours[1][1].cert).write_text("damaged")

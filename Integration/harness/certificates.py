@@ -2,6 +2,7 @@
 # Certificates for one test run: a certificate authority and the certificates it signs, created with the openssl
 # command. Paths are strings, for use in command lines.
 
+import datetime
 import pathlib
 import ssl
 import subprocess
@@ -59,6 +60,21 @@ class Authority:
                 "-addext", "keyUsage=critical,digitalSignature", "-addext", f"extendedKeyUsage={usage}",
                 "-keyout", key, "-out", cert, *keys)
         return Identity(cert, key)
+
+    def expiring(self, days):
+        """An identity of 90 days, of which so many are left. The openssl command cannot backdate before version 3.4."""
+        from cryptography import x509
+        from cryptography.hazmat.primitives import hashes, serialization
+
+        identity = self.identity(days=days)
+        fresh = x509.load_pem_x509_certificate(pathlib.Path(identity.cert).read_bytes())
+        end = fresh.not_valid_after_utc
+        builder = x509.CertificateBuilder(
+            fresh.issuer, fresh.subject, fresh.public_key(), fresh.serial_number, end - datetime.timedelta(days=90), end,
+            list(fresh.extensions))
+        signed = builder.sign(serialization.load_pem_private_key(pathlib.Path(self.key).read_bytes(), None), hashes.SHA256())
+        pathlib.Path(identity.cert).write_bytes(signed.public_bytes(serialization.Encoding.PEM))
+        return identity
 
     def context(self, identity=None, minimum=None, maximum=None):
         """The TLS context for a client in a test."""

@@ -59,7 +59,7 @@ def test_endpoints_are_searched_and_come_in_pages(piko, service, tmp_path):
 
 
 def test_warnings_and_certificates_are_shown(piko, authority):
-    node = piko.server(*authority.identity(days=3).flags("upstream.tls"))
+    node = piko.server(*authority.expiring(days=3).flags("upstream.tls"))
     shown = overview(node)
     assert [one["port"] for one in shown["certificates"]].count("upstream") == 1
     assert "certificate expires soon" in [line["msg"] for line in shown["warnings"]]

@@ -170,9 +170,15 @@ def test_an_agent_logs_why_it_does_not_trust_a_server(piko, authority, service, 
 
 
 def test_a_certificate_that_expires_soon_is_logged(piko, authority):
-    node = secure(piko, authority, ["upstream"], identity=authority.identity(days=1))
+    node = secure(piko, authority, ["upstream"], identity=authority.expiring(days=1))
     line = node.wait_line(lambda line: line["msg"] == "certificate expires soon")
     assert line["level"] == "warn" and line["key"] == "upstream.tls.cert" and line["hours"] in (23, 24)
+
+
+def test_a_fresh_certificate_of_six_days_is_not_expiring(piko, authority):
+    node = secure(piko, authority, ["upstream"], identity=authority.identity(days=6))
+    node.stop()
+    assert "certificate expires soon" not in node.log
 
 
 def test_an_agent_that_skips_verification_connects_and_logs_a_warning(piko, authority, service):

@@ -129,6 +129,9 @@ public final class TLSContext: @unchecked Sendable {
         let seconds = cuv_tls_context_expiry(raw)
         return seconds == 0 ? nil : WallTime(unixSeconds: seconds)
     }
+
+    /// When the certificate became valid.
+    public var validFrom: WallTime { WallTime(unixSeconds: max(cuv_tls_context_valid_from(raw), 0)) }
 }
 
 func withText<Result>(_ text: String?, _ body: (UnsafePointer<CChar>?) -> Result) -> Result {

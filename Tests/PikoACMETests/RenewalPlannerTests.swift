@@ -248,12 +248,9 @@ struct RenewalPlannerTests {
     @Test("certificates that end are named once a day, and again when they have ended")
     func warnings() {
         var warnings = ExpiryWarningThrottle()
-        let long = CertificateState(
-            name: "a", validity: ValidityPeriod(start: 0, end: WallTime(unixSeconds: 90 * Self.day)))
+        let long = CertificateState(name: "a", start: .epoch, end: WallTime(unixSeconds: 90 * Self.day))
         let short = CertificateState(
-            name: "b",
-            validity: ValidityPeriod(
-                start: WallTime(unixSeconds: 80 * Self.day), end: WallTime(unixSeconds: 86 * Self.day)))
+            name: "b", start: WallTime(unixSeconds: 80 * Self.day), end: WallTime(unixSeconds: 86 * Self.day))
         let said = (0..<(92 * 24)).flatMap { hour in
             warnings.takeDueWarnings(among: [long, short], now: WallTime(unixSeconds: hour * 3600)).map {
                 "\($0.name)\(hour / 24)"

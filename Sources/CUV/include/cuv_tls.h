@@ -57,6 +57,8 @@ void cuv_tls_context_free(cuv_tls_context *context);
 int cuv_tls_context_share_tickets(cuv_tls_context *context, const uint8_t *secrets, size_t count);
 /// Returns when our certificate expires, in seconds since 1970, or 0 if the context has no certificate. Any thread.
 int64_t cuv_tls_context_expiry(const cuv_tls_context *context);
+/// The same for the start of its validity.
+int64_t cuv_tls_context_valid_from(const cuv_tls_context *context);
 
 /// Returns whether our certificate is for this host name. Any thread.
 bool cuv_tls_context_covers(const cuv_tls_context *context, const char *name);

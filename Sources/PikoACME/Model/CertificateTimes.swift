@@ -99,10 +99,3 @@ extension TimeAmount {
     /// Divides the duration and rounds down to whole seconds, because stored times have that precision.
     fileprivate func divided(by divisor: UInt64) -> TimeAmount { .seconds(wholeSeconds / divisor) }
 }
-
-extension CertificateState {
-    init(name: String, validity: ValidityPeriod?) {
-        self.init(name: name, end: validity?.end)
-        notice = min(notice, (validity?.length ?? .max).divided(by: 6))
-    }
-}

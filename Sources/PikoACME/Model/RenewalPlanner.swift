@@ -151,7 +151,8 @@ struct RenewalPlanner: Sendable {
         }
 
         let now = skewCorrectedTime(at: moment)
-        var state = CertificateState(name: name, validity: record.certificate?.value.validity)
+        let validity = record.certificate?.value.validity
+        var state = CertificateState(name: name, start: validity?.start, end: validity?.end)
         state.reason = diskFailure?.reason ?? record.orderState.reason
         if isLimited, state.reason.isEmpty {
             state.reason = limitReason

@@ -16,9 +16,11 @@ public struct CertificateState: Equatable, Sendable {
     /// When piko retries the order; `.epoch`: at once, or no order is due.
     public var nextTry: WallTime = .epoch
 
-    public init(name: String, end: WallTime?) {
+    /// - Parameter start: when the certificate became valid. It is expiring in the last sixth of its life at most.
+    public init(name: String, start: WallTime? = nil, end: WallTime?) {
         self.name = name
         self.end = end
+        if let start, let end, start <= end { notice = min(notice, .seconds((end - start).wholeSeconds / 6)) }
     }
 
     /// Whether the certificate has expired, or will within `notice`.

@@ -251,7 +251,7 @@ extension String {
 
 extension CertificateState {
     package init(_ context: TLSContext, of name: String, key: String) {
-        self.init(name: name, end: context.expiry.map { max($0, .epoch) })
+        self.init(name: name, start: context.validFrom, end: context.expiry.map { max($0, .epoch) })
         self.key = key
     }
 }
