@@ -5,13 +5,16 @@ import concurrent.futures
 import contextlib
 import json
 import random
+import signal
+import socket
 import statistics
 import time
 
 import pytest
 from harness.fleet import reload
+from harness.piko import listening
 from harness.ports import free_port
-from harness.process import PikoProcess
+from harness.process import PikoProcess, Process
 from harness.usage import eventually
 from peer.balancer import FakeBalancer
 from peer.client import Client, fetch

@@ -11,13 +11,13 @@ extension Connection {
     /// written before the connection is open are queued. A `timeout` of 0 means the system's default.
     /// - Throws: if no descriptor is left.
     public static func dial(
-        _ address: SocketAddress, timeout: TimeAmount, maxSegment: UInt16 = 0, on loop: EventLoop,
-        handler: any ConnectionHandler
+        _ address: SocketAddress, timeout: TimeAmount, maxSegment: UInt16 = 0, isNarrow: Bool = false,
+        on loop: EventLoop, handler: any ConnectionHandler
     ) throws(EngineError) -> Connection {
         loop.assertCurrent()
         var raw = address.raw
         return try Connection(on: loop, handler: handler) {
-            cuv_tcp_dial_clamped(loop.raw, &raw, timeout.milliseconds, maxSegment, ownerTable, $0, &$1)
+            cuv_tcp_dial_clamped(loop.raw, &raw, timeout.milliseconds, maxSegment, isNarrow, ownerTable, $0, &$1)
         }
     }
 }
@@ -61,6 +61,7 @@ public final class Dialer: ConnectionHandler {
     private let acceptsHTTP2: Bool
     private let last: [SocketAddress]
     private var maxSegment: UInt16 = 0
+    private var isNarrow = false
     /// The addresses that have not been tried yet, in reverse order.
     private var remaining: [SocketAddress] = []
     /// Connections that are not open yet.
@@ -97,17 +98,19 @@ public final class Dialer: ConnectionHandler {
     /// - Parameters:
     ///   - last: addresses that are tried after the others.
     ///   - maxSegment: TCP's maximum segment size; 0: the system's.
+    ///   - isNarrow: a low bandwidth limit will pace the reader, so the peer's system should buffer little.
     @discardableResult
     public static func dial(
         host: String, port: UInt16, timeout: TimeAmount, tls: TLSContext? = nil, serverName: String? = nil,
-        acceptsHTTP2: Bool = false, last: [SocketAddress] = [], maxSegment: UInt16 = 0, on loop: EventLoop,
-        completion: @escaping (Result<Connection, EngineError>) -> Void
+        acceptsHTTP2: Bool = false, last: [SocketAddress] = [], maxSegment: UInt16 = 0, isNarrow: Bool = false,
+        on loop: EventLoop, completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {
         loop.assertCurrent()
         let dialer = Dialer(
             loop: loop, timeout: timeout, tls: tls.map { ($0, serverName ?? host) }, acceptsHTTP2: acceptsHTTP2,
             last: last, completion: completion)
         dialer.maxSegment = maxSegment
+        dialer.isNarrow = isNarrow
         if host.hasPrefix("/") { dialer.connect(toSocket: host) } else { dialer.resolve(host, port, timeout) }
         return dialer
     }
@@ -134,10 +137,11 @@ public final class Dialer: ConnectionHandler {
     /// Dials several addresses of the same host. If no attempt can begin, the completion runs inside this call.
     @discardableResult
     public static func dial(
-        _ addresses: [SocketAddress], timeout: TimeAmount, on loop: EventLoop,
+        _ addresses: [SocketAddress], timeout: TimeAmount, isNarrow: Bool = false, on loop: EventLoop,
         completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {
         let dialer = Dialer(loop: loop, timeout: timeout, tls: nil, completion: completion)
+        dialer.isNarrow = isNarrow
         dialer.didResolve(.success(addresses))
         return dialer
     }
@@ -229,7 +233,7 @@ public final class Dialer: ConnectionHandler {
         record(address)
         do throws(EngineError) {
             let connection = try Connection.dial(
-                address, timeout: pending.timeLeft, maxSegment: maxSegment, on: loop, handler: self)
+                address, timeout: pending.timeLeft, maxSegment: maxSegment, isNarrow: isNarrow, on: loop, handler: self)
             attempts.append(Attempt(connection: connection, address: address))
         } catch {
             return attemptDidFail(error)

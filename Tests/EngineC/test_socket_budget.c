@@ -3,10 +3,12 @@
 // moves the time.
 #include "tunnel_support.h"
 
+#include <linux/sock_diag.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <sys/syscall.h>
 
-#include "net/tcp.h"
+#include "net/tcp_memory.h"
 
 enum { BUDGET = 4 << 20, MAX_LINKS = 200, SMALL_BUFFER = 32 * 1024, SHRUNK_BUFFER = 256 * 1024, PIECE = 16 * 1024 };
 
@@ -77,10 +79,10 @@ static void end(void) {
     end_loop(loop);
 }
 
-static link_state *dial(uint64_t account) {
+static link_state *dial_with(uint64_t account, bool is_narrow) {
     CHECK(link_count < MAX_LINKS);
     link_state *link = &links[link_count++];
-    *link = (link_state){.stream = cuv_tcp_dial(loop, &address, 0, &owner, link, &(int){0})};
+    *link = (link_state){.stream = cuv_tcp_dial_clamped(loop, &address, 0, 0, is_narrow, &owner, link, &(int){0})};
     link->fd = cuv_tcp_fd(cuv_tcp_of(link->stream));
     cuv_stream_set_account(link->stream, account);
     cuv_stream_set_reader(link->stream, &reader, link);
@@ -89,6 +91,8 @@ static link_state *dial(uint64_t account) {
     while (!link->is_open) turn(loop);
     return link;
 }
+
+static link_state *dial(uint64_t account) { return dial_with(account, false); }
 
 static void fill(link_state *link) {
     while (send(link->peer, zeroes, sizeof zeroes, MSG_DONTWAIT | MSG_NOSIGNAL) > 0) continue;
@@ -208,6 +212,21 @@ static void a_small_buffer_grows_again_when_memory_is_free(void) {
     end();
 }
 
+static void a_narrow_buffer_grows_only_when_its_reader_is_no_longer_throttled(void) {
+    cuv_memory_set_limit(BUDGET);
+    begin(true);
+    link_state *link = dial_with(1, true);
+    for (int i = 0; i < 8; i++) {
+        read_some(link, 256 * 1024);
+        cuv_tcp_memory_record_throttling(link->stream);
+    }
+    CHECK(receive_buffer(link) < SMALL_BUFFER);
+    CHECK_EQUAL(window_scale(link), window_scale(dial(1)));
+    read_some(link, 2 << 20);
+    CHECK(receive_buffer(link) >= 4 * SMALL_BUFFER);
+    end();
+}
+
 // Reads until the kernel has allowed a large window, and leaves the socket empty.
 static link_state *start_fast(uint64_t account, bool is_paused) {
     link_state *link = dial(account);
@@ -286,7 +305,9 @@ int main(void) {
     stalled_streams_go_before_a_slow_one_with_a_larger_buffer();
     far_from_the_limit_nothing_changes();
     a_small_buffer_grows_again_when_memory_is_free();
+    a_narrow_buffer_grows_only_when_its_reader_is_no_longer_throttled();
     empty_buffers_of_the_heavy_account_shrink_before_a_burst_can_fill_them();
+    a_forecast_shrinks_buffers_but_only_measured_bytes_abort();
     a_socket_stays_charged_until_its_peer_has_read();
     return 0;
 }

@@ -30,10 +30,11 @@ bool cuv_address_is_same(const cuv_address *one, const cuv_address *other);
 /// After 60 s of silence, keep-alive probes detect a peer that has vanished.
 cuv_stream *cuv_tcp_dial(
     cuv_loop *loop, const cuv_address *to, uint64_t timeout_ms, const cuv_owner *owner, void *ctx, int *error);
-/// The same with a maximum segment size (MSS) for both directions; 0 uses the system's.
+/// The same with a maximum segment size (MSS) for both directions; 0 uses the system's. `is_narrow`: a low
+/// bandwidth limit will pace the reader, so the peer's system should buffer little.
 cuv_stream *cuv_tcp_dial_clamped(
-    cuv_loop *loop, const cuv_address *to, uint64_t timeout_ms, uint16_t max_segment, const cuv_owner *owner, void *ctx,
-    int *error);
+    cuv_loop *loop, const cuv_address *to, uint64_t timeout_ms, uint16_t max_segment, bool is_narrow,
+    const cuv_owner *owner, void *ctx, int *error);
 
 /// Ends a stream after cuv_stream_close, without waiting for the peer to close its side. The system still sends the
 /// bytes that it has accepted. If bytes are still queued, or if the stream does not run on TCP, the stream is aborted

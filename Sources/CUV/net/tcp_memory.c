@@ -27,6 +27,9 @@ enum {
     SMALL_BUFFER = 32 * 1024,
     USUAL_BUFFER = 128 * 1024,    // the default of net.ipv4.tcp_rmem
     SHRUNK_BUFFER = 256 * 1024,   // a loopback peer that has seen a large window sends only whole segments of 64 KiB
+    NARROW_BUFFER = 16 * 1024,
+    NARROW_SEGMENT = 1400,
+    NEARBY_US = 1000,             // up to this round trip, a narrow buffer suffices for tens of Mbit/s
     SMALL_UNSENT = 8 * 1024,
     MIN_CHARGE = 4 * 1024,
     OVERHEAD = 14 * 1024,         // the objects of a connection, in the kernel and in this process
@@ -46,7 +49,8 @@ static void limit_unsent_bytes(const cuv_tcp *tcp, int bytes) {
 
 static void update_receive_lock(const cuv_tcp *tcp) {
     const cuv_tcp_memory *memory = &tcp->memory;
-    cuv_tcp_fd_lock_receive_buffer(cuv_tcp_fd(tcp), memory->is_held || (memory->is_bounded && !memory->receives_much));
+    bool is_locked = memory->is_held || memory->narrow_for > 0 || (memory->is_bounded && !memory->receives_much);
+    cuv_tcp_fd_lock_receive_buffer(cuv_tcp_fd(tcp), is_locked);
 }
 
 void cuv_tcp_memory_bound_receiving(cuv_tcp *tcp) {
@@ -57,6 +61,42 @@ void cuv_tcp_memory_bound_receiving(cuv_tcp *tcp) {
 void cuv_tcp_memory_bound_unsent(cuv_tcp *tcp, int bytes) {
     tcp->memory.sends_much = true;   // keeps this limit from being replaced
     limit_unsent_bytes(tcp, bytes);
+}
+
+// Narrow connections. A sender can write again only when a third of its buffer has drained, and the kernel sizes that
+// buffer by our segments and our window: on loopback, to megabytes. Under a low bandwidth limit, the sender would time
+// out meanwhile. So both begin small. The window grows if the peer is far, or once the limit no longer holds it back.
+
+void cuv_tcp_memory_narrow(cuv_tcp *tcp) {
+    int fd = cuv_tcp_fd(tcp);
+    setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &(int){NARROW_SEGMENT}, sizeof(int));
+    cuv_tcp_fd_resize_receive_buffer(fd, NARROW_BUFFER, false);
+    update_receive_lock(tcp);   // unlocked during the handshake, so that the window can scale later
+    if (cuv_tcp_fd_read_memory(fd).receive_buffer == NARROW_BUFFER) tcp->memory.narrow_for = PROVEN_BYTES;
+}
+
+static void count_toward_widening(cuv_tcp *tcp, size_t count) {
+    tcp->memory.narrow_for -= (uint32_t)cuv_smaller(count, tcp->memory.narrow_for);
+    if (tcp->memory.narrow_for > 0) return;
+    cuv_tcp_fd_resize_receive_buffer(cuv_tcp_fd(tcp), USUAL_BUFFER, true);
+    update_receive_lock(tcp);
+}
+
+void cuv_tcp_memory_did_connect(cuv_tcp *tcp) {
+    if (tcp->memory.narrow_for == 0) return;
+    if (cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp)).round_trip_us > NEARBY_US) count_toward_widening(tcp, PROVEN_BYTES);
+    else update_receive_lock(tcp);
+}
+
+// A service that resets right after a short response discards what we have not taken.
+bool cuv_tcp_memory_reads_ahead(const cuv_tcp *tcp) {
+    if (tcp->memory.narrow_for == 0) return false;
+    return cuv_stream_kept(&tcp->stream).count < cuv_smaller(SMALL_BUFFER, cuv_memory_buffer_limit(&tcp->stream) / 2);
+}
+
+void cuv_tcp_memory_record_throttling(cuv_stream *stream) {
+    cuv_tcp *tcp = open_tcp_below(stream);
+    if (tcp && tcp->memory.narrow_for > 0) tcp->memory.narrow_for = PROVEN_BYTES;
 }
 
 // Pressure.
@@ -165,6 +205,7 @@ static void count_bytes(cuv_tcp *tcp, size_t count) {
 
 // Unlocks the receive buffer even if this loop has not locked it: the connection may have moved here from another loop.
 void cuv_tcp_memory_record_read(cuv_tcp *tcp, size_t count) {
+    if (tcp->memory.narrow_for > 0) count_toward_widening(tcp, count);
     if (!tcp->memory.receives_much && tcp->stream.bytes_read >= PROVEN_BYTES) {
         tcp->memory.receives_much = true;
         update_receive_lock(tcp);

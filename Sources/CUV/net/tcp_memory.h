@@ -11,6 +11,14 @@
 void cuv_tcp_memory_bound_receiving(cuv_tcp *tcp);
 void cuv_tcp_memory_bound_unsent(cuv_tcp *tcp, int bytes);
 
+/// Call it before the handshake of a connection that will be read at a low rate.
+void cuv_tcp_memory_narrow(cuv_tcp *tcp);
+void cuv_tcp_memory_did_connect(cuv_tcp *tcp);
+/// Returns whether the socket should be read although the stream's reader pauses.
+bool cuv_tcp_memory_reads_ahead(const cuv_tcp *tcp);
+/// A bandwidth limit holds back the stream's reader. No effect if the stream does not run on TCP.
+void cuv_tcp_memory_record_throttling(cuv_stream *stream);
+
 void cuv_tcp_memory_record_read(cuv_tcp *tcp, size_t count);
 void cuv_tcp_memory_record_write(cuv_tcp *tcp, size_t count);
 

@@ -35,6 +35,10 @@ extension AgentService {
 extension ListenerConfiguration {
     /// The log level of the lines about TCP connections and UDP clients; nil if they are not logged.
     var accessLevel: LogLevel? { accessLog.disable ? nil : accessLog.level }
+
+    /// Whether the limit can leave a connection so little that the service times out on full buffers (tcp_memory.c).
+    /// Above this rate, that takes a thousand downloads at once, and small buffers would cost speed.
+    var dialsNarrow: Bool { (1...50_000_000).contains(bandwidthLimit.bitsPerSecond) }
 }
 
 extension Log {

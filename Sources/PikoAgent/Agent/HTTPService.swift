@@ -126,6 +126,7 @@ final class HTTPService: AgentService {
         pooling.tls = tls
         pooling.speaksH2C = configuration.upstreamProtocol == .h2c
         pooling.probeIdle = TimeAmount(client.keepAliveTimeout)
+        pooling.dialsNarrow = configuration.dialsNarrow
         return pooling
     }
 

@@ -151,10 +151,14 @@ private final class NetworkSession: ConnectionHandler {
     /// dial.
     private func dial(_ found: [SocketAddress], on loop: EventLoop) {
         let permitted = found.filter { service.list.permits(target, at: NumericAddress($0)) }
-        guard !permitted.isEmpty else { return fail(.notListed, error: "\(ProxyError.notListed.text)") }
+        guard !permitted.isEmpty else {
+            if let address = found.first { service.didResolve(target, toSpecial: address) }
+            return fail(.specialAddress, error: "\(ProxyError.notListed.text)")
+        }
 
         addresses = permitted.map { NumericAddress($0) }
-        dialer = Dialer.dial(permitted, timeout: .zero, on: loop) { [self] in
+        let isNarrow = service.configuration.dialsNarrow
+        dialer = Dialer.dial(permitted, timeout: .zero, isNarrow: isNarrow, on: loop) { [self] in
             switch $0 {
             case .success(let connection):
                 dialer = nil

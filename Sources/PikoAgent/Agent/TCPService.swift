@@ -15,6 +15,7 @@ final class TCPService: AgentService {
     private var policies: [any Policy]
     private var timeout: TimeAmount
     fileprivate private(set) var compresses: Bool
+    fileprivate private(set) var dialsNarrow: Bool
     private let log: Log
     private let accessLog: Log
     /// nil if connections are not logged.
@@ -40,6 +41,7 @@ final class TCPService: AgentService {
         policies = configuration.policies
         timeout = configuration.dialTimeout
         compresses = configuration.compress
+        dialsNarrow = configuration.dialsNarrow
         accessLevel = configuration.accessLevel
         log = owner.log.named("agent.tcp")
         accessLog = owner.log.named("agent.tcp.access")
@@ -49,6 +51,7 @@ final class TCPService: AgentService {
         policies = configuration.policies
         timeout = configuration.dialTimeout
         compresses = configuration.compress
+        dialsNarrow = configuration.dialsNarrow
         accessLevel = configuration.accessLevel
     }
 
@@ -122,7 +125,9 @@ private final class ServedStream: ConnectionHandler {
     /// The server is told only then that the stream is accepted. If the dial fails, it can try another agent.
     func dial(host: String, port: UInt16, timeout: TimeAmount, on loop: EventLoop) {
         stream.holdAcceptance()
-        let dialer = Dialer.dial(host: host, port: port, timeout: timeout, on: loop) { [self] in
+        let dialer = Dialer.dial(
+            host: host, port: port, timeout: timeout, isNarrow: service.dialsNarrow, on: loop
+        ) { [self] in
             guard let dialer = self.dialer.take() else { return }
             cancelDial = nil
             switch $0 {

@@ -31,6 +31,8 @@ package struct ConnectionPoolSettings: Sendable {
     package var trial: TimeAmount = .zero
     /// The service speaks HTTP/2 without TLS.
     package var speaksH2C = false
+    /// See `Dialer.dial`.
+    package var dialsNarrow = false
 
     /// For connections between nodes.
     package static let nodeIdleTimeout: TimeAmount = .minutes(1)
@@ -126,6 +128,7 @@ package final class ConnectionPool {
     package func configure(_ settings: ConnectionPoolSettings) {
         precondition(
             settings.host == self.settings.host && settings.port == self.settings.port, "a pool serves one address")
+        if settings.dialsNarrow != self.settings.dialsNarrow { closeIdle() }
         self.settings = settings
         if settings.idleTimeout == .zero { timer?.disarm() } else if !idle.isEmpty { closeExpired() }
     }
@@ -238,7 +241,7 @@ package final class ConnectionPool {
         let key = ObjectIdentifier(receiver)
         let dialer = Dialer.dial(
             host: settings.host, port: settings.port, timeout: settings.dialTimeout, tls: settings.tls?.context,
-            serverName: serverName, acceptsHTTP2: prefersHTTP2, on: loop
+            serverName: serverName, acceptsHTTP2: prefersHTTP2, isNarrow: settings.dialsNarrow, on: loop
         ) { [self] in didDial($0, key) }
         pendingDials[key] = PendingDial(
             receiver: receiver, handler: handler, dialer: dialer, start: loop.now, prefersHTTP2: prefersHTTP2)
