@@ -232,3 +232,50 @@ def test_a_query_does_not_wait_behind_dumps(piko, noise, protocol):
             delays = [query() - idle for _ in range(200)]
     print(f"{protocol}: median {statistics.median(delays) * 1000:.1f} ms, slowest {max(delays) * 1000:.1f} ms longer")
     assert max(delays) < 0.05
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["http", "tcp"])
+def test_nginx_on_the_same_machine_sees_its_limited_downloads_progress(piko, tmp_path, protocol):
+    """Each download gets 500 kB within nginx's send_timeout, as 8 kB/s do within the default of a minute."""
+    addr = f"127.0.0.1:{free_port()}"
+    (tmp_path / "file").write_bytes(NOISE * 6)
+    folders = "".join(f"{kind}_temp_path {tmp_path}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    (tmp_path / "nginx.conf").write_text(
+        f"daemon off; master_process off; pid {tmp_path}/pid; events {{}} http {{ {folders} access_log off; sendfile on;"
+        f" send_timeout 5s; root {tmp_path}; server {{ listen {addr}; }} }}")
+    nginx = Process(["nginx", "-e", tmp_path / "errors", "-c", tmp_path / "nginx.conf"], tmp_path, "nginx")
+    try:
+        eventually(lambda: listening(addr))
+        limited = Limited(piko, piko.server(), addr, "400kB/s", protocol)
+        with concurrent.futures.ThreadPoolExecutor(4) as clients:
+            downloads = [clients.submit(fetch, limited.addr, "web", "/file", timeout=60) for _ in range(4)]
+            time.sleep(25)
+            limited.change("0")
+            assert all(download.result().body == NOISE * 6 for download in downloads)
+    finally:
+        nginx.end(signal.SIGTERM)
+
+
+@pytest.mark.linux("it asks for the segment size of loopback")
+def test_only_a_low_limit_makes_the_segments_from_the_service_small(piko):
+    def segment_size(conn, head):
+        conn.reply(200, b"%d" % conn.sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG))
+
+    with Service(segment_size) as service:
+        limited = Limited(piko, piko.server(), service.addr, None)
+        for limit in ("1Mbit", "1Gbit", "1Mbit", "0"):
+            limited.change(limit)
+            assert (int(fetch(limited.addr, "web").body) < 1500) == (limit == "1Mbit")
+
+
+def test_a_point_that_may_separate_thousands_is_logged_with_both_readings(piko, noise):
+    def readings():
+        return [(line["limit"], line["hint"].split()[-1]) for line in limited.agent.lines() if "decimal point" in line["msg"]]
+
+    limited = Limited(piko, piko.server(), noise, "16.000 kbit/s")
+    assert readings() == [("16kbit/s", "16Mbit/s")]
+    assert piko.run("agent", "start", "--config.path", limited.file, "--config.check").child.returncode == 0
+    for limit in ("16.000 kbit/s", "1.5Mbit", "0.500Mbit", "16000kbit", "2.048 Mbit"):
+        limited.change(limit)
+    assert readings()[1:] == [("2048kbit/s", "2048Mbit/s")]

@@ -183,7 +183,7 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
         service.configure(configuration)
-        if ownsBandwidth { bandwidth.limit = configuration.bandwidthLimit }
+        if ownsBandwidth { setBandwidthLimit(configuration.bandwidthLimit) }
         service.outages?.isPaused = !configuration.enabled
         // The nodes get this report before the resets, so their clients get the reason.
         if old != configuration { checkHealth(from: old.enabled ? tunnels?.health ?? .unchecked : .unchecked) }
@@ -191,6 +191,17 @@ final class AgentListener: UpstreamTunnelsHandler {
         let until = windowEnd.map { ISO8601.format($0.rounded(.down)) }
         sessions.logEnabledChange(isEnabled: configuration.enabled, until: until)
         if !configuration.enabled { abortSessions(ProxyError.disabled.text) }
+    }
+
+    private func setBandwidthLimit(_ limit: Bandwidth) {
+        if let other = limit.otherReading, limit != bandwidth.limit {
+            log.warn("the point in bandwidth_limit is read as a decimal point") {
+                $0.add("endpoint_id", configuration.endpointID)
+                $0.add("limit", limit.description)
+                $0.add("hint", "if it separates thousands, write \(other)")
+            }
+        }
+        bandwidth.limit = limit
     }
 
     private func abortSessions(_ reason: StaticString) {

@@ -10,6 +10,8 @@ public struct Bandwidth: Equatable, Sendable, CustomStringConvertible {
     ]
 
     public let bitsPerSecond: UInt64
+    /// Whether the text's point could separate thousands, as that of "16.000 kbit/s" does in German.
+    private var mayHaveSeparator: Bool = false
 
     private init(bitsPerSecond: UInt64) { self.bitsPerSecond = bitsPerSecond }
 
@@ -19,7 +21,15 @@ public struct Bandwidth: Equatable, Sendable, CustomStringConvertible {
             rate.value == 0 || Self.range.contains(rate.value * bits)
         else { return nil }
         bitsPerSecond = UInt64((rate.value * bits).rounded())
+
+        let groups = rate.number.split(separator: ".")
+        mayHaveSeparator = groups.count == 2 && groups[0].count <= 3 && groups[0].first != "0" && groups[1].count == 3
     }
+
+    public static func == (lhs: Self, rhs: Self) -> Bool { lhs.bitsPerSecond == rhs.bitsPerSecond }
+
+    /// The rate that the text means if its point separates thousands; nil if it cannot.
+    public var otherReading: Bandwidth? { mayHaveSeparator ? Bandwidth(bitsPerSecond: bitsPerSecond * 1000) : nil }
 
     /// Both readings of a text that can mean bits or bytes; nil for any other text.
     public static func readings(ofAmbiguous text: String) -> (bits: String, bytes: String)? {
