@@ -212,14 +212,16 @@ public final class Dialer: ConnectionHandler {
 
     /// A refusal outranks routing errors, such as that of an IPv6 address on an IPv4-only machine. It does not outrank
     /// a timeout or a lack of descriptors, because the service may be listening at that other address.
-    private static func relevance(of error: EngineError) -> Int {
+    /// An IPv4 address is "not available" only if the local ports are used up; then the same holds.
+    private static func relevance(of error: EngineError, at address: SocketAddress?) -> Int {
+        if error == .addressNotAvailable, address?.isIPv6 == false { return 3 }
         if error.cause == .refused || error == .timeout || error.isExhaustion { return 2 }
         return error == .addressNotAvailable || error == .familyNotSupported ? 0 : 1
     }
 
     private func attemptDidFail(_ error: EngineError) {
-        let highest = failure.map { Self.relevance(of: $0.error) } ?? 0
-        if Self.relevance(of: error) >= highest { failure = (error, address) }
+        let highest = failure.map { Self.relevance(of: $0.error, at: $0.address) } ?? 0
+        if Self.relevance(of: error, at: address) >= highest { failure = (error, address) }
         dialNext()
     }
 

@@ -70,6 +70,8 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
         case authority, otherName, date
         /// The peer requires a certificate.
         case clientCertificate
+        /// The peer has no TLS 1.2, or no secure renegotiation.
+        case oldTLS
         case other
     }
 
@@ -83,6 +85,7 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
         case CUV_CAUSE_OTHER_NAME: .otherName
         case CUV_CAUSE_DATE: .date
         case CUV_CAUSE_CLIENT_CERTIFICATE: .clientCertificate
+        case CUV_CAUSE_OLD_TLS: .oldTLS
         default: .other
         }
     }

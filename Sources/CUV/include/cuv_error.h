@@ -53,6 +53,7 @@ typedef enum cuv_cause {
     CUV_CAUSE_OTHER_NAME,           ///< the peer's certificate is for another name
     CUV_CAUSE_DATE,                 ///< the peer's certificate has expired or is not valid yet
     CUV_CAUSE_CLIENT_CERTIFICATE,   ///< the peer requires a certificate
+    CUV_CAUSE_OLD_TLS,              ///< the peer has no TLS 1.2, or no secure renegotiation
 } cuv_cause;
 
 /// Returns the cause of an error. Any thread.

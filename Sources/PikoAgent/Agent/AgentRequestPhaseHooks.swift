@@ -56,6 +56,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
     }
 
     func serviceHealth(for client: ClientConnection) -> ServiceHealth? { nil }
+    func agentShortage(for client: ClientConnection) -> ProxyError.Cause? { nil }
     func wantsCaller(of client: ClientConnection) -> Bool { false }
     func agentNeedsCredentials(of client: ClientConnection) -> Bool { false }
     func tenant(of client: ClientConnection) -> TenantCounters? { nil }

@@ -48,8 +48,9 @@ extension Log {
             $0.add("addr", address)
             $0.add("error", error.description)
             guard let facts else { return }
-            if error.cause == .refused, let hint = facts.containerHint { $0.add("hint", hint) }
-            $0.addFacts(of: DialFailure(.transport(error), facts: facts))
+            let failure = DialFailure(.transport(error), facts: facts)
+            if let hint = failure.connectHint { $0.add("hint", hint) }
+            $0.addFacts(of: failure)
         }
     }
 }

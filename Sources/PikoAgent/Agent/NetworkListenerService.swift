@@ -77,7 +77,8 @@ final class NetworkListenerService: AgentService {
 
     var failureLines: [String] {
         guard let lastFailure else { return [] }
-        return lastFailure.failure.statusLines(dialling: lastFailure.target.description, hint: nil)
+        let (target, failure) = lastFailure
+        return failure.statusLines(dialling: target.description, hint: failure.connectHint)
     }
 
     fileprivate func didReach(_ target: NetworkTarget) {
@@ -87,6 +88,15 @@ final class NetworkListenerService: AgentService {
     fileprivate func didNotReach(_ target: NetworkTarget, _ error: EngineError, facts: DialFacts) {
         lastFailure = (target: target, failure: DialFailure(.transport(error), facts: facts))
         log.serviceNotReached(configuration.endpointID, at: target.description, error, facts: facts)
+    }
+
+    fileprivate func didResolve(_ target: NetworkTarget, toSpecial address: SocketAddress) {
+        log.writeRateLimited(.warn, .serviceNotReached) {
+            $0.add("endpoint_id", configuration.endpointID)
+            $0.add("addr", target.description)
+            $0.add("error", "\(ProxyError.Cause.specialAddress.text)")
+            $0.add("hint", "correct DNS or /etc/hosts; if the address is intended, list \(address) too")
+        }
     }
 
     fileprivate func remove(_ session: NetworkSession) {
@@ -168,6 +178,8 @@ private final class NetworkSession: ConnectionHandler {
                 switch error.cause {
                 case .refused: dialDidFail(.refused, error: error)
                 case .unreachable: dialDidFail(.noRoute, error: error)
+                case _ where error == .addressNotAvailable: dialDidFail(.noLocalPort, error: error)
+                case _ where error.isExhaustion: dialDidFail(.noDescriptor, error: error)
                 default: dialDidFail(.declined, error: error)
                 }
             }

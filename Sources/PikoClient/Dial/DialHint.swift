@@ -132,12 +132,20 @@ private struct DialHint {
         case .other where facts.step == .tls && (error == .handshakeEnded || !error.isTLS):
             "TCP connected, but the connection was closed in the TLS handshake"
         case .refused: facts.containerHint
+        case .oldTLS: "the server or its ingress has an outdated TLS version: enable TLS 1.2 or later there"
         case .unreachable, .otherName, .date, .other: nil
         }
     }
 
     private func text(_ refusal: Refusal) -> String? {
-        if refusal.cause == .unresolved { return "the target's host name does not resolve at the agent" }
+        switch refusal.cause {
+        case .unresolved: return "the target's host name does not resolve at the agent"
+        case .noLocalPort: return "reuse connections, or widen net.ipv4.ip_local_port_range on the agent's machine"
+        case .noDescriptor: return "raise the agent's limit of open files, or use fewer connections"
+        case .specialAddress: return "ask the owner of the agent to correct its DNS, or to list that address too"
+        default: break
+        }
+
         switch refusal.reason {
         case .foreign(let kind): return kind == .blank ? nil : refusal.text
         case .speaksTLS where url.scheme == .https: return "piko sent TLS, but the node received plain HTTP"
@@ -226,7 +234,7 @@ private struct DialHint {
             "the proxy speaks plain HTTP, or a firewall has responded: check the port and scheme in \(settings)"
         case .authority:
             "the proxy's certificate is from an unknown CA: add that CA to the system's bundle, or to SSL_CERT_FILE"
-        case .unreachable, .otherName, .date, .clientCertificate, .other: nil
+        case .unreachable, .otherName, .date, .clientCertificate, .oldTLS, .other: nil
         }
     }
 }

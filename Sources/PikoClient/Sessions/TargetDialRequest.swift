@@ -26,6 +26,6 @@ public struct TargetDialRequest {
     private func sendDialResult(_ answer: TargetDialResult) {
         stream.handler = nil
         stream.accept()
-        [answer.rawValue].withUnsafeBytes { _ = stream.write($0) }
+        answer.bytes.withUnsafeBytes { _ = stream.write($0) }
     }
 }

@@ -15,7 +15,7 @@ extension EngineError {
         case .otherName:
             "add this address to that node's certificate, or set \(port).tls.client.server_name to a name in it"
         case .clientCertificate: "set \(port).tls.client.cert and \(port).tls.client.key"
-        case .name, .date, .other: nil
+        case .name, .date, .oldTLS, .other: nil
         }
     }
 }

@@ -37,10 +37,12 @@ extension AgentErrorDescription {
 
     private static func advice(for error: EngineError) -> String {
         if error.isExhaustion { return "Check the limit of open files of the agent and of its machine." }
+        if error == .addressNotAvailable { return "Check whether the agent's machine has run out of local ports." }
         return switch error.cause {
         case .refused: "Check that the service runs, and accepts connections at the listener's address."
         case .name: "Check the service's host name, and DNS on the agent's machine."
         case .authority, .otherName: "Check the service's certificate against the listener's TLS settings."
+        case .oldTLS: "Enable TLS 1.2 or later on the service."
         default: ""
         }
     }

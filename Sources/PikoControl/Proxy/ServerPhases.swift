@@ -271,6 +271,7 @@ final class ServerPhases: RequestPhases {
     }
 
     func serviceHealth(for client: ClientConnection) -> ServiceHealth? { tunnel(of: client)?.condition.health }
+    func agentShortage(for client: ClientConnection) -> ProxyError.Cause? { tunnel(of: client)?.shortage }
     func wantsCaller(of client: ClientConnection) -> Bool { tunnel(of: client)?.service.wantsCallers == true }
     func tenant(of client: ClientConnection) -> TenantCounters? { tunnel(of: client)?.usage }
 

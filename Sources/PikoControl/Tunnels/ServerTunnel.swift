@@ -90,6 +90,7 @@ final class ServerTunnel: TunnelSessionHandler {
     private var hasOldKey = false
     /// Each answer takes the lock of the directory, so the agent gets to send no more of them than it was asked for.
     private var openQuestions = 0
+    private var lastDialError: (error: EngineError, at: Deadline)?
     /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
     private(set) var isEndAnnounced = false
     let condition = ServiceHealthTracker()
@@ -334,6 +335,15 @@ final class ServerTunnel: TunnelSessionHandler {
         }
     }
 
+    /// What the agent lacks to dial its service. It repeats its report for as long as dials fail.
+    var shortage: ProxyError.Cause? {
+        guard let lastDialError, Deadline.now - lastDialError.at <= OutageMonitor.errorInterval + .seconds(1) else {
+            return nil
+        }
+        let cause = ProxyError.Cause(lastDialError.error)
+        return cause == .noLocalPort || cause == .noDescriptor ? cause : nil
+    }
+
     func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
         if code == ServiceHealth.stopping.code { isEndAnnounced = true }
         if let health = ServiceHealth(code: code) {
@@ -341,7 +351,10 @@ final class ServerTunnel: TunnelSessionHandler {
             return registry.set(id, dialsTimeOut: condition.health == .isSilent)
         }
         if let outage = ServiceOutageReport(code: code) { return condition.onOutage(outage) }
-        if let error = AgentError(code: code) { return condition.onError(error) }
+        if let error = AgentError(code: code) {
+            if error.kind == .serviceDial { lastDialError = (EngineError(code: -Int32(error.number)), .now) }
+            return condition.onError(error)
+        }
         if let reach = SecondNodeStatus(rawValue: code) { return condition.onReach(reach) }
         if openQuestions > 0, let lock = agent.lock?.decodeLock(forNoteCode: code) {
             openQuestions -= 1

@@ -76,7 +76,11 @@ public enum TargetDialResult: UInt8, Sendable {
     /// The agent has failed in another way.
     case declined
     case refused, unresolved, noRoute, timeout
-    case noAuditLog
+    case noAuditLog, noLocalPort, noDescriptor
+    case specialAddress
+
+    /// `specialAddress` follows `notListed`, because older nodes read only the first byte.
+    public var bytes: [UInt8] { self == .specialAddress ? [Self.notListed.rawValue, rawValue] : [rawValue] }
 
     /// The error for a client whose stream begins with this byte; nil if the agent has connected.
     public static func error(of byte: UInt8) -> ProxyError? {
@@ -93,6 +97,9 @@ public enum TargetDialResult: UInt8, Sendable {
         case .noRoute: unreachable(.noRoute)
         case .timeout: unreachable(.dialTimeout)
         case .noAuditLog: unreachable(.noAuditLog)
+        case .noLocalPort: unreachable(.noLocalPort)
+        case .noDescriptor: unreachable(.noDescriptor)
+        case .specialAddress: .notListed(because: .specialAddress)
         }
     }
 }

@@ -88,7 +88,9 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case refused, unresolved, noRoute, dialTimeout, untrusted, tls, speaksTLS, closed, notHTTP
         /// The agent refused a TCP connection. It does not say why.
         case declined
-        case noAuditLog
+        case noAuditLog, noLocalPort, noDescriptor
+        /// A listed name resolves to an address that a network listener must list itself.
+        case specialAddress
         case noNode, nodesApart, noAgent, noEndpoint
         /// The next node or agent would share a connection on which a client has logged in.
         case sharesLogins
@@ -113,6 +115,9 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
             case .notHTTP: "the response is not valid HTTP"
             case .declined: "the agent refused the connection"
             case .noAuditLog: "the agent cannot write its audit log"
+            case .noLocalPort: "the agent has no free local port, or no address, to connect from"
+            case .noDescriptor: "the agent has reached its limit of open files"
+            case .specialAddress: "the name is listed, but resolves to a loopback, link-local or metadata address"
             case .noNode: "another node of the cluster could not be reached"
             case .nodesApart: "the servers cannot reach each other"
             case .noAgent: "no agent is connected for this endpoint"

@@ -84,6 +84,7 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
     /// Whether the error alone would mislead: it suggests an agent or a service that is not running.
     public var hasSurprisingCause: Bool {
         [.noNode, .nodesApart, .closed, .unresolved, .noRoute, .dialTimeout, .noAuditLog].contains(cause)
+            || [.noLocalPort, .noDescriptor, .specialAddress].contains(cause)
     }
 
     public var description: String {

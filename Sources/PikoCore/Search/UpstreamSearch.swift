@@ -197,7 +197,7 @@ extension UpstreamSearch {
         switch error.cause {
         // The service is down. If only since a moment, the status of its tunnel says that it restarts.
         case .refused, .unresolved, .noRoute, .dialTimeout, .declined, .noAuditLog: true
-        case .untrusted, .tls, .speaksTLS, .sharesLogins: true
+        case .untrusted, .tls, .speaksTLS, .sharesLogins, .noLocalPort, .noDescriptor, .specialAddress: true
         case .fairShare, .tenantLimit: true
         // A policy, a disabled listener, a limit, or an agent's refusal without a reason.
         case nil: error.source == .client || [ProxyError.overloaded, .peerOverloaded, .unreachable].contains(error)

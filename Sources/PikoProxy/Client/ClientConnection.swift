@@ -232,6 +232,10 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
                 proxy.phases.serviceDidFail(self)
                 // A reset has no reason, but the agent has reported this one just before.
                 if proxy.phases.serviceHealth(for: self) == .isSilent { return handle(.upstreamDeclined(.dialTimeout)) }
+                if isTCPStream, let cause = proxy.phases.agentShortage(for: self) {
+                    let shortage = ProxyError(.unreachable, source: .upstream, retry: .always, cause: cause)
+                    return handle(.upstreamDeclined(shortage))
+                }
             }
             if isTCPStream { return handle(.upstreamDeclined(error == .refused ? .refusedByAgent : .interrupted)) }
             suspectPool()

@@ -40,9 +40,10 @@ extension ClientConnection {
         proxy.phases.join(self)
     }
 
-    /// Reads a network listener's one-byte dial result. Returns how many bytes were consumed.
+    /// Reads a network listener's dial result. Returns how many bytes were consumed.
     func readTargetDialResult(_ bytes: UnsafeRawBufferPointer) -> Int {
-        guard let answer = bytes.first else { return 0 }
+        guard let first = bytes.first else { return 0 }
+        let answer = bytes.starts(with: TargetDialResult.specialAddress.bytes) ? bytes[1] : first
         guard let error = TargetDialResult.error(of: answer) else {
             proxy.phases.join(self)
             return 1

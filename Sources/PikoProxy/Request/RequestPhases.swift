@@ -106,6 +106,9 @@ package protocol RequestPhases: AnyObject {
     /// On a server: what the agent behind the client's upstream has last reported.
     func serviceHealth(for client: ClientConnection) -> ServiceHealth?
 
+    /// On a server: what that agent lacks to dial its service, such as a local port.
+    func agentShortage(for client: ClientConnection) -> ProxyError.Cause?
+
     /// On a server: whether a forward reaches a public endpoint, so that its token was not checked.
     func exposure(to client: ClientConnection) -> PublicExposureClassifier.ExposureReason?
 

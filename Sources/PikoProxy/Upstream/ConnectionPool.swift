@@ -419,6 +419,8 @@ extension ProxyError.Cause {
         case .refused: self = .refused
         case .unreachable: self = .noRoute
         case .authority, .otherName, .date: self = .untrusted
+        case _ where error == .addressNotAvailable: self = .noLocalPort
+        case _ where error.isExhaustion: self = .noDescriptor
         default:
             guard error.isTLS else { return nil }
             self = .tls

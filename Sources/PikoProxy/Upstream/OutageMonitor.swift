@@ -15,7 +15,7 @@ package final class OutageMonitor {
     private static let handshakeTimeout: TimeAmount = .seconds(5)
     private static let alertTimeout: TimeAmount = .seconds(1)
     /// Time between two reports of the same error.
-    private static let errorInterval: TimeAmount = .seconds(5)
+    package static let errorInterval: TimeAmount = .seconds(5)
     /// Time within which a service that is not blocked reacts to a client's close.
     package static let closeTimeout: TimeAmount = .seconds(3)
     /// A client with more unanswered bytes may have been uploading, not waiting.
