@@ -49,7 +49,9 @@ struct RevokeCommand: KeyedCommand {
                 throw CommandExit.text(try StatusAnswer.read(answer).appendingNodeWarnings(to: result))
             }
 
-            let path = "/revoked/\(PercentEncoding.pathSegment(name))\(configuration.withKey ? "?with_key=true" : "")"
+            var query: QueryFields = configuration.withKey ? ["with_key": "true"] : [:]
+            if configuration.server.output == nil { query.append(name: "with", value: "subjects") }
+            let path = "/revoked/\(PercentEncoding.pathSegment(name))\(query.text.isEmpty ? "" : "?")\(query.text)"
             let method = configuration.undo ? "DELETE" : "PUT"
             let answer = try StatusAnswer.read(try AdminQuery.send(method, path, to: configuration.server))
             if let format = configuration.server.output { throw CommandExit.text(answer.printed(as: format)) }
@@ -85,6 +87,14 @@ struct RevokeCommand: KeyedCommand {
 
         let shown = ShownText.masked(name)
         var lines = [configuration.undo ? "\(shown) is restored." : "\(shown) is revoked."]
+        let subjects: String = stringList("endpoint_subjects").joined(separator: ", ")
+        let isEndpoint: Bool = !configuration.undo && !subjects.isEmpty
+        if isEndpoint {
+            lines = [
+                "Nothing was cut off: \(shown) is an endpoint. Revoke the subjects of its agents: \(subjects)",
+                "The subject \(shown) is revoked. It has not connected since the servers started.",
+            ]
+        }
         let keys = stringList("keys").joined(separator: ", ")
         if !keys.isEmpty {
             lines.append(
@@ -97,7 +107,7 @@ struct RevokeCommand: KeyedCommand {
             answer[key]?.text.flatMap { $0 == "0" ? nil : "\($0) \(word)\($0 == "1" ? "" : "s")" }
         }
         if !ended.isEmpty { lines.append("Closed: \(ended.joined(separator: ", ")).") }
-        if !isFieldTrue("known"), configuration.tokenFile.isEmpty {
+        if !isFieldTrue("known"), configuration.tokenFile.isEmpty, !isEndpoint {
             let similar = answer["similar"].flatMap { $0.isNull ? nil : $0.text }
             let advice = "check its spelling. An endpoint is not a subject; 'piko server status agents' shows both."
             lines.append(

@@ -145,7 +145,8 @@ final class AdminPages {
         guard let by = request.caller else { return answer(.error(403, message: "orders need a token")) }
         let order = RevocationHandler.RevocationRequest(
             name: name.trimmed, revokes: request.method == .put,
-            withKey: request.query["with_key"] == "true", by: by, credentials: request.credentials)
+            withKey: request.query["with_key"] == "true", listsSubjects: request.query["with"] == "subjects",
+            by: by, credentials: request.credentials)
         orders.execute(order, completion: answer)
     }
 

@@ -28,6 +28,8 @@ final class RevocationHandler {
     private let loop: EventLoop
     /// How long to wait for each peer's lookup of a name.
     private static let timeout: TimeAmount = .seconds(3)
+    /// How many subjects of an endpoint a response lists.
+    private static let maxSubjects: Int = 20
 
     init(node: ServerNode, gossip: LoopBound<GossipShell>, forwards: AdminForwards, loop: EventLoop) {
         self.node = node
@@ -43,6 +45,8 @@ final class RevocationHandler {
         let revokes: Bool
         /// Whether the request also applies to the tokens with which the agent has enrolled.
         let withKey: Bool
+        /// Adds `endpoint_subjects`. Generated clients may reject a field that they have not asked for.
+        let listsSubjects: Bool
         let by: AdminCaller
         /// The operator's credentials. This node uses them to ask its peers how many connections they have closed.
         let credentials: [(name: String, value: String)]
@@ -206,19 +210,27 @@ final class RevocationHandler {
         lookupResult traces: AuthenticatedPrincipalTracker.LookupResult
     ) -> HTTPResponse {
         func list(_ texts: [String]) -> JSONValue { .list(texts.map { .text($0) }) }
-        return .json(
-            .object([
-                ("name", .text(request.name)), ("revoked", .flag(request.revokes)), ("changed", .flag(changes)),
-                // If the name has never connected, it may be misspelt.
-                ("known", .flag(isKnown || traces.known || traces.agents + traces.clients > 0)),
-                ("similar", isKnown ? .null : traces.similar.map { .text($0) } ?? .null),
-                ("ended_agents", .number(UInt64(traces.agents))), ("ended_clients", .number(UInt64(traces.clients))),
-                ("keys", list(keys)), ("with_key", .flag(request.withKey)),
-                // False if a restart of all nodes would lose the change.
-                ("kept", .flag(node.table.isPersistent && outcome.failure == nil)),
-                ("failure", outcome.failure.map { .text($0) } ?? .null),
-                ("told", list(outcome.reach.confirmed)), ("silent", list(outcome.reach.silent)),
-                ("too_old", list(outcome.reach.withoutTable)), ("timed_out", list(outcome.reach.timedOut)),
-            ]))
+        // Operators mistake an endpoint for its agent. This does not use `isKnown`, which a second attempt has.
+        let isSubject: Bool = !keys.isEmpty || traces.known || traces.agents + traces.clients > 0
+        let subjects: Set<String> = Set(node.storedAgents.rows(ofEndpoint: request.name).compactMap(\.name))
+        let isMistaken: Bool =
+            !isSubject && !subjects.contains(request.name)
+            && node.tenants.tenantID(forRevocationName: request.name) == nil
+        let listed: [String] = isMistaken ? Array(subjects.sorted().prefix(Self.maxSubjects)) : []
+        let asked: [(String, JSONValue)] = request.listsSubjects ? [("endpoint_subjects", list(listed))] : []
+        let fields: [(String, JSONValue)] = [
+            ("name", .text(request.name)), ("revoked", .flag(request.revokes)), ("changed", .flag(changes)),
+            // If the name has never connected, it may be misspelt.
+            ("known", .flag(isKnown || traces.known || traces.agents + traces.clients > 0)),
+            ("similar", isKnown ? .null : traces.similar.map { .text($0) } ?? .null),
+            ("ended_agents", .number(UInt64(traces.agents))), ("ended_clients", .number(UInt64(traces.clients))),
+            ("keys", list(keys)), ("with_key", .flag(request.withKey)),
+            // False if a restart of all nodes would lose the change.
+            ("kept", .flag(node.table.isPersistent && outcome.failure == nil)),
+            ("failure", outcome.failure.map { .text($0) } ?? .null),
+            ("told", list(outcome.reach.confirmed)), ("silent", list(outcome.reach.silent)),
+            ("too_old", list(outcome.reach.withoutTable)), ("timed_out", list(outcome.reach.timedOut)),
+        ]
+        return .json(.object(fields + asked))
     }
 }
