@@ -5,6 +5,7 @@
 import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoRuntime
 
 /// The parsed command line of a command.
@@ -86,6 +87,11 @@ struct Loaded<Configuration> {
         guard file.isOnlyChecked else { return }
         if file.check { try endIfMistaken() }
         if let log { warn(log) }
+        // Scripts compare the output, so only a terminal gets this line.
+        if StandardDescriptors.hasTerminal {
+            let path: String = UntrustedText.escaped(file.path, for: .terminal)
+            Console.writeError(path.isEmpty ? "read no file, since --config.path is not set\n" : "read \(path)\n")
+        }
         throw CommandExit.text(((file.check ? notes : []) + ["the configuration is valid"]).joined(separator: "\n"))
     }
 
